@@ -25,6 +25,7 @@ _NAMES = (
     "select",
     "statements",
     "verify",
+    "proxy",
     "check",
     "rehearse",
     "catch-up",
@@ -112,6 +113,10 @@ def _bench(name: str, inserts: int, absent_for: int) -> Callable[[], list[Row]]:
             from benchmarks.native_protocol import native_protocol
 
             return lambda: native_protocol(inserts)
+        case "proxy":
+            from benchmarks.verify_proxy import verify_proxy
+
+            return verify_proxy
         case "select":
             from benchmarks.selects import selects
 

@@ -16,12 +16,12 @@ from clickhouse_sim.verify.backends.server.connection import Server
 from clickhouse_sim.verify.backends.server.contents import SettledServers, check_query, query_values, read_tables
 from clickhouse_sim.verify.backends.server.description import Refusal
 from clickhouse_sim.verify.backends.server.execution import execute
-from clickhouse_sim.verify.backends.server.inserts import count_duplicates
 from clickhouse_sim.verify.backends.server.ownership.admission import WRONG_ACCOUNT, explained, reserved
 from clickhouse_sim.verify.backends.server.ownership.guard import Guard
 from clickhouse_sim.verify.backends.server.proxy.listener import Proxy
 from clickhouse_sim.verify.backends.server.proxy.native_packets import has_table
 from clickhouse_sim.verify.backends.server.schema import apply_schema
+from clickhouse_sim.verify.backends.server.snapshots import count_duplicates
 from clickhouse_sim.verify.backends.server.trial import Trial
 from clickhouse_sim.verify.backends.stated import as_usage_error, check_options, check_stated, is_reached
 from clickhouse_sim.verify.history.observation import Exit, Observation
@@ -129,6 +129,7 @@ class ServerBackend:
         trial, statements = self._trial, len(seen.history.statements)
         for ledger in self._ledgers:
             ledger.refresh()
+        trial.snapshots.expire()
         trial.lag.release()
         self._flush()
         trial.lag.settle()
@@ -165,7 +166,7 @@ class ServerBackend:
         met_duplicates = sum(map(count_duplicates, self._servers)) > self._duplicates
         for insert in inserts:
             insert.decode()
-            insert.met_duplicates |= met_duplicates and insert.new_parts is None
+            insert.measure(met_duplicates)
         executed = [insert for insert in inserts if insert.is_executed]
         attempts = [insert.attempt for insert in executed]
         for number, insert in enumerate(executed):

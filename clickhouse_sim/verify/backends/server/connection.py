@@ -8,10 +8,13 @@ import os
 import re
 import socket
 import ssl
-from collections.abc import Iterable
+import threading
+from collections.abc import Callable, Iterable
+from concurrent.futures import Future
 from contextlib import closing
 from dataclasses import dataclass, field
 from functools import cache, cached_property
+from typing import TypeVar
 from urllib.parse import parse_qsl, unquote, urlencode, urlsplit
 
 from clickhouse_sim.access.redaction import hide, redacted
@@ -19,6 +22,8 @@ from clickhouse_sim.verify.options import BadOptions
 from replica.api.errors import ClickHouseError, NetworkError, error_class
 from replica.protocol.quoting import abbreviated, string_literal, unescape
 from replica.sql_engine.engine import connect
+
+T = TypeVar("T")
 
 QUERY_SECONDS = 60.0
 CATALOGS = ("system", "information_schema", "INFORMATION_SCHEMA")
@@ -148,6 +153,20 @@ class Server:
     def children(self, path: str) -> list[str]:
         """List a znode that exists. Old releases fail for a missing one."""
         return self.column(f"SELECT name FROM system.zookeeper WHERE path = {string_literal(path)}")
+
+
+def in_thread(query: Callable[[], T]) -> Future[T]:
+    """Unlike a pool's thread, this one cannot delay the exit after Ctrl-C."""
+    future: Future[T] = Future()
+
+    def run() -> None:
+        try:
+            future.set_result(query())
+        except ClickHouseError as error:
+            future.set_exception(error)
+
+    threading.Thread(target=run, daemon=True).start()
+    return future
 
 
 def literals(texts: Iterable[str]) -> str:

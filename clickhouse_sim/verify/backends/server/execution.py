@@ -18,7 +18,7 @@ from clickhouse_sim.sql.statements import parse_statement
 from clickhouse_sim.verify.backends.rows import quoted
 from clickhouse_sim.verify.backends.server.catalog import PASSING_ENGINES, Table
 from clickhouse_sim.verify.backends.server.description import Refusal, context_after, describe
-from clickhouse_sim.verify.backends.server.inserts import Insert, Snapshot
+from clickhouse_sim.verify.backends.server.inserts import Insert
 from clickhouse_sim.verify.backends.server.ownership.ledger import Ledger, table_claim
 from clickhouse_sim.verify.backends.server.proxy.request import Request
 from clickhouse_sim.verify.backends.server.trial import Trial
@@ -48,7 +48,7 @@ class _Execution:
         self._trial, self._request, self._faults = trial, request, trial.faults
         self._ledger = trial.ledgers[request.server.name]
         self._is_recorded = trial.is_recording
-        self._has_faults = self._is_recorded and any(not cell.is_lag for cell in trial.conditions.schedule)
+        self._has_faults = self._is_recorded and trial.has_faults
         self._insert: Insert | None = None
         self._commands: list[Command] = []
         self._redefining: Sequence[Ledger] = ()
@@ -143,11 +143,15 @@ class _Execution:
     def _without_faults(self) -> ClickHouseError | None:
         """The data is streamed, and decoded only after the run."""
         error = self._forward(holds_response=False)
-        if not error and self._is_recorded and self._trial.call(self._add_attempt) and self._statement.is_insert:
-            self._trial.has_abandoned_insert |= self._request.has_left()
-            self._trial.wait(self._pass_points(is_before=True))
-            self._trial.wait(self._pass_points(is_before=False))
+        if self._insert and self._is_recorded and not error:
+            self._trial.call(self._record_insert)
         return error
+
+    def _record_insert(self) -> None:
+        if self._add_attempt() and self._statement.is_insert and (insert := self._insert):
+            self._trial.has_abandoned_insert |= self._request.has_left()
+            insert.attempt.points.update([*insert.points(is_before=True), *insert.points(is_before=False)])
+            insert.attempt.is_unconfirmed = insert.is_queued
 
     def _with_faults(self) -> ClickHouseError | None:
         trial, request, statement, faults = self._trial, self._request, self._statement, self._faults
@@ -212,6 +216,10 @@ class _Execution:
         with trial.bookkeeping():
             if trial.is_closed:
                 raise ConnectionDropped("The run has ended")
+            if self._insert and self._is_recorded and not trial.conditions.deduplicates:
+                _switch_off_deduplication(self._written)
+            if trial.lag.is_visible:
+                trial.snapshots.expire()
             trial.lag.reading(statement, self._read)
             trial.lag.writing(statement, described, self._written)
         with self._measured(), self._watched():
@@ -228,7 +236,7 @@ class _Execution:
             self._succeeded()
         elif error.name == "TABLE_ALREADY_EXISTS" and described.type == "Create" and not described.cluster:
             with trial.bookkeeping():  # another client may have created it since the check
-                if described.targets[0] not in self._ledger.tables and trial.writes_running == 0:
+                if described.targets[0] not in self._ledger.tables and not trial.snapshots.running_writes:
                     self._ledger.release(map(table_claim, described.targets))
         return error
 
@@ -249,33 +257,16 @@ class _Execution:
 
     @contextmanager
     def _measured(self) -> Iterator[None]:
-        """Compare the parts before and after an insert, unless another write overlaps it."""
-        trial, insert, server = self._trial, self._insert, self._request.server
+        trial, insert = self._trial, self._insert
         if self._statement.is_read:
             yield
             return
-        before, place = None, (server, *(table.name for table in self._written))
-        with trial.bookkeeping():
-            if insert and self._is_recorded and not trial.conditions.deduplicates:
-                _switch_off_deduplication(insert.tables)
-            is_prompt = insert and not (
-                insert.is_queued or insert.attempt.is_buffered or insert.described.fills_table
-            )
-            if is_prompt and self._is_recorded and not trial.writes_running:
-                known_place, before = trial.last_snapshot or (None, None)
-                if known_place != place or trial.lag.is_visible or trial.database:
-                    before = Snapshot.take(server, self._written)
-            trial.last_snapshot = None
-            trial.writes_running += 1
-            number = trial.writes_begun = trial.writes_begun + 1
-        try:
+        is_measured = insert and insert.is_measurable and self._is_recorded
+        self._request.before_effect = trial.snapshots.wait
+        with trial.snapshots.around([table for table in self._written if is_measured and table.has_parts]) as pair:
+            if insert:
+                insert.snapshots = pair
             yield
-        finally:
-            with trial.bookkeeping():
-                trial.writes_running -= 1
-                if insert and before and number == trial.writes_begun:
-                    insert.measure(before, after := Snapshot.take(server, self._written))
-                    trial.last_snapshot = place, after
 
     @contextmanager
     def _watched(self) -> Iterator[None]:
@@ -295,7 +286,7 @@ class _Execution:
                         trial.lag.release(trial.lag.replicas_of(self._written))  # an old release asks its leader
                     trial.lag.wake_up()
 
-        if not self._statement.is_read:
+        if is_change or (trial.conditions.schedule and not self._statement.is_read):
             threading.Thread(target=watch, daemon=True).start()
         try:
             yield

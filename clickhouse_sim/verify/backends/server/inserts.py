@@ -9,6 +9,7 @@ from __future__ import annotations
 import io
 import re
 from collections.abc import Iterator, Sequence
+from concurrent.futures import Future
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 
@@ -18,9 +19,9 @@ from clickhouse_sim.formats.insert_data import read_insert_data
 from clickhouse_sim.sql.query_settings import INSERT_SETTINGS, insert_options, setting_type
 from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.verify.backends.server.catalog import Catalog, Table
-from clickhouse_sim.verify.backends.server.connection import Server
 from clickhouse_sim.verify.backends.server.description import Description, engines_in
 from clickhouse_sim.verify.backends.server.proxy.request import Sample
+from clickhouse_sim.verify.backends.server.snapshots import Snapshot
 from clickhouse_sim.verify.history.attempts import Attempt, Route, opaque_block
 from replica.api.commands import (
     BlockOutcome,
@@ -45,27 +46,6 @@ _EARLIER = {
 _RANDOM = re.compile(r"\b(rand|generate|now)\w*\(", re.IGNORECASE)
 
 
-@dataclass(frozen=True, slots=True)
-class Snapshot:
-    """The rows of each inserted part by table, partition and block number, and the server's count of duplicates."""
-
-    parts: dict[tuple[TableName, str, str], int]
-    duplicates: int
-
-    @classmethod
-    def take(cls, server: Server, tables: Sequence[Table]) -> Snapshot:
-        where = " OR ".join(f"({table.condition})" for table in tables if table.has_parts)
-        if not where:
-            return cls({}, 0)
-        columns = "database, table, partition_id, min_block_number, rows"
-        rows = server.rows(f"SELECT {columns} FROM system.parts WHERE level = 0 AND ({where})")
-        return cls({(TableName(*row[:2]), row[2], row[3]): int(row[4]) for row in rows}, count_duplicates(server))
-
-
-def count_duplicates(server: Server) -> int:
-    return sum(map(int, server.column("SELECT value FROM system.events WHERE event LIKE '%Duplicated%'")))
-
-
 @dataclass(eq=False)
 class Insert:
     """`chain` are the tables that get its rows unchanged, and `tables` also those of views.
@@ -80,6 +60,7 @@ class Insert:
     columns: Sequence[ColumnDefinition]
     sample: Sample | None
     is_executed: bool = False
+    snapshots: Sequence[Future[Snapshot]] = ()
     met_duplicates: bool = False
     new_parts: dict[TableName, list[int]] | None = field(default=None, repr=False)
 
@@ -99,6 +80,11 @@ class Insert:
     @property
     def is_queued(self) -> bool:
         return self.is_async and not self.attempt.options.wait_for_async_insert
+
+    @property
+    def is_measurable(self) -> bool:
+        """True if its parts appear between its start and its end."""
+        return not (self.is_queued or self.attempt.is_buffered or self.described.fills_table)
 
     def points(self, *, is_before: bool) -> Iterator[tuple[Point, str]]:
         """Yield the points before or after the server's work, each with the ZooKeeper path of a commit."""
@@ -134,10 +120,14 @@ class Insert:
                 block = pa.concat_tables(blocks) if blocks else schema.arrow_schema.empty_table()
         self.attempt.set_block(block)
 
-    def measure(self, before: Snapshot, after: Snapshot) -> None:
-        self.new_parts, self.met_duplicates = {}, after.duplicates > before.duplicates
-        for key in after.parts.keys() - before.parts.keys():
-            self.new_parts.setdefault(key[0], []).append(after.parts[key])
+    def measure(self, run_met_duplicates: bool) -> None:
+        """Raises the error of a snapshot."""
+        self.met_duplicates = run_met_duplicates
+        if self.snapshots:
+            before, after = (snapshot.result() for snapshot in self.snapshots)
+            self.new_parts, self.met_duplicates = {}, after.duplicates > before.duplicates
+            for key in after.parts.keys() - before.parts.keys():
+                self.new_parts.setdefault(key[0], []).append(after.parts[key])
 
     def conclude(self, earlier: Sequence[Attempt], *, is_shared: bool) -> None:
         """Set the attempt's outcome. With `is_shared`, other clients may have raised the count of duplicates."""

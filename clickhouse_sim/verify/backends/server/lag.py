@@ -2,23 +2,22 @@
 
 from __future__ import annotations
 
-import threading
 import time
 from collections import Counter
-from collections.abc import Callable, Iterable, Sequence
-from concurrent.futures import Future, wait
+from collections.abc import Iterable, Sequence
+from concurrent.futures import wait
 from functools import partial
 
 from clickhouse_sim.faults.catalog import Kind
 from clickhouse_sim.verify.backends.rows import quoted
 from clickhouse_sim.verify.backends.server.catalog import Table
-from clickhouse_sim.verify.backends.server.connection import QUERY_SECONDS
+from clickhouse_sim.verify.backends.server.connection import QUERY_SECONDS, in_thread
 from clickhouse_sim.verify.backends.server.description import Description
 from clickhouse_sim.verify.backends.server.ownership.ledger import Ledger
 from clickhouse_sim.verify.history.schedule import Outage, Staleness
 from clickhouse_sim.verify.history.statements import Statement
 from clickhouse_sim.verify.options import Options
-from replica.api.errors import ClickHouseError, TimeoutExceeded, Unfinished
+from replica.api.errors import TimeoutExceeded, Unfinished
 
 _POLL_SECONDS = 0.02
 _MOST_WRITES = 100  # a stopped table executes no merges, and must not reach parts_to_delay_insert
@@ -136,7 +135,7 @@ class Lag:
     def _sync(self, table: Table, *, with_mutations: bool) -> str:
         """Return the error of a mutation that fails."""
         if table.path:
-            synced = _in_thread(partial(table.server.query, f"SYSTEM SYNC REPLICA {quoted(table.name)}"))
+            synced = in_thread(partial(table.server.query, f"SYSTEM SYNC REPLICA {quoted(table.name)}"))
             while not wait([synced], _POLL_SECONDS).done:
                 self._ledgers[table.server.name].wake_up()
             synced.result()
@@ -193,17 +192,3 @@ def _awaited(statement: Description, replicas: int) -> int:
     if level == "0":
         return 0
     return 1 if level == "1" and not statement.cluster else replicas
-
-
-def _in_thread(query: Callable[[], bytes]) -> Future[bytes]:
-    """Unlike a pool's thread, this one cannot delay the exit after Ctrl-C."""
-    future: Future[bytes] = Future()
-
-    def run() -> None:
-        try:
-            future.set_result(query())
-        except ClickHouseError as error:
-            future.set_exception(error)
-
-    threading.Thread(target=run, daemon=True).start()
-    return future

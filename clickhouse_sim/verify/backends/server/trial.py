@@ -17,11 +17,12 @@ from clickhouse_sim.verify.backends.balancer import move_on
 from clickhouse_sim.verify.backends.server.connection import QUERY_SECONDS, Server
 from clickhouse_sim.verify.backends.server.description import Refusal
 from clickhouse_sim.verify.backends.server.firing import ProxyFaults, Replicas
-from clickhouse_sim.verify.backends.server.inserts import Insert, Snapshot
+from clickhouse_sim.verify.backends.server.inserts import Insert
 from clickhouse_sim.verify.backends.server.lag import Lag
 from clickhouse_sim.verify.backends.server.ownership.guard import Guard
 from clickhouse_sim.verify.backends.server.ownership.ledger import Ledger
 from clickhouse_sim.verify.backends.server.proxy.request import Request, Session
+from clickhouse_sim.verify.backends.server.snapshots import Snapshots
 from clickhouse_sim.verify.history.schedule import Conditions
 from clickhouse_sim.verify.history.statements import History
 from clickhouse_sim.verify.options import Options
@@ -53,6 +54,7 @@ class Trial:
     ) -> None:
         self.database = options.database
         self.conditions = conditions
+        self.has_faults = any(not injection.is_lag for injection in conditions.schedule)
         self.listener = listener
         self.guard = guard
         self._native_port = native_port
@@ -69,8 +71,7 @@ class Trial:
         self.external_writes: set[str] = set()
         self.unfollowed: Cause | None = None
         self.problem = ""
-        self.writes_begun = self.writes_running = 0
-        self.last_snapshot: tuple[Hashable, Snapshot] | None = None
+        self.snapshots = Snapshots()
         self._sessions: dict[Hashable, Session] = {}
         self._profiles = {ledger.server: _profile(ledger.server) for ledger in ledgers}
         self._lock = threading.RLock()
@@ -119,6 +120,11 @@ class Trial:
         return asyncio.run_coroutine_threadsafe(work, self._loop).result()
 
     def call(self, function: Callable[[], T]) -> T:
+        """Use the history or the faults. Without faults nothing waits on the loop, and a lock is quicker."""
+        if not self.has_faults:
+            with self._idle:
+                return function()
+
         async def on_loop() -> T:
             return function()
 

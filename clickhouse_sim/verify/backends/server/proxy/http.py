@@ -21,6 +21,7 @@ from clickhouse_sim.formats.chunked_file import as_file
 from clickhouse_sim.verify.backends.server.connection import Server, error_in, server_error
 from clickhouse_sim.verify.backends.server.description import Refusal
 from clickhouse_sim.verify.backends.server.proxy.http_messages import (
+    FIRST_READ,
     MAX_TEXT_BYTES,
     Message,
     encoded_head,
@@ -43,7 +44,7 @@ _FRAMING_HEADERS = (b"content-length", b"transfer-encoding", b"connection")
 def serve_http(client: Wire, handler: Handler, server: str) -> None:
     received = b""
     try:
-        while client.is_open and (received := received or client.receive()):
+        while client.is_open and (received := received or client.receive(FIRST_READ)):
             with ExitStack() as files:
                 request = HttpRequest(client, received, handler, server, files)
                 if request.text.strip():
@@ -153,11 +154,14 @@ class HttpRequest(Request):
 
     def forward(self, *, is_read: bool, holds_response: bool) -> ClickHouseError | None:
         with closing(Wire(self.server.connect(self.server.port))) as server:
+            if self.message.is_complete:
+                self.before_effect()
             first_line = b"%s %s HTTP/%s" % (self._head.method, self._target, self._head.http_version)
             for piece in chain([encoded_head(first_line, self._forwarded_headers())], replayed(self._sent)):
                 server.send(piece)
             self.message.sink = server.send
             self.receive()
+            self.before_effect()
             server.send(self.message.last)
             sink = self._held.write if holds_response else self._client.send
             self._response = Message(server, sink, self._head.method)

@@ -17,6 +17,8 @@ from clickhouse_sim.verify.backends.server.proxy.request import Sink, Wire
 from replica.api.errors import CannotReadAllData, SqlSyntaxError
 
 MAX_TEXT_BYTES = 2**24
+FIRST_READ, _LARGEST_READ = 2**14, 2**18  # the first bytes are searched for the statement
+_LOOKAHEAD = 1000
 
 
 class Message:
@@ -35,6 +37,7 @@ class Message:
             self._parser.receive_data(received)
         self.last, self.rest = received, b""
         self.is_complete = False
+        self._size = FIRST_READ
 
     @property
     def keeps_alive(self) -> bool:
@@ -66,7 +69,8 @@ class Message:
         try:
             while (event := self._parser.next_event()) is h11.NEED_DATA:
                 self.sink(self.last)
-                self.last = self._wire.receive()
+                self.last = self._wire.receive(self._size)
+                self._size = min(4 * self._size, _LARGEST_READ)
                 self._parser.receive_data(self.last)
         except h11.RemoteProtocolError:
             if not self._parser.trailing_data[1]:
@@ -102,7 +106,7 @@ def read_statement(query: str, body: Iterator[bytes]) -> tuple[str, int]:
             with suppress(SqlSyntaxError):  # a quote may end in the next piece
                 _, end, data_format = next_statement(text)
                 if data_format and end < len(text):
-                    return text, len(text[:end].encode(errors="surrogateescape"))
+                    return text[: end + _LOOKAHEAD], len(text[:end].encode(errors="surrogateescape"))
             if not piece:
                 return text, 0
         if len(data) > MAX_TEXT_BYTES:

@@ -174,6 +174,8 @@ class NativeRequest(Request):
     def forward(self, *, is_read: bool, holds_response: bool) -> ClickHouseError | None:
         client, upstream = self._client, self._upstream
         sink = self._held.write if holds_response else client.wire.send
+        if not self._takes_blocks:
+            self.before_effect()
         self._start()
         self._blocks.seek(0)
         for size in self._packet_sizes:
@@ -188,6 +190,7 @@ class NativeRequest(Request):
             if _first_ready(*sides) is upstream:
                 self._pass_server_packet(sink)
             elif self._awaits_blocks or client.next_kind() not in (None, ClientPacket.QUERY):
+                self.before_effect()
                 self._pass_client_packet(upstream.wire.send)
             else:
                 sides.remove(client)

@@ -32,9 +32,9 @@ class Wire:
         self.socket = connection
         self.is_open = True
 
-    def receive(self) -> bytes:
+    def receive(self, size: int = CHUNK_BYTES) -> bytes:
         try:
-            return self.socket.recv(CHUNK_BYTES)
+            return self.socket.recv(size)
         except OSError:
             return b""
 
@@ -128,6 +128,7 @@ class Request(Client, ABC):
     context: Context
     query_id: str
     sample: Sample
+    before_effect: Callable[[], object] = object  # `forward` calls it before the server can finish the statement
     has_data = False
     has_result = False
     is_streamed = False  # the HTTP status was sent before the last row
