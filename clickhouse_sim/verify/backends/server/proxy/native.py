@@ -141,7 +141,8 @@ class NativeRequest(Request):
         self.sample = Sample(bytes)
         with suppress(SqlSyntaxError):
             _, end, data_format = next_statement(self.text)
-            if data_format and self.text[end:].strip("; \t\r\n"):
+            reads_inline_data = self.server.version >= (19,)  # earlier releases ask for blocks in any case
+            if data_format and reads_inline_data and self.text[end:].strip("; \t\r\n"):
                 self.has_data = True
                 self.sample.add(self.text[end:].encode(errors="surrogateescape"))
             elif data_format:

@@ -1,0 +1,56 @@
+"""A current release executes the backend's own statements, as far as they need no Keeper."""
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from clickhouse_sim.verify.backends.server.connection import Server
+from tests.clickhouse_sim.verify.programs import PASSED, finding
+from tests.clickhouse_sim.verify.server.support import CLIENTS, started
+
+pytestmark = pytest.mark.chdb
+
+TABLE = (
+    "CREATE TABLE events (id UInt64, name String) ENGINE = MergeTree ORDER BY id "
+    "SETTINGS non_replicated_deduplication_window = 10;"
+)
+OTHERS = """
+CREATE FUNCTION twice AS x -> 2 * x;
+CREATE MATERIALIZED VIEW totals ENGINE = AggregatingMergeTree ORDER BY name
+    AS SELECT name, sumState(twice(id)) AS total FROM events GROUP BY name;
+CREATE DICTIONARY names (id UInt64, name String) PRIMARY KEY id SOURCE(CLICKHOUSE(TABLE 'events')) LAYOUT(DIRECT());
+CREATE TABLE buffer AS events ENGINE = Buffer(currentDatabase(), events, 1, 99, 99, 99, 99, 9999, 9999);
+"""
+
+
+@pytest.fixture(scope="module")
+def server(tmp_path_factory):
+    command = [sys.executable, Path(__file__).with_name("chdb_server.py"), tmp_path_factory.mktemp("chdb")]
+    with subprocess.Popen(command, stdout=subprocess.PIPE) as process:
+        yield Server.at(f"http://127.0.0.1:{int(process.stdout.readline())}", "")
+        process.kill()
+
+
+def test_all_kinds_of_objects_are_read_and_removed(server):
+    with started([server.url], TABLE + OTHERS) as run:
+        for _ in range(2):
+            run.proxy.query("INSERT INTO buffer VALUES (1, 'a'), (2, 'a')")
+            run.proxy.query("CREATE TABLE dropped AS events")
+            run.proxy.query("CREATE OR REPLACE TABLE dropped AS events")
+            run.proxy.query("DROP TABLE dropped")
+            assert server.column("SELECT count() FROM system.dropped_tables") == ["2"]
+            assert run.finish().tables.contents["main.totals"].rows == {("a", "6"): 1}
+            run.reset()
+    assert server.column("SHOW TABLES") == server.column("SELECT table FROM system.dropped_tables") == []
+
+
+@pytest.mark.parametrize(
+    ("rest", "expected"),
+    [("put('events', 3)", PASSED), ("put('events', 1, 2)", ("lost", "deleted-before-retry"))],
+)
+def test_a_verification(verify, server, rest, expected):
+    program = f"{CLIENTS['http']}put('events', 1, 2); run('DELETE FROM events WHERE id = 1'); {rest}"
+    options = f"--against {server.url} --database own --schedule lag,lost-response@insert:1"
+    assert finding(verify(options, program, TABLE)) == expected

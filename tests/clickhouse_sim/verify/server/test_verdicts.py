@@ -1,0 +1,202 @@
+"""Loaders that lose rows, duplicate rows and are safe, on real servers."""
+
+import json
+import shlex
+import sys
+import threading
+from functools import partial
+from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
+
+import pytest
+from click.testing import CliRunner
+
+from clickhouse_sim import testing
+from clickhouse_sim.cli.main import main
+from tests.clickhouse_sim.verify.programs import PASSED, PRELUDE, STAGING, events, failures, finding
+from tests.clickhouse_sim.verify.server.support import CLIENTS, PLAIN, Deployment
+from tests.support.chsim import Chsim
+
+pytestmark = pytest.mark.slow
+
+HTTP = CLIENTS["http"]
+TABLE = events("MergeTree")
+SAFE = "put('events', 1, 2); put('events', 3, 4)"
+IGNORING = "try: put('events', 1, 2, send=once)\nexcept Exception: pass"
+COPY = "'INSERT INTO events SELECT * FROM stage ORDER BY id'"
+BUFFER = f"{TABLE}; CREATE TABLE buffer AS events ENGINE = Buffer(default, events, 1, 99, 99, 99, 99, 9999, 9999)"
+each_protocol = pytest.mark.parametrize("client", CLIENTS.values(), ids=list(CLIENTS))
+
+
+@each_protocol
+def test_an_ignored_error_loses_rows(verify, servers, client):
+    result = verify(f"{servers.one} --faults too-many-parts", client + IGNORING, TABLE)
+    assert finding(result) == ("lost", "ignored-error")
+    assert failures(result)[0]["statements"][0]["outcome"] == "TOO_MANY_PARTS"
+
+
+@each_protocol
+def test_a_changed_retry_duplicates_rows(verify, real, client):
+    program = "try: put('events', 1, 2, send=once)\nexcept Exception: put('events', 2, 1, 3)\nelse: put('events', 3)"
+    result = verify(f"{real.both} --schedule lost-response@insert:1", client + program, TABLE)
+    assert finding(result) == ("duplicated", "rebuilt-batch")
+    assert [each["replica"] for each in failures(result)[0]["statements"]] == ["r1", "r2"]
+
+
+@each_protocol
+def test_an_unchanged_retry_passes(verify, servers, client):
+    schedule = "memory-limit@insert:1,session-lost-after-commit@insert:1,late-request@insert:2"
+    assert finding(verify(f"{servers.both} --schedule {schedule}", client + SAFE, TABLE)) == PASSED
+
+
+@pytest.mark.real
+@each_protocol
+@pytest.mark.parametrize("deployment", ["one", "both"])
+def test_a_safe_loader_passes_the_whole_plan(verify, servers, client, deployment):
+    program = f"{client}{SAFE}; run('SELECT id FROM events')"
+    assert finding(verify(f"{getattr(servers, deployment)} --delay 0.3 --restart", program, TABLE)) == PASSED
+
+
+@pytest.mark.real
+@each_protocol
+def test_chsim_up_serves_as_the_server(verify, client, tmp_path):
+    chsim = Chsim(tmp_path / "cluster")
+    try:
+        chsim.run("up", "--replicas", "2")
+        with Deployment([member["http"] for member in chsim.records("status") if member["http"]]) as cluster:
+            assert finding(verify(f"{cluster.both} --faults lost-response", client + SAFE, TABLE)) == PASSED
+            assert finding(verify(f"{cluster.both} --faults lost-request", client + IGNORING, TABLE))[0] == "lost"
+    finally:
+        chsim.run("down")
+
+
+@pytest.mark.parametrize(("sync", "expected"), [("", ("lost", "stale-read")), ("SYSTEM SYNC REPLICA stage", PASSED)])
+def test_a_copy_after_a_failover_needs_a_sync(verify, real, sync, expected):
+    program = f"{HTTP}put('stage', 1); put('stage', 2); run({sync or 'SELECT 1'!r}); run({COPY})"
+    assert finding(verify(f"{real.both} --schedule lost-request@statement:3", program, STAGING)) == expected
+
+
+@pytest.mark.parametrize(("sync", "expected"), [(0, ("duplicated", "unfinished-mutation")), (1, PASSED)])
+def test_a_mutation_lags_on_one_server(verify, current, sync, expected):
+    program = f"put('stage', 1, 2); run('ALTER TABLE stage DELETE WHERE id = 1', mutations_sync={sync}); run({COPY})"
+    schema = STAGING.replace("Replicated", "")
+    assert finding(verify(f"{current.one} --faults lag", HTTP + program, schema)) == expected
+
+
+@each_protocol
+def test_a_late_request_is_executed_after_the_check(verify, real, client):
+    program = IGNORING.replace("pass", "run('SELECT id FROM events') or put('events', 1, 2)")
+    result = verify(f"{real.one} --faults late-request", client + program, PLAIN)
+    assert finding(result) == ("duplicated", "still-running")
+
+
+def test_killing_a_late_request_makes_the_check_safe(verify, real):
+    program = """
+try: put('events', 1, 2, send=once, query_id='load')
+except Exception:
+    run("KILL QUERY WHERE query_id = 'load' SYNC")
+    run('SELECT id FROM events') or put('events', 1, 2)
+"""
+    assert finding(verify(f"{real.one} --database own --faults late-request", HTTP + program, PLAIN)) == PASSED
+
+
+@pytest.mark.parametrize(
+    ("protocol", "rows"),
+    [("http", "urlopen(os.environ['CLICKHOUSE_URL'], QUERY.encode())"), ("native", "client.execute_iter(QUERY)")],
+)
+def test_a_result_breaks_off(verify, real, protocol, rows):
+    program = f"""
+QUERY, count = 'SELECT number FROM numbers(4)', 0
+try:
+    for row in {rows}: count += 1
+except Exception: pass
+put('events', *range(count))
+"""
+    result = verify(f"{real.one} --faults lost-result", CLIENTS[protocol] + program, PLAIN)
+    assert finding(result) == ("lost", "partial-result")
+    assert 0 < failures(result)[0]["differences"][0]["found"] < 4
+
+
+def test_an_error_under_status_200(verify, real):
+    program = HTTP + "put('events', 1, send_progress_in_http_headers=1)"
+    assert finding(verify(f"{real.one} --faults error-under-200", program, PLAIN)) == ("lost", "error-under-200")
+
+
+@each_protocol
+def test_an_insert_that_nothing_waits_for_is_lost(verify, current, client):
+    program = client + "put('events', 1, wait_for_async_insert=0)"
+    assert finding(verify(f"{current.one} --faults too-many-parts", program, TABLE)) == ("lost", "unconfirmed-insert")
+
+
+def test_a_buffer_table_defeats_deduplication(verify, real):
+    result = verify(f"{real.one} --faults lost-response", HTTP + "put('buffer', 1, 2)", BUFFER)
+    assert finding(result) == ("duplicated", "deduplication-off")
+    assert "instead of Buffer" in failures(result)[0]["cause"]["remedy"]
+
+
+@pytest.mark.parametrize(("schema", "expected"), [(TABLE, PASSED), (PLAIN, ("duplicated", "deduplication-off"))])
+def test_rows_from_url(verify, real, tmp_path, schema, expected):
+    (tmp_path / "rows.csv").write_text("1,a\n2,b\n")
+    with ThreadingHTTPServer(("127.0.0.1", 0), partial(SimpleHTTPRequestHandler, directory=tmp_path)) as files:
+        threading.Thread(target=files.serve_forever, args=[0.01], daemon=True).start()
+        source = f"url('http://127.0.0.1:{files.server_port}/rows.csv', CSV, 'id UInt64, name String')"
+        options = f"{real.one} --database own --faults lost-response --expect events={tmp_path}/rows.csv"
+        result = verify(options, f'{HTTP}run("INSERT INTO events SELECT * FROM {source}")', schema)
+        files.shutdown()
+    assert finding(result) == expected
+
+
+@pytest.mark.parametrize(
+    ("deployment", "program", "cause"),
+    [
+        ("real", "put('events', 1); put('events', 1)", "equal-batches"),
+        ("real", "put('events', 1, 2); put('events', 1, 4)", "equal-batches"),
+        ("current", "for n in 1, 3: put('events', n, insert_deduplication_token='t')", "reused-token"),
+        (
+            "current",
+            "for _ in 1, 2: run('DELETE FROM events WHERE 1'); put('events', 1, insert_deduplication_token='t')",
+            "deleted-before-retry",
+        ),
+    ],
+)
+def test_deduplication_loses_rows_without_a_fault(verify, request, deployment, program, cause):
+    options = f"{request.getfixturevalue(deployment).one} --faults lost-request"
+    assert finding(verify(options, HTTP + program, f"{TABLE} PARTITION BY id % 2")) == ("lost", cause)
+
+
+def test_a_direct_connection_is_a_gap(verify, real):
+    program = f"{HTTP}put('events', 1); urlopen({real.servers[0].url!r}, b'INSERT INTO events (id) VALUES (2)')"
+    assert finding(verify(f"{real.one} --faults lost-request", program, PLAIN)) == ("inconclusive", "outside-proxy")
+
+
+def test_an_ignored_refusal_is_a_gap(verify, real):
+    program = f"{HTTP}{SAFE}\ntry: once('SYSTEM STOP MERGES')\nexcept Exception: pass"
+    assert finding(verify(real.one, program, PLAIN)) == ("inconclusive", "refused-statement")
+
+
+def test_the_python_api_reports_what_was_not_available(real, tmp_path, capsys):
+    (schema := tmp_path / "schema.sql").write_text(
+        events("SummingMergeTree", "name String, n Decimal(9, 2) DEFAULT 1")
+    )
+    (tmp_path / "rows.csv").write_text("id,n\n1,1\n")
+    options = {"expect": {"events": tmp_path / "rows.csv"}, "assertions": "SELECT count() = 1 FROM events"}
+    command = [sys.executable, "-c", f"{PRELUDE}{HTTP}put('events', 1)"]
+    report = testing.verify(command, schema, against=real.urls[0], faults="lost-response", **options)
+    assert report.passed
+    absent = {cells.fault for cells in report.coverage if cells.gap == "not-available"}
+    assert absent == {"lag", "kill-before-commit", "kill-after-commit", "kill-after-statement"}
+    assert capsys.readouterr().out.endswith("Not available with --against, and not checked: 4 cells.\n")
+
+
+def test_a_finding_on_the_model_is_confirmed_with_its_command(verify, real):
+    found = verify("--replicas 2 --faults lost-request,kill-before-commit", HTTP + IGNORING, TABLE)
+    commands = {run["fault"]: run["confirm"] for run in failures(found)}
+    assert commands["kill-before-commit"] == ""
+    words = shlex.split(commands["lost-request"].replace("http://localhost:8123", real.urls[0]))
+    confirmed = CliRunner().invoke(main, ["verify", "--format", "json", *words[2:]])
+    assert finding(confirmed) == finding(found) == ("lost", "ignored-error")
+    assert json.loads(confirmed.stdout)["against"] == [real.servers[0].url]
+
+
+@pytest.mark.parametrize(("schema", "sql"), [(BUFFER, "SELECT 1"), (TABLE, "SELECT * FROM file('x')")])
+def test_a_feature_that_the_model_refuses_suggests_a_server(verify, schema, sql):
+    assert "on a real server with --against" in verify("", f"sql({sql!r})", schema).output
