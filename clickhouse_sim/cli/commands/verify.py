@@ -126,7 +126,7 @@ def options_of(context: click.Context) -> Options:
         stored = {name for name in values if sources[name] is ParameterSource.DEFAULT_MAP}
         _apply_stored(values, stored, config.parent)
         for name in stored.intersection(MODEL_ONLY) if values["against"] and "against" not in stored else ():
-            if values.get(name) != 1 or name != "shards":
+            if name != "shards":  # a verdict for one shard must not stand in for several
                 values.pop(name, None)
     values["no_config"] = find_config() is not None
     return Options(**values)

@@ -2,6 +2,7 @@
 
 import json
 import logging
+import shlex
 import sys
 
 import pytest
@@ -127,3 +128,20 @@ def test_the_reports_of_verify_hide_the_password_of_the_program(tmp_path):
     result = CliRunner().invoke(main, ["verify", *options, "--", *program, *arguments])
     assert json.loads(result.stdout)["runs"][0]["output"] == "cannot reach http://ann:[HIDDEN]@localhost"
     assert "hunter" not in result.output + "".join(each.read_text() for each in files)
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        ["http://a:8123,http://ann@b:8123"],
+        ["clickhouse://default:@a:9000,default:@b:9000"],
+        ["clickhouse://$CLICKHOUSE_HOST:$CLICKHOUSE_PORT/db?user=ann@example"],
+        ["clickhouse://ann:${CLICKHOUSE_PASSWORD}@a"],
+        ["--password", ""],
+        ["--password="],
+        ["-u", "ann:"],
+        ["load --password ''"],
+    ],
+)
+def test_a_command_without_a_password_is_unchanged(words):
+    assert shlex.split(redacted_command(words)) == words

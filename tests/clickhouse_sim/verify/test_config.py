@@ -23,11 +23,13 @@ FLAGS = """
     --routing round-robin --replicas 2
     --port 1 --native-port 2 --clickhouse-version 25.8 --timeout 9 --delay 8 --outage-attempts 7 --outage-seconds 6
     --faults lost-request,read-only --position 1 --position 2 --statement 3 --explore 4 --max-positions 5 --seed 6
-    --cluster main --macro site=north --shards 3 --jobs 2 --split 2/3
+    --cluster main --macro site=north --shards 3 --jobs 2 --split 2/3 --against http://a:1 --database own
     --accept timeout,gave-up --fail-fast -- load 'a b'
 """
 STORED = """
 command = ["load", "a b"]
+against = "http://a:1"
+database = "own"
 jobs = 2
 split = "2/3"
 fail-fast = true
@@ -104,6 +106,11 @@ def test_every_option_has_a_flag_with_the_same_default(parse):
     given, default = parse(FLAGS), Options(("load",))
     unset = [each.name for each in fields(Options) if getattr(given, each.name) == getattr(default, each.name)]
     assert (unset, parse("load")) == (["schedule", "no_config", "clickhouse_config"], default)
+
+
+def test_a_server_replaces_the_stored_options_of_the_model(parse):
+    store('replicas = 2\nclickhouse-version = "25.8"\njobs = 4\nshards = 1')
+    assert parse("--against http://a:1 load") == Options(("load",), against=("http://a:1",), shards=1, no_config=True)
 
 
 def test_a_clickhouse_configuration_replaces_stored_numbers_and_the_other_way_round(parse):

@@ -125,6 +125,13 @@ def _parsed(sql: str, context: Context) -> Node:
         raise
 
 
+def has_nested_comment(text: str) -> bool:
+    head = text[: next_statement(text)[1]] if "*/" in text else ""
+    ends = [0, *(position for token in tokens(head) for position in token.span()), len(head)]
+    comments = (head[start:end] for start, end in zip(ends[::2], ends[1::2], strict=True))
+    return any(piece.count("/*") > 1 for comment in comments for piece in comment.split("*/"))
+
+
 def context_after(statement: Description, session: Context) -> Context:
     """Return the state of the session after a statement has succeeded."""
     tree = statement.tree

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import threading
 import time
 from collections.abc import Iterator, Sequence
@@ -17,7 +16,7 @@ from clickhouse_sim.sql.script import StatementText, next_statement
 from clickhouse_sim.sql.statements import parse_statement
 from clickhouse_sim.verify.backends.rows import quoted
 from clickhouse_sim.verify.backends.server.catalog import PASSING_ENGINES, Table
-from clickhouse_sim.verify.backends.server.description import Refusal, context_after, describe
+from clickhouse_sim.verify.backends.server.description import Refusal, context_after, describe, has_nested_comment
 from clickhouse_sim.verify.backends.server.inserts import Insert
 from clickhouse_sim.verify.backends.server.ownership.ledger import Ledger, table_claim
 from clickhouse_sim.verify.backends.server.proxy.request import Request
@@ -31,7 +30,6 @@ from replica.sql_engine.syntax import to_sql
 
 _WATCH_SECONDS = 0.1
 _CHANGE_SECONDS, _BLOCKED_SECONDS = 2.0, 10.0  # a statement that runs so long is taken to wait for a stopped queue
-_NESTED_COMMENT = re.compile(r"/\*(?:(?!\*/).)*/\*", re.DOTALL)
 _WINDOWS = ("replicated_deduplication_window", "non_replicated_deduplication_window")
 _STAY_INSIDE = (
     "The proxy passes on only what it can undo, so that other data on the server stays safe. Change or omit the "
@@ -89,8 +87,7 @@ class _Execution:
     def _admit(self) -> None:
         trial, request, statement = self._trial, self._request, self._statement
         self._described = described = describe(request.text, request.context)
-        head = request.text[: next_statement(request.text)[1]]
-        if request.server.is_legacy and "*/" in head and _NESTED_COMMENT.search(head):
+        if request.server.is_legacy and has_nested_comment(request.text):
             raise Refusal("this release ends a nested comment at another place")
         with trial.bookkeeping():
             trial.guard.query_ids.add(request.query_id)

@@ -68,10 +68,11 @@ class Snapshots:
 
 
 def _snapshot(tables: Sequence[Table]) -> Snapshot:
+    """A new part of a merging engine can have level 1 (MergeTreeDataWriter.cpp), so the level says nothing."""
     where = " OR ".join(f"({table.condition})" for table in tables)
     rows = tables[0].server.rows(
         "SELECT database, table, partition_id, min_block_number, rows FROM system.parts "
-        f"WHERE level = 0 AND ({where}) UNION ALL SELECT '', '', '', 0, {_DUPLICATES}"
+        f"WHERE min_block_number = max_block_number AND ({where}) UNION ALL SELECT '', '', '', 0, {_DUPLICATES}"
     )
     parts = {(TableName(*row[:2]), row[2], row[3]): int(row[4]) for row in rows if row[0]}
     return Snapshot(parts, sum(int(row[4]) for row in rows if not row[0]))

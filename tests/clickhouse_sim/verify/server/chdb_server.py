@@ -1,7 +1,8 @@
 """A minimal HTTP interface to chdb, which is a current ClickHouse without Keeper. Prints its port."""
 
 import sys
-from http.server import BaseHTTPRequestHandler, HTTPServer
+import threading
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from urllib.parse import parse_qsl, urlsplit
 
 from chdb.session import Session
@@ -12,8 +13,9 @@ class Handler(BaseHTTPRequestHandler):
         given = dict(parse_qsl(urlsplit(self.path).query))
         sql = self.rfile.read(int(self.headers["Content-Length"])).decode()
         try:
-            session.query(f"USE {given.get('database', 'main')}")
-            status, body = 200, session.query(sql, given.get("default_format", "TSV")).bytes()
+            with lock:
+                session.query(f"USE {given.get('database', 'main')}")
+                status, body = 200, session.query(sql, given.get("default_format", "TSV")).bytes()
         except Exception as error:
             status, body = 500, str(error).encode()
         self.send_response(status)
@@ -25,8 +27,8 @@ class Handler(BaseHTTPRequestHandler):
 
 
 if __name__ == "__main__":
-    session = Session(sys.argv[1])
+    session, lock = Session(sys.argv[1]), threading.Lock()
     session.query("CREATE DATABASE main ENGINE = Atomic")
-    server = HTTPServer(("127.0.0.1", 0), Handler)
+    server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
     print(server.server_port, flush=True)
     server.serve_forever()

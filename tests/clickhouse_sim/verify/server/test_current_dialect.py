@@ -51,6 +51,14 @@ def test_all_kinds_of_objects_are_read_and_removed(server):
     [("put('events', 3)", PASSED), ("put('events', 1, 2)", ("lost", "deleted-before-retry"))],
 )
 def test_a_verification(verify, server, rest, expected):
-    program = f"{CLIENTS['http']}put('events', 1, 2); run('DELETE FROM events WHERE id = 1'); {rest}"
+    delete = "ALTER TABLE events DELETE WHERE id = 1 SETTINGS mutations_sync = 0"
+    program = f"{CLIENTS['http']}put('events', 1, 2); run({delete!r}); {rest}"
     options = f"--against {server.url} --database own --schedule lag,lost-response@insert:1"
     assert finding(verify(options, program, TABLE)) == expected
+
+
+def test_the_parts_of_a_merging_engine_are_counted(server):
+    with started([server.url], TABLE.replace("MergeTree", "ReplacingMergeTree")) as run:
+        for _ in range(2):
+            run.proxy.query("INSERT INTO events VALUES (1, 'a')")
+        assert [(len(each.stored()), len(each.deduplicated())) for each in run.finish().attempts] == [(1, 0), (0, 1)]

@@ -175,3 +175,13 @@ def test_a_large_native_block_is_streamed():
     with memory_below(5 * 2**20):
         assert skip_data(Tap(packet, lambda data: sizes.append(len(data))), 0, False) == (1, 1000)
     assert sum(sizes) == sum(map(len, packet))
+
+
+def test_a_read_ends_when_its_client_leaves(real):
+    with started(real.urls[:1]) as run:
+        with socket.create_connection(("127.0.0.1", run.proxy.port)) as connection:
+            connection.sendall(b"GET /?query=SELECT+*+FROM+system.numbers HTTP/1.0\r\n\r\n")
+            assert connection.recv(1) == b"H"
+        with Client("127.0.0.1", run.native_port) as native:
+            assert next(native.execute_iter("SELECT * FROM system.numbers")) == (0,)
+        assert inserted(run) == []

@@ -153,9 +153,9 @@ class HttpRequest(Request):
         deque(self._body(), 0)
 
     def forward(self, *, is_read: bool, holds_response: bool) -> ClickHouseError | None:
+        if self.message.is_complete:
+            self.before_effect()
         with closing(Wire(self.server.connect(self.server.port))) as server:
-            if self.message.is_complete:
-                self.before_effect()
             first_line = b"%s %s HTTP/%s" % (self._head.method, self._target, self._head.http_version)
             for piece in chain([encoded_head(first_line, self._forwarded_headers())], replayed(self._sent)):
                 server.send(piece)
@@ -180,6 +180,8 @@ class HttpRequest(Request):
                 tail, size = (tail + piece[-_TAIL_BYTES:])[-_TAIL_BYTES:], size + len(piece)
                 if is_held and is_read:
                     self._result.write(piece)
+                if is_read and not self._client.is_open:
+                    return None  # closing the connection cancels the query
         code = headers.get("x-clickhouse-exception-code", "")
         is_ok = status.status_code == HTTPStatus.OK and response.is_complete and not code
         if is_read and is_ok:

@@ -195,6 +195,8 @@ class NativeRequest(Request):
                 self._pass_client_packet(upstream.wire.send)
             else:
                 sides.remove(client)
+                if is_read and client.next_kind() is None:
+                    upstream.wire.send(varints(ClientPacket.CANCEL))
         self.has_result = is_read and not self._error
         return self._error
 

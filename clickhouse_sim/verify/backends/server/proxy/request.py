@@ -39,8 +39,10 @@ class Wire:
             return b""
 
     def send(self, data: bytes) -> None:
-        with suppress(OSError):
+        try:
             self.socket.sendall(data)
+        except OSError:
+            self.is_open = False
 
     def peek(self) -> bytes | None:
         """Return the next byte of a plain socket: None if it has not arrived, and no bytes after a disconnect."""
