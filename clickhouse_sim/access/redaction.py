@@ -25,7 +25,7 @@ _FORMS = [
     re.compile(f"({before})({credential})", re.IGNORECASE)
     for before, credential in (
         (rf"://[^\s:/@]*:(?!(?:@[^\s:/@]+:)?(?:\d+|{_VARIABLE})[/?,;])", r"\S{1,1024}(?=@)"),
-        (r"(?<![\w.:/-])[\w.-]+:(?!//)", r"[^\s/]{1,1024}(?=@(?!sha256:)[\w\[])"),  # user:password@host
+        (r"(?<![\w.:/-])[\w.-]+:(?!//|\d+[,;])", r"[^\s/]{1,1024}(?=@(?!sha256:)[\w\[])"),  # user:password@host
         (rf"[?&]\w*{_NAME}=", r"[^\s&]*[^\s&'\"]"),
         (rf"(?<!\?)(?<!&)\b\w*{_NAME}=|--(?:\w+-)*{_NAME} +(?!-)", rf"{_QUOTED}|{_BARE}"),
         (rf"""{_NAME}['"]? *[:= ] *|\bIDENTIFIED(?: +WITH +\w+)? +BY +""", _QUOTED),
