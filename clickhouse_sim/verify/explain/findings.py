@@ -27,7 +27,7 @@ from clickhouse_sim.verify.explain.statement_causes import (
     unreplicated_source,
 )
 from clickhouse_sim.verify.history.observation import Observation
-from clickhouse_sim.verify.oracle.dropped_inserts import dropped_inserts, unconfirmed_loss
+from clickhouse_sim.verify.oracle.dropped_inserts import OWN_TOKEN, dropped_inserts, unconfirmed_loss
 from clickhouse_sim.verify.oracle.judgement import Judgement
 from clickhouse_sim.verify.report import Cause, Difference
 from replica.api.commands import RowSource
@@ -42,6 +42,12 @@ _REMOVED_ROWS = Cause(
     "An insert was deduplicated against rows that are no longer in the table.",
     "Make a new insert_deduplication_token after every statement that removes rows.",
 )
+_EQUAL_BLOCKS = Cause(
+    "equal-batches",
+    "These rows are stored only if deduplication is off. Different inserts gave equal blocks, in one partition, "
+    "in the target of a view or in a flush.",
+    f"{OWN_TOKEN} If one copy is intended, state the rows with --expect.",
+)
 _CHANGED_RETRY = ("changed-token", "changed-value", "changed-order", "changed-columns", "random-sharding-key")
 
 
@@ -52,6 +58,8 @@ def cause_of(seen: Observation, clean: Observation, judgement: Judgement) -> Cau
         return judgement.reason or (interrupted_create(seen) or _gave_up(seen) if judgement.gap else None)
     if not (judgement.reason or seen.conditions.schedule):
         cause = deleted_before_retry(seen, {difference.table for difference in found}) or deleted_before_retry(seen)
+        if seen.may_have_dropped_rows:
+            return cause or next((cause for cause, _ in dropped_inserts(seen, retries_expected=False)), _EQUAL_BLOCKS)
         return cause or next((cause for cause, _ in dropped_inserts(seen, retries_expected=True)), _REMOVED_ROWS)
     if judgement.is_due_to_order and (read := seen.history.reordered()):
         return unordered_read(read)

@@ -63,6 +63,7 @@ class Observation:
     leftovers: Tables = field(default_factory=lambda: Tables({}, {}))
     unfollowed: Cause | None = None
     blind_spots: Sequence[Cause] = ()
+    may_have_dropped_rows: bool = False  # by deduplication, which the attempts do not show in full
     advice: str = ""  # the backend's remedy for the last statement that a server refused
 
     @property

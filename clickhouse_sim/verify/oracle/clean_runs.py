@@ -112,9 +112,7 @@ def _total(table: str, dropped: Sequence[Difference], seen: Observation) -> Diff
 
 
 def has_removals(seen: Observation) -> bool:
-    """Return True if a block was deduplicated after a statement that may have removed rows, or is unknown."""
-    if any(attempt.is_opaque and attempt.deduplicated() for attempt in seen.attempts):
-        return True
+    """Return True if a block was deduplicated after a statement that may have removed rows."""
     last = max((attempt.statement for attempt in seen.attempts if attempt.deduplicated()), default=0)
     return any(
         isinstance(command, Mutate | PartitionCommand | DropTable | RenameTable | AlterTable)
@@ -136,6 +134,24 @@ def judge_removals(seen: Observation, undeduplicated: Observation, keys: Keys) -
             contents[table], actual[table] = replace(every, copies={"": rows}, unmerged=None), found
     lost = list(differences(replace(seen.tables, contents=contents), replace(seen.tables, contents=actual), {}))
     return Judgement(Verdict.LOST, None, lost) if lost else PASSED
+
+
+def judge_deduplication(seen: Observation, undeduplicated: Observation, keys: Keys) -> Judgement:
+    """As `judge_removals`, but deduplication must change nothing in a table that gets no insert twice on purpose."""
+    if not (failure := judge_clean(undeduplicated)).passed:
+        return failure
+    deliberate = (
+        attempt
+        for attempt in seen.attempts
+        for earlier in (seen.attempts[: attempt.number - 1] if attempt.token else ())
+        if (earlier.table, earlier.token) == (attempt.table, attempt.token) and attempt.has_rows_of(earlier)
+    )
+    exempt = seen.tables_written(deliberate)
+    if exempt & seen.staging_tables():  # the copies may have gone anywhere
+        return judge_removals(seen, undeduplicated, keys)
+    exempt |= seen.stated.tables
+    lost = [found for found in differences(undeduplicated.tables, seen.tables, keys) if found.table not in exempt]
+    return Judgement(Verdict.LOST, None, lost) if lost else judge_removals(seen, undeduplicated, keys)
 
 
 def _summands(contents: Contents) -> Contents:

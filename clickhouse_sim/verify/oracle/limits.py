@@ -116,8 +116,6 @@ def _behind_proxy(clean: Observation, options: Options) -> Iterator[str]:
         yield "there is no failover and no stale replica (repeat --against for each replica)"
     if any(contents.unmerged for contents in clean.tables.contents.values()):
         yield "background merges happen as they did in these runs"
-    if options.database:
-        yield "without a fault, rows that the server computes are deduplicated only if their insert is a repetition"
 
 
 def proxy_warnings(clean: Observation) -> Iterator[str]:

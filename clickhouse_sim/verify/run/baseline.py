@@ -12,6 +12,7 @@ from clickhouse_sim.verify.history.tables import Tables
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.oracle.clean_runs import (
     has_removals,
+    judge_deduplication,
     judge_lingering,
     judge_removals,
     judge_repetition,
@@ -58,9 +59,10 @@ class Baseline:
         """Judge both runs. This may take one in which every block is stored, and one in which a daemon lingers."""
         repetition = judge_repetition(self.clean, self.again, self.keys)
         judgement = judge_rows(self.clean, is_limited=bool(self._options.tables))
-        if repetition.passed and has_removals(self.clean):
-            removals = judge_removals(self.clean, self.observe(backend, Conditions(deduplicates=False)), self.keys)
-            judgement = judgement if removals.passed else removals
+        if repetition.passed and (self.clean.may_have_dropped_rows or has_removals(self.clean)):
+            judge = judge_deduplication if self.clean.may_have_dropped_rows else judge_removals
+            removals = judge(self.clean, self.observe(backend, Conditions(deduplicates=False)), self.keys)
+            judgement = max(removals, judgement, key=lambda found: found.verdict.severity)
         if repetition.passed and judgement.passed and self.clean.exit.stopped_at:
             longer = self.observe(backend, Conditions(lingers=True))
             repetition = judge_lingering(self.clean, longer, self.keys)

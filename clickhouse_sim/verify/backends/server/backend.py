@@ -134,7 +134,7 @@ class ServerBackend:
         self._flush()
         trial.lag.settle()
         seen = replace(seen, settled_at=time.time(), tables=read_tables(self._ledgers))
-        self._conclude_inserts()
+        seen = replace(seen, may_have_dropped_rows=self._conclude_inserts())
         if (first or seen.exit.status == 0) and not trial.unfollowed:
             reader = SettledServers(self._ledgers, self._options.database, seen.tables)
             seen = replace(seen, stated=check_stated(reader, self._options, seen.tables, first))
@@ -161,7 +161,8 @@ class ServerBackend:
             with suppress(SqlSyntaxError):  # an old release cannot flush a send queue
                 table.server.query(f"{actions[table.engine]} {quoted(table.name)}")
 
-    def _conclude_inserts(self) -> None:
+    def _conclude_inserts(self) -> bool:
+        """Return True if the servers may have deduplicated any block."""
         inserts = self._trial.inserts
         met_duplicates = sum(map(count_duplicates, self._servers)) > self._duplicates
         for insert in inserts:
@@ -170,7 +171,8 @@ class ServerBackend:
         executed = [insert for insert in inserts if insert.is_executed]
         attempts = [insert.attempt for insert in executed]
         for number, insert in enumerate(executed):
-            insert.conclude(attempts[:number], is_shared=bool(self._options.database))
+            insert.conclude(attempts[:number])
+        return met_duplicates or any(insert.is_async for insert in inserts)
 
     def _native_port(self, server: Server) -> int:
         """A container may publish another port than the server reports, so the ledger must be found behind it."""

@@ -14,10 +14,9 @@ from clickhouse_sim.sql.context import CLICKHOUSE
 from clickhouse_sim.sql.query_settings import setting_type
 from clickhouse_sim.sql.script import StatementText, next_statement
 from clickhouse_sim.sql.statements import parse_statement
-from clickhouse_sim.verify.backends.rows import quoted
-from clickhouse_sim.verify.backends.server.catalog import PASSING_ENGINES, Table
+from clickhouse_sim.verify.backends.server.catalog import PASSING_ENGINES, Catalog
 from clickhouse_sim.verify.backends.server.description import Refusal, context_after, describe, has_nested_comment
-from clickhouse_sim.verify.backends.server.inserts import Insert
+from clickhouse_sim.verify.backends.server.inserts import Insert, switch_off_deduplication
 from clickhouse_sim.verify.backends.server.ownership.ledger import Ledger, table_claim
 from clickhouse_sim.verify.backends.server.proxy.request import Request
 from clickhouse_sim.verify.backends.server.trial import Trial
@@ -30,7 +29,6 @@ from replica.sql_engine.syntax import to_sql
 
 _WATCH_SECONDS = 0.1
 _CHANGE_SECONDS, _BLOCKED_SECONDS = 2.0, 10.0  # a statement that runs so long is taken to wait for a stopped queue
-_WINDOWS = ("replicated_deduplication_window", "non_replicated_deduplication_window")
 _STAY_INSIDE = (
     "The proxy passes on only what it can undo, so that other data on the server stays safe. Change or omit the "
     "statement, or verify without --against."
@@ -213,8 +211,6 @@ class _Execution:
         with trial.bookkeeping():
             if trial.is_closed:
                 raise ConnectionDropped("The run has ended")
-            if self._insert and self._is_recorded and not trial.conditions.deduplicates:
-                _switch_off_deduplication(self._written)
             if trial.lag.is_visible:
                 trial.snapshots.expire()
             trial.lag.reading(statement, self._read)
@@ -295,9 +291,22 @@ class _Execution:
     def _confirm(self) -> None:
         for ledger in self._redefining:
             with self._trial.bookkeeping():
+                known = ledger.tables
                 ledger.confirm(self._described.targets)
+                if not self._trial.conditions.deduplicates:
+                    self._store_every_block(ledger, known)
         if self._insert and self._described.fills_table:
             self._insert.chain = self._insert.tables = self._ledger.tables.chain(self._described.targets[0])
+
+    def _store_every_block(self, ledger: Ledger, known: Catalog) -> None:
+        is_empty = self._described.type == "Create" and not self._described.fills_table
+        for table in ledger.tables.values():
+            is_due = (
+                is_empty and table.name not in known if ledger.server.is_legacy else table != known.get(table.name)
+            )
+            if is_due:
+                switch_off_deduplication(table)
+        ledger.confirm(self._described.targets)
 
     def _refused(self, refusal: Refusal) -> ClickHouseError:
         statement = self._statement
@@ -320,13 +329,3 @@ class _Execution:
             self._faults.ended(statement)
             self._trial.history.add_step(statement, statement.replica, PROGRAM, statement.error or "OK", "response")
         statement.ended = time.monotonic()
-
-
-def _switch_off_deduplication(tables: Sequence[Table]) -> None:
-    """An old release cannot. It has no tokens either, so each of its duplicates is already reported."""
-    for table in tables:
-        if table.has_parts and not table.server.is_legacy:
-            alter = f"ALTER TABLE {quoted(table.name)} MODIFY SETTING"
-            table.server.query(f"{alter} {_WINDOWS[not table.path]} = 0")
-            with suppress(ClickHouseError):  # only some releases have it
-                table.server.query(f"{alter} {_WINDOWS[0]}_for_async_inserts = 0")

@@ -1,7 +1,7 @@
 """Find the rows of each insert, and whether the server stored them.
 
 ClickHouse does not report deduplication to a client. It shows as rows that are missing from the new parts while the
-server's count of duplicates rises.
+server's count of duplicates rises. That serves the explanations; a run without deduplication finds all such losses.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ import pyarrow as pa
 from clickhouse_sim.formats.insert_data import read_insert_data
 from clickhouse_sim.sql.query_settings import INSERT_SETTINGS, insert_options, setting_type
 from clickhouse_sim.sql.references import TableName
+from clickhouse_sim.verify.backends.rows import quoted
 from clickhouse_sim.verify.backends.server.catalog import Catalog, Table
 from clickhouse_sim.verify.backends.server.description import Description, engines_in
 from clickhouse_sim.verify.backends.server.proxy.request import Sample
@@ -129,25 +130,19 @@ class Insert:
             for key in after.parts.keys() - before.parts.keys():
                 self.new_parts.setdefault(key[0], []).append(after.parts[key])
 
-    def conclude(self, earlier: Sequence[Attempt], *, is_shared: bool) -> None:
-        """Set the attempt's outcome. With `is_shared`, other clients may have raised the count of duplicates."""
+    def conclude(self, earlier: Sequence[Attempt]) -> None:
+        """Set the attempt's outcome. Other clients also raise the count of duplicates, so it proves nothing alone."""
         attempt = self.attempt
         repeats = any(
             (other.table, other.token) == (attempt.table, attempt.token)
             and (attempt.token or attempt.block.equals(other.block))
             for other in earlier
         )
-        if self.new_parts is None:
-            is_duplicate = repeats and (self.met_duplicates or self.is_async)
-        else:  # some releases do not count asynchronous duplicates
-            is_duplicate = (repeats or not is_shared) if self.met_duplicates else repeats and self.is_async
+        is_duplicate = repeats and (self.met_duplicates or self.is_async)  # some releases do not count the latter
         stored = [table for table in self.tables if table.is_stored]
         outcomes = [self._outcome_in(table, is_duplicate) for table in stored]
         own = outcomes.pop(0) if stored and stored[0] in self.chain else ViewOutcome((), attempt.table)
         attempt.outcome = BlockOutcome(0, attempt.block.num_rows, own.parts, own.deduplication, views=tuple(outcomes))
-        if is_duplicate and self.new_parts and own.parts and not (attempt.deduplicated() or self._sent(stored[0])):
-            # The duplicates were in some of its partitions or views, and their number is unknown.
-            attempt.outcome = replace(attempt.outcome, parts=(replace(own.parts[0], removed_rows=1),))
         partitions = sum(len(parts) - 1 for parts in (self.new_parts or {}).values())
         attempt.points.update([(Point.BETWEEN_PARTITIONS, "")] * (partitions + self.described.fills_table))
         attempt.points.update([(Point.BETWEEN_TABLE_AND_VIEW, "")] * len(outcomes))
@@ -181,6 +176,19 @@ class Insert:
         decision = deduplication_of(self.attempt.options, is_async=self.is_async)
         decision = decision.in_table(int(given[1]) if given else bool(table.path), setting)
         return decision if table in self.chain else decision.in_view(self.attempt.options)
+
+
+def switch_off_deduplication(table: Table) -> None:
+    """In an old release, the table must be new: it is created again, since its settings cannot be altered."""
+    server, name = table.server, quoted(table.name)
+    window = "replicated_deduplication_window" if table.path else "non_replicated_deduplication_window"
+    if table.has_parts and not server.is_legacy:
+        server.query(f"ALTER TABLE {name} MODIFY SETTING {window} = 0")
+        with suppress(ClickHouseError):  # only some releases have it
+            server.query(f"ALTER TABLE {name} MODIFY SETTING {window}_for_async_inserts = 0")
+    elif table.path:
+        server.query(f"DROP TABLE {name}")
+        server.query(f"{table.definition}, {window} = 0")
 
 
 def _options(described: Description) -> InsertOptions:

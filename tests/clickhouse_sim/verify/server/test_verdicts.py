@@ -163,6 +163,33 @@ def test_deduplication_loses_rows_without_a_fault(verify, request, deployment, p
     assert finding(verify(options, HTTP + program, f"{TABLE} PARTITION BY id % 2")) == ("lost", cause)
 
 
+OVERLAPPING = """
+from concurrent.futures import ThreadPoolExecutor
+sql = "INSERT INTO events SELECT sleep(0.2), 'a' WHERE {} ORDER BY {}"
+list(ThreadPoolExecutor().map(lambda n: run(sql.format(n, ORDER)), (1, 2)))
+"""
+
+
+@pytest.mark.parametrize(
+    ("deployment", "schema", "program"),
+    [
+        pytest.param("real", BUFFER, "for _ in 1, 2: put('buffer', 1); run('OPTIMIZE TABLE buffer')", id="flush"),
+        pytest.param("real", TABLE, f"ORDER = 1{OVERLAPPING}", id="overlap"),
+        pytest.param("current", TABLE, f"ORDER = 'ALL'{OVERLAPPING}", id="overlap-current"),
+    ],
+)
+def test_a_run_without_deduplication_finds_losses_that_no_insert_shows(verify, request, deployment, schema, program):
+    options = f"{request.getfixturevalue(deployment).both} --database own --faults lost-request"
+    result = verify(options, HTTP + program, schema.replace("default", "own"))
+    assert finding(result) == ("lost", "equal-batches")
+    assert [(found["expected"], found["found"]) for found in failures(result)[0]["differences"]] == [(2, 1)]
+
+
+def test_a_deliberate_repetition_is_no_loss(verify, current):
+    program = HTTP + "for _ in 1, 2: put('events', 1, insert_deduplication_token='t')"
+    assert finding(verify(f"{current.one} --schedule lost-response@insert:1", program, TABLE)) == PASSED
+
+
 def test_a_direct_connection_is_a_gap(verify, real):
     program = f"{HTTP}put('events', 1); urlopen({real.servers[0].url!r}, b'INSERT INTO events (id) VALUES (2)')"
     assert finding(verify(f"{real.one} --faults lost-request", program, PLAIN)) == ("inconclusive", "outside-proxy")
