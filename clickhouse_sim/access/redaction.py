@@ -39,9 +39,9 @@ _KNOWN: set[str] = set()
 
 
 def hide(password: str) -> None:
-    """Let `redacted` replace this password from now on. A short one is replaced only as a whole word."""
-    if password:
-        _KNOWN.update((password, quote_plus(os.fsencode(password)), quote(os.fsencode(password), safe="")))
+    """Let `redacted` replace this password from now on. A short one or a plain word must stand alone."""
+    if data := os.fsencode(password):
+        _KNOWN.update((password, repr(password)[1:-1], quote_plus(data), quote(data), quote(data, safe="")))
 
 
 def redacted(text: str) -> str:
@@ -55,7 +55,9 @@ def redacted(text: str) -> str:
         text = form.sub(_hidden, text)
     for password in sorted(_KNOWN, key=len, reverse=True):
         pattern = re.escape(password)
-        text = re.sub(pattern if len(password) >= _SHORTEST_SOUGHT else rf"(?<!\w){pattern}(?!\w)", HIDDEN, text)
+        if len(password) < _SHORTEST_SOUGHT or password.isalpha():
+            pattern = rf"(?<![\w./-]){pattern}(?![\w/-]|\.\w)"
+        text = re.sub(pattern, HIDDEN, text)
     return text
 
 

@@ -113,6 +113,8 @@ class ServerBackend:
         trial = self._trial
         seen = Observation(trial.conditions, trial.replicas.topology, trial.history, exit, Tables({}, {}))
         try:
+            if exit.status is None:
+                trial.cancel()
             trial.end()
             with trial.bookkeeping():
                 seen = self._settled(seen, first)

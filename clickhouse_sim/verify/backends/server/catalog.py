@@ -39,10 +39,17 @@ class Table:
     sorting_key: str
     path: str
 
-    @property
+    @cached_property
     def identity(self) -> str:
-        """Differs from that of a later table with the same name."""
-        return self.uuid or f"{self.modified} {sha256(ascii(self.definition).encode()).hexdigest()[:16]}"
+        """Differs from that of a later table with the same name. Without a UUID or znodes, ALTER changes it too."""
+        if self.uuid:
+            return self.uuid
+        if self.path:
+            parent, _, name = self.path.rpartition("/")
+            where = f"path = {string_literal(parent or '/')} AND name = {string_literal(name)}"
+            for created in self.server.column(f"SELECT czxid FROM system.zookeeper WHERE {where}"):
+                return f"{self.name} {created}"
+        return f"{self.modified} {sha256(ascii(self.definition).encode()).hexdigest()[:16]}"
 
     @property
     def has_parts(self) -> bool:

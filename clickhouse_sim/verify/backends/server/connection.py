@@ -17,7 +17,7 @@ from functools import cache, cached_property
 from typing import TypeVar
 from urllib.parse import parse_qsl, unquote, urlencode, urlsplit
 
-from clickhouse_sim.access.redaction import hide, redacted
+from clickhouse_sim.access.redaction import redacted
 from clickhouse_sim.verify.options import BadOptions
 from replica.api.errors import ClickHouseError, NetworkError, error_class
 from replica.protocol.quoting import abbreviated, string_literal, unescape
@@ -31,7 +31,7 @@ CATALOGS = ("system", "information_schema", "INFORMATION_SCHEMA")
 _CONNECT_SECONDS = 10.0
 _ERROR = re.compile(r"Code: (\d{1,9})[.,] (?:e\.[^\n]*?Text\(\) = )?(.*)", re.DOTALL)
 _DECORATION = re.compile(r"^DB::Exception: |, e\.what\(\) = .*|\.? \([A-Z_\d]+\)( \(version .*)?$", re.DOTALL)
-_FORM = "--against takes the HTTP interface of a server, such as http://user:password@localhost:8123?native_port=9000"
+_FORM = "--against takes the HTTP interface of a server, such as http://user@localhost:8123?native_port=9000"
 # With these in the user's profile, verify would not see all stored rows at once.
 _SWITCHED_OFF = (
     *("async_insert", "extremes", "final", "limit", "offset", "max_result_bytes", "max_result_rows"),
@@ -68,7 +68,6 @@ class Server:
         password = given.pop("password", parts.password and unquote(parts.password))
         if password is None:
             password = os.environ.get("CLICKHOUSE_PASSWORD", "")
-        hide(password)
         if parts.scheme not in ("http", "https") or not host or not 0 <= native_port < 2**16:
             raise BadOptions(_FORM)
         if parts.path.strip("/") or given or parts.fragment:

@@ -25,9 +25,10 @@ _KINDS = {
         Kind.INSERT: "Insert",
     }.items()
     for name in names.split()
-}
+} | {"TransactionControl": Kind.SESSION}
 _READ_WITHOUT_TREE = re.compile(r"AST node of type '(?:Show|SHOW|Exists|Describe|CheckGrant)")
 _DROP_FUNCTION = re.compile(r"DROP FUNCTION (?:IF EXISTS )?`?(\w+)`?(?: ON CLUSTER ['`]?([\w{}-]+)['`]?)?", re.I)
+_SESSION_ONLY = re.compile(r"SET ROLE [\w,]+", re.IGNORECASE)
 _ANOTHER_STATEMENT = re.compile(r"PARALLEL\s+WITH\b", re.IGNORECASE)
 
 
@@ -116,7 +117,7 @@ def _parsed(sql: str, context: Context) -> Node:
     except ClickHouseError as error:
         first = [token[0].upper() for token in islice(tokens(sql), 1)]
         is_query = first in ([], ["SELECT"]) and "PARALLEL" not in sql.upper()  # the server reports its mistakes
-        if is_query or _READ_WITHOUT_TREE.match(error.message):
+        if is_query or _SESSION_ONLY.fullmatch(sql.strip("; \n")) or _READ_WITHOUT_TREE.match(error.message):
             return {}
         if found := _DROP_FUNCTION.fullmatch(" ".join(sql.split()).rstrip("; ")):
             return {"type": "DropFunctionQuery", "function_name": found[1], "cluster": found[2] or ""}

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 
@@ -12,6 +12,7 @@ from clickhouse_sim.faults.catalog import Kind
 from clickhouse_sim.faults.results import has_limit, may_break
 from clickhouse_sim.sql.context import CLICKHOUSE
 from clickhouse_sim.sql.query_settings import setting_type
+from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.sql.script import StatementText, next_statement
 from clickhouse_sim.sql.statements import parse_statement
 from clickhouse_sim.verify.backends.server.catalog import PASSING_ENGINES, Catalog
@@ -47,7 +48,7 @@ class _Execution:
         self._has_faults = self._is_recorded and trial.has_faults
         self._insert: Insert | None = None
         self._commands: list[Command] = []
-        self._redefining: Sequence[Ledger] = ()
+        self._claimed: dict[Ledger, list[TableName]] = {}
         self._statement = trial.call(self._received)
 
     def run(self) -> None:
@@ -58,7 +59,7 @@ class _Execution:
                 self._admit()
                 error = self._with_faults() if self._has_faults else self._without_faults()
             finally:
-                self._confirm()
+                self._confirm(error)
         except ClickHouseError as raised:
             error = failure = self._refused(raised) if isinstance(raised, Refusal) else raised
             self._respond = lambda: self._fail(failure)
@@ -88,8 +89,7 @@ class _Execution:
         if request.server.is_legacy and has_nested_comment(request.text):
             raise Refusal("this release ends a nested comment at another place")
         with trial.bookkeeping():
-            trial.guard.query_ids.add(request.query_id)
-            self._redefining = trial.guard.admit(described, self._ledger)
+            self._claimed = trial.guard.admit(described, self._ledger, request.query_id)
             self._classify()
         if self._is_recorded and statement.kind & Kind.WRITE:
             trial.listener.on_write(statement)
@@ -227,10 +227,6 @@ class _Execution:
         statement.refusal = error.message if error else ""
         if error is None:
             self._succeeded()
-        elif error.name == "TABLE_ALREADY_EXISTS" and described.type == "Create" and not described.cluster:
-            with trial.bookkeeping():  # another client may have created it since the check
-                if described.targets[0] not in self._ledger.tables and not trial.snapshots.running_writes:
-                    self._ledger.release(map(table_claim, described.targets))
         return error
 
     def _succeeded(self) -> None:
@@ -244,6 +240,8 @@ class _Execution:
             trial.external_writes.update(f"the {table.engine} table {table.name}" for table in outside)
         if (function := described.tree.get("table_function", {}).get("name", "null")) != "null":
             trial.external_writes.add(f"the function {function}")
+        if statement.kind is Kind.DDL and TableName(trial.database, "") in described.targets:
+            trial.lacks_database |= {ledger.server: described.type == "Drop" for ledger in self._claimed}
         is_new = described.type == "Create" and not (described.fills_table or described.tree.get("is_clone_as"))
         if statement.kind in (Kind.CHANGE, Kind.DDL) and not is_new:
             trial.changed.update(described.targets, *(table.destinations for table in self._written))
@@ -288,25 +286,31 @@ class _Execution:
 
     # --- the end -------------------------------------------------------------------------------------------------
 
-    def _confirm(self) -> None:
-        for ledger in self._redefining:
-            with self._trial.bookkeeping():
-                known = ledger.tables
-                ledger.confirm(self._described.targets)
-                if not self._trial.conditions.deduplicates:
+    def _confirm(self, error: ClickHouseError | None) -> None:
+        trial = self._trial
+        for ledger, names in self._claimed.items():
+            described, known = self._described, ledger.tables
+            with trial.bookkeeping():
+                is_taken = error and error.name == "TABLE_ALREADY_EXISTS" and described.type == "Create"
+                if is_taken and not (
+                    described.cluster or trial.snapshots.running_writes
+                ):  # perhaps by another client
+                    ledger.release(table_claim(name) for name in names if name not in known)
+                    names = [name for name in names if name in known]
+                is_awaited = not (error or any("distributed_ddl" in name for name in described.context.settings))
+                ledger.confirm(names, may_follow=bool(described.cluster) and not is_awaited)
+                if not trial.conditions.deduplicates:
                     self._store_every_block(ledger, known)
+                    ledger.confirm([name for name in names if name in ledger.tables])
         if self._insert and self._described.fills_table:
             self._insert.chain = self._insert.tables = self._ledger.tables.chain(self._described.targets[0])
 
     def _store_every_block(self, ledger: Ledger, known: Catalog) -> None:
         is_empty = self._described.type == "Create" and not self._described.fills_table
         for table in ledger.tables.values():
-            is_due = (
-                is_empty and table.name not in known if ledger.server.is_legacy else table != known.get(table.name)
-            )
-            if is_due:
+            is_new = is_empty and table.name not in known
+            if is_new or (not ledger.server.is_legacy and table != known.get(table.name)):
                 switch_off_deduplication(table)
-        ledger.confirm(self._described.targets)
 
     def _refused(self, refusal: Refusal) -> ClickHouseError:
         statement = self._statement

@@ -25,10 +25,11 @@ def apply_schema(script: str, ledgers: Sequence[Ledger], proxy: Proxy, database:
         try:
             statement, table_id = describe(text.sql, context), str(uuid.uuid4())
             parameters = {f"param_{name}": value for name, value in context.parameters.items()}
+            parameters |= {} if context.database == database else {"database": context.database}
             for server in (ledger.server for ledger in _recipients(statement, ledgers)):
                 sql = _with_path(statement, table_id, server.name) + (f"\n{text.data}" if text.data else "")
                 entrance = replace(server, host=LOOPBACK, port=proxy.ports[server.name], is_secure=False)
-                entrance.query(sql, **{**context.settings, **parameters, "database": context.database})
+                entrance.query(sql, **{**context.settings, **parameters})
             context = context_after(statement, context)
         except ClickHouseError as error:
             raise type(error)(f"statement {number} ({text.beginning}): {error.message}") from None

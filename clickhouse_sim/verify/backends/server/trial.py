@@ -12,6 +12,7 @@ from typing import Any, TypeVar
 from clickhouse_sim.access.redaction import redacted
 from clickhouse_sim.sql.context import Context, Profile
 from clickhouse_sim.sql.references import TableName
+from clickhouse_sim.sql.script import next_statement
 from clickhouse_sim.verify.backends import Listener
 from clickhouse_sim.verify.backends.balancer import move_on
 from clickhouse_sim.verify.backends.server.connection import QUERY_SECONDS, Server
@@ -30,11 +31,13 @@ from clickhouse_sim.verify.plan.places import Places
 from clickhouse_sim.verify.report import Cause
 from replica.api.errors import ClickHouseError, TimeoutExceeded
 from replica.api.fault_points import ConnectionDropped
+from replica.protocol.quoting import string_literal
 from replica.protocol.topology import Topology
 
 T = TypeVar("T")
 
 _OLD_SESSION_SECONDS = 2.5  # an old release has no close_session, and checks its timeouts once a second
+_MATCHED_CHARACTERS = 2000
 _USED_SETTINGS = ("insert", "deduplicate", "_sync", "send_progress", "replace_running", "dialect")
 
 
@@ -69,6 +72,7 @@ class Trial:
         self.failed_inserts: list[ClickHouseError] = []
         self.changed: set[TableName] = set()  # by other statements than inserts
         self.external_writes: set[str] = set()
+        self.lacks_database: dict[Server, bool] = {}  # the program has dropped that of `--database`
         self.unfollowed: Cause | None = None
         self.problem = ""
         self.snapshots = Snapshots()
@@ -76,7 +80,7 @@ class Trial:
         self._profiles = {ledger.server: _profile(ledger.server) for ledger in ledgers}
         self._lock = threading.RLock()
         self._idle = threading.Condition()
-        self._requests = 0
+        self._requests: set[Request] = set()
         self._loop = asyncio.new_event_loop()
         self._thread = threading.Thread(target=self._loop.run_forever, name="chsim faults", daemon=True)
         self._thread.start()
@@ -96,12 +100,25 @@ class Trial:
             if not self._idle.wait_for(lambda: not self._requests, seconds):
                 raise TimeoutExceeded(f"A statement was still running {seconds:g} s after the program had ended")
 
+    def cancel(self) -> None:
+        """Kill the running statements. Behind address translation, only their text and database identify them."""
+        for request in (request for request in list(self._requests) if request.local_port):
+            server, origin = request.server, f"port = {request.local_port}"
+            if not server.is_legacy and self.database == request.context.database:
+                origin += f" OR current_database = {string_literal(request.context.database)}"
+            with suppress(ClickHouseError):
+                text = string_literal(next_statement(request.text)[0][:_MATCHED_CHARACTERS])
+                server.query(
+                    f"KILL QUERY WHERE ({origin}) AND position(query, {text}) > 0 AND query NOT LIKE 'KILL %'"
+                )
+
     def close(self) -> None:
         """No statement is admitted after this."""
         self.is_closed = True
         with suppress(ClickHouseError):
             with self._lock:
                 self.lag.release()
+            self.cancel()
             self.end()
             self._loop.call_soon_threadsafe(self._loop.stop)
             self._thread.join()
@@ -149,6 +166,9 @@ class Trial:
                 move_on(self.replicas, self.conditions.routing)
         return chosen
 
+    def existing(self, server: Server, database: str) -> str:
+        return "system" if database == self.database and self.lacks_database.get(server) else database
+
     def native_port(self, server: Server) -> int:
         return self._native_port(server)
 
@@ -158,7 +178,7 @@ class Trial:
 
     def serve(self, request: Request) -> None:
         with self._idle:
-            self._requests += 1
+            self._requests.add(request)
         try:
             if self.is_closed:
                 request.fail(ConnectionDropped("The run has ended"))
@@ -166,7 +186,7 @@ class Trial:
                 self._execute(self, request)
         finally:
             with self._idle:
-                self._requests -= 1
+                self._requests.remove(request)
                 self._idle.notify_all()
 
     def lost_track(self, reason: str) -> None:

@@ -15,7 +15,7 @@ from clickhouse_driver import Client, errors
 from clickhouse_sim.cli.main import main
 from clickhouse_sim.verify.options import BadOptions
 from replica.api.errors import AccessDenied
-from tests.clickhouse_sim.verify.programs import PRELUDE
+from tests.clickhouse_sim.verify.programs import PRELUDE, finding
 from tests.clickhouse_sim.verify.server.support import CLIENTS, PLAIN, started
 from tests.support.clickhouse_18 import PASSWORD, url_of
 
@@ -164,6 +164,30 @@ def test_a_reset_removes_tables_znodes_and_sessions(servers):
     assert servers.servers[0].children("/own") == []
 
 
+def test_a_table_that_takes_an_owned_name_is_kept(servers):
+    schema = f"{PLAIN} CREATE TABLE gone AS events; DROP TABLE gone; CREATE TABLE altered AS events"
+    with started(servers.urls[:1], schema, "prod") as run:
+        run.proxy.query("ALTER TABLE altered ADD COLUMN more UInt8")
+        servers.sql("DROP TABLE prod.events")
+        for name in ("events", "gone"):
+            servers.sql(f"CREATE TABLE prod.{name} ENGINE = Log AS SELECT 1 AS mine")
+            with pytest.raises(AccessDenied, match="did not create"):
+                run.proxy.query(f"TRUNCATE TABLE {name}")
+    assert servers.sql("SHOW TABLES FROM prod") == ["events", "gone"]
+
+
+def test_the_program_can_recreate_its_database_and_alter_replicas(servers):
+    with started(servers.urls, f"DROP DATABASE IF EXISTS own; CREATE DATABASE own; {OWN}", "own") as run:
+        run.proxy.query("ALTER TABLE events ADD COLUMN more UInt8")
+        assert list(run.finish().tables.contents["own.events"].copies) == ["r1", "r2"]
+
+
+def test_a_statement_that_never_ends_is_cancelled(verify, real):
+    program = "sql('INSERT INTO events (id) SELECT sleep(0.1) FROM system.numbers SETTINGS max_block_size = 1')"
+    assert finding(verify(f"{real.one} --timeout 1", program, PLAIN)) == ("inconclusive", "timeout")
+    assert real.sql("SELECT count() FROM system.processes") == ["1"]
+
+
 def test_two_verifications_share_a_server(real):
     with started(real.urls, OWN, "first") as first:
         first.proxy.query("INSERT INTO events VALUES (1, 'a')")
@@ -270,7 +294,7 @@ def test_the_password_reaches_only_the_environment(verify, real, real_pair, tmp_
     monkeypatch.setitem(os.environ, "CLICKHOUSE_PASSWORD", PASSWORD if account == "loader@" else "overridden")
     program = """
 user, key = os.environ["CLICKHOUSE_USER"], os.environ["CLICKHOUSE_PASSWORD"]
-print(key, urlencode({"key": key}))
+print(key, urlencode({"key": key}), urlencode({"key": key}, safe="/"))
 run(f"SELECT '{key}'")
 try: put('events', 1, send=once, **dict([("user", user), ("password", key)]))
 except OSError: pass
@@ -281,4 +305,5 @@ except OSError: pass
     assert f"--against '{url_of(real_pair[0], 'loader@')}'" in result.stdout
     for text in (result.output, (tmp_path / "html").read_text(), (tmp_path / "xml").read_text()):
         assert PASSWORD not in text
+        assert quote(PASSWORD) not in text
         assert quote(PASSWORD, safe="") not in text

@@ -9,14 +9,16 @@ import socket
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
+from pathlib import PurePosixPath
 
 import psutil
 
+from clickhouse_sim.access.redaction import hide
 from clickhouse_sim.sql.references import TableName
-from clickhouse_sim.terminal.interrupts import interrupt_deferred
 from clickhouse_sim.verify.backends.rows import quoted
 from clickhouse_sim.verify.backends.server.connection import CATALOGS, Server, literals
 from clickhouse_sim.verify.backends.server.ownership.ledger import PREFIX, Claim, Ledger, Object, table_claim
+from clickhouse_sim.verify.backends.server.ownership.replication import is_in_use
 from clickhouse_sim.verify.options import BadOptions, Options, without_password
 from replica.api.errors import AccessDenied, ClickHouseError, NetworkError, SqlSyntaxError
 from replica.protocol.quoting import backquote
@@ -44,7 +46,7 @@ def reserved(options: Options) -> Iterator[list[Ledger]]:
             with explained(ledger.server, options):
                 _check_unlocked(ledger, options)  # two URLs may lead to one server
                 ledger.lock()
-                stack.callback(_close, ledger, options)
+                stack.enter_context(_closing(ledger, options))
                 ledger.open(_owner(os.getpid()))
                 _check_unused(ledger, options.database)  # another verification may have started meanwhile
                 _rehearse(ledger, options.database)
@@ -53,7 +55,7 @@ def reserved(options: Options) -> Iterator[list[Ledger]]:
 
 def clean_up(options: Options) -> Iterator[str]:
     """Remove what a killed verification has left, and yield a line for each step. Raises BadOptions."""
-    for ledger in _ledgers(options):
+    for ledger in (ledgers := _ledgers(options)):
         with explained(server := ledger.server, options):
             if ledger.table.database not in (databases := _databases(server)):
                 others = [name.removeprefix(PREFIX)[1:] for name in databases if name.startswith(PREFIX)]
@@ -66,6 +68,10 @@ def clean_up(options: Options) -> Iterator[str]:
             ledger.close()
             yield from (f"{server.url}: {sql}" for sql in statements)
             yield from (f"{server.url}: kept {name}, which is not in the ledger" for name in sorted(ledger.others))
+    with explained(server, options):
+        for path in sorted({path for ledger in ledgers for path in ledger.names(Object.PATH)}):
+            if is_in_use(PurePosixPath(path), server):
+                yield f"ZooKeeper still has {path}. If no server has a table there, use SYSTEM DROP REPLICA"
 
 
 @contextmanager
@@ -87,9 +93,11 @@ def explained(server: Server, options: Options) -> Iterator[None]:
 
 def _ledgers(options: Options) -> list[Ledger]:
     if not re.fullmatch(r"[\w-]{0,100}", options.database, re.ASCII) or options.database.startswith(PREFIX):
-        raise BadOptions("--database takes up to 100 letters, digits, hyphens and underscores, such as verify_1")
+        raise BadOptions(f"--database takes up to 100 letters, digits, - and _, and must not begin with {PREFIX}")
     servers = [Server.at(url, f"r{number}") for number, url in enumerate(options.against, start=1)]
     for server in servers:
+        if server.password not in (server.user, server.host, options.database, "default"):  # reports need these
+            hide(server.password)
         with explained(server, options):
             server.log_in()
     return [Ledger(server, options.database) for server in servers]
@@ -118,6 +126,7 @@ def _rehearse(ledger: Ledger, database: str) -> None:
             raise
     ledger.claim([table_claim(name)])
     server.query(f"CREATE TABLE {quoted(name)} (x UInt8) ENGINE = MergeTree ORDER BY x")
+    ledger.confirm([name])
     actions = ("SYSTEM START MERGES", "SYSTEM START REPLICATION QUEUES", "SYSTEM SYNC REPLICA", "OPTIMIZE TABLE")
     reads = (f"SELECT * FROM system.{table} LIMIT 0" for table in _SYSTEM_TABLES)
     for sql in (*(f"{action} {quoted(name)}" for action in actions), *reads):
@@ -156,7 +165,7 @@ def _check_unlocked(own: Ledger, options: Options) -> None:
     other = Ledger(server, options.database)
     other.load()
     _check_ended(other)
-    origin = ""
+    origin = ", which may be starting right now,"
     for owner in other.names(Object.OWNER):
         origin = f" on {owner.split()[0]}, last active at {time.ctime(other.last_write)},"
     raise BadOptions(
@@ -177,15 +186,31 @@ def _check_ended(ledger: Ledger) -> None:
                 )
 
 
-def _close(ledger: Ledger, options: Options) -> None:
+@contextmanager
+def _closing(ledger: Ledger, options: Options) -> Iterator[None]:
+    """A failure of the clean-up does not hide the usage error that preceded it."""
+    earlier = ""
     try:
-        with interrupt_deferred():
-            ledger.close()
-    except ClickHouseError as error:
-        raise BadOptions(
-            f"Cannot clean up {ledger.server.url}: {error.message} ({error.name}). When that is solved, run "
-            f"{_command(options, options.database)}"
-        ) from None
+        yield
+    except BadOptions as error:
+        earlier = f"{error}. "
+        raise
+    finally:
+        try:
+            _close_despite_signal(ledger)
+        except ClickHouseError as error:
+            raise BadOptions(
+                f"{earlier}Cannot clean up {ledger.server.url}: {error.message} ({error.name}). When that is solved, "
+                f"run {_command(options, options.database)}"
+            ) from None
+
+
+def _close_despite_signal(ledger: Ledger) -> None:
+    try:
+        ledger.close()
+    except KeyboardInterrupt:
+        ledger.close()
+        raise
 
 
 def _command(options: Options, database: str) -> str:

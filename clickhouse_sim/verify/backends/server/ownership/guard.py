@@ -39,18 +39,27 @@ class Guard:
         self._ledgers = ledgers
         self._database = database
         self.replication = Replication(ledgers)
-        self.query_ids: set[str] = set()  # those that the program has used
+        self._query_ids: set[str] = set()  # those that the program has used
 
-    def admit(self, statement: Description, own: Ledger) -> Sequence[Ledger]:
-        """Return the servers whose tables it may redefine. Raises Refusal, and other ClickHouseErrors."""
+    def admit(self, statement: Description, own: Ledger, query_id: str) -> dict[Ledger, list[TableName]]:
+        """Return the servers whose tables it may redefine, with the claimed names. Raises ClickHouseError."""
+        if statement.context.is_on("replace_running_query"):
+            self._check_queries({query_id}, own)
+        self._query_ids.add(query_id)
         self._check_expressions(statement)
         if statement.kind in (Kind.READ, Kind.SESSION):
-            return []
+            return {}
         ledgers = self.replication.members(statement.cluster, own) if statement.cluster else [own]
-        claims = [list(self._claims(statement, ledger)) for ledger in ledgers]
-        for ledger, claimed in zip(ledgers, claims, strict=True):
+        for ledger in ledgers if statement.kind in (Kind.DDL, Kind.CHANGE) else ():
+            ledger.refresh()  # another client may have replaced a table
+        claims = {ledger: list(self._claims(statement, ledger)) for ledger in ledgers}
+        for ledger, claimed in claims.items():
             ledger.claim(claimed)
-        return ledgers if statement.kind is Kind.DDL or statement.type == "Alter" else []
+        if statement.kind is not Kind.DDL and statement.type != "Alter":
+            return {}
+        return {
+            ledger: [name for name in statement.targets if table_claim(name) in claims[ledger]] for ledger in claims
+        }
 
     def _claims(self, statement: Description, ledger: Ledger) -> Iterator[Claim]:
         tree, targets = statement.tree, statement.targets
@@ -70,10 +79,12 @@ class Guard:
             if not name.table:
                 yield from self._whole_database(statement, name.database, ledger)
                 continue
-            self._check_tables([name], [ledger])
+            is_temporary = statement.type == "Create" and tree.get("is_temporary")
+            self._check_tables([] if is_temporary else [name], [ledger])
             if statement.type == "Create":
                 self._check_definition(tree, name, statement, ledger)
-            if statement.type in ("Create", "Rename") and not tree.get("is_temporary"):
+            is_altered = statement.type in ("Alter", "CreateIndex", "DropIndex") and name in ledger.tables
+            if (statement.type in ("Create", "Rename") and not is_temporary) or is_altered:
                 yield table_claim(name)
         for command in statement.alterations:
             if "FREEZE" in command["command_type"] or command.get("move_destination_type") == "SHARD":
@@ -95,7 +106,7 @@ class Guard:
         """Each table must be owned, or absent from a database in which it could be."""
         for name, ledger in ((name, ledger) for name in names for ledger in ledgers):
             self._check_scope(name.database, str(name))
-            if name not in ledger.tables:
+            if name not in ledger.tables and ledger.is_pending(name):
                 ledger.refresh()  # its CREATE may have ended late
             if table := ledger.tables.get(name):
                 self.replication.check_table(table)
@@ -157,7 +168,7 @@ class Guard:
                 raise Refusal("the query of its source is not a SELECT")
 
     def _check_external(self, what: str, name: str) -> None:
-        if name == "null":
+        if name in ("null", "numbers", "zeros", "values", "generateRandom", "merge", "view"):
             return
         if not re.fullmatch(EXTERNAL_ENGINES.pattern, name, re.IGNORECASE):
             raise Refusal(f"{what} may write to tables that this verification did not create")
@@ -186,8 +197,13 @@ class Guard:
                 raise Refusal(f"its condition lacks database = '{self._database}'")
         elif not (ids := _allowed_values(condition, "query_id", current)):
             raise Refusal("its condition lacks query_id = '…'")
-        elif ledger.server.rows(f"SELECT 1 FROM system.processes WHERE query_id IN {literals(ids - self.query_ids)}"):
-            raise Refusal("the program did not start that query")
+        else:
+            self._check_queries(ids, ledger)
+
+    def _check_queries(self, ids: set[str], ledger: Ledger) -> None:
+        unknown = ids - self._query_ids
+        if unknown and ledger.server.rows(f"SELECT 1 FROM system.processes WHERE query_id IN {literals(unknown)}"):
+            raise Refusal("it would cancel a query that the program did not start")
 
 
 def _allowed_values(condition: Node, column: str, database: str) -> set[str]:

@@ -6,7 +6,7 @@ The ledger is a table in a database of its own. Creating that database is also t
 from __future__ import annotations
 
 import secrets
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
 from enum import StrEnum
 from typing import NamedTuple
@@ -21,7 +21,7 @@ from replica.protocol.quoting import backquote, string_literal
 PREFIX = "_chsim_verify"
 
 _CLAIMS, _WAKE_UP = "claims_v1_", "wake_up"
-_PENDING, _ABSENT, _RELEASED = "", "absent", "released"
+_PENDING, _RELEASED = "", "released"
 _CREATION_SECONDS = 5  # after a crash, a table that appeared later than this after its claim is someone else's
 
 
@@ -90,6 +90,9 @@ class Ledger:
     def names(self, kind: Object) -> set[str]:
         return {claim.name for claim in self._marks if claim.kind == kind}
 
+    def is_pending(self, name: TableName) -> bool:
+        return self._marks.get(table_claim(name)) == _PENDING
+
     def claim(self, claims: Iterable[Claim]) -> None:
         """Call before a statement that may create or replace these objects, which must be absent or owned."""
         self._write(dict.fromkeys(claims, _PENDING))
@@ -97,11 +100,14 @@ class Ledger:
     def release(self, claims: Iterable[Claim]) -> None:
         self._write(dict.fromkeys(claims, _RELEASED))
 
-    def confirm(self, names: Iterable[TableName]) -> None:
-        """Call after that statement. It records which tables these names now stand for."""
+    def confirm(self, names: Collection[TableName], *, may_follow: bool = False) -> None:
+        """Record which tables that statement has left. With `may_follow`, the DDL queue may still execute it."""
+        self._apply(dict.fromkeys(map(table_claim, names), _PENDING))  # a concurrent statement may have ended first
         self.refresh()
-        marks = {table_claim(name): self.tables[name].identity if name in self.tables else _ABSENT for name in names}
-        self._write({claim: mark for claim, mark in marks.items() if self._marks.get(claim, mark) != mark})
+        marks = {
+            table_claim(name): self.tables[name].identity if name in self.tables else _RELEASED for name in names
+        }
+        self._write({} if may_follow else marks)
 
     def refresh(self) -> None:
         databases = self.names(Object.DATABASE) | {claim.database for claim in self._marks if claim.database}
@@ -113,10 +119,9 @@ class Ledger:
         claim = table_claim(table.name)
         if table.identity in self._identities:
             return True
-        if self._claimed_at is None:
-            return claim in self._marks
-        is_pending = self._marks.get(claim) == _PENDING
-        return is_pending and -1 <= table.modified - self._claimed_at[claim] <= _CREATION_SECONDS
+        if not self.is_pending(table.name):
+            return False
+        return self._claimed_at is None or -1 <= table.modified - self._claimed_at[claim] <= _CREATION_SECONDS
 
     def paths_of_others(self) -> Iterator[str]:
         for table in ledger_tables(self.server):
@@ -142,6 +147,9 @@ class Ledger:
         ]
         statements += [f"DROP FUNCTION IF EXISTS {backquote(name)}" for name in sorted(self.names(Object.FUNCTION))]
         databases = self.names(Object.DATABASE) - {kept_database, *(name.database for name in self.others)}
+        if databases:
+            with suppress(UnknownTable):  # before 24.7
+                databases -= set(self.server.column("SELECT database FROM system.detached_tables"))
         return statements + [self._drop("DATABASE", backquote(name)) for name in sorted(databases)]
 
     def own_removals(self) -> list[str]:
@@ -212,4 +220,4 @@ class Ledger:
 
     def _apply(self, marks: Mapping[Claim, str]) -> None:
         self._marks = {claim: mark for claim, mark in {**self._marks, **marks}.items() if mark != _RELEASED}
-        self._identities |= set(marks.values()) - {_PENDING, _ABSENT, _RELEASED}
+        self._identities |= set(marks.values()) - {_PENDING, _RELEASED}

@@ -64,13 +64,12 @@ class Replication:
             raise Refusal(f"the ZooKeeper path {text} has a macro that the server lacks, or does not begin with /")
         if (path := PurePosixPath(text)) in self.free_paths:
             return
-        if "{uuid}" not in text and str(path) not in ledger.names(Object.PATH):
-            # Checking again after the claim settles a race: at least one of the two sees the other.
-            self._check_unreserved(path, ledger)
-            ledger.claim([Claim(Object.PATH, str(path))])
-            self._check_unreserved(path, ledger)
-        if _is_in_use(path, ledger.server):
+        self._check_unreserved(path, ledger)
+        if is_in_use(path, ledger.server):
             raise Refusal(f"another table uses the ZooKeeper path {path}, or one above or below it. {_OWN_PATH}")
+        if "{uuid}" not in text and str(path) not in ledger.names(Object.PATH):
+            ledger.claim([Claim(Object.PATH, str(path))])
+            self._check_unreserved(path, ledger)  # in a race, at least one of the two now sees the other
         self.free_paths.add(path)
 
     def check_table(self, table: Table) -> None:
@@ -107,7 +106,7 @@ def _path_of(engine: Node, server: Server) -> str:
     return "/{uuid}"
 
 
-def _is_in_use(path: PurePosixPath, server: Server) -> bool:
+def is_in_use(path: PurePosixPath, server: Server) -> bool:
     try:
         for parent, name in zip(reversed(path.parents), path.parts[1:], strict=True):
             names = server.children(str(parent))

@@ -82,7 +82,9 @@ class HttpRequest(Request):
         known, database = self.session.context, given.get("database", "")
         self._target = self._head.target
         if not database and self.text and (handler.database or "x-clickhouse-database" in headers):
-            database = self._name_database(headers.get("x-clickhouse-database") or known.database)
+            database = self._name_database(
+                headers.get("x-clickhouse-database") or handler.existing(self.server, known.database)
+            )
         if headers.get("x-clickhouse-database", database) != database:
             raise Refusal("a request names two databases")
         values = {name.removeprefix("param_"): text for name, text in given.items() if name.startswith("param_")}
@@ -156,6 +158,7 @@ class HttpRequest(Request):
         if self.message.is_complete:
             self.before_effect()
         with closing(Wire(self.server.connect(self.server.port))) as server:
+            self.local_port = server.socket.getsockname()[1]
             first_line = b"%s %s HTTP/%s" % (self._head.method, self._target, self._head.http_version)
             for piece in chain([encoded_head(first_line, self._forwarded_headers())], replayed(self._sent)):
                 server.send(piece)

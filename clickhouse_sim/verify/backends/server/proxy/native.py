@@ -76,7 +76,7 @@ class _Connection:
 
     def serve(self, handler: Handler) -> None:
         client, upstream = self.client, self.upstream
-        self._greet(handler.database)
+        self._greet(handler.existing(self.server, handler.database))
         while client.wire.is_open:
             if _first_ready(upstream, client) is upstream:
                 if upstream.tap.varint() == ServerPacket.EXCEPTION:  # otherwise Pong
@@ -117,6 +117,7 @@ class NativeRequest(Request):
         self._client, self._upstream, self._revision = connection.client, connection.upstream, connection.revision
         self.server, self.session = connection.server, connection.session
         self._query, self._blocks, self._held = (files.enter_context(spool()) for _ in range(3))
+        self.local_port = self._upstream.wire.socket.getsockname()[1]
         tap = self._client.tap
         tap.sink = self._query.write
         query = read_query(tap, self._revision)

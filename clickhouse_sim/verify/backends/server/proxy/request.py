@@ -131,6 +131,7 @@ class Request(Client, ABC):
     query_id: str
     sample: Sample
     before_effect: Callable[[], object] = object  # `forward` calls it before the server can finish the statement
+    local_port = 0  # of its connection to the server
     has_data = False
     has_result = False
     is_streamed = False  # the HTTP status was sent before the last row
@@ -171,6 +172,9 @@ class Handler(Protocol):
 
     def route(self, server: str) -> Server:
         """Return the server of that name, or without one the choice of the load balancer."""
+
+    def existing(self, server: Server, database: str) -> str:
+        """Return the database to log in to: this one, or a read-only one while the program recreates it."""
 
     def native_port(self, server: Server) -> int:
         """Raises Refusal."""
