@@ -10,7 +10,7 @@ import os
 import re
 import shlex
 from collections.abc import Sequence
-from urllib.parse import quote, quote_plus
+from urllib.parse import quote_plus
 
 HIDDEN = "[HIDDEN]"
 
@@ -39,9 +39,20 @@ _KNOWN: set[str] = set()
 
 
 def hide(password: str) -> None:
-    """Let `redacted` replace this password from now on. A short one or a plain word must stand alone."""
-    if data := os.fsencode(password):
-        _KNOWN.update((password, repr(password)[1:-1], quote_plus(data), quote(data), quote(data, safe="")))
+    """Let `redacted` replace this password from now on, also with escapes. A word or number must stand alone."""
+    pattern = "".join(map(_spellings, password))
+    if password.isalpha() or password.isdigit():
+        pattern = rf"(?:(?<![\w./-])|(?<=\dm)|(?<=\\[nrt])){pattern}(?![\w/-]|\.\w)"  # also after a color code
+    if password:
+        _KNOWN.add(pattern)
+
+
+def _spellings(character: str) -> str:
+    if character.isascii() and character.isalnum():
+        return character
+    percent = "".join(f"%(?:25)?{byte:02x}" for byte in os.fsencode(character))
+    plain = "[ +]" if character == " " else re.escape(character)
+    return rf"(?:(?i:{percent}|\\u{ord(character):04x})|\\?{plain})"
 
 
 def redacted(text: str) -> str:
@@ -53,10 +64,7 @@ def redacted(text: str) -> str:
             text = text.replace(value, HIDDEN).replace(quote_plus(os.fsencode(value)), HIDDEN)
     for form in _FORMS:
         text = form.sub(_hidden, text)
-    for password in sorted(_KNOWN, key=len, reverse=True):
-        pattern = re.escape(password)
-        if len(password) < _SHORTEST_SOUGHT or password.isalpha():
-            pattern = rf"(?<![\w./-]){pattern}(?![\w/-]|\.\w)"
+    for pattern in sorted(_KNOWN, key=len, reverse=True):
         text = re.sub(pattern, HIDDEN, text)
     return text
 

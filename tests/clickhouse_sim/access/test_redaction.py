@@ -8,6 +8,7 @@ import sys
 import pytest
 from click.testing import CliRunner
 
+from clickhouse_sim.access import redaction
 from clickhouse_sim.access.redaction import redacted, redacted_command
 from clickhouse_sim.cli.main import main
 from clickhouse_sim.daemons.process_log import _SafeFormatter
@@ -145,3 +146,16 @@ def test_the_reports_of_verify_hide_the_password_of_the_program(tmp_path):
 )
 def test_a_command_without_a_password_is_unchanged(words):
     assert shlex.split(redacted_command(words)) == words
+
+
+@pytest.mark.parametrize(
+    ("password", "text", "expected"),
+    [
+        ("s3/cr@t", r"-ps3/cr@t s3\/cr@t s3%2fcr%2540t", "-p[HIDDEN] [HIDDEN] [HIDDEN]"),
+        ("test", "test/a.csv latest test. \x1b[31mtest", "test/a.csv latest [HIDDEN]. \x1b[31m[HIDDEN]"),
+    ],
+)
+def test_a_known_password_is_hidden_in_other_spellings(monkeypatch, password, text, expected):
+    monkeypatch.setattr(redaction, "_KNOWN", set())
+    redaction.hide(password)
+    assert redacted(text) == expected

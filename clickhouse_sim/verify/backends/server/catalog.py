@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Collection, Iterable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import cached_property
 from hashlib import sha256
@@ -13,6 +14,7 @@ from clickhouse_sim.verify.backends.rows import quoted
 from clickhouse_sim.verify.backends.server.connection import Server, literals
 from clickhouse_sim.verify.backends.server.description import destinations, tables_in
 from replica.api.commands import ColumnDefinition
+from replica.api.errors import TableIsDropped, UnknownTable
 from replica.protocol.quoting import string_literal
 from replica.sql_engine.syntax import Node, parse
 
@@ -23,6 +25,7 @@ EXTERNAL_ENGINES = re.compile(
     rf"{STREAM_ENGINES.pattern}|URL|File|S3|GCS|OSS|COSN|HDFS|AzureBlobStorage|MySQL|PostgreSQL|SQLite|MongoDB|Redis"
     r"|[OJ]DBC|(Iceberg|DeltaLake|Hudi|Paimon)\w*"
 )
+_RETRIES = 10
 
 
 @dataclass(frozen=True)
@@ -103,6 +106,13 @@ class Table:
 class Catalog(dict[TableName, Table]):
     @classmethod
     def read(cls, server: Server, databases: Collection[str]) -> Catalog:
+        for _ in range(_RETRIES):
+            with suppress(UnknownTable, TableIsDropped):  # an old release fails during a RENAME or DROP
+                return cls._read(server, databases)
+        return cls._read(server, databases)
+
+    @classmethod
+    def _read(cls, server: Server, databases: Collection[str]) -> Catalog:
         where, uuid = f"database IN {literals(databases)}", "''" if server.is_legacy else "uuid"
         rows = server.rows(
             f"SELECT database, name, engine, create_table_query, {uuid}, toUInt32(metadata_modification_time), "

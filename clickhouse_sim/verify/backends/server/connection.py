@@ -86,6 +86,10 @@ class Server:
         return f"{'https' if self.is_secure else 'http'}://{self.authority}"
 
     @property
+    def basic_account(self) -> str:
+        return base64.b64encode(f"{self.user}:{self.password}".encode(errors="surrogateescape")).decode()
+
+    @property
     def is_legacy(self) -> bool:
         """True before the Atomic database engine and DROP … SYNC."""
         return self.version < (20, 11)
@@ -122,9 +126,8 @@ class Server:
     def query(self, sql: str, **parameters: str) -> bytes:
         """Return the output. Raises ClickHouseError."""
         own = {name: "0" for name in _SWITCHED_OFF if self.settings.get(name, "0") != "0"}
-        account = base64.b64encode(f"{self.user}:{self.password}".encode(errors="surrogateescape")).decode()
         target = f"/?{urlencode({'wait_end_of_query': '1', **own, **parameters})}"
-        headers = {"Authorization": f"Basic {account}", "User-Agent": "chsim verify"}
+        headers = {"Authorization": f"Basic {self.basic_account}", "User-Agent": "chsim verify"}
         try:
             with closing(http.client.HTTPConnection(self.host, self.port)) as connection:
                 connection.sock = self.connect(self.port)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import replace
 
 from clickhouse_sim.faults.catalog import Kind
@@ -49,6 +49,7 @@ class _Execution:
         self._insert: Insert | None = None
         self._commands: list[Command] = []
         self._claimed: dict[Ledger, list[TableName]] = {}
+        self._cleanup = ExitStack()
         self._statement = trial.call(self._received)
 
     def run(self) -> None:
@@ -59,6 +60,7 @@ class _Execution:
                 self._admit()
                 error = self._with_faults() if self._has_faults else self._without_faults()
             finally:
+                self._cleanup.close()
                 self._confirm(error)
         except ClickHouseError as raised:
             error = failure = self._refused(raised) if isinstance(raised, Refusal) else raised
@@ -90,6 +92,8 @@ class _Execution:
             raise Refusal("this release ends a nested comment at another place")
         with trial.bookkeeping():
             self._claimed = trial.guard.admit(described, self._ledger, request.query_id)
+            trial.guard.running_ids.append(request.query_id)
+            self._cleanup.callback(trial.guard.running_ids.remove, request.query_id)
             self._classify()
         if self._is_recorded and statement.kind & Kind.WRITE:
             trial.listener.on_write(statement)

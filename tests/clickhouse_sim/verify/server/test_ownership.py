@@ -6,6 +6,7 @@ import signal
 import socket
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from urllib.parse import quote
 
 import pytest
@@ -13,6 +14,8 @@ from click.testing import CliRunner
 from clickhouse_driver import Client, errors
 
 from clickhouse_sim.cli.main import main
+from clickhouse_sim.sql.references import TableName
+from clickhouse_sim.verify.backends.server.ownership.ledger import Ledger, table_claim
 from clickhouse_sim.verify.options import BadOptions
 from replica.api.errors import AccessDenied
 from tests.clickhouse_sim.verify.programs import PRELUDE, finding
@@ -186,6 +189,32 @@ def test_a_statement_that_never_ends_is_cancelled(verify, real):
     program = "sql('INSERT INTO events (id) SELECT sleep(0.1) FROM system.numbers SETTINGS max_block_size = 1')"
     assert finding(verify(f"{real.one} --timeout 1", program, PLAIN)) == ("inconclusive", "timeout")
     assert real.sql("SELECT count() FROM system.processes") == ["1"]
+
+
+@pytest.mark.parametrize(("rows", "left"), [(0, []), (1, ["t"])])
+def test_after_a_kill_in_a_create_only_an_empty_table_is_dropped(real, rows, left):
+    real.sql("CREATE DATABASE prod")
+    ledger = Ledger(real.servers[0], "")
+    ledger.lock()
+    ledger.open("elsewhere 1 0")
+    ledger.claim([table_claim(TableName("prod", "t"))])
+    real.sql(f"CREATE TABLE prod.t ENGINE = Log AS SELECT * FROM system.one WHERE {rows}")
+    assert ("If so, run DROP TABLE `prod`.`t`" in clean(real.one).stdout) == bool(left)
+    assert real.sql("SHOW TABLES FROM prod") == left
+
+
+def test_the_query_of_another_client_is_not_cancelled(real):
+    endless = "SELECT sum(sleep(0.01)) FROM system.numbers"
+    with started(real.urls[:1], database="own") as run, ThreadPoolExecutor() as pool:
+        run.proxy.query("SELECT 1", query_id="job")
+        pool.submit(real.servers[0].query, endless, query_id="job", max_execution_time="60")
+        while not real.sql("SELECT 1 FROM system.processes WHERE query_id = 'job'"):
+            pass
+        with pytest.raises(AccessDenied, match="did not start"):
+            run.proxy.query("KILL QUERY WHERE query_id = 'job'")
+        with pytest.raises(AccessDenied, match="did not start"):
+            run.proxy.query("SELECT 1", query_id="job", replace_running_query="1")
+        real.sql("KILL QUERY WHERE query_id = 'job'")
 
 
 def test_two_verifications_share_a_server(real):

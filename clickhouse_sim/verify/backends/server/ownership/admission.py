@@ -60,14 +60,16 @@ def clean_up(options: Options) -> Iterator[str]:
             if ledger.table.database not in (databases := _databases(server)):
                 others = [name.removeprefix(PREFIX)[1:] for name in databases if name.startswith(PREFIX)]
                 yield f"{server.url}: nothing to remove"
-                yield from (f"{server.url}: for another verification, run {_command(options, n)}" for n in others)
+                yield from (f"{server.url}: if another one was killed, run {_command(options, n)}" for n in others)
                 continue
             ledger.load()
             _check_ended(ledger)
             statements = [*ledger.removals(), *ledger.own_removals()]
             ledger.close()
             yield from (f"{server.url}: {sql}" for sql in statements)
-            yield from (f"{server.url}: kept {name}, which is not in the ledger" for name in sorted(ledger.others))
+            for name in sorted(ledger.others):
+                doubt = f"which an unfinished statement may have made. If so, run DROP TABLE {quoted(name)}"
+                yield f"{server.url}: kept {name}, {doubt if ledger.is_pending(name) else 'which the ledger lacks'}"
     with explained(server, options):
         for path in sorted({path for ledger in ledgers for path in ledger.names(Object.PATH)}):
             if is_in_use(PurePosixPath(path), server):
@@ -98,6 +100,8 @@ def _ledgers(options: Options) -> list[Ledger]:
     for server in servers:
         if server.password not in (server.user, server.host, options.database, "default"):  # reports need these
             hide(server.password)
+        if server.password:
+            hide(server.basic_account)
         with explained(server, options):
             server.log_in()
     return [Ledger(server, options.database) for server in servers]

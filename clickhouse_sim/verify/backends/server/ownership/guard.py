@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import time
 from collections.abc import Iterable, Iterator, Sequence
 
 from clickhouse_sim.faults.catalog import Kind
@@ -24,6 +25,7 @@ from clickhouse_sim.verify.backends.server.ownership.replication import Replicat
 from replica.protocol.quoting import string_literal
 from replica.sql_engine.syntax import Node, children, settings_of, string_of, walk
 
+_TRUSTED_SECONDS = 0.5  # to list the tables before every insert would slow a loader down
 _LOCAL_DATABASES = ("Atomic", "Ordinary", "Memory")
 _HARMLESS_SYSTEM = re.compile(r"FLUSH_LOGS|FLUSH_ASYNC_INSERT_QUEUE|(CLEAR|DROP)_QUERY_CACHE")
 _TABLE_SYSTEM = re.compile(r"(START|STOP|SYNC|FLUSH|WAIT|REFRESH)_\w+|RESTART_REPLICA|RELOAD_DICTIONARY")
@@ -39,19 +41,19 @@ class Guard:
         self._ledgers = ledgers
         self._database = database
         self.replication = Replication(ledgers)
-        self._query_ids: set[str] = set()  # those that the program has used
+        self.running_ids: list[str] = []  # of the program's admitted statements that have not ended
 
     def admit(self, statement: Description, own: Ledger, query_id: str) -> dict[Ledger, list[TableName]]:
         """Return the servers whose tables it may redefine, with the claimed names. Raises ClickHouseError."""
         if statement.context.is_on("replace_running_query"):
             self._check_queries({query_id}, own)
-        self._query_ids.add(query_id)
         self._check_expressions(statement)
         if statement.kind in (Kind.READ, Kind.SESSION):
             return {}
         ledgers = self.replication.members(statement.cluster, own) if statement.cluster else [own]
-        for ledger in ledgers if statement.kind in (Kind.DDL, Kind.CHANGE) else ():
-            ledger.refresh()  # another client may have replaced a table
+        for ledger in ledgers:  # another client may have replaced a table
+            if statement.kind is not Kind.INSERT or time.monotonic() > ledger.refreshed_at + _TRUSTED_SECONDS:
+                ledger.refresh()
         claims = {ledger: list(self._claims(statement, ledger)) for ledger in ledgers}
         for ledger, claimed in claims.items():
             ledger.claim(claimed)
@@ -201,7 +203,7 @@ class Guard:
             self._check_queries(ids, ledger)
 
     def _check_queries(self, ids: set[str], ledger: Ledger) -> None:
-        unknown = ids - self._query_ids
+        unknown = ids.difference(self.running_ids)
         if unknown and ledger.server.rows(f"SELECT 1 FROM system.processes WHERE query_id IN {literals(unknown)}"):
             raise Refusal("it would cancel a query that the program did not start")
 

@@ -6,9 +6,11 @@ The ledger is a table in a database of its own. Creating that database is also t
 from __future__ import annotations
 
 import secrets
+import time
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
 from enum import StrEnum
+from functools import partial
 from typing import NamedTuple
 
 from clickhouse_sim.sql.references import TableName
@@ -22,7 +24,7 @@ PREFIX = "_chsim_verify"
 
 _CLAIMS, _WAKE_UP = "claims_v1_", "wake_up"
 _PENDING, _RELEASED = "", "released"
-_CREATION_SECONDS = 5  # after a crash, a table that appeared later than this after its claim is someone else's
+_CREATION_SECONDS = 600  # a CREATE may wait so long in the DDL queue
 
 
 class Object(StrEnum):
@@ -66,6 +68,7 @@ class Ledger:
         self._identities: set[str] = set()  # also of the tables that the program has dropped
         self._claimed_at: dict[Claim, int] | None = None  # only after `load`
         self._rows = 0
+        self.refreshed_at = 0.0
 
     def lock(self) -> None:
         """Raises DatabaseAlreadyExists if another verification has the lock."""
@@ -112,16 +115,21 @@ class Ledger:
     def refresh(self) -> None:
         databases = self.names(Object.DATABASE) | {claim.database for claim in self._marks if claim.database}
         everything = Catalog.read(self.server, databases) if databases else Catalog()
-        self.tables = everything.only(self._owns)
+        self.tables = everything.only(partial(self._owns, everything))
         self.others = everything.keys() - self.tables.keys()
+        self.refreshed_at = time.monotonic()
 
-    def _owns(self, table: Table) -> bool:
+    def _owns(self, catalog: Catalog, table: Table) -> bool:
         claim = table_claim(table.name)
         if table.identity in self._identities:
             return True
         if not self.is_pending(table.name):
             return False
-        return self._claimed_at is None or -1 <= table.modified - self._claimed_at[claim] <= _CREATION_SECONDS
+        if self._claimed_at is None:
+            return True
+        # The owner died before it saw this table, so it may be another client's. Rows are never dropped on a guess.
+        is_recent = -1 <= table.modified - self._claimed_at[claim] <= _CREATION_SECONDS
+        return is_recent and not any(stored.is_stored and stored.count() for stored in catalog.chain(table.name))
 
     def paths_of_others(self) -> Iterator[str]:
         for table in ledger_tables(self.server):
