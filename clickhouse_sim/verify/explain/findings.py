@@ -44,9 +44,9 @@ _REMOVED_ROWS = Cause(
 )
 _EQUAL_BLOCKS = Cause(
     "equal-batches",
-    "These rows are stored only if deduplication is off. Different inserts gave equal blocks, in one partition, "
-    "in the target of a view or in a flush.",
-    f"{OWN_TOKEN} If one copy is intended, state the rows with --expect.",
+    "These rows are stored only if deduplication is off. Two blocks had the same token or the same rows, perhaps "
+    "only in one partition, in the target of a view or in the flush of a Buffer table.",
+    f"{OWN_TOKEN} A token does not pass through Buffer. If one copy is intended, state the rows with --expect.",
 )
 _CHANGED_RETRY = ("changed-token", "changed-value", "changed-order", "changed-columns", "random-sharding-key")
 

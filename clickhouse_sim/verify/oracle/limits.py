@@ -111,7 +111,9 @@ def _behind_proxy(clean: Observation, options: Options) -> Iterator[str]:
     yield "no server crashes, and a statement takes all of its effect or none"
     yield "a late request ends before the program can see it in system.processes"
     if len(options.against) > 1:
-        yield "a replica that is awaited executes its whole queue of that table"
+        yield "a replica that is awaited executes its whole queue of that table, including mutations"
+        if not all(statement.is_http for statement in clean.history.statements):
+            yield "a native connection stays on its server until it closes"
     else:
         yield "there is no failover and no stale replica (repeat --against for each replica)"
     if any(contents.unmerged for contents in clean.tables.contents.values()):

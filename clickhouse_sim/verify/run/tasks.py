@@ -8,6 +8,7 @@ from itertools import combinations, pairwise
 
 from clickhouse_sim.access.redaction import redacted
 from clickhouse_sim.verify.coverage import NO_RESTART, Verdict
+from clickhouse_sim.verify.explain.confirmation import confirming_servers
 from clickhouse_sim.verify.explain.findings import cause_of
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.schedule import Injection, Schedule
@@ -154,27 +155,6 @@ class Worker:
         result.has_outwaited |= bool(seen.history.outwaited)
 
 
-def _confirming_servers(
-    options: Options, cells: Schedule, judgement: Judgement, seen: Observation
-) -> tuple[str, ...]:
-    """Return example addresses of the servers that can repeat a run of the model, or none if it needs the model."""
-    statements = seen.history.statements
-    if options.against or len(seen.topology.shards) > 1 or any(cell.fault.needs_model for cell in cells):
-        return ()
-    is_interrupted = judgement.is_due_to_lag and any(statement.is_interrupted for statement in statements)
-    if judgement.is_due_to_order or seen.conditions.mutated_part or is_interrupted:
-        return ()
-    has_local_state = any(
-        s.local_reads or s.changes_session or not all(a.paths for a in s.attempts if a.stored()) for s in statements
-    )
-    has_moved = len({statement.replica for statement in statements}) > 1
-    needs_replica = judgement.is_due_to_lag or any(statement.is_distributed_ddl for statement in statements)
-    ports = [port for port in (8123, 8124, 8125) if port != options.port]
-    return tuple(
-        f"http://localhost:{port}" for port in ports[: 2 if needs_replica or (has_moved and has_local_state) else 1]
-    )
-
-
 def run_entry(
     options: Options,
     cells: Schedule,
@@ -198,7 +178,7 @@ def run_entry(
     run = replace(run, exit_status=exit.status, program_seconds=round(exit.seconds, 3), restarts=exit.restarts)
     if judgement.passed:
         return run
-    if judgement.verdict.exit_code == 1 and (urls := _confirming_servers(options, cells, judgement, seen)):
+    if judgement.verdict.exit_code == 1 and (urls := confirming_servers(options, cells, judgement, seen)):
         run = replace(run, confirm=options.on_servers(urls).repeat_command(fault, position, statement, schedule))
     statements = tuple(statement.summary() for statement in history.statements)
     return replace(run, output=redacted(exit.output), steps=tuple(history.steps), statements=statements)

@@ -30,6 +30,7 @@ from clickhouse_sim.verify.history.statements import History
 from clickhouse_sim.verify.history.tables import Stated, Tables
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.plan.places import Places
+from clickhouse_sim.verify.report import Cause
 from replica.api.errors import ClickHouseError, SqlSyntaxError
 from replica.protocol.quoting import backquote
 
@@ -120,6 +121,9 @@ class ServerBackend:
                 seen = self._settled(seen, first)
         except ClickHouseError as error:
             trial.problem = trial.problem or f"{error.message} ({error.name})"
+        if trial.problem and exit.status is None and not trial.unfollowed:
+            why = f"The program ran out of time, and a server did not finish its work: {trial.problem}."
+            trial.unfollowed = Cause("not-settled", why, "See the server's log.")
         if trial.history.last_refusal() in WRONG_ACCOUNT:
             seen = replace(seen, advice="Let the program log in with CLICKHOUSE_USER and CLICKHOUSE_PASSWORD.")
         seen = replace(seen, problem=trial.problem, unfollowed=trial.unfollowed)

@@ -217,7 +217,7 @@ class _Execution:
                 raise ConnectionDropped("The run has ended")
             if trial.lag.is_visible:
                 trial.snapshots.expire()
-            trial.lag.reading(statement, self._read)
+            trial.lag.reading(statement, described, self._read)
             trial.lag.writing(statement, described, self._written)
         with self._measured(), self._watched():
             try:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import time
 from collections import Counter
 from collections.abc import Iterable, Sequence
@@ -38,13 +39,14 @@ class Lag:
         self._missing: dict[_Copy, list[Statement]] = {}
         self._stopped: set[_Copy] = set()
         self._mutated: set[str] = set()
+        self._mutations: set[Statement] = set()
         self._polls: dict[str, Outage] = {}  # by shape, since the last write
         self._rounds: Counter[str] = Counter()
 
     def begin(self) -> None:
         self.is_visible = self.staleness is not Staleness.NONE
 
-    def reading(self, statement: Statement, tables: Sequence[Table]) -> None:
+    def reading(self, statement: Statement, described: Description, tables: Sequence[Table]) -> None:
         """Mark a stale read, unless the replica must be current or the program has been polling it."""
         if not self.is_visible:
             self.catch_up(None if statement.inspects else self._copies_on(statement.replica))
@@ -54,11 +56,22 @@ class Lag:
         if not patience.fails_attempt() or (statement.inspects and patience.failed > 1):
             self._polls[statement.shape] = self._new_patience()
             self._rounds[statement.shape] += 1
-            is_first = self._rounds[statement.shape] == 1
-            self.catch_up(self._copies_on(statement.replica) if is_first else None)
+            is_in_vain = self._rounds[statement.shape] > (patience.attempts if statement.inspects else 1)
+            self.catch_up(None if is_in_vain else self._asked_about(statement, described, tables))
         for table in self.replicas_of(tables) if statement.has_subquery else tables:
             if missing := self._missing.get(_copy(table)):
                 statement.stale[str(table.name)] = list(missing)
+
+    def _asked_about(self, poll: Statement, described: Description, read: Sequence[Table]) -> list[Table]:
+        """Return the copies that a poll reads or names, or all on its server if there are none."""
+        words = set(re.findall(r"\w+", " ".join([poll.sql, *described.context.parameters.values()])))
+        own = self._copies_on(poll.replica)
+        tables = [table for table in own if table in read or table.name.table in words] or own
+        if "clusterAllReplicas" in words:
+            tables = self.replicas_of(tables)
+        if poll.inspects == {"mutations"}:
+            return [table for table in tables if self._mutations.intersection(self._missing.get(_copy(table), ()))]
+        return [] if poll.inspects == {"distribution_queue"} else tables
 
     def writing(self, statement: Statement, described: Description, tables: Sequence[Table]) -> None:
         """Call before any statement that changes these tables or waits for them."""
@@ -78,6 +91,8 @@ class Lag:
                 self._hold(replica, statement)
             if described.type in ("Alter", "Delete", "Update"):
                 self._mutated.add(_copy(table)[1])
+            if _is_mutation(described):
+                self._mutations.add(statement)
 
     def ended(self, statement: Statement) -> None:
         if statement.kind & Kind.WRITE and not statement.error:  # a program that makes progress is not waiting
@@ -175,16 +190,20 @@ def _switch(action: str, table: Table) -> None:
     table.server.query(f"SYSTEM {action} {'REPLICATION QUEUES' if table.path else 'MERGES'} {quoted(table.name)}")
 
 
+def _is_mutation(statement: Description) -> bool:
+    types = [command["command_type"] for command in statement.alterations] or [statement.type.upper()]
+    return all(name.startswith(_MUTATIONS) for name in types)
+
+
 def _awaited(statement: Description, replicas: int) -> int:
     """Return how many replicas must have a statement's effect before it ends."""
     settings = statement.context.effective_settings
     if statement.kind is Kind.INSERT:
         quorum = settings.get("insert_quorum", "0")
         return int(quorum) if quorum.isdecimal() else replicas // 2 + 1
-    types = [command["command_type"] for command in statement.alterations]
     if statement.type in ("Delete", "Update"):
         level = settings.get("lightweight_deletes_sync", "2")
-    elif types and all(name.startswith(_MUTATIONS) for name in types):
+    elif _is_mutation(statement):
         level = settings.get("mutations_sync", "0")
     else:
         alias = "replication_alter_partitions_sync"

@@ -75,6 +75,24 @@ def test_a_copy_after_a_failover_needs_a_sync(verify, real, sync, expected):
     assert finding(verify(f"{real.both} --schedule lost-request@statement:3", program, STAGING)) == expected
 
 
+@pytest.mark.parametrize(("table", "expected"), [("events", ("lost", "stale-read")), ("stage", PASSED)])
+def test_a_poll_waits_only_for_its_table(verify, real, table, expected):
+    program = f"""
+put('stage', 1)
+os.environ["CLICKHOUSE_URL"] = os.environ["CLICKHOUSE_URLS"].split(",")[1]
+for _ in 1, 2: run("SELECT queue_size FROM system.replicas WHERE table = '{table}'")
+run({COPY})
+"""
+    assert finding(verify(f"{real.both} --faults lag", HTTP + program, STAGING)) == expected
+
+
+@pytest.mark.parametrize(("between", "addresses"), [("SELECT 1", 2), ("SYSTEM SYNC REPLICA stage", 0)])
+def test_only_lag_that_servers_can_repeat_has_a_command(verify, between, addresses):
+    program = f"put('stage', 1, 2); run('ALTER TABLE stage DELETE WHERE id = 1'); run({between!r}); run({COPY})"
+    (run,) = failures(verify("--faults lag", HTTP + program, STAGING))
+    assert run["confirm"].count("--against") == addresses
+
+
 @pytest.mark.parametrize(("sync", "expected"), [(0, ("duplicated", "unfinished-mutation")), (1, PASSED)])
 def test_a_mutation_lags_on_one_server(verify, current, sync, expected):
     program = f"put('stage', 1, 2); run('ALTER TABLE stage DELETE WHERE id = 1', mutations_sync={sync}); run({COPY})"
