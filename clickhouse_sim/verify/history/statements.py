@@ -15,7 +15,7 @@ from clickhouse_sim.faults.catalog import Kind
 from clickhouse_sim.sql.script import tokens
 from clickhouse_sim.verify.history.attempts import Attempt
 from clickhouse_sim.verify.history.schedule import FileChange, Injection, Place
-from clickhouse_sim.verify.report import StatementSummary, Step
+from clickhouse_sim.verify.report import Difference, StatementSummary, Step
 from clickhouse_sim.verify.reports.excerpt import one_line
 from replica.api.commands import (
     Command,
@@ -92,6 +92,7 @@ class Statement:
     may_skip_shards: bool = False  # it is a query that does not turn that setting off
     has_subquery: bool = False  # it is a mutation that reads other tables
     is_interrupted: bool = False  # a fault ended it before the replicas had executed its change
+    copied_rows: Difference | None = None  # on real servers, each replica has stored the rows of its SELECT
     mutated_parts: int = 0  # how many parts its mutation covers, in a run with `mutated_part`
     kills: bool = False  # it is KILL QUERY
     kills_without_waiting: bool = False

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from clickhouse_sim.verify.history.observation import Observation
+from clickhouse_sim.verify.history.statements import Statement
 from clickhouse_sim.verify.history.tables import Tables
 from clickhouse_sim.verify.oracle.comparison import varying_columns
 from clickhouse_sim.verify.report import Cause, Difference
@@ -56,26 +57,29 @@ def scattered_versions(clean: Observation) -> Iterator[Cause]:
 def select_on_each_replica(clean: Observation) -> tuple[Cause, list[Difference]] | None:
     """Find a statement with ON CLUSTER whose SELECT several replicas of one table have stored."""
     for statement in clean.history.statements:
-        stored = [attempt for attempt in statement.attempts if statement.is_distributed_ddl and attempt.stored()]
-        copies = [
-            attempt
-            for attempt in stored
-            if any(first.replica < attempt.replica and first.paths & attempt.paths for first in stored)
-        ]
-        if copies:
+        if statement.is_distributed_ddl and (copies := statement.copied_rows or _copies_of_select(statement)):
             why = (
                 f"Each replica ran the SELECT of {statement.label}, and replication then gave it the rows of the "
                 "others too."
             )
             remedy = "Create the table empty with ON CLUSTER, and fill it with one INSERT … SELECT."
-            found, extra = (sum(attempt.block.num_rows for attempt in group) for group in (stored, copies))
-            renames = (command for command in statement.commands if isinstance(command, RenameTable))
-            table = next((f"{rename.to_database}.{rename.to_table}" for rename in renames), copies[0].table)
-            columns = tuple(copies[0].block.column_names)
-            return Cause("select-on-each-replica", why, remedy), [
-                Difference(table, (), columns, found - extra, found, 0, extra)
-            ]
+            return Cause("select-on-each-replica", why, remedy), [copies]
     return None
+
+
+def _copies_of_select(statement: Statement) -> Difference | None:
+    stored = [attempt for attempt in statement.attempts if attempt.stored()]
+    copies = [
+        attempt
+        for attempt in stored
+        if any(first.replica < attempt.replica and first.paths & attempt.paths for first in stored)
+    ]
+    if not copies:
+        return None
+    found, extra = (sum(attempt.block.num_rows for attempt in group) for group in (stored, copies))
+    renames = (command for command in statement.commands if isinstance(command, RenameTable))
+    table = next((f"{rename.to_database}.{rename.to_table}" for rename in renames), copies[0].table)
+    return Difference(table, (), tuple(copies[0].block.column_names), found - extra, found, 0, extra)
 
 
 def shared_path(clean: Observation) -> tuple[Cause, list[Difference]] | None:

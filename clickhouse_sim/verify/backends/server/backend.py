@@ -150,7 +150,7 @@ class ServerBackend:
         return replace(
             seen,
             refreshable_views=[str(view.name) for view in views if "refresh_strategy" in view.tree],
-            blind_spots=() if trial.conditions.schedule else tuple(blind_spots(trial, self._initial, seen.tables)),
+            blind_spots=() if trial.conditions.schedule else tuple(blind_spots(trial, self._initial)),
             has_late_inserts=not all(statement.is_read for statement in seen.history.statements[statements:]),
         )
 

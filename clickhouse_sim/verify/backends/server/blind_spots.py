@@ -8,7 +8,6 @@ from collections.abc import Iterator, Mapping
 from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.verify.backends.server.catalog import STREAM_ENGINES, Table
 from clickhouse_sim.verify.backends.server.trial import Trial
-from clickhouse_sim.verify.history.tables import Tables
 from clickhouse_sim.verify.oracle.limits import listed
 from clickhouse_sim.verify.report import Cause
 from replica.protocol.plurals import counted
@@ -26,7 +25,7 @@ def row_counts(trial: Trial) -> Counter[TableName]:
     return counts
 
 
-def blind_spots(trial: Trial, initial: Mapping[TableName, int], stored: Tables) -> Iterator[Cause]:
+def blind_spots(trial: Trial, initial: Mapping[TableName, int]) -> Iterator[Cause]:
     """`initial` are the row counts from before the program."""
     if trial.external_writes:
         why = f"The program writes to {listed(sorted(trial.external_writes))}, whose rows verify cannot compare."
@@ -40,12 +39,6 @@ def blind_spots(trial: Trial, initial: Mapping[TableName, int], stored: Tables) 
     if others := {str(name) for ledger in trial.ledgers.values() for name in ledger.others}:
         yield Cause(_GAP, f"{listed(sorted(others))} appeared without the proxy, and was left alone.", _USE_PROXY)
     yield from _unexplained_rows(trial, initial)
-    for insert in trial.inserts:
-        if insert.described.fills_table and insert.described.cluster and len(trial.ledgers) > 1:
-            contents = stored.contents.get(insert.attempt.table)
-            if contents and "" not in contents.copies and min(contents.rows.values(), default=0) > 1:
-                why = f"Each replica ran the SELECT that filled {insert.attempt.table}, which has every row twice."
-                yield Cause(_GAP, why, "Create the table empty, and fill it with one INSERT … SELECT.")
 
 
 def _unexplained_rows(trial: Trial, initial: Mapping[TableName, int]) -> Iterator[Cause]:

@@ -20,6 +20,7 @@ from clickhouse_sim.verify.backends.server.description import describe, engines_
 from clickhouse_sim.verify.backends.server.ownership.ledger import Ledger
 from clickhouse_sim.verify.backends.stated import ONE_SELECT
 from clickhouse_sim.verify.history.tables import Contents, Roles, Rows, Tables
+from clickhouse_sim.verify.report import Difference
 from replica.api.errors import BadArguments, NotImplementedInModel
 from replica.schema import Column, TableSchema
 from replica.sql_engine.syntax import children, walk
@@ -44,6 +45,18 @@ def read_tables(ledgers: Sequence[Ledger]) -> Tables:
         in_key = (column for column in table.columns if mentions(table.partition_key, column.name))
         partition_columns[shown] = {column.name: column.default or "" for column in in_key if column.name in types}
     return Tables(contents, views, tuple(sorted(forwarding)), partition_columns)
+
+
+def copied_rows(replicas: Sequence[Table]) -> Difference | None:
+    """Take a table that CREATE … ON CLUSTER has just filled. Return its rows if it has each once per replica."""
+    if len(replicas) < 2:
+        return None
+    table, types = replicas[0], _stored_types(replicas[0])
+    rows = rows_in(table.server.query(select_values(table.name, types)), Roles())
+    if {count % len(replicas) for count in rows.values()} != {0}:
+        return None
+    expected = rows.total() // len(replicas)
+    return Difference(str(table.name), (), tuple(types), expected, rows.total(), 0, rows.total() - expected)
 
 
 def _stored_types(table: Table) -> dict[str, str]:

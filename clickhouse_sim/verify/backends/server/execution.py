@@ -16,6 +16,7 @@ from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.sql.script import StatementText, next_statement
 from clickhouse_sim.sql.statements import parse_statement
 from clickhouse_sim.verify.backends.server.catalog import PASSING_ENGINES, Catalog
+from clickhouse_sim.verify.backends.server.contents import copied_rows
 from clickhouse_sim.verify.backends.server.description import Refusal, context_after, describe, has_nested_comment
 from clickhouse_sim.verify.backends.server.inserts import Insert, switch_off_deduplication
 from clickhouse_sim.verify.backends.server.ownership.ledger import Ledger, table_claim
@@ -308,6 +309,10 @@ class _Execution:
                     ledger.confirm([name for name in names if name in ledger.tables])
         if self._insert and self._described.fills_table:
             self._insert.chain = self._insert.tables = self._ledger.tables.chain(self._described.targets[0])
+            if self._statement.is_distributed_ddl and not (error or trial.conditions.schedule):
+                with trial.bookkeeping():
+                    trial.lag.settle()
+                    self._statement.copied_rows = copied_rows(trial.lag.replicas_of(self._insert.chain[-1:]))
 
     def _store_every_block(self, ledger: Ledger, known: Catalog) -> None:
         is_empty = self._described.type == "Create" and not self._described.fills_table

@@ -208,6 +208,11 @@ def test_a_deliberate_repetition_is_no_loss(verify, current):
     assert finding(verify(f"{current.one} --schedule lost-response@insert:1", program, TABLE)) == PASSED
 
 
+def test_a_select_that_each_replica_runs_duplicates_rows(verify, current):
+    program = "sql('CREATE TABLE t ON CLUSTER default ENGINE = ReplicatedMergeTree ORDER BY x AS SELECT 1 AS x')"
+    assert finding(verify(current.both, program, "")) == ("duplicated", "select-on-each-replica")
+
+
 def test_a_direct_connection_is_a_gap(verify, real):
     program = f"{HTTP}put('events', 1); urlopen({real.servers[0].url!r}, b'INSERT INTO events (id) VALUES (2)')"
     assert finding(verify(f"{real.one} --faults lost-request", program, PLAIN)) == ("inconclusive", "outside-proxy")
