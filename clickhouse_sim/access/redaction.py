@@ -52,7 +52,7 @@ def _spellings(character: str) -> str:
         return character
     percent = "".join(f"%(?:25)?{byte:02x}" for byte in os.fsencode(character))
     plain = "[ +]" if character == " " else re.escape(character)
-    return rf"(?:(?i:{percent}|\\u{ord(character):04x})|\\?{plain})"
+    return rf"(?:(?i:{percent}|\\u{ord(character):04x}|&#?\w{{2,6}};)|\\?{plain})"
 
 
 def redacted(text: str) -> str:

@@ -20,6 +20,8 @@ def confirming_servers(options: Options, cells: Schedule, judgement: Judgement, 
     statements = seen.history.statements
     if options.against or len(seen.topology.shards) > 1 or any(cell.fault.needs_model for cell in cells):
         return ()
+    if any(hit.attempt and not hit.statement.is_insert for hit in seen.hits):
+        return ()  # a CREATE failed between its two steps
     if judgement.is_due_to_order or seen.conditions.mutated_part:
         return ()
     if judgement.is_due_to_lag and _needs_fine_lag(statements):

@@ -14,12 +14,11 @@ from clickhouse_sim.verify.backends.rows import quoted
 from clickhouse_sim.verify.backends.server.blind_spots import blind_spots, row_counts
 from clickhouse_sim.verify.backends.server.connection import Server
 from clickhouse_sim.verify.backends.server.contents import SettledServers, check_query, query_values, read_tables
-from clickhouse_sim.verify.backends.server.description import Refusal
 from clickhouse_sim.verify.backends.server.execution import execute
 from clickhouse_sim.verify.backends.server.ownership.admission import WRONG_ACCOUNT, explained, reserved
 from clickhouse_sim.verify.backends.server.ownership.guard import Guard
 from clickhouse_sim.verify.backends.server.proxy.listener import Proxy
-from clickhouse_sim.verify.backends.server.proxy.native_packets import has_table
+from clickhouse_sim.verify.backends.server.proxy.native_packets import find_native_port
 from clickhouse_sim.verify.backends.server.schema import apply_schema
 from clickhouse_sim.verify.backends.server.snapshots import count_duplicates
 from clickhouse_sim.verify.backends.server.trial import Trial
@@ -181,17 +180,6 @@ class ServerBackend:
         return met_duplicates or any(insert.is_async for insert in inserts)
 
     def _native_port(self, server: Server) -> int:
-        """A container may publish another port than the server reports, so the ledger must be found behind it."""
         if server not in self._native_ports:
-            function = "getServerPort('tcp_port_secure')" if server.is_secure else "tcpPort()"
-            try:
-                port = server.native_port or int(server.column(f"SELECT {function}")[0])
-                if not has_table(server, port, self._ledgers[self._servers.index(server)].table):
-                    raise Refusal(f"port {port} leads to another server")
-            except ClickHouseError as error:
-                raise Refusal(
-                    f"the native port of {server.url} was not found ({error.message}). Give it in --against, as in "
-                    f"'{server.url}?native_port=9000'"
-                ) from None
-            self._native_ports[server] = port
+            self._native_ports[server] = find_native_port(server, self._ledgers[self._servers.index(server)].table)
         return self._native_ports[server]

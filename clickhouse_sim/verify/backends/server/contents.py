@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import json
+import re
 from collections import Counter
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import replace
@@ -22,8 +23,11 @@ from clickhouse_sim.verify.backends.stated import ONE_SELECT
 from clickhouse_sim.verify.history.tables import Contents, Roles, Rows, Tables
 from clickhouse_sim.verify.report import Difference
 from replica.api.errors import BadArguments, NotImplementedInModel
+from replica.protocol.quoting import string_literal
 from replica.schema import Column, TableSchema
 from replica.sql_engine.syntax import children, walk
+
+_INSERT_ENTRY = re.compile(r"^source replica: (.+)\n(?:.*\n){0,4}get\n([^_]+)_", re.MULTILINE)
 
 
 def read_tables(ledgers: Sequence[Ledger]) -> Tables:
@@ -47,16 +51,20 @@ def read_tables(ledgers: Sequence[Ledger]) -> Tables:
     return Tables(contents, views, tuple(sorted(forwarding)), partition_columns)
 
 
-def copied_rows(replicas: Sequence[Table]) -> Difference | None:
-    """Take a table that CREATE … ON CLUSTER has just filled. Return its rows if it has each once per replica."""
-    if len(replicas) < 2:
+def copied_rows(table: Table) -> Difference | None:
+    """Take a table that CREATE … ON CLUSTER has just filled. Return its rows if several replicas inserted some."""
+    if not table.path:
         return None
-    table, types = replicas[0], _stored_types(replicas[0])
-    rows = rows_in(table.server.query(select_values(table.name, types)), Roles())
-    if {count % len(replicas) for count in rows.values()} != {0}:
+    log = table.server.column(
+        f"SELECT value FROM system.zookeeper WHERE path = {string_literal(table.path + '/log')}"
+    )
+    inserts = {found.groups() for found in map(_INSERT_ENTRY.search, log) if found}
+    # With deduplication, each replica may have been the first in another partition.
+    if (copies := max(Counter(partition for _, partition in inserts).values(), default=0)) < 2:
         return None
-    expected = rows.total() // len(replicas)
-    return Difference(str(table.name), (), tuple(types), expected, rows.total(), 0, rows.total() - expected)
+    rows = table.count()
+    expected = rows // copies
+    return Difference(str(table.name), (), tuple(_stored_types(table)), expected, rows, 0, rows - expected)
 
 
 def _stored_types(table: Table) -> dict[str, str]:

@@ -292,7 +292,7 @@ class _Execution:
     # --- the end -------------------------------------------------------------------------------------------------
 
     def _confirm(self, error: ClickHouseError | None) -> None:
-        trial = self._trial
+        trial, before = self._trial, self._ledger.tables
         for ledger, names in self._claimed.items():
             described, known = self._described, ledger.tables
             with trial.bookkeeping():
@@ -309,10 +309,11 @@ class _Execution:
                     ledger.confirm([name for name in names if name in ledger.tables])
         if self._insert and self._described.fills_table:
             self._insert.chain = self._insert.tables = self._ledger.tables.chain(self._described.targets[0])
-            if self._statement.is_distributed_ddl and not (error or trial.conditions.schedule):
+            is_new = self._described.targets[0] not in before or self._described.tree.get("replace_table")
+            if is_new and self._statement.is_distributed_ddl and not (error or trial.conditions.schedule):
                 with trial.bookkeeping():
                     trial.lag.settle()
-                    self._statement.copied_rows = copied_rows(trial.lag.replicas_of(self._insert.chain[-1:]))
+                    self._statement.copied_rows = next(map(copied_rows, self._insert.chain[-1:]), None)
 
     def _store_every_block(self, ledger: Ledger, known: Catalog) -> None:
         is_empty = self._described.type == "Create" and not self._described.fills_table

@@ -117,6 +117,11 @@ def test_current_clients_are_followed(current):
         assert inserted(run) == [[1], [2], [3, 4], [5]]
 
 
+def test_the_native_port_of_each_server_is_found(servers):
+    with started([servers.servers[1].url]) as run, Client("127.0.0.1", run.native_port) as native:
+        assert native.execute("SELECT substitution FROM system.macros WHERE macro = 'replica'") == [("r2",)]
+
+
 def test_both_protocols_reach_a_server_over_tls(real, tmp_path, monkeypatch):
     authority, tls, server = trustme.CA(), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), real.servers[0]
     authority.issue_cert("127.0.0.1").configure_cert(tls)

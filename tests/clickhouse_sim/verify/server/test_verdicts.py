@@ -12,8 +12,9 @@ from click.testing import CliRunner
 
 from clickhouse_sim import testing
 from clickhouse_sim.cli.main import main
+from clickhouse_sim.verify.oracle.clean_runs import judge_rows
 from tests.clickhouse_sim.verify.programs import PASSED, PRELUDE, STAGING, events, failures, finding
-from tests.clickhouse_sim.verify.server.support import CLIENTS, PLAIN, Deployment
+from tests.clickhouse_sim.verify.server.support import CLIENTS, PLAIN, Deployment, started
 from tests.support.chsim import Chsim
 
 pytestmark = pytest.mark.slow
@@ -209,8 +210,15 @@ def test_a_deliberate_repetition_is_no_loss(verify, current):
 
 
 def test_a_select_that_each_replica_runs_duplicates_rows(verify, current):
-    program = "sql('CREATE TABLE t ON CLUSTER default ENGINE = ReplicatedMergeTree ORDER BY x AS SELECT 1 AS x')"
+    program = "sql('CREATE TABLE t ON CLUSTER default ENGINE = ReplicatedMergeTree ORDER BY x AS SELECT rand() x')"
     assert finding(verify(current.both, program, "")) == ("duplicated", "select-on-each-replica")
+
+
+def test_a_select_that_the_replicas_deduplicate_is_stored_once(real):
+    engine = "ReplicatedMergeTree('/once', '{replica}') PARTITION BY x ORDER BY x"
+    with started(real.urls) as run:
+        run.proxy.query(f"CREATE TABLE t ON CLUSTER default ENGINE = {engine} AS SELECT number % 4 x FROM numbers(8)")
+        assert judge_rows(run.finish(), is_limited=False).passed
 
 
 def test_a_direct_connection_is_a_gap(verify, real):

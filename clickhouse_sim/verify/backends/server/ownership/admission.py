@@ -64,9 +64,7 @@ def clean_up(options: Options) -> Iterator[str]:
                 continue
             ledger.load()
             _check_ended(ledger)
-            statements = [*ledger.removals(), *ledger.own_removals()]
-            ledger.close()
-            yield from (f"{server.url}: {sql}" for sql in statements)
+            yield from (f"{server.url}: {sql}" for sql in ledger.close())
             for name in sorted(ledger.others):
                 doubt = f"which an unfinished statement may have made. If so, run DROP TABLE {quoted(name)}"
                 yield f"{server.url}: kept {name}, {doubt if ledger.is_pending(name) else 'which the ledger lacks'}"

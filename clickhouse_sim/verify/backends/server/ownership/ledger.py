@@ -173,20 +173,20 @@ class Ledger:
         kept = {Claim(Object.DATABASE, name) for name in (kept_database, *(table.database for table in self.others))}
         self.release(claim for claim in self._marks.keys() - kept if claim.kind not in (Object.OWNER, Object.PATH))
 
-    def close(self) -> None:
-        self._drop_objects("")
-        for sql in self.own_removals():
-            self.server.query(sql)
+    def close(self) -> list[str]:
+        """Remove everything, and return the statements that did so."""
+        return [*self._drop_objects(""), *self._drop_in_any_order(self.own_removals())]
 
-    def _drop_objects(self, kept_database: str) -> None:
+    def _drop_objects(self, kept_database: str) -> list[str]:
         self.refresh()
-        self._drop_in_any_order([sql for sql in self.removals() if not sql.startswith("DROP DATABASE")])
+        done = self._drop_in_any_order([sql for sql in self.removals() if not sql.startswith("DROP DATABASE")])
         self._finish_delayed_drops()
         self.refresh()
-        self._drop_in_any_order(self.removals(kept_database))
+        done += self._drop_in_any_order(self.removals(kept_database))
         self._identities.clear()
+        return list(dict.fromkeys(done))
 
-    def _drop_in_any_order(self, statements: list[str]) -> None:
+    def _drop_in_any_order(self, statements: list[str]) -> list[str]:
         """A table cannot be dropped before a dictionary that reads it, and the other way round."""
         errors = {}
         for sql in statements:
@@ -200,6 +200,7 @@ class Ledger:
             raise errors[statements[0]]
         if errors:
             self._drop_in_any_order(list(errors))
+        return statements
 
     def _finish_delayed_drops(self) -> None:
         """After DROP without SYNC, a table keeps its znodes for eight minutes (DatabaseCatalog.cpp)."""

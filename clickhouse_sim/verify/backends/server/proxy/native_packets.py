@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterable
-from contextlib import closing
+from collections.abc import Iterable, Iterator
+from contextlib import closing, suppress
 from dataclasses import replace
 
 from clickhouse_sim.endpoints.compressed_blocks import decompress_blocks
@@ -123,7 +123,30 @@ def read_server_hello(tap: Tap, client_revision: int) -> tuple[bytes, int]:
     return head + tap.take(), revision
 
 
-def has_table(server: Server, port: int, table: TableName) -> bool:
+def find_native_port(server: Server, ledger: TableName) -> int:
+    """A container may publish another port than the server reports, so the ledger must be behind it."""
+    reason = "the server does not report it"
+    for port in [server.native_port] if server.native_port else _reported_ports(server):
+        try:
+            if _has_table(server, port, ledger):
+                return port
+            reason = f"port {port} leads to another server"
+        except ClickHouseError as error:
+            reason = error.message
+    raise Refusal(
+        f"the native port of {server.url} was not found ({reason}). Give it in --against, as "
+        f"'{server.url}?native_port=PORT'"
+    )
+
+
+def _reported_ports(server: Server) -> Iterator[int]:
+    plain = ("DISTINCT port FROM system.clusters WHERE is_local", "tcpPort()")
+    for selected in ("getServerPort('tcp_port_secure')",) if server.is_secure else plain:
+        with suppress(ClickHouseError):  # an old release lacks the function
+            yield from map(int, server.column(f"SELECT {selected}"))
+
+
+def _has_table(server: Server, port: int, table: TableName) -> bool:
     """Ask over the native protocol. Raises ClickHouseError."""
     with closing(Wire(server.connect(port))) as wire:
         wire.socket.settimeout(_HELLO_SECONDS)
