@@ -257,7 +257,8 @@ class _Execution:
         if self._statement.is_read:
             yield
             return
-        is_measured = insert and insert.is_measurable and self._is_recorded
+        # New parts say little without the number of rows that were sent.
+        is_measured = insert and insert.is_measurable and self._is_recorded and not self._request.sample.is_large
         self._request.before_effect = trial.snapshots.wait
         with trial.snapshots.around([table for table in self._written if is_measured and table.has_parts]) as pair:
             if insert:

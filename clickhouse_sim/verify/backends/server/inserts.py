@@ -143,7 +143,10 @@ class Insert:
         outcomes = [self._outcome_in(table, is_duplicate) for table in stored]
         own = outcomes.pop(0) if stored and stored[0] in self.chain else ViewOutcome((), attempt.table)
         attempt.outcome = BlockOutcome(0, attempt.block.num_rows, own.parts, own.deduplication, views=tuple(outcomes))
-        partitions = sum(len(parts) - 1 for parts in (self.new_parts or {}).values())
+        if self.new_parts is None:
+            partitions = sum(table.partition_key not in ("", "tuple()") for table in stored)
+        else:
+            partitions = sum(len(parts) - 1 for parts in self.new_parts.values())
         attempt.points.update([(Point.BETWEEN_PARTITIONS, "")] * (partitions + self.described.fills_table))
         attempt.points.update([(Point.BETWEEN_TABLE_AND_VIEW, "")] * len(outcomes))
 

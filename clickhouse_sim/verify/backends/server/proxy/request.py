@@ -90,11 +90,15 @@ def replayed(file: IO[bytes]) -> Iterator[bytes]:
 class Sample:
     """The data of an insert, or only its hash if it is large. `unpack` gives it in the statement's format."""
 
-    def __init__(self, unpack: Callable[[bytes], bytes | None]) -> None:
+    def __init__(self, unpack: Callable[[bytes], bytes | None], announced_size: int = 0) -> None:
         self._unpack = unpack
-        self._data: bytearray | None = bytearray()
+        self._data = bytearray() if announced_size <= SAMPLE_BYTES else None
         self.hash = xxhash.xxh3_128()
         self.format = ""  # if it is not the one that the statement names
+
+    @property
+    def is_large(self) -> bool:
+        return self._data is None
 
     def add(self, piece: bytes) -> None:
         self.hash.update(piece)
