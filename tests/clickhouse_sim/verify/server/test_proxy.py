@@ -139,12 +139,16 @@ def test_both_protocols_reach_a_server_over_tls(real, tmp_path, monkeypatch):
 
 
 def test_a_client_that_cannot_be_followed_is_a_gap(real):
+    multipart = b"Content-Type: multipart/form-data; boundary=b"
+    form = b'--b\r\nContent-Disposition: form-data; name="database"\r\n\r\nown\r\n--b--\r\n'
     with started(real.urls[:1]) as run:
         for port, data in [
             (run.proxy.port, b"\x16\x03\x01 a TLS handshake"),
             (run.proxy.port, b"POST /handler HTTP/1.0\r\n\r\n"),
             (run.proxy.port, b"POST /?query=DROP+TABLE+x&query=SELECT+1 HTTP/1.0\r\n\r\n"),
             (run.proxy.port, b"POST / HTTP/1.0\r\nContent-Encoding: snappy\r\nContent-Length: 1\r\n\r\nx"),
+            (run.proxy.port, b"POST /?query=DROP+TABLE+x&a=#&database=own HTTP/1.0\r\n\r\n"),
+            (run.proxy.port, b"POST / HTTP/1.0\r\n%s\r\nContent-Length: %d\r\n\r\n%s" % (multipart, len(form), form)),
             (run.native_port, b"GET / HTTP/1.0\r\n\r\n"),
             (run.native_port, varints(0) + strings("old") + varints(1, 1, 54213) + strings("", "default", "")),
         ]:

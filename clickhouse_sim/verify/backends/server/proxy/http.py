@@ -101,6 +101,8 @@ class HttpRequest(Request):
         headers, (path, _, query_string) = self._headers, self._head.target.decode().partition("?")
         fields = parse_qsl(query_string, keep_blank_values=True, errors="surrogateescape")
         self._parameters = given = dict(fields)
+        if b"#" in self._head.target:
+            raise Refusal("a URL has a # that is not percent-encoded")
         if "transfer-encoding" in headers and "content-length" in headers:
             raise Refusal("a request has both Content-Length and Transfer-Encoding")
         self._packing = packing = (headers.get("content-encoding", ""), self._is_on("decompress"))
@@ -113,6 +115,8 @@ class HttpRequest(Request):
         self.sample = Sample(data_in, int(headers.get("content-length", 0)))
         if headers.get("content-type", "").startswith("multipart/form-data"):
             fields += form_fields(headers["content-type"], self.message.body())
+            if any(name in ("database", "session_id") and name not in given for name, _ in fields):
+                raise Refusal("a form names the database or the session, which the server takes only from the URL")
             given.update(fields)
             query = "".join(value for name, value in fields if name == "query")
         self.text, start = read_statement(query, unpacked(self._body(), *packing))
