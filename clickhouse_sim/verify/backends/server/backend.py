@@ -20,7 +20,6 @@ from clickhouse_sim.verify.backends.server.ownership.guard import Guard
 from clickhouse_sim.verify.backends.server.proxy.listener import Proxy
 from clickhouse_sim.verify.backends.server.proxy.native_packets import find_native_port
 from clickhouse_sim.verify.backends.server.schema import apply_schema
-from clickhouse_sim.verify.backends.server.snapshots import count_duplicates
 from clickhouse_sim.verify.backends.server.trial import Trial
 from clickhouse_sim.verify.backends.stated import as_usage_error, check_options, check_stated, is_reached
 from clickhouse_sim.verify.history.observation import Exit, Observation
@@ -96,7 +95,7 @@ class ServerBackend:
             self._flush()
             trial.lag.catch_up()
             self._initial = {} if trial.conditions.schedule else row_counts(trial)
-            self._duplicates = sum(map(count_duplicates, self._servers))
+            self._duplicates = trial.duplicates()
         trial.start()
 
     def catch_up(self) -> None:
@@ -169,7 +168,7 @@ class ServerBackend:
     def _conclude_inserts(self) -> bool:
         """Return True if the servers may have deduplicated any block."""
         inserts = self._trial.inserts
-        met_duplicates = sum(map(count_duplicates, self._servers)) > self._duplicates
+        met_duplicates = self._trial.duplicates() > self._duplicates
         for insert in inserts:
             insert.decode()
             insert.measure(met_duplicates)

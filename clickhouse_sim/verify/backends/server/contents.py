@@ -51,20 +51,20 @@ def read_tables(ledgers: Sequence[Ledger]) -> Tables:
     return Tables(contents, views, tuple(sorted(forwarding)), partition_columns)
 
 
-def copied_rows(table: Table) -> Difference | None:
+def copied_rows(chain: Sequence[Table], *, is_deduplicated: bool) -> Difference | None:
     """Take a table that CREATE … ON CLUSTER has just filled. Return its rows if several replicas inserted some."""
-    if not table.path:
+    if not (chain and (table := chain[-1]).path):
         return None
     log = table.server.column(
         f"SELECT value FROM system.zookeeper WHERE path = {string_literal(table.path + '/log')}"
     )
-    inserts = {found.groups() for found in map(_INSERT_ENTRY.search, log) if found}
+    inserts = {(found[1], found[2] if is_deduplicated else "") for found in map(_INSERT_ENTRY.search, log) if found}
     # With deduplication, each replica may have been the first in another partition.
     if (copies := max(Counter(partition for _, partition in inserts).values(), default=0)) < 2:
         return None
     rows = table.count()
     expected = rows // copies
-    return Difference(str(table.name), (), tuple(_stored_types(table)), expected, rows, 0, rows - expected)
+    return Difference(str(chain[0].name), (), tuple(_stored_types(table)), expected, rows, 0, rows - expected)
 
 
 def _stored_types(table: Table) -> dict[str, str]:

@@ -15,6 +15,7 @@ from clickhouse_sim.sql.query_settings import setting_type
 from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.sql.script import StatementText, next_statement
 from clickhouse_sim.sql.statements import parse_statement
+from clickhouse_sim.verify.backends.rows import quoted
 from clickhouse_sim.verify.backends.server.catalog import PASSING_ENGINES, Catalog
 from clickhouse_sim.verify.backends.server.contents import copied_rows
 from clickhouse_sim.verify.backends.server.description import Refusal, context_after, describe, has_nested_comment
@@ -27,6 +28,7 @@ from clickhouse_sim.verify.report import PROGRAM, Cause
 from replica.api.commands import Command, Question
 from replica.api.errors import ClickHouseError, NetworkError, SqlSyntaxError
 from replica.api.fault_points import ConnectionDropped, Point
+from replica.protocol.quoting import string_literal
 from replica.sql_engine.syntax import to_sql
 
 _WATCH_SECONDS = 0.1
@@ -51,6 +53,8 @@ class _Execution:
         self._commands: list[Command] = []
         self._claimed: dict[Ledger, list[TableName]] = {}
         self._cleanup = ExitStack()
+        self._is_in_ddl_queue = False
+        self._earlier_duplicates = 0
         self._statement = trial.call(self._received)
 
     def run(self) -> None:
@@ -220,12 +224,16 @@ class _Execution:
                 trial.snapshots.expire()
             trial.lag.reading(statement, described, self._read)
             trial.lag.writing(statement, described, self._written)
+            self._earlier_duplicates = trial.duplicates() if described.fills_table else 0
+        self._is_in_ddl_queue = bool(described.cluster)
         with self._measured(), self._watched():
             try:
                 error = request.forward(is_read=statement.kind is Kind.READ, holds_response=holds_response)
             except NetworkError as problem:
                 trial.problem = trial.problem or problem.message
                 raise ConnectionDropped(problem.message) from None
+            if described.cluster:
+                self._await_ddl_queue(error)
         statement.servers.update(trial.ledgers if described.cluster else [statement.replica])
         statement.has_result, statement.is_streamed = request.has_result, request.is_streamed
         statement.reads = {str(table.name) for table in self._read}
@@ -233,6 +241,17 @@ class _Execution:
         if error is None:
             self._succeeded()
         return error
+
+    def _await_ddl_queue(self, error: ClickHouseError | None) -> None:
+        """A statement must not outlive its run. The queue is executed in order, so wait for an empty one after it."""
+        described, server = self._described, self._request.server
+        has_setting = any("distributed_ddl" in text for text in (described.sql, *described.context.settings))
+        with suppress(ClickHouseError):
+            if error or has_setting or server.settings.get("distributed_ddl_task_timeout") == "0":
+                absent = quoted(replace(self._ledger.table, table="absent"))
+                sql = f"DROP TABLE IF EXISTS {absent} ON CLUSTER {string_literal(described.cluster)}"
+                server.query(sql, distributed_ddl_task_timeout="180")
+            self._is_in_ddl_queue = False
 
     def _succeeded(self) -> None:
         trial, statement, described, session = self._trial, self._statement, self._described, self._request.session
@@ -303,8 +322,7 @@ class _Execution:
                 ):  # perhaps by another client
                     ledger.release(table_claim(name) for name in names if name not in known)
                     names = [name for name in names if name in known]
-                is_awaited = not (error or any("distributed_ddl" in name for name in described.context.settings))
-                ledger.confirm(names, may_follow=bool(described.cluster) and not is_awaited)
+                ledger.confirm(names, may_follow=self._is_in_ddl_queue)
                 if not trial.conditions.deduplicates:
                     self._store_every_block(ledger, known)
                     ledger.confirm([name for name in names if name in ledger.tables])
@@ -314,7 +332,8 @@ class _Execution:
             if is_new and self._statement.is_distributed_ddl and not (error or trial.conditions.schedule):
                 with trial.bookkeeping():
                     trial.lag.settle()
-                    self._statement.copied_rows = next(map(copied_rows, self._insert.chain[-1:]), None)
+                    is_deduplicated = trial.duplicates() > self._earlier_duplicates
+                    self._statement.copied_rows = copied_rows(self._insert.chain, is_deduplicated=is_deduplicated)
 
     def _store_every_block(self, ledger: Ledger, known: Catalog) -> None:
         is_empty = self._described.type == "Create" and not self._described.fills_table

@@ -23,7 +23,7 @@ from clickhouse_sim.verify.backends.server.lag import Lag
 from clickhouse_sim.verify.backends.server.ownership.guard import Guard
 from clickhouse_sim.verify.backends.server.ownership.ledger import Ledger
 from clickhouse_sim.verify.backends.server.proxy.request import Request, Session
-from clickhouse_sim.verify.backends.server.snapshots import Snapshots
+from clickhouse_sim.verify.backends.server.snapshots import Snapshots, count_duplicates
 from clickhouse_sim.verify.history.schedule import Conditions
 from clickhouse_sim.verify.history.statements import History
 from clickhouse_sim.verify.options import Options
@@ -158,6 +158,10 @@ class Trial:
             except ClickHouseError as error:
                 self.problem = self.problem or f"{error.message} ({error.name})"
                 raise
+
+    def duplicates(self) -> int:
+        """Return the number of blocks that the servers have deduplicated since they started."""
+        return sum(count_duplicates(ledger.server) for ledger in self.ledgers.values())
 
     def route(self, server: str) -> Server:
         with self._idle:

@@ -19,6 +19,7 @@ from clickhouse_driver import Client
 from clickhouse_sim.endpoints.compressed_blocks import compress_blocks
 from clickhouse_sim.formats.native.binary import strings, varints
 from clickhouse_sim.verify.backends.server.proxy.native_packets import Tap, skip_data
+from clickhouse_sim.verify.backends.server.proxy.request import Sample
 from clickhouse_sim.verify.options import BadOptions
 from tests.clickhouse_sim.verify.server.support import started
 
@@ -176,6 +177,13 @@ def test_a_large_body_is_streamed(real):
     ):
         connection.request("POST", "/", iter(body))
         assert connection.getresponse().status == 200
+
+
+def test_the_time_in_a_gzip_header_does_not_make_another_insert():
+    samples = [Sample(bytes, is_gzip=True) for _ in range(3)]
+    for time, (sample, rows) in enumerate(zip(samples, (b"1", b"1", b"2"), strict=True)):
+        sample.add(gzip.compress(rows, mtime=time))
+    assert samples[0].hash.digest() == samples[1].hash.digest() != samples[2].hash.digest()
 
 
 def test_a_large_native_block_is_streamed():

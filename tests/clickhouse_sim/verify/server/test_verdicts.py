@@ -210,7 +210,8 @@ def test_a_deliberate_repetition_is_no_loss(verify, current):
 
 
 def test_a_select_that_each_replica_runs_duplicates_rows(verify, current):
-    program = "sql('CREATE TABLE t ON CLUSTER default ENGINE = ReplicatedMergeTree ORDER BY x AS SELECT rand() x')"
+    create = "CREATE TABLE t ON CLUSTER default ENGINE = ReplicatedMergeTree PARTITION BY x ORDER BY x"
+    program = f"sql('{create} AS SELECT rand() + sleep(0.3) x SETTINGS distributed_ddl_task_timeout = 0')"
     assert finding(verify(current.both, program, "")) == ("duplicated", "select-on-each-replica")
 
 

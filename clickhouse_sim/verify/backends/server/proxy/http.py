@@ -112,7 +112,7 @@ class HttpRequest(Request):
             plain = as_file(unpacked([body], *packing)).read(MAX_TEXT_BYTES + 1)
             return (query.encode(errors="surrogateescape") + plain)[start:] if len(plain) <= MAX_TEXT_BYTES else None
 
-        self.sample = Sample(data_in, int(headers.get("content-length", 0)))
+        self.sample = Sample(data_in, int(headers.get("content-length", 0)), packing[0].lower() == "gzip")
         if headers.get("content-type", "").startswith("multipart/form-data"):
             fields += form_fields(headers["content-type"], self.message.body())
             if any(name in ("database", "session_id") and name not in given for name, _ in fields):

@@ -90,9 +90,12 @@ def replayed(file: IO[bytes]) -> Iterator[bytes]:
 class Sample:
     """The data of an insert, or only its hash if it is large. `unpack` gives it in the statement's format."""
 
-    def __init__(self, unpack: Callable[[bytes], bytes | None], announced_size: int = 0) -> None:
+    def __init__(
+        self, unpack: Callable[[bytes], bytes | None], announced_size: int = 0, is_gzip: bool = False
+    ) -> None:
         self._unpack = unpack
         self._data = bytearray() if announced_size <= SAMPLE_BYTES else None
+        self._unhashed = 10 if is_gzip else 0  # its header has the time
         self.hash = xxhash.xxh3_128()
         self.format = ""  # if it is not the one that the statement names
 
@@ -101,7 +104,8 @@ class Sample:
         return self._data is None
 
     def add(self, piece: bytes) -> None:
-        self.hash.update(piece)
+        self.hash.update(piece[self._unhashed :])
+        self._unhashed = max(0, self._unhashed - len(piece))
         if self._data is None or len(self._data) + len(piece) > SAMPLE_BYTES:
             self._data = None
         else:
