@@ -240,6 +240,7 @@ class _Execution:
         statement.refusal = error.message if error else ""
         if error is None:
             self._succeeded()
+        self._confirm(error)  # a failover after the statement depends on its tables
         return error
 
     def _await_ddl_queue(self, error: ClickHouseError | None) -> None:
@@ -313,7 +314,8 @@ class _Execution:
 
     def _confirm(self, error: ClickHouseError | None) -> None:
         trial, before = self._trial, self._ledger.tables
-        for ledger, names in self._claimed.items():
+        claimed, self._claimed = self._claimed, {}
+        for ledger, names in claimed.items():
             described, known = self._described, ledger.tables
             with trial.bookkeeping():
                 is_taken = error and error.name == "TABLE_ALREADY_EXISTS" and described.type == "Create"
@@ -326,7 +328,7 @@ class _Execution:
                 if not trial.conditions.deduplicates:
                     self._store_every_block(ledger, known)
                     ledger.confirm([name for name in names if name in ledger.tables])
-        if self._insert and self._described.fills_table:
+        if claimed and self._insert and self._described.fills_table:
             self._insert.chain = self._insert.tables = self._ledger.tables.chain(self._described.targets[0])
             is_new = self._described.targets[0] not in before or self._described.tree.get("replace_table")
             if is_new and self._statement.is_distributed_ddl and not (error or trial.conditions.schedule):

@@ -222,6 +222,13 @@ def test_a_select_that_the_replicas_deduplicate_is_stored_once(real):
         assert judge_rows(run.finish(), is_limited=False).passed
 
 
+def test_the_first_create_is_failed_over(verify, real):
+    create = "CREATE TABLE t ON CLUSTER default (x UInt8) ENGINE = ReplicatedMergeTree('/t', '{replica}') ORDER BY x"
+    program = f"try: sql({create!r})\nexcept OSError: sql('SELECT 1')\nelse: sql('INSERT INTO t VALUES (1)')"
+    (run,) = failures(verify(f"{real.both} --schedule lost-response@statement:1", program, ""))
+    assert [statement["replica"] for statement in run["statements"]] == ["r1", "r2"]
+
+
 def test_a_direct_connection_is_a_gap(verify, real):
     program = f"{HTTP}put('events', 1); urlopen({real.servers[0].url!r}, b'INSERT INTO events (id) VALUES (2)')"
     assert finding(verify(f"{real.one} --faults lost-request", program, PLAIN)) == ("inconclusive", "outside-proxy")
