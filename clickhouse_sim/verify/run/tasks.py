@@ -8,7 +8,6 @@ from itertools import combinations, pairwise
 
 from clickhouse_sim.access.redaction import redacted
 from clickhouse_sim.verify.coverage import NO_RESTART, Verdict
-from clickhouse_sim.verify.explain.confirmation import confirming_servers
 from clickhouse_sim.verify.explain.findings import cause_of
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.schedule import Injection, Schedule
@@ -16,6 +15,7 @@ from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.oracle.judgement import NOT_FIRED, Judgement
 from clickhouse_sim.verify.plan.sweeps import Decision, Tried, cover, unmasked
 from clickhouse_sim.verify.report import SEVERAL, Cause, Run
+from clickhouse_sim.verify.run.confirmation import confirming_servers
 from clickhouse_sim.verify.run.experiment import Experiment, Patience
 
 _UNFINISHED = ("gave-up", "restart-failed", "timeout", "not-fired")

@@ -1,4 +1,4 @@
-"""`scripts/compare-backends`: verify the loaders in `cases/` on the model and on real servers, cell by cell."""
+"""`scripts/compare-backends`: verify the cases in `loaders/` on the model and on real servers, cell by cell."""
 
 import math
 import sys
@@ -16,7 +16,7 @@ from clickhouse_sim.verify import verification
 from clickhouse_sim.verify.options import Options
 from tests.support.clickhouse_18 import replicas, url_of
 
-FOLDER = Path(__file__).with_name("cases")
+FOLDER = Path(__file__).with_name("loaders")
 STAGING = ("delete_by_subquery", "exchange_retry", "ignored_replace_error", "stage_insert_select")
 SCHEMAS = dict.fromkeys(STAGING, "staging") | {
     "copy_unsynced": "staging",
