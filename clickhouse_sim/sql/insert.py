@@ -116,7 +116,7 @@ def parse_insert(tree: Node, context: Context, data: str | None = None) -> Inser
     refuse_duplicates(columns)
     head = (*context.table_of(tree), columns)
     if "select" in tree:
-        options = replace(options, row_source=_row_source(tree["select"]))
+        options = replace(options, row_source=row_source(tree["select"]))
         structure = _take_input(tree)
         rows = InsertFormat(INPUT.database, INPUT.table, (), tree.get("format", ""), options, data, context=context)
         given = None if structure is None else (rows, structure)
@@ -168,7 +168,7 @@ def _take_input(tree: Node) -> TableSchema | None:
     return None
 
 
-def _row_source(select: Node) -> RowSource:
+def row_source(select: Node) -> RowSource:
     """Only ORDER BY ALL makes a retry return the same rows in the same order (InterpreterInsertQuery.cpp)."""
-    is_stable = [each.get("order_by_all") for each in children(select, "list_of_selects")] == [True]
+    is_stable = [branch.get("order_by_all") for branch in children(select, "list_of_selects")] == [True]
     return RowSource.STABLE_SELECT if is_stable else RowSource.UNSTABLE_SELECT

@@ -176,7 +176,7 @@ class Report:
     sent: list[StatementSummary] = field(default_factory=list)
     stated: list[str] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
-    against: list[str] = field(default_factory=list)  # the real servers, without credentials
+    against: list[str] = field(default_factory=list)  # the real servers, without passwords
 
     @property
     def verdict(self) -> Verdict:

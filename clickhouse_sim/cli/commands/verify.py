@@ -388,7 +388,7 @@ def verify(context: click.Context, /, output: str, junit: Path | None, html: Pat
 )
 @click.option("--database", default="", metavar="NAME", help="The --database of that verification.")
 def verify_clean(against: tuple[str, ...], database: str) -> None:
-    """Remove what a killed verify --against has left on its servers.
+    """Remove what a killed verify --against has left.
 
     \b
     chsim verify-clean --against http://localhost:8123

@@ -218,7 +218,8 @@ def _deduplication_off(seen: Observation, target: Attempt, retry: Attempt, table
 def _how_to_deduplicate(retry: Attempt, *, in_view: bool, is_replicated: bool) -> str:
     if retry.is_buffered:
         return (
-            "Insert directly into a table that deduplicates. For small batches, use async_insert instead of Buffer."
+            "Insert directly into a table that deduplicates. For small batches, use async_insert instead of Buffer, "
+            "with async_insert_deduplicate = 1 and wait_for_async_insert = 1."
         )
     options, is_async = retry.options, (Point.BEFORE_ASYNC_FLUSH, "") in retry.points
     if deduplication_of(options, is_async=is_async).enabled:

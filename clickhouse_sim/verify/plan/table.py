@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import random
-import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
@@ -91,7 +90,8 @@ class Plan:
         if fault.effect is Effect.LAG and len(self._options.against) == 1:
             if any(isinstance(command, Mutate) for command in self._clean.commands()):
                 return True
-            if fault.name in self._options.faults or fault.name in re.findall(r"[\w-]+", self._options.schedule):
+            schedule = parse_schedule(self._options.schedule) if self._options.schedule else ()
+            if fault.name in self._options.faults or any(injection.is_lag for injection in schedule):
                 raise BadOptions("The fault lag needs a replica: repeat --against for each, or omit the fault")
             return False
         return not (self._options.against and fault.needs_model)

@@ -41,7 +41,7 @@ _SWITCHED_OFF = (
 
 @dataclass(eq=False)
 class Server:
-    """`version`, `database` and `settings` are set by `log_in`. `native_port` is 0 while it is unknown."""
+    """`version`, `database` and `settings` are set by `log_in`. `native_port` is 0 unless the URL gives it."""
 
     name: str
     host: str
@@ -164,7 +164,7 @@ def in_thread(query: Callable[[], T]) -> Future[T]:
     def run() -> None:
         try:
             future.set_result(query())
-        except ClickHouseError as error:
+        except Exception as error:  # the caller would otherwise wait forever
             future.set_exception(error)
 
     threading.Thread(target=run, daemon=True).start()

@@ -16,6 +16,7 @@ from dataclasses import dataclass, field, replace
 import pyarrow as pa
 
 from clickhouse_sim.formats.insert_data import read_insert_data
+from clickhouse_sim.sql.insert import row_source
 from clickhouse_sim.sql.query_settings import INSERT_SETTINGS, insert_options, setting_type
 from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.verify.backends.rows import quoted
@@ -201,8 +202,7 @@ def _options(described: Description) -> InsertOptions:
     except ClickHouseError:  # the server reports a wrong value
         options = InsertOptions(settings.get("insert_deduplication_token", ""))
     if select := described.tree.get("select"):
-        is_stable = [branch.get("order_by_all") for branch in children(select, "list_of_selects")] == [True]
-        return replace(options, row_source=RowSource.STABLE_SELECT if is_stable else RowSource.UNSTABLE_SELECT)
+        return replace(options, row_source=row_source(select))
     return options
 
 

@@ -38,7 +38,7 @@ T = TypeVar("T")
 
 _OLD_SESSION_SECONDS = 2.5  # an old release has no close_session, and checks its timeouts once a second
 _MATCHED_CHARACTERS = 2000
-_USED_SETTINGS = ("insert", "deduplicate", "_sync", "send_progress", "replace_running", "dialect")
+_USED_SETTINGS = ("insert", "deduplicate", "_sync", "send_progress", "replace_running")
 
 
 class Trial:
@@ -93,12 +93,12 @@ class Trial:
         self.external_writes.clear()
         self.is_recording = True
 
-    def end(self, seconds: float = QUERY_SECONDS) -> None:
+    def end(self) -> None:
         """End the faults, and wait for the statements that the program has abandoned. Raises ClickHouseError."""
         self.call(self.faults.end)
         with self._idle:
-            if not self._idle.wait_for(lambda: not self._requests, seconds):
-                raise TimeoutExceeded(f"A statement was still running {seconds:g} s after the program had ended")
+            if not self._idle.wait_for(lambda: not self._requests, QUERY_SECONDS):
+                raise TimeoutExceeded(f"A statement was still running {QUERY_SECONDS:g} s after the program ended")
 
     def cancel(self) -> None:
         """Kill the running statements. Behind address translation, only their text and database identify them."""

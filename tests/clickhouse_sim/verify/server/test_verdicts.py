@@ -149,7 +149,7 @@ def test_an_insert_that_nothing_waits_for_is_lost(verify, current, client):
 def test_a_buffer_table_defeats_deduplication(verify, real):
     result = verify(f"{real.one} --faults lost-response", HTTP + "put('buffer', 1, 2)", BUFFER)
     assert finding(result) == ("duplicated", "deduplication-off")
-    assert "instead of Buffer" in failures(result)[0]["cause"]["remedy"]
+    assert "instead of Buffer, with async_insert_deduplicate = 1" in failures(result)[0]["cause"]["remedy"]
 
 
 @pytest.mark.parametrize(("schema", "expected"), [(TABLE, PASSED), (PLAIN, ("duplicated", "deduplication-off"))])
@@ -232,6 +232,12 @@ def test_the_first_create_is_failed_over(verify, real):
 def test_a_direct_connection_is_a_gap(verify, real):
     program = f"{HTTP}put('events', 1); urlopen({real.servers[0].url!r}, b'INSERT INTO events (id) VALUES (2)')"
     assert finding(verify(f"{real.one} --faults lost-request", program, PLAIN)) == ("inconclusive", "outside-proxy")
+
+
+def test_a_write_to_a_file_is_a_gap(verify, real):
+    schema = f"{PLAIN}; CREATE TABLE export AS events ENGINE = File(TSV)"
+    result = verify(f"{real.one} --faults lost-request", f"{HTTP}put('events', 1); put('export', 1)", schema)
+    assert finding(result) == ("inconclusive", "outside-proxy")
 
 
 def test_an_ignored_refusal_is_a_gap(verify, real):

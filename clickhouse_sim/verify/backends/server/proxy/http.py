@@ -105,7 +105,7 @@ class HttpRequest(Request):
             raise Refusal("a URL has a # that is not percent-encoded")
         if "transfer-encoding" in headers and "content-length" in headers:
             raise Refusal("a request has both Content-Length and Transfer-Encoding")
-        self._packing = packing = (headers.get("content-encoding", ""), self._is_on("decompress"))
+        packing = (headers.get("content-encoding", ""), self._is_on("decompress"))
         query, start = f"{given['query']}\n" if given.get("query") else "", 0
 
         def data_in(body: bytes) -> bytes | None:
