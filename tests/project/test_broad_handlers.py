@@ -50,6 +50,7 @@ REVIEWED: dict[str, list[tuple[str, str]]] = {
     "clickhouse_sim/simulation/ingest/processes.py": [("run_to_the_end", "raises the group's first error")],
     "clickhouse_sim/simulation/reports/verdict.py": [("judged", "becomes a failing verdict")],
     "clickhouse_sim/simulation/world/loop.py": [("end_tasks", "on_task_error receives each error")],
+    "clickhouse_sim/verify/backends/server/connection.py": [("run", "raised in the thread that uses the result")],
 }
 
 
