@@ -200,7 +200,7 @@ def _awaited(statement: Description, replicas: int) -> int:
     settings = statement.context.effective_settings
     if statement.kind is Kind.INSERT:
         quorum = settings.get("insert_quorum", "0")
-        return int(quorum) if quorum.isdecimal() else replicas // 2 + 1
+        return replicas // 2 + 1 if quorum.lower() == "auto" else _number(quorum)
     if statement.type in ("Delete", "Update"):
         level = settings.get("lightweight_deletes_sync", "2")
     elif _is_mutation(statement):
@@ -208,6 +208,12 @@ def _awaited(statement: Description, replicas: int) -> int:
     else:
         alias = "replication_alter_partitions_sync"
         level = statement.context.settings.get(alias) or settings.get("alter_sync") or settings.get(alias, "1")
-    if level == "0":
+    if _number(level) == 0:
         return 0
-    return 1 if level == "1" and not statement.cluster else replicas
+    return 1 if _number(level) == 1 and not statement.cluster else replicas
+
+
+def _number(text: str) -> int:
+    """An old release reads the leading digits of a setting, so `False` is 0. A current one refuses other text."""
+    digits = re.match(r"\+?\d{1,20}", text)
+    return int(digits[0]) if digits else 0
