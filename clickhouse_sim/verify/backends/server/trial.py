@@ -115,10 +115,10 @@ class Trial:
     def close(self) -> None:
         """No statement is admitted after this."""
         self.is_closed = True
-        with suppress(ClickHouseError):
-            with self._lock:
-                self.lag.release()
-            self.cancel()
+        with suppress(ClickHouseError), self._lock:
+            self.lag.release()
+        self.cancel()
+        with suppress(ClickHouseError):  # a statement that is still running needs the loop and its session
             self.end()
             self._loop.call_soon_threadsafe(self._loop.stop)
             self._thread.join()

@@ -7,6 +7,7 @@ import socket
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
+from unittest.mock import Mock
 from urllib.parse import quote
 
 import pytest
@@ -15,9 +16,10 @@ from clickhouse_driver import Client, errors
 
 from clickhouse_sim.cli.main import main
 from clickhouse_sim.sql.references import TableName
+from clickhouse_sim.verify.backends.server.lag import Lag
 from clickhouse_sim.verify.backends.server.ownership.ledger import Ledger, table_claim
 from clickhouse_sim.verify.options import BadOptions
-from replica.api.errors import AccessDenied
+from replica.api.errors import AccessDenied, NetworkError
 from tests.clickhouse_sim.verify.programs import PRELUDE, finding
 from tests.clickhouse_sim.verify.server.support import CLIENTS, PLAIN, started
 from tests.support.clickhouse_18 import PASSWORD, url_of
@@ -189,6 +191,17 @@ def test_a_statement_that_never_ends_is_cancelled(verify, real):
     program = "sql('INSERT INTO events (id) SELECT sleep(0.1) FROM system.numbers SETTINGS max_block_size = 1')"
     assert finding(verify(f"{real.one} --timeout 1", program, PLAIN)) == ("inconclusive", "timeout")
     assert real.sql("SELECT count() FROM system.processes") == ["1"]
+
+
+def test_statements_are_cancelled_even_if_a_queue_cannot_be_started(real, monkeypatch):
+    endless = "SELECT sum(sleep(0.01)) FROM system.numbers"
+    with ThreadPoolExecutor() as pool, started(real.urls[:1]) as run:
+        pool.submit(run.proxy.query, endless, query_id="job", max_execution_time="30")
+        while not real.sql("SELECT 1 FROM system.processes WHERE query_id = 'job'"):
+            pass
+        monkeypatch.setattr(Lag, "release", Mock(side_effect=NetworkError("another server is down")))
+        run.backend.close()
+        assert not real.sql("SELECT 1 FROM system.processes WHERE query_id = 'job' AND NOT is_cancelled")
 
 
 @pytest.mark.parametrize(("rows", "left"), [(0, []), (1, ["t"])])
