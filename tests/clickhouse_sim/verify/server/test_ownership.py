@@ -216,6 +216,23 @@ def test_after_a_kill_in_a_create_only_an_empty_table_is_dropped(real, rows, lef
     assert real.sql("SHOW TABLES FROM prod") == left
 
 
+def test_a_blocked_clean_up_says_how_to_end_the_statement(real, tmp_path, monkeypatch):
+    launch(real, tmp_path, "os.kill(os.getppid(), 9)").wait()
+    endless = "INSERT INTO own.events (id) SELECT sleep(0.1) FROM system.numbers SETTINGS max_block_size = 1"
+    with ThreadPoolExecutor() as pool, monkeypatch.context() as patch:
+        pool.submit(real.servers[0].query, endless, query_id="job", max_execution_time="60")
+        while not real.sql("SELECT 1 FROM system.processes WHERE query_id = 'job' AND read_rows > 0"):
+            pass
+        patch.setattr("clickhouse_sim.verify.backends.server.connection.QUERY_SECONDS", 3)
+        blocked = clean(f"{real.both} --database own")
+        patch.undo()
+        real.sql("KILL QUERY WHERE query_id = 'job'")
+    while real.sql("SELECT count() FROM system.processes") != ["1"]:
+        pass
+    assert clean(f"{real.both} --database own").exit_code == 0
+    assert "KILL QUERY" in blocked.stderr
+
+
 def test_the_query_of_another_client_is_not_cancelled(real):
     endless = "SELECT sum(sleep(0.01)) FROM system.numbers"
     with started(real.urls[:1], database="own") as run, ThreadPoolExecutor() as pool:

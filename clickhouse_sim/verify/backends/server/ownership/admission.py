@@ -86,6 +86,11 @@ def explained(server: Server, options: Options) -> Iterator[None]:
         elif error.code in _NOT_ALLOWED:
             own = f"{options.database}.* and {PREFIX}_{options.database}.*, and SELECT on system.*"
             advice = f"The user {server.user} needs all privileges on {own if options.database else '*.*'}"
+        elif isinstance(error, NetworkError) and server.version:  # the address has worked before
+            advice = (
+                "If the server is running, a statement may still be using the table. Find it in system.processes, "
+                "wait for it or end it with KILL QUERY, and repeat this command"
+            )
         elif isinstance(error, NetworkError):
             advice = "Check that the server is running, and that this is the port of its HTTP interface"
         raise BadOptions(f"--against {server.url}: {error.message} ({error.name}). {advice}") from None
