@@ -83,6 +83,8 @@ class Lag:
             return
         for table in (table for table in tables if table.has_parts):
             replicas = self.replicas_of([table])
+            if table.path and table.server.version < (20, 5) and _drops_partition(described):
+                replicas.sort(key=_is_follower)  # the only leader executes it, and waits only for itself
             awaited = _awaited(described, len(replicas))
             if statement.is_insert:  # the part is committed without the queue of its own replica
                 replicas, awaited = replicas[1:], max(0, awaited - 1)
@@ -188,6 +190,15 @@ def _copy(table: Table) -> _Copy:
 
 def _switch(action: str, table: Table) -> None:
     table.server.query(f"SYSTEM {action} {'REPLICATION QUEUES' if table.path else 'MERGES'} {quoted(table.name)}")
+
+
+def _is_follower(table: Table) -> bool:
+    return table.server.column(f"SELECT is_leader FROM system.replicas WHERE {table.condition}") == ["0"]
+
+
+def _drops_partition(statement: Description) -> bool:
+    """DETACH has the same command type."""
+    return any(command["command_type"] == "DROP_PARTITION" for command in statement.alterations)
 
 
 def _is_mutation(statement: Description) -> bool:
