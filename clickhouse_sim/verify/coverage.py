@@ -25,6 +25,7 @@ GAPS = (
     "restart-failed",
     "safer-model",
     "scattered-versions",
+    "shared-flush",
     "skipped-shard",
     "timeout",
     "unchecked-total",

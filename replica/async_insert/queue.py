@@ -1,6 +1,6 @@
 """Flush asynchronous inserts on time and report the outcome of each.
 
-Each insert keeps its own token and is deduplicated separately. A crash loses the waiting rows, none of which was
+Each insert keeps its own token for the table to deduplicate by. A crash loses the waiting rows, none of which was
 reported as stored. A graceful shutdown flushes first, as with `async_insert_queue_flush_on_shutdown`.
 """
 
@@ -240,7 +240,7 @@ def _without_answer(
 
 def _answer(outcome: BlockOutcome, number: int, insert: QueuedInsert) -> BlockOutcome:
     """Return one insert's share of the outcome of its batch."""
-    if not outcome.inserts:  # a Distributed table passes the batch on as one insert
+    if not outcome.inserts:  # the batch was written or passed on as one insert
         return replace(outcome, rows=insert.block.num_rows)
     parts = outcome.inserts[number]
     rows = sum(part.rows for part in parts)

@@ -27,9 +27,11 @@ from replica.expression.engine_evaluator import looked_up
 from replica.insert.dependents import Dependent, Passage, Route, Sharded, lookups_in
 from replica.insert.memory_sink import insert_into_memory, prepare_for_views
 from replica.insert.sink import push_to_views
+from replica.metadata.releases import CURRENT
 from replica.runtime.environment import OtherTables, Snapshot, Workers
 from replica.schema import TableSchema, conform
 from replica.state.memory import MemoryTable
+from replica.state.replicated import TableState
 from replica.state.special import SpecialTable
 
 _IGNORE_DROPPED = "ignore_materialized_views_with_dropped_target_table"
@@ -38,7 +40,8 @@ _IGNORE_DROPPED = "ignore_materialized_views_with_dropped_target_table"
 class Writes:
     """Methods raise UnknownTable if a target is missing, TooDeepRecursion if views form a cycle, and as the sink."""
 
-    def __init__(self, views: Views, workers: Workers) -> None:
+    def __init__(self, views: Views, workers: Workers, release: str = CURRENT) -> None:
+        self._release = release
         self._views = views
         self._workers = workers
         self._reads = Reads(views, workers)
@@ -68,6 +71,8 @@ class Writes:
     async def insert_together(
         self, name: Name, options: InsertOptions, tokens: Sequence[SourceToken], block: pa.Table
     ) -> BlockOutcome:
+        if self.flushes_as_one(name, options):
+            return await self.insert(name, replace(options, insert_deduplication_token=tokens[0].by_user), 0, block)
         table = self._target(name, options)
         block, route = await self._forwarded(name, block, options), await self._route(name, options)
         if isinstance(table, DistributedTable):
@@ -75,6 +80,21 @@ class Writes:
         if isinstance(table, MemoryTable):
             return await insert_into_memory(table, options, tokens, block, route, is_async=True)
         return await table.insert_together(options, tokens, block, route)
+
+    def flushes_as_one(self, name: Name, options: InsertOptions) -> bool:
+        """Return True if a table stores a flush as an ordinary insert, with the token of the first one in it.
+
+        In earlier releases, only ReplicatedMergeTreeSinkWithAsyncDeduplicate has an id for each insert
+        (StorageReplicatedMergeTree.cpp, `write`).
+        """
+        if self._release == CURRENT:
+            return False
+        table = self._target(name, options)
+        if isinstance(table, DistributedTable | MemoryTable):
+            return False
+        if isinstance(self._views.get(name), CreateDistributed) or not isinstance(table.state, TableState):
+            return True
+        return not (deduplication_of(options).enabled and table.state.deduplication(options, is_async=True).enabled)
 
     async def _insert_sharded(
         self,
@@ -107,7 +127,7 @@ class Writes:
             return deduplication_of(options, is_async=True)
         if isinstance(table, MemoryTable):
             return table.deduplication
-        return table.state.deduplication(options, is_async=True)
+        return table.state.deduplication(options, is_async=not self.flushes_as_one(name, options))
 
     def _receiver(self, name: Name, options: InsertOptions) -> Table | MemoryTable | DistributedTable:
         last = self._views.written(name, options)[-1]

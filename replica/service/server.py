@@ -77,7 +77,7 @@ class Server:
         self._registry = TableRegistry(environment.query_engine)
         self._tables = self._registry.tables
         self.views = self._registry.views
-        self._writes = Writes(self.views, environment.workers)
+        self._writes = Writes(self.views, environment.workers, config.settings.clickhouse_version)
         self._async_inserts = AsyncInserts(
             environment.clock,
             self.insert_together,

@@ -21,7 +21,7 @@ from clickhouse_sim.verify.explain.statement_causes import (
 from clickhouse_sim.verify.history.attempts import Attempt
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.statements import Hit
-from clickhouse_sim.verify.oracle.dropped_inserts import OWN_TOKEN, TOKEN_FROM_INPUT, dropped_inserts
+from clickhouse_sim.verify.oracle.dropped_inserts import OWN_ID, OWN_TOKEN, TOKEN_FROM_INPUT, dropped_inserts
 from clickhouse_sim.verify.oracle.retries import repeated_inserts, retry_of
 from clickhouse_sim.verify.report import Cause
 from replica.api.commands import DeduplicateInsert, DeduplicateInsertSelect, InsertStatus, RowSource
@@ -207,9 +207,12 @@ def _deduplication_off(seen: Observation, target: Attempt, retry: Attempt, table
             remedy = _how_to_deduplicate(
                 retry, in_view=not is_own, is_replicated=bool(stored and "" not in stored.copies)
             )
+            reason = decision.removeprefix("off: ")
+            if retry.is_flushed_as_one:
+                reason = "this asynchronous insert has no id of its own, and other inserts can join its flush"
             why = (
                 f"The retry of insert {target.number} was stored again because {table} did not deduplicate it: "
-                f"{decision.removeprefix('off: ')}."
+                f"{reason}."
             )
             return Cause("deduplication-off", why, remedy)
     return None
@@ -219,16 +222,20 @@ def _how_to_deduplicate(retry: Attempt, *, in_view: bool, is_replicated: bool) -
     if retry.is_buffered:
         return (
             "Insert directly into a table that deduplicates. For small batches, use async_insert instead of Buffer, "
-            "with async_insert_deduplicate = 1 and wait_for_async_insert = 1."
+            "with async_insert_deduplicate = 1 and wait_for_async_insert = 1. Before release 26.1, that needs a "
+            "replicated table without materialized views."
         )
+    if retry.is_flushed_as_one:
+        return OWN_ID
     options, is_async = retry.options, (Point.BEFORE_ASYNC_FLUSH, "") in retry.points
     if deduplication_of(options, is_async=is_async).enabled:
         if in_view and not options.deduplicate_blocks_in_dependent_materialized_views:
             remedy = "Enable deduplicate_blocks_in_dependent_materialized_views."
             return remedy + " In 24.8 and 25.8, that needs async_insert = 0." * options.async_insert
         if is_replicated:
-            return "Set replicated_deduplication_window above 0" + ", also for async inserts" * is_async + "."
-        return "Use a replicated engine, or MergeTree with non_replicated_deduplication_window."
+            return f"Set replicated_deduplication_window above 0{', also for async inserts' if is_async else ''}."
+        remedy = "Use a replicated engine, or MergeTree with non_replicated_deduplication_window."
+        return f"{remedy} Before release 26.1, the latter needs async_insert = 0." if is_async else remedy
     if options.row_source is not RowSource.DATA:
         if options.deduplicate_insert_select is DeduplicateInsertSelect.DISABLE:
             return "Set deduplicate_insert_select = 'enable_when_possible' and an insert_deduplication_token."

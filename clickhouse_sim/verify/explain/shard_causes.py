@@ -8,6 +8,7 @@ from clickhouse_sim.faults.catalog import Effect
 from clickhouse_sim.verify.history.attempts import Attempt
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.statements import Hit, Statement
+from clickhouse_sim.verify.oracle.dropped_inserts import OWN_ID
 from clickhouse_sim.verify.oracle.shards import STABLE_KEY, by_chance
 from clickhouse_sim.verify.report import Cause, Difference
 from replica.api.commands import InsertStatus
@@ -72,16 +73,17 @@ def _is_local(statement: Statement) -> bool:
 
 
 def shared_flush(seen: Observation, tables: set[str], *, is_lost: bool = False) -> Cause | None:
-    """Explain wrong rows of asynchronous inserts that a Distributed table passed on as one."""
+    """Explain wrong rows of asynchronous inserts that a table stored or passed on as one."""
     for each in seen.attempts:
-        is_shared = each.routes and len(each.flushed_with) > 1 and (each.deduplicated() or not is_lost)
+        as_one = each.routes or each.is_flushed_as_one
+        is_shared = as_one and len(each.flushed_with) > 1 and (each.deduplicated() or not is_lost)
         if is_shared and tables & seen.tables_written([each]):
             *first, last = map(str, each.flushed_with)
             return Cause(
                 "batched-retry",
                 f"The asynchronous inserts {', '.join(first)} and {last} were flushed to {each.table} as one block, "
-                "with at most the first one's token, so the shard could not distinguish a retry from new rows.",
-                "Set async_insert = 0 for inserts into a Distributed table.",
+                "with at most the first one's token, so a retry could not be distinguished from new rows.",
+                OWN_ID if each.is_flushed_as_one else "Set async_insert = 0 for inserts into a Distributed table.",
             )
     return None
 

@@ -13,6 +13,11 @@ from replica.api.commands import InsertStatus
 OWN_TOKEN = (
     "Give each batch its own insert_deduplication_token, such as its source and offsets, and keep it on retries."
 )
+OWN_ID = (
+    "Enable async_insert_deduplicate and insert directly into a replicated table, or set async_insert = 0. Both need "
+    "insert_deduplicate = 1 and deduplication windows above 0. For MergeTree, set "
+    "non_replicated_deduplication_window."
+)
 TOKEN_FROM_INPUT = (
     "Give each batch an insert_deduplication_token that a restart computes again, such as its source and offsets, "
     "and cut the input into the same batches in every start."

@@ -22,6 +22,8 @@ def confirming_servers(options: Options, cells: Schedule, judgement: Judgement, 
         return ()
     if any(hit.attempt and not hit.statement.is_insert for hit in seen.hits):
         return ()  # a CREATE failed between its two steps
+    if seen.hits and any(attempt.is_flushed_as_one for attempt in seen.attempts):
+        return ()  # the proxy does not control which inserts share a flush
     if judgement.is_due_to_order or seen.conditions.mutated_part:
         return ()
     if judgement.is_due_to_lag and _needs_fine_lag(statements):

@@ -12,6 +12,7 @@ from click.testing import CliRunner
 
 from clickhouse_sim import testing
 from clickhouse_sim.cli.main import main
+from clickhouse_sim.verify.backends.server.connection import Server
 from clickhouse_sim.verify.oracle.clean_runs import judge_rows
 from tests.clickhouse_sim.verify.programs import PASSED, PRELUDE, STAGING, events, failures, finding
 from tests.clickhouse_sim.verify.server.support import CLIENTS, PLAIN, Deployment, started
@@ -85,6 +86,19 @@ for _ in 1, 2: run("SELECT queue_size FROM system.replicas WHERE table = '{table
 run({COPY})
 """
     assert finding(verify(f"{real.both} --faults lag", HTTP + program, STAGING)) == expected
+
+
+@pytest.mark.parametrize(("is_leader", "sync", "is_safe"), [(0, 1, False), (0, 2, True), (1, 1, True)])
+def test_an_old_release_drops_a_partition_on_its_leader(verify, real, is_leader, sync, is_safe):
+    program = f"""
+put('stage', 1, insert_quorum=2); put('events', 2)
+for os.environ["CLICKHOUSE_URL"] in os.environ["CLICKHOUSE_URLS"].split(","):
+    if run("SELECT is_leader FROM system.replicas WHERE table = 'stage'") == ["{is_leader}"]: break
+run("ALTER TABLE stage DROP PARTITION tuple()", replication_alter_partitions_sync={sync})
+run({COPY})
+"""
+    verdict, _ = finding(verify(f"{real.both} --faults lag", HTTP + program, STAGING))
+    assert verdict == ("exactly once" if is_safe else "duplicated")
 
 
 @pytest.mark.parametrize(("between", "addresses"), [("SELECT 1", 2), ("SYSTEM SYNC REPLICA stage", 0)])
@@ -227,6 +241,35 @@ def test_the_first_create_is_failed_over(verify, real):
     program = f"try: sql({create!r})\nexcept OSError: sql('SELECT 1')\nelse: sql('INSERT INTO t VALUES (1)')"
     (run,) = failures(verify(f"{real.both} --schedule lost-response@statement:1", program, ""))
     assert [statement["replica"] for statement in run["statements"]] == ["r1", "r2"]
+
+
+@pytest.mark.parametrize(
+    ("version", "schema", "settings", "is_gap"),
+    [
+        ((25, 8), TABLE, "", True),
+        ((25, 8), TABLE, "async_insert_deduplicate=1", False),
+        (
+            (25, 8),
+            f"{PLAIN[:-1]} SETTINGS non_replicated_deduplication_window = 9",
+            "async_insert_deduplicate=1",
+            True,
+        ),
+        ((25, 8), events("ReplacingMergeTree"), "", False),
+        ((25, 8), events("ReplacingMergeTree"), "insert_deduplication_token='a'", True),
+        ((26, 1), TABLE, "", False),
+    ],
+    ids=["default", "own-id", "non-replicated", "replacing", "token", "later-release"],
+)
+def test_relying_on_the_id_of_a_flush_is_a_gap(verify, current, monkeypatch, version, schema, settings, is_gap):
+    def log_in(server, original=Server.log_in):
+        original(server)
+        server.version = version
+        del server.settings["deduplicate_insert"]
+
+    monkeypatch.setattr(Server, "log_in", log_in)
+    program = f"{HTTP}put('events', 1, async_insert=1, {settings})"
+    result = verify(f"{current.one} --schedule lost-response@insert:1", program, schema)
+    assert finding(result) == (("inconclusive", "shared-flush") if is_gap else PASSED)
 
 
 def test_a_direct_connection_is_a_gap(verify, real):
