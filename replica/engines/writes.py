@@ -82,7 +82,7 @@ class Writes:
         return await table.insert_together(options, tokens, block, route)
 
     def flushes_as_one(self, name: Name, options: InsertOptions) -> bool:
-        """Return True if a table stores a flush as an ordinary insert, with the token of the first one in it.
+        """Return True if the release makes a flush one ordinary insert, with the token of the first one in it.
 
         In earlier releases, only ReplicatedMergeTreeSinkWithAsyncDeduplicate has an id for each insert
         (StorageReplicatedMergeTree.cpp, `write`).
@@ -91,7 +91,7 @@ class Writes:
             return False
         table = self._target(name, options)
         if isinstance(table, DistributedTable | MemoryTable):
-            return False
+            return isinstance(table, DistributedTable)
         if isinstance(self._views.get(name), CreateDistributed) or not isinstance(table.state, TableState):
             return True
         return not (deduplication_of(options).enabled and table.state.deduplication(options, is_async=True).enabled)

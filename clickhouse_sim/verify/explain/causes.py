@@ -182,7 +182,14 @@ def _cause_in_retry(
     if bool(target.times_at(Point.BEFORE_ASYNC_FLUSH)) != bool(retry.times_at(Point.BEFORE_ASYNC_FLUSH)):
         why = f"{equal} only one of the two was asynchronous. Earlier releases keep separate ids for those."
         return Cause("id-not-found", why, "Keep the value of async_insert on retries.")
-    if retry.replica != target.replica and not retry.paths:
+    has_moved = retry.replica != target.replica
+    if has_moved and retry.routes and retry.is_flushed_as_one and retry.options.async_insert_deduplicate:
+        why = (
+            f"{equal} reached another server. Each writes to its own shard synchronously and to the others "
+            "asynchronously, and earlier releases keep separate ids for those."
+        )
+        return Cause("id-not-found", why, "Set async_insert = 0 for inserts into a Distributed table.")
+    if has_moved and not retry.paths:
         return Cause("id-not-found", f"{equal} reached a server without its id.", "Use a replicated table.")
     return Cause(
         "id-not-found",
@@ -207,12 +214,9 @@ def _deduplication_off(seen: Observation, target: Attempt, retry: Attempt, table
             remedy = _how_to_deduplicate(
                 retry, in_view=not is_own, is_replicated=bool(stored and "" not in stored.copies)
             )
-            reason = decision.removeprefix("off: ")
-            if retry.is_flushed_as_one:
-                reason = "this asynchronous insert has no id of its own, and other inserts can join its flush"
             why = (
                 f"The retry of insert {target.number} was stored again because {table} did not deduplicate it: "
-                f"{reason}."
+                f"{decision.removeprefix('off: ')}."
             )
             return Cause("deduplication-off", why, remedy)
     return None
@@ -225,17 +229,17 @@ def _how_to_deduplicate(retry: Attempt, *, in_view: bool, is_replicated: bool) -
             "with async_insert_deduplicate = 1 and wait_for_async_insert = 1. Before release 26.1, that needs a "
             "replicated table without materialized views."
         )
-    if retry.is_flushed_as_one:
+    if retry.is_flushed_as_one and not in_view:
         return OWN_ID
-    options, is_async = retry.options, (Point.BEFORE_ASYNC_FLUSH, "") in retry.points
+    options = retry.options
+    is_async = (Point.BEFORE_ASYNC_FLUSH, "") in retry.points and not retry.is_flushed_as_one
     if deduplication_of(options, is_async=is_async).enabled:
         if in_view and not options.deduplicate_blocks_in_dependent_materialized_views:
             remedy = "Enable deduplicate_blocks_in_dependent_materialized_views."
             return remedy + " In 24.8 and 25.8, that needs async_insert = 0." * options.async_insert
         if is_replicated:
             return f"Set replicated_deduplication_window above 0{', also for async inserts' if is_async else ''}."
-        remedy = "Use a replicated engine, or MergeTree with non_replicated_deduplication_window."
-        return f"{remedy} Before release 26.1, the latter needs async_insert = 0." if is_async else remedy
+        return "Use a replicated engine, or MergeTree with non_replicated_deduplication_window."
     if options.row_source is not RowSource.DATA:
         if options.deduplicate_insert_select is DeduplicateInsertSelect.DISABLE:
             return "Set deduplicate_insert_select = 'enable_when_possible' and an insert_deduplication_token."

@@ -83,7 +83,7 @@ def shared_flush(seen: Observation, tables: set[str], *, is_lost: bool = False) 
                 "batched-retry",
                 f"The asynchronous inserts {', '.join(first)} and {last} were flushed to {each.table} as one block, "
                 "with at most the first one's token, so a retry could not be distinguished from new rows.",
-                OWN_ID if each.is_flushed_as_one else "Set async_insert = 0 for inserts into a Distributed table.",
+                "Set async_insert = 0 for inserts into a Distributed table." if each.routes else OWN_ID,
             )
     return None
 

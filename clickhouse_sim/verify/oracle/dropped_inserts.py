@@ -66,6 +66,21 @@ def dropped_inserts(seen: Observation, *, retries_expected: bool) -> Iterator[tu
         )
 
 
+def reliance_on_flush(seen: Observation) -> Cause | None:
+    """Find a retry that was recognized by the id of its whole flush, which any other insert could have joined."""
+    for attempt in (attempt for attempt in seen.attempts if attempt.is_flushed_as_one):
+        for name, _ in attempt.deduplicated():
+            table = seen.tables.contents.get(seen.tables.shown(name))
+            replaces_copies = table and table.unmerged and not (table.roles.sums or table.roles.sign)
+            if attempt.token or not replaces_copies:
+                why = (
+                    f"The rows are right, but this release deduplicated insert {attempt.number} only by the id of "
+                    "its whole flush. If another insert joins a flush, rows can be duplicated or lost."
+                )
+                return Cause("shared-flush", why, OWN_ID)
+    return None
+
+
 def unconfirmed_loss(attempts: Sequence[Attempt]) -> Cause | None:
     for each in attempts:
         if (

@@ -22,7 +22,7 @@ def confirming_servers(options: Options, cells: Schedule, judgement: Judgement, 
         return ()
     if any(hit.attempt and not hit.statement.is_insert for hit in seen.hits):
         return ()  # a CREATE failed between its two steps
-    if seen.hits and any(attempt.is_flushed_as_one for attempt in seen.attempts):
+    if any(attempt.is_flushed_as_one and len(attempt.flushed_with) > 1 for attempt in seen.attempts):
         return ()  # the proxy does not control which inserts share a flush
     if judgement.is_due_to_order or seen.conditions.mutated_part:
         return ()

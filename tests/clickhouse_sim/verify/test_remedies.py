@@ -414,10 +414,10 @@ CASES = [
     ),
     Case(
         "deduplication-off",
-        "--faults lost-response --clickhouse-version 24.8",
-        f"run({ALL}, async_insert=1)",
+        "--faults lost-response",
+        f"run({ALL}, async_insert=1, compatibility='24.8')",
         "Enable async_insert_deduplicate",
-        f"run({ALL}, async_insert=1, async_insert_deduplicate=1)",
+        f"run({ALL}, async_insert=1, compatibility='24.8', async_insert_deduplicate=1)",
     ),
     Case(
         "deduplication-off",
@@ -580,10 +580,10 @@ def kinds_in(paths):
 
 
 def test_every_cause_of_wrong_rows_has_a_case():
-    """Those of shards, results and checkpoint files have their case and remedy in files of their own."""
+    """Those of shards, results, checkpoint files and flushes have their case and remedy in files of their own."""
     kinds = kinds_in(
         [*(VERIFY / "explain").glob("*.py"), VERIFY / "oracle/dropped_inserts.py", VERIFY / "oracle/shards.py"]
     ) - {"gave-up"}
-    topics = ("shards", "results", "checkpoints")
+    topics = ("shards", "results", "checkpoints", "shared_flushes")
     elsewhere = kinds & kinds_in([ROOT / f"tests/clickhouse_sim/verify/test_{topic}.py" for topic in topics])
     assert kinds == {each.kind for each in CASES} | elsewhere

@@ -7,10 +7,12 @@ from tests.clickhouse_sim.verify.programs import PASSED, PIPELINE, events, failu
 pytestmark = pytest.mark.slow
 
 REPLICATED = events("MergeTree")
+REPLACING = events("ReplacingMergeTree")
 WINDOW = f"{REPLICATED.replace('Replicated', '')} SETTINGS non_replicated_deduplication_window = 100"
 LOCAL = REPLICATED.replace("events", "local")
-DISTRIBUTED = f"{LOCAL}; CREATE TABLE events AS local ENGINE = Distributed(default, default, local)"
+DISTRIBUTED = f"{LOCAL}; CREATE TABLE events AS local ENGINE = Distributed(default, default, local, id)"
 ASYNC = "async_insert=1, async_insert_deduplicate=1"
+TOKEN = "async_insert=1, insert_deduplication_token='a'"
 ONE_FAULT = "--replicas 1 --schedule lost-response@insert:1 --clickhouse-version"
 TOGETHER = """
 def together(*ids, token=""):
@@ -21,21 +23,30 @@ def together(*ids, token=""):
 
 
 @pytest.mark.parametrize(
-    ("schema", "settings"),
+    ("schema", "settings", "shards"),
     [
-        (WINDOW, ASYNC),
-        (WINDOW, f"{ASYNC}, insert_deduplication_token='a'"),
-        (DISTRIBUTED, ASYNC),
-        (REPLICATED, f"{ASYNC}, insert_deduplicate=0"),
+        pytest.param(REPLICATED, "async_insert=1", 1, id="default"),
+        pytest.param(WINDOW, ASYNC, 1, id="non-replicated"),
+        pytest.param(events("SummingMergeTree", "name String, n UInt8 DEFAULT 1"), "async_insert=1", 1, id="sums"),
+        pytest.param(REPLACING, TOKEN, 1, id="token"),
+        pytest.param(DISTRIBUTED, ASYNC, 1, id="distributed"),
+        pytest.param(DISTRIBUTED, TOKEN, 2, id="shards"),
     ],
-    ids=["non-replicated", "token", "distributed", "insert_deduplicate"],
 )
-def test_a_retry_cannot_rely_on_being_flushed_alone(verify, schema, settings):
-    result = verify(f"{ONE_FAULT} 25.8", f"{PIPELINE}put('events', 1, {settings})", schema)
+def test_a_retry_cannot_rely_on_being_flushed_alone(verify, schema, settings, shards):
+    result = verify(f"{ONE_FAULT} 25.8 --shards {shards}", f"{PIPELINE}put('events', 1, {settings})", schema)
+    assert finding(result) == ("inconclusive", "shared-flush")
+    assert "or set async_insert = 0" in failures(result)[0]["cause"]["remedy"]
+
+
+def test_own_ids_also_need_insert_deduplicate(verify):
+    result = verify(f"{ONE_FAULT} 25.8", f"{PIPELINE}put('events', 1, {ASYNC}, insert_deduplicate=0)", REPLICATED)
     assert finding(result) == ("duplicated", "deduplication-off")
-    (run,) = failures(result)
-    assert "or set async_insert = 0" in run["cause"]["remedy"]
-    assert not run["confirm"]
+    assert "insert_deduplicate = 1" in failures(result)[0]["cause"]["remedy"]
+
+
+def test_a_table_that_replaces_copies_needs_no_id(verify):
+    assert finding(verify(f"{ONE_FAULT} 25.8", f"{PIPELINE}put('events', 1, async_insert=1)", REPLACING)) == PASSED
 
 
 @pytest.mark.parametrize(
@@ -59,7 +70,9 @@ try: once(values('events', [1]), insert_deduplication_token={token.format(1)!r})
 except OSError: together(1, 2, token={token!r})
 else: together(2, token={token!r})
 """
-    assert finding(verify(f"{ONE_FAULT} 24.8", program, REPLICATED)) == (verdict, "batched-retry")
+    result = verify(f"{ONE_FAULT} 24.8", program, REPLICATED)
+    assert finding(result) == (verdict, "batched-retry")
+    assert not failures(result)[0]["confirm"]
 
 
 def test_a_token_that_is_reused_after_a_fault_loses_rows(verify):
@@ -68,4 +81,12 @@ try: once(values('events', [1]), async_insert=1, insert_deduplication_token='a')
 except OSError: token = 'a'
 put('events', 2, async_insert=1, insert_deduplication_token=token)
 """
-    assert finding(verify(f"{ONE_FAULT} 24.8", program, events("ReplacingMergeTree"))) == ("lost", "reused-token")
+    assert finding(verify(f"{ONE_FAULT} 24.8", program, REPLACING)) == ("lost", "reused-token")
+
+
+def test_a_shard_has_other_ids_for_the_inserts_of_other_servers(verify):
+    options, program = f"{ONE_FAULT} 25.8 --shards 2", f"{PIPELINE}put('events', 1, 2, {ASYNC})"
+    result = verify(options, program, DISTRIBUTED)
+    assert finding(result) == ("duplicated", "id-not-found")
+    assert "Set async_insert = 0" in failures(result)[0]["cause"]["remedy"]
+    assert finding(verify(options, f"{PIPELINE}put('events', 1, 2, async_insert=0)", DISTRIBUTED)) == PASSED

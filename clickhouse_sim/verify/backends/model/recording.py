@@ -51,7 +51,6 @@ from replica.api.commands import (
     BlockOutcome,
     Command,
     CreateRefreshableView,
-    DeduplicateInsert,
     DescribeStorage,
     InsertOptions,
     InsertStatus,
@@ -280,9 +279,6 @@ class RecordingServer(Server):
             as_one = self._writes.flushes_as_one((database, table), options)
         for attempt in flushed:
             attempt.flushed_with, attempt.is_flushed_as_one = tuple(each.number for each in flushed), as_one
-        if as_one and len(flushed) == 1 and self._may_be_retry(flushed[0]):
-            # A retry that is alone in its flush is recognized only by luck, which must not earn a pass.
-            options = replace(options, deduplicate_insert=DeduplicateInsert.DISABLE)
         ATTEMPTS.set(flushed)
         STATEMENT.set(self._trial.statement_of(flushed[0]) if flushed else None)  # for the reads of views
         error = "a crash of the replica"
@@ -298,14 +294,6 @@ class RecordingServer(Server):
         finally:
             for attempt in flushed:
                 attempt.flush_error = error
-
-    def _may_be_retry(self, attempt: Attempt) -> bool:
-        """New rows with a token are not one, so a reused token still loses them."""
-        history = self._trial.history
-        if not (history.hits and attempt.token and attempt.statement):
-            return bool(history.hits)
-        same_token = (other for other in history.attempts[: attempt.number - 1] if other.token == attempt.token)
-        return any(other.table == attempt.table and attempt.has_rows_of(other) for other in same_token)
 
     async def execute(self, command: Command) -> list[dict[str, Any]]:
         if isinstance(command, RankReplicas):

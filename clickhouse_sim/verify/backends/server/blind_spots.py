@@ -8,7 +8,6 @@ from collections.abc import Iterator, Mapping
 from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.verify.backends.server.catalog import STREAM_ENGINES, Table
 from clickhouse_sim.verify.backends.server.trial import Trial
-from clickhouse_sim.verify.oracle.dropped_inserts import OWN_ID
 from clickhouse_sim.verify.oracle.limits import listed
 from clickhouse_sim.verify.report import Cause
 from replica.protocol.plurals import counted
@@ -31,12 +30,6 @@ def blind_spots(trial: Trial, initial: Mapping[TableName, int]) -> Iterator[Caus
     if trial.external_writes:
         why = f"The program writes to {listed(sorted(trial.external_writes))}, whose rows verify cannot compare."
         yield Cause(_GAP, why, "Check that a repeated write does no harm there.")
-    if shared := {insert.attempt.table for insert in trial.inserts if insert.depends_on_flush}:
-        why = (
-            f"This release deduplicates asynchronous inserts into {listed(sorted(shared))} only as whole flushes, "
-            "and the proxy does not control which inserts share one."
-        )
-        yield Cause("shared-flush", why, OWN_ID)
     tables = _tables(trial)
     sources = {table.trigger for table in tables}
     if streams := {str(t.name) for t in tables if STREAM_ENGINES.fullmatch(t.engine) and t.name in sources}:

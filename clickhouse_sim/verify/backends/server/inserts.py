@@ -73,7 +73,9 @@ class Insert:
         chain, tables = catalog.chain(name), catalog.written_through([name])
         attempt.is_buffered = any(table.engine == "Buffer" for table in tables)
         attempt.routes = [_route(table) for table in chain if table.engine == "Distributed"]
-        return cls(attempt, described, chain, tables, chain[0].columns if chain else (), sample)
+        insert = cls(attempt, described, chain, tables, chain[0].columns if chain else (), sample)
+        attempt.is_flushed_as_one = insert._is_flushed_as_one()
+        return insert
 
     @property
     def is_async(self) -> bool:
@@ -88,17 +90,13 @@ class Insert:
         """True if its parts appear between its start and its end."""
         return not (self.is_queued or self.attempt.is_buffered or self.described.fills_table)
 
-    @property
-    def depends_on_flush(self) -> bool:
-        """True if the other inserts in its flush decide whether it is deduplicated. See `Writes.flushes_as_one`."""
-        if not (self.is_async and self.chain and self.chain[-1].server.version < (26, 1)):
+    def _is_flushed_as_one(self) -> bool:
+        """See `Writes.flushes_as_one`."""
+        if not (self.is_async and self.chain and self.chain[0].server.version < (26, 1)):
             return False
-        table = self.chain[-1]
-        if table.merging_mode == "Replacing" and not self.attempt.token:  # a second copy does no harm
-            return False
-        keeps_ids = table.path and len(self.chain) == 1 and "window_for_async_inserts = 0" not in table.definition
-        has_own_id = keeps_ids and self._deduplication(table, is_async=True).enabled
-        return not has_own_id and self._deduplication(table, is_async=False).enabled
+        table, options = self.chain[0], self.attempt.options
+        keeps_ids = table.path and "window_for_async_inserts = 0" not in table.definition
+        return not (keeps_ids and options.async_insert_deduplicate and options.insert_deduplicate)
 
     def points(self, *, is_before: bool) -> Iterator[tuple[Point, str]]:
         """Yield the points before or after the server's work, each with the ZooKeeper path of a commit."""
@@ -169,7 +167,7 @@ class Insert:
         return self.attempt.block.num_rows if is_known else 0
 
     def _outcome_in(self, table: Table, is_duplicate: bool) -> ViewOutcome:
-        decision, rows = self._deduplication(table, is_async=self.is_async), self.attempt.block.num_rows
+        decision, rows = self._deduplication(table), self.attempt.block.num_rows
         if self.new_parts is None or not table.has_parts:
             missing = rows if is_duplicate and decision.enabled else 0
         elif sent := self._sent(table):
@@ -182,13 +180,14 @@ class Insert:
         part = PartOutcome("", status, rows, block_id="unknown" if decision.enabled else "", removed_rows=missing)
         return ViewOutcome((), str(table.name), (part,) if rows else (), str(decision))
 
-    def _deduplication(self, table: Table, *, is_async: bool) -> Deduplication:
+    def _deduplication(self, table: Table) -> Deduplication:
         if self.attempt.is_buffered:
             return Deduplication(False, "a Buffer table joins inserts into new blocks")
         if not table.has_parts:
             return Deduplication(False, f"its engine is {table.engine}")
         setting = "replicated_deduplication_window" if table.path else "non_replicated_deduplication_window"
         given = re.search(rf"\b{setting} = '?(\d+)", table.definition)
+        is_async = self.is_async and not self.attempt.is_flushed_as_one
         decision = deduplication_of(self.attempt.options, is_async=is_async)
         decision = decision.in_table(int(given[1]) if given else bool(table.path), setting)
         return decision if table in self.chain else decision.in_view(self.attempt.options)
