@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 from itertools import filterfalse
@@ -140,6 +140,11 @@ class Attempt:
         return [
             (name, part) for name, part in self.parts() if part.removed_rows or part.status is InsertStatus.DUPLICATE
         ]
+
+
+def total_rows(parts: Iterable[PartOutcome]) -> int:
+    """Count a part once, although every insert of its flush may list it."""
+    return sum({id(part): part.rows for part in parts}.values())
 
 
 def _texts(block: pa.Table) -> dict[str, list[str]]:

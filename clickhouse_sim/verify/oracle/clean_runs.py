@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Sequence
 from dataclasses import replace
 
+from clickhouse_sim.verify.history.attempts import total_rows
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.tables import Contents
 from clickhouse_sim.verify.oracle.comparison import Keys, differences, diverged, varying_columns
@@ -107,7 +108,8 @@ def _matters(table: str, seen: Observation, is_limited: bool) -> bool:
 def _total(table: str, dropped: Sequence[Difference], seen: Observation) -> Difference:
     own = [each for each in dropped if each.table == table]
     parts = (part for each in seen.attempts for name, part in each.parts() if seen.tables.shown(name) == table)
-    sent, lost = sum(part.rows for part in parts), sum(each.lost for each in own)
+    sent = total_rows(parts)
+    lost = min(sent, sum(difference.lost for difference in own))
     return Difference(table, (), own[0].columns, sent, sent - lost, lost, missing_sample=own[0].missing_sample)
 
 

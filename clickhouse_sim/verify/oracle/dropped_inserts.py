@@ -14,9 +14,9 @@ OWN_TOKEN = (
     "Give each batch its own insert_deduplication_token, such as its source and offsets, and keep it on retries."
 )
 OWN_ID = (
-    "Enable async_insert_deduplicate and insert directly into a replicated table, or set async_insert = 0. Both need "
-    "insert_deduplicate = 1 and deduplication windows above 0. For MergeTree, set "
-    "non_replicated_deduplication_window."
+    "Enable async_insert_deduplicate and insert directly into a replicated table without materialized views, or set "
+    "async_insert = 0. Both need insert_deduplicate = 1 and deduplication windows above 0; for MergeTree, set "
+    "non_replicated_deduplication_window. Different batches must not have the same token."
 )
 TOKEN_FROM_INPUT = (
     "Give each batch an insert_deduplication_token that a restart computes again, such as its source and offsets, "
@@ -37,6 +37,8 @@ def dropped_inserts(seen: Observation, *, retries_expected: bool) -> Iterator[tu
         others = [each for each in attempts if each is not attempt and each.token == attempt.token]
         if attempt.token:
             others = [each for each in others if each.number < attempt.number or not each.deduplicated()]
+        if attempt.token and attempt.is_flushed_as_one:  # a request that was never flushed left no id
+            others = [other for other in others if other.outcome]
         equal = [each for each in others if each.table == attempt.table and attempt.has_rows_of(each)]
         if attempt.token and others and not equal:
             why = f"it has the token {attempt.token!r} of insert {others[0].number}, but other rows"
@@ -57,6 +59,8 @@ def dropped_inserts(seen: Observation, *, retries_expected: bool) -> Iterator[tu
         table = shown(parts[0][0])
         lost = sum(part.removed_rows or part.rows for name, part in parts if shown(name) == table)
         rows = sum(part.rows for name, part in attempt.parts() if shown(name) == table)
+        if attempt.is_flushed_as_one:  # the parts are those of the whole flush
+            lost, rows = min(lost, attempt.block.num_rows), min(rows, attempt.block.num_rows)
         columns, sample = tuple(attempt.block.column_names), attempt.sample(SAMPLE_ROWS)
         remedy = TOKEN_FROM_INPUT if seen.exit.restarts else OWN_TOKEN
         remedy += " If one copy is intended, state the rows with --expect." * (kind == "equal-batches")
@@ -67,18 +71,29 @@ def dropped_inserts(seen: Observation, *, retries_expected: bool) -> Iterator[tu
 
 
 def reliance_on_flush(seen: Observation) -> Cause | None:
-    """Find a retry that was recognized by the id of its whole flush, which any other insert could have joined."""
-    for attempt in (attempt for attempt in seen.attempts if attempt.is_flushed_as_one):
-        for name, _ in attempt.deduplicated():
-            table = seen.tables.contents.get(seen.tables.shown(name))
-            replaces_copies = table and table.unmerged and not (table.roles.sums or table.roles.sign)
-            if attempt.token or not replaces_copies:
-                why = (
-                    f"The rows are right, but this release deduplicated insert {attempt.number} only by the id of "
-                    "its whole flush. If another insert joins a flush, rows can be duplicated or lost."
-                )
-                return Cause("shared-flush", why, OWN_ID)
+    """Find a repeated insert whose effect depends on the other inserts in its flush.
+
+    It is stored again if they change the flush's id, and they are lost if its token becomes that id.
+    """
+    tokens: set[tuple[str, str]] = set()
+    for attempt in seen.attempts:
+        repeats_token = attempt.token and (attempt.table, attempt.token) in tokens
+        tokens.add((attempt.table, attempt.token))
+        if not attempt.is_flushed_as_one:
+            continue
+        may_drop_others = repeats_token and any(part.block_id for _, part in attempt.parts())
+        if may_drop_others or not all(_replaces_copies(seen, table) for table, _ in attempt.deduplicated()):
+            why = (
+                f"The rows are right, but this release deduplicates insert {attempt.number} only by the id of its "
+                "whole flush. If other inserts share a flush, rows can be duplicated or lost."
+            )
+            return Cause("shared-flush", why, OWN_ID)
     return None
+
+
+def _replaces_copies(seen: Observation, name: str) -> bool:
+    table = seen.tables.contents.get(seen.tables.shown(name))
+    return bool(table and table.unmerged and not (table.roles.sums or table.roles.sign))
 
 
 def unconfirmed_loss(attempts: Sequence[Attempt]) -> Cause | None:

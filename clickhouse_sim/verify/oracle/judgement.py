@@ -9,6 +9,7 @@ from dataclasses import dataclass, replace
 
 from clickhouse_sim.faults.catalog import Kind
 from clickhouse_sim.verify.coverage import Verdict
+from clickhouse_sim.verify.history.attempts import total_rows
 from clickhouse_sim.verify.history.observation import Exit, Observation
 from clickhouse_sim.verify.history.tables import Tables
 from clickhouse_sim.verify.oracle.comparison import Keys, differences, has_copies, unchecked_totals
@@ -158,7 +159,7 @@ def _verdict_of_changed_values(seen: Observation, clean: Observation) -> Verdict
 
 def _applied(seen: Observation, ignored: set[str]) -> Counter[str]:
     stored = (stored for attempt in seen.attempts for stored in attempt.stored())
-    applied = Counter(rows=sum(part.rows for table, part in stored if seen.tables.shown(table) not in ignored))
+    applied = Counter(rows=total_rows(part for table, part in stored if seen.tables.shown(table) not in ignored))
     for command in seen.history.commands():
         if isinstance(command, Mutate) and command.commands.lstrip("( ").startswith("UPDATE"):
             applied["others" if "_row_exists" in command.commands else "updates"] += 1

@@ -2,6 +2,7 @@
 
 import pytest
 
+from clickhouse_sim.sql.insert import THROW_IF_ASYNC_VIEW_DEDUPLICATION
 from tests.clickhouse_sim.verify.programs import PASSED, PIPELINE, events, failures, finding
 
 pytestmark = pytest.mark.slow
@@ -90,3 +91,26 @@ def test_a_shard_has_other_ids_for_the_inserts_of_other_servers(verify):
     assert finding(result) == ("duplicated", "id-not-found")
     assert "Set async_insert = 0" in failures(result)[0]["cause"]["remedy"]
     assert finding(verify(options, f"{PIPELINE}put('events', 1, 2, async_insert=0)", DISTRIBUTED)) == PASSED
+
+
+def test_a_repeated_token_is_a_gap_even_if_its_flush_was_stored(verify):
+    program = f"""{PIPELINE}{TOGETHER}
+try: once(values('events', [1]), insert_deduplication_token='t1')
+except OSError: together(2, 1, token='t{{}}')
+else: together(2, token='t{{}}')
+"""
+    assert finding(verify(f"{ONE_FAULT} 24.8", program, REPLACING)) == ("inconclusive", "shared-flush")
+
+
+def test_a_view_cannot_rely_on_the_ids_of_single_inserts(verify):
+    schema = f"{REPLICATED}; {LOCAL}; CREATE MATERIALIZED VIEW copy TO local AS SELECT * FROM events"
+    settings = f"{ASYNC}, deduplicate_blocks_in_dependent_materialized_views=1, {THROW_IF_ASYNC_VIEW_DEDUPLICATION}=0"
+    program = f"{PIPELINE}put('events', 1, {settings})"
+    assert finding(verify(f"{ONE_FAULT} 24.8", program, schema)) == ("inconclusive", "shared-flush")
+    assert finding(verify(f"{ONE_FAULT} 24.8", program, REPLICATED)) == PASSED
+
+
+def test_each_insert_of_a_dropped_flush_counts_its_own_rows(verify):
+    program = f"{PIPELINE}{TOGETHER}put('events', 1, {TOKEN}); together(2, 3, token='a')"
+    (run,) = failures(verify(f"{ONE_FAULT} 24.8", program, REPLICATED))
+    assert [(table["expected"], table["found"], table["lost"]) for table in run["differences"]] == [(3, 1, 2)]

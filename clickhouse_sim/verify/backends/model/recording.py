@@ -62,6 +62,7 @@ from replica.api.fault_points import ConnectionDropped, Point
 from replica.dedup.tokens import SourceToken
 from replica.engines.views import Name
 from replica.metadata.clauses import engine_name
+from replica.metadata.releases import CURRENT
 from replica.runtime.environment import Environment
 from replica.service.server import Server, ServerConfig
 from replica.state.dictionary import Dictionary
@@ -287,6 +288,9 @@ class RecordingServer(Server):
             error = failure.name if (failure := outcome.failure()) else ""
             for attempt, parts in zip(flushed, outcome.inserts or [outcome.parts] * len(flushed), strict=False):
                 attempt.outcome = replace(outcome, parts=parts)
+                if outcome.views and options.deduplicate_blocks_in_dependent_materialized_views:
+                    # Earlier releases do not support ids of single inserts in views (executeQuery.cpp).
+                    attempt.is_flushed_as_one = self._config.settings.clickhouse_version != CURRENT
             return outcome
         except ClickHouseError as problem:
             error = problem.name

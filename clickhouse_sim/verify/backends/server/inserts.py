@@ -95,6 +95,8 @@ class Insert:
         if not (self.is_async and self.chain and self.chain[0].server.version < (26, 1)):
             return False
         table, options = self.chain[0], self.attempt.options
+        if len(self.tables) > len(self.chain) and options.deduplicate_blocks_in_dependent_materialized_views:
+            return True
         keeps_ids = table.path and "window_for_async_inserts = 0" not in table.definition
         return not (keeps_ids and options.async_insert_deduplicate and options.insert_deduplicate)
 
