@@ -21,6 +21,8 @@ from replica.hashing.siphash import siphash128
 from replica.schema.table import TableSchema
 
 Hash = tuple[int, int]
+PartitionRows = tuple[pa.Table, np.ndarray]
+"""A block with its defaults filled in, and the numbers of its rows in one partition."""
 
 
 class DeduplicationInfo:
@@ -73,16 +75,18 @@ class DeduplicationInfo:
 
     # --- ids ---------------------------------------------------------------------------------------------------
 
-    def hashes(self, offset: int, partition_id: str, part_hash: Hash) -> list[DeduplicationHash]:
-        """The ids of a token in a partition, the older generation first.
+    def hashes(
+        self, offset: int, partition_id: str, part_hash: Hash, stored: PartitionRows | None = None
+    ) -> list[DeduplicationHash]:
+        """Return the ids of a token in a partition, the legacy one first.
 
-        `part_hash` is that of the data files of the part which the partition's rows make: the older generation
-        knows a synchronous insert by it.
+        The legacy id of a synchronous insert is `part_hash`, that of the part's data files. An asynchronous insert
+        hashes its rows in `stored` (InsertBlockInfo.cpp, `getHashesForBlocks`), or by default in the whole block.
         """
         found = []
         if self._version.has_legacy:
             kind = HashKind.ASYNC if self.is_async else HashKind.SYNC
-            found.append(DeduplicationHash.of(kind, partition_id, self._legacy_hash(offset, part_hash)))
+            found.append(DeduplicationHash.of(kind, partition_id, self._legacy_hash(offset, part_hash, stored)))
         if self._version.has_unified:
             unified = siphash128(self.extension(offset).encode())
             found.append(DeduplicationHash.of(HashKind.UNIFIED, partition_id, unified))
@@ -94,11 +98,14 @@ class DeduplicationInfo:
         base = base_of_token(token.by_user) if token.by_user else base_of_data(self.data_hash(offset))
         return extension(base, self._source_number(token), token.source_id, token.views)
 
-    def _legacy_hash(self, offset: int, part_hash: Hash) -> Hash:
+    def _legacy_hash(self, offset: int, part_hash: Hash, stored: PartitionRows | None) -> Hash:
         token = self.tokens[offset]
         if token.by_user:
             text = legacy_extension(base_of_token(token.by_user), self._source_number(token), token.views)
             return siphash128(text.encode())
+        if self.is_async and stored and not token.views:
+            (block, numbers), (first, end) = stored, self.range_of(offset)
+            return data_hash(block.take(numbers[(numbers >= first) & (numbers < end)]), self._schema)
         is_whole_part = len(self.tokens) == 1 and not self.is_async
         if not token.views:
             return part_hash if is_whole_part else self.data_hash(offset)

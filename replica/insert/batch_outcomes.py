@@ -34,7 +34,8 @@ def shares_of(
         for offset in info.tokens_of(numbers):
             first, end = info.range_of(offset)
             rows = int(np.count_nonzero((numbers >= first) & (numbers < end)))
-            ids = [each.block_id for each in info.hashes(offset, partition_id, (0, 0))] if deduplicated else []
+            hashes = info.hashes(offset, partition_id, (0, 0), (stored, numbers)) if deduplicated else []
+            ids = [claimed.block_id for claimed in hashes]
             shares[offset].append(_share(part, rows, ids, repeated=not seen.isdisjoint(ids)))
             seen.update(ids)
     return tuple(map(tuple, shares))

@@ -11,7 +11,7 @@ import pyarrow as pa
 
 from replica.api.commands import MergingMode
 from replica.dedup.hashes import DeduplicationHash, HashKind
-from replica.dedup.info import DeduplicationInfo, repeated
+from replica.dedup.info import DeduplicationInfo, PartitionRows, repeated
 from replica.expression import complete, sort_block
 from replica.expression.settings import Settings
 from replica.metadata.table_structure import TableStructure
@@ -162,7 +162,7 @@ def _pieces(
         if only in (None, partition_id):
             image = recipe.image(rows)
             tokens = _tokens_in(recipe, info, numbers) if deduplicated and len(info.tokens) > 1 else (0,)
-            claims = _claims(info, tokens, partition_id, image) if deduplicated else ()
+            claims = _claims(info, tokens, partition_id, image, (stored, numbers)) if deduplicated else ()
             yield Piece(partition_id, image, claims, origin, merged_rows=len(rows) - image.rows, level=recipe.level)
 
 
@@ -174,10 +174,12 @@ def _tokens_in(recipe: Recipe, info: DeduplicationInfo, row_numbers: np.ndarray)
 
 
 def _claims(
-    info: DeduplicationInfo, offsets: tuple[int, ...], partition_id: str, image: PartImage
+    info: DeduplicationInfo, offsets: tuple[int, ...], partition_id: str, image: PartImage, stored: PartitionRows
 ) -> tuple[tuple[int, DeduplicationHash], ...]:
     of_part = data_files_hash(image)
-    return tuple((offset, claimed) for offset in offsets for claimed in info.hashes(offset, partition_id, of_part))
+    return tuple(
+        (offset, claimed) for offset in offsets for claimed in info.hashes(offset, partition_id, of_part, stored)
+    )
 
 
 def data_files_hash(image: PartImage) -> tuple[int, int]:

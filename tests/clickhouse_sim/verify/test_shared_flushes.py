@@ -114,3 +114,15 @@ def test_each_insert_of_a_dropped_flush_counts_its_own_rows(verify):
     program = f"{PIPELINE}{TOGETHER}put('events', 1, {TOKEN}); together(2, 3, token='a')"
     (run,) = failures(verify(f"{ONE_FAULT} 24.8", program, REPLICATED))
     assert [(table["expected"], table["found"], table["lost"]) for table in run["differences"]] == [(3, 1, 2)]
+
+
+def test_an_own_id_covers_only_the_rows_in_its_partition(verify):
+    program = f"{PIPELINE}put('events', 1, 2, {ASYNC}); put('events', 2, 3, {ASYNC})"
+    assert finding(verify(f"{ONE_FAULT} 25.8", program, f"{REPLICATED} PARTITION BY id")) == ("lost", "equal-batches")
+
+
+@pytest.mark.parametrize(("token", "expected"), [("", ("duplicated", "id-not-found")), ("a", PASSED)])
+def test_an_own_id_covers_defaults(verify, token, expected):
+    schema = events("MergeTree", "name String, at DateTime64(6) DEFAULT now64(6)")
+    program = f"{PIPELINE}put('events', 1, {ASYNC}, insert_deduplication_token={token!r})"
+    assert finding(verify(f"{ONE_FAULT} 25.8", program, schema)) == expected
