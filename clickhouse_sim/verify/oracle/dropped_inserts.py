@@ -61,7 +61,8 @@ def dropped_inserts(seen: Observation, *, retries_expected: bool) -> Iterator[tu
         rows = sum(part.rows for name, part in attempt.parts() if shown(name) == table)
         if attempt.is_flushed_as_one:  # the parts are those of the whole flush
             lost, rows = min(lost, attempt.block.num_rows), min(rows, attempt.block.num_rows)
-        columns, sample = tuple(attempt.block.column_names), attempt.sample(SAMPLE_ROWS)
+        columns = tuple(attempt.block.column_names)
+        sample = attempt.sample(SAMPLE_ROWS) if lost == rows else ()  # otherwise it could show stored rows
         remedy = TOKEN_FROM_INPUT if seen.exit.restarts else OWN_TOKEN
         remedy += " If one copy is intended, state the rows with --expect." * (kind == "equal-batches")
         yield (

@@ -118,7 +118,9 @@ def test_each_insert_of_a_dropped_flush_counts_its_own_rows(verify):
 
 def test_an_own_id_covers_only_the_rows_in_its_partition(verify):
     program = f"{PIPELINE}put('events', 1, 2, {ASYNC}); put('events', 2, 3, {ASYNC})"
-    assert finding(verify(f"{ONE_FAULT} 25.8", program, f"{REPLICATED} PARTITION BY id")) == ("lost", "equal-batches")
+    result = verify(f"{ONE_FAULT} 25.8", program, f"{REPLICATED} PARTITION BY id")
+    assert finding(result) == ("lost", "equal-batches")
+    assert failures(result)[0]["differences"][0]["missing_sample"] == []
 
 
 @pytest.mark.parametrize(("token", "expected"), [("", ("duplicated", "id-not-found")), ("a", PASSED)])
