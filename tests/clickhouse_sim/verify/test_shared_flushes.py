@@ -128,3 +128,13 @@ def test_an_own_id_covers_defaults(verify, token, expected):
     schema = events("MergeTree", "name String, at DateTime64(6) DEFAULT now64(6)")
     program = f"{PIPELINE}put('events', 1, {ASYNC}, insert_deduplication_token={token!r})"
     assert finding(verify(f"{ONE_FAULT} 25.8", program, schema)) == expected
+
+
+def test_a_lost_request_does_not_hide_a_reused_token(verify):
+    program = f"""{PIPELINE}
+put('events', 1, {TOKEN})
+try: once(values('events', [2]), {TOKEN}, insert_deduplicate=0)
+except OSError: put('events', 2, {TOKEN})
+"""
+    options = "--replicas 1 --schedule lost-request@insert:2 --clickhouse-version 24.8"
+    assert finding(verify(options, program, REPLICATED)) == ("lost", "reused-token")
