@@ -16,6 +16,7 @@ GAPS = (
     "added-rows",
     "clock-partition",
     "dead-letter",
+    "ended-lag",
     "gave-up",
     "late-insert",
     "not-fired",

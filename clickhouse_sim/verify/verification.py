@@ -37,7 +37,7 @@ from clickhouse_sim.verify.oracle.clock_values import Clock, clock_notes
 from clickhouse_sim.verify.oracle.judgement import PASSED, Judgement, inconclusive
 from clickhouse_sim.verify.plan.sweeps import Decision
 from clickhouse_sim.verify.plan.table import Plan, tabulated
-from clickhouse_sim.verify.report import SEVERAL, Report, Run, Split
+from clickhouse_sim.verify.report import SEVERAL, Cause, Report, Run, Split
 from clickhouse_sim.verify.run.baseline import Baseline
 from clickhouse_sim.verify.run.daemon import daemon_assumptions
 from clickhouse_sim.verify.run.experiment import Patience
@@ -152,9 +152,11 @@ class _Verification:
         report.warnings += limits.proxy_warnings(clean) if options.against else ()
         report.assumed += limits.assumptions(clean, options, report.clickhouse_version)
         report.assumed += daemon_assumptions(options)
-        for cause in limits.gaps(clean, second.tables, options, clock):
-            self.fixed.append(run_entry(options, (), Judgement(Verdict.INCONCLUSIVE, gap=cause.kind), cause))
+        self.fixed += map(self._gap, limits.gaps(clean, second.tables, options, clock))
         return baseline
+
+    def _gap(self, cause: Cause) -> Run:
+        return run_entry(self.options, (), Judgement(Verdict.INCONCLUSIVE, gap=cause.kind), cause)
 
     def _describe(self, clean: Observation) -> None:
         report, statements = self.report, clean.history.statements
@@ -212,10 +214,13 @@ class _Verification:
         decisions = [decision for number in sorted(results) for decision in results[number].decisions]
         for decision in sorted(decisions, key=lambda decision: decision.verdict.severity):
             table |= dict.fromkeys(decision.cells, (decision.verdict, decision.gap, decision.is_equivalent))
-        whole_runs = [*self.fixed, *(decision.run for decision in decisions if decision.run and not decision.cells)]
+        fixed = list(self.fixed)
+        if cause := next((result.ended_lag for result in results.values() if result.ended_lag), None):
+            fixed.append(self._gap(cause))
+        whole_runs = [*fixed, *(decision.run for decision in decisions if decision.run and not decision.cells)]
         waiting = [_NOT_RUN for task in tasks if task.is_combination and task.number not in results]
         self.report.coverage = [*map(_cell_of, whole_runs), *tabulated(table), *waiting]
-        self.report.set_runs([*self.fixed, *(decision.run for decision in decisions if decision.run)])
+        self.report.set_runs([*fixed, *(decision.run for decision in decisions if decision.run)])
 
     def _add_notes(self, results: Sequence[Result]) -> None:
         report = self.report

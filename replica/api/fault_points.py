@@ -30,7 +30,7 @@ class Point(StrEnum):
     BEFORE_ASSIGNMENT = "before-assignment"  # a replica looks for merges and mutations to add to the log
     BEFORE_PART_MOVE_STEP = "before-part-move-step"  # a source replica has locked a move, in any state
     AFTER_PART_MOVE_ENTRY = "after-part-move-entry"  # it has logged the entry of that state
-    BEFORE_WAIT = "before-wait"  # a statement waits for a replica's queue or mutations
+    BEFORE_WAIT = "before-wait"  # a statement waits for a replica's queue, its mutations or a send queue
     BEFORE_OPTIMIZE_WAIT = "before-optimize-wait"  # OPTIMIZE could select nothing, and waits for the whole queue
 
 

@@ -149,6 +149,7 @@ class DistributedTable:
                 with suppress(TimeoutError):
                     async with asyncio.timeout(settings.max_delay_to_insert):
                         while self.pending_bytes > limit:
+                            await self.reach(Point.BEFORE_WAIT)
                             await asyncio.sleep(_DELAY_STEP_SECONDS)
         if 0 < limit < self.pending_bytes:
             events.add(ProfileEvent.DISTRIBUTED_REJECTED_INSERTS)

@@ -136,6 +136,9 @@ class Firing(ABC):
     def is_armed_for(self, statement: Statement) -> bool:
         return statement in self._armed
 
+    def delays_response(self, statement: Statement) -> bool:
+        return statement in self._delayed
+
     async def executed(self, statement: Statement) -> None:
         await self._statement_point(statement, is_before=False)
 

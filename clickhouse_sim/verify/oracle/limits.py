@@ -1,4 +1,4 @@
-"""What the runs without faults show that no cell can cover. Each such thing is a gap or a stated assumption."""
+"""What the runs show that no cell can cover. Each such thing is a gap or a stated assumption."""
 
 from __future__ import annotations
 
@@ -18,6 +18,10 @@ from replica.api.fault_points import Point
 from replica.protocol.plurals import counted
 
 _NAMED = 3
+_WAIT_FOR_ALL = (
+    "Before that read, wait for earlier mutations with mutations_sync = 2, and for other writes with SYSTEM SYNC "
+    "REPLICA or alter_sync = 2. If a statement is slow, verify with less data."
+)
 _ORDER_DEPENDENT = re.compile(r"\b(?:any|argM|groupArray|\w+_value|\w+InFrame|rowNumber|running|neighbor)\w*(?= \()")
 
 
@@ -29,6 +33,23 @@ def gaps(clean: Observation, again: Tables, options: Options, clock: Clock) -> l
         why = "The program could not be killed between two changes of its files, because inotify cannot follow them."
         causes.append(Cause("not-fired", why, "Use Linux, and raise the limits under fs.inotify."))
     return [cause for cause in causes if cause]
+
+
+def ended_lag(seen: Observation) -> Cause | None:
+    """Return a gap if a read could have been stale, but the backend had to let its replica catch up."""
+    statements = seen.history.statements
+    for change in (statement for statement in statements if statement.released):
+        for read in statements:
+            if read is change or (read.ended and read.ended < change.started):
+                continue
+            for table, missing in read.stale.items():
+                if change.released.intersection(missing):
+                    why = (
+                        f"verify could not keep the replicas behind during {change.label}, so it did not test a "
+                        f"stale read of {table} in {read.label}."
+                    )
+                    return Cause("ended-lag", why, _WAIT_FOR_ALL)
+    return None
 
 
 def warnings(clean: Observation, keys: Keys) -> Iterator[str]:

@@ -19,6 +19,8 @@ from clickhouse_sim.verify.history.statements import NO_RESPONSE, Statement
 from clickhouse_sim.verify.oracle.comparison import Keys
 from clickhouse_sim.verify.oracle.judgement import Judgement, inconclusive, judge_fault
 from clickhouse_sim.verify.oracle.keys import attempt_columns
+from clickhouse_sim.verify.oracle.limits import ended_lag
+from clickhouse_sim.verify.report import Cause
 from clickhouse_sim.verify.run.daemon import retries
 
 Outcome = tuple[Observation, Judgement]
@@ -43,7 +45,7 @@ class Patience:
 
 @dataclass(slots=True)
 class Experiment:
-    """`given` are the keys of `--key`, and `keys` all columns to compare. `outcome` updates the last three fields."""
+    """`given` are the keys of `--key`, and `keys` all columns to compare. `outcome` updates the last four fields."""
 
     observe: Callable[[Conditions], Observation]
     conditions: Conditions
@@ -54,6 +56,7 @@ class Experiment:
     patience: Patience
     notes: list[str] = field(default_factory=list)
     no_failover: str = ""
+    ended_lag: Cause | None = None
 
     def outcome(self, schedule: Schedule) -> Outcome:
         """A query that fails only in the form that verify gave it is a gap, and not the program's mistake."""
@@ -166,6 +169,7 @@ class Experiment:
     def _judge(self, conditions: Conditions) -> Outcome:
         seen = self.observe(conditions)
         self.no_failover = self.no_failover or seen.history.no_failover
+        self.ended_lag = self.ended_lag or ended_lag(seen)
         return seen, judge_fault(seen, self.clean, self._compared_columns(seen))
 
     def _compared_columns(self, seen: Observation) -> Keys:

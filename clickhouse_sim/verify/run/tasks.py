@@ -37,7 +37,7 @@ class Task:
 
 @dataclass(slots=True)
 class Result:
-    """`scratch` are tables that a run left behind. See `Experiment` for `no_failover` and `patience`.
+    """`scratch` are tables that a run left behind. See `Experiment` for `no_failover`, `ended_lag` and `patience`.
 
     With `may_share_state`, the program was restarted and kept any checkpoint outside its own folder.
     """
@@ -48,6 +48,7 @@ class Result:
     may_share_state: bool = False
     has_outwaited: bool = False
     no_failover: str = ""
+    ended_lag: Cause | None = None
     patience: Patience = field(default_factory=Patience)
 
     @property
@@ -70,7 +71,9 @@ class Worker:
         task, result, experiment = self._task, self._result, self._experiment
         result.decisions += self._combination(task) if task.is_combination else cover(task.cells, self._run_cells)
         result.notes += experiment.notes
-        return replace(result, no_failover=experiment.no_failover, patience=experiment.patience)
+        return replace(
+            result, no_failover=experiment.no_failover, ended_lag=experiment.ended_lag, patience=experiment.patience
+        )
 
     def _combination(self, task: Task) -> Iterator[Decision]:
         """Reduce the first random schedule with each cause of wrong rows to the fewest faults that still fail."""

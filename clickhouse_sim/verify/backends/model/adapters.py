@@ -52,11 +52,11 @@ class ObservedPoints(FaultPoints):
     async def reach(self, point: Point, table: str, zookeeper_path: str = "") -> None:
         await self._inner.reach(point, table, zookeeper_path)
         copy = (self._replica, zookeeper_path or table)
-        if point is Point.BEFORE_QUEUE and any(
-            each.full_name == table for each in self._server.views.distributed.values()
-        ):
+        distributed = (found for found in self._server.views.distributed.values() if found.full_name == table)
+        if point in (Point.BEFORE_QUEUE, Point.BEFORE_WAIT) and (sender := next(distributed, None)):
             if self._trial.is_recording:
-                await self._trial.lag.sends.released.wait()
+                sends = self._trial.lag.sends
+                await (sends.released.wait() if point is Point.BEFORE_QUEUE else sends.make_room(sender))
         elif point in (Point.BEFORE_QUEUE, Point.BEFORE_ASSIGNMENT):
             await self._trial.hold(point, copy)
         elif point is Point.BEFORE_READ:

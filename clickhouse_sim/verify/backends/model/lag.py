@@ -213,11 +213,17 @@ class Lag:
     def defer(self, server: str, task: str) -> None:
         self._late_ddl[server] = task
 
-    async def awaiting(self, statement: Statement, copy: Copy | None) -> None:
-        """Let a copy, or all of them, execute its queue until the statement ends."""
-        if copy is None or isinstance(statement.last_command, Mutate | AlterTable | OptimizeTable):
-            await self._start_mutations(copy[1] if copy else None)
+    async def awaiting(self, statement: Statement, copy: Copy) -> None:
+        """Let a copy execute its queue until the statement ends."""
+        if isinstance(statement.last_command, Mutate | AlterTable | OptimizeTable):
+            await self._start_mutations(copy[1])
         self._open(statement, copy)
+
+    async def unblock(self, statement: Statement) -> None:
+        """Let all copies execute their queues until a statement ends that may be waiting for any of them."""
+        statement.released.update(*self._missing.values())
+        await self._start_mutations(None)
+        self._open(statement, None)
 
     async def syncing(self, copy: Copy) -> None:
         """Call when an OPTIMIZE waits for the copy's whole queue, and not only for its own merges."""
@@ -265,6 +271,7 @@ class Lag:
         """Release the held tasks of the DDL queue. One that takes long is taken to wait for replication."""
         for server in servers:
             if (task := self._late_ddl.pop(server, "")) and not await self.ddl.execute(server, task, _DDL_SECONDS):
+                self.ddl.statements[task].released.update(*self._missing.values())
                 await self._start_mutations(None)
                 with self._opened(None):
                     await self.ddl.execute(server, task, _CATCH_UP_SECONDS)

@@ -55,6 +55,14 @@ class Sends:
                     with suppress(ClickHouseError):
                         await host.call(table.flush())
 
+    async def make_room(self, table: DistributedTable) -> None:
+        """Send the queues of a table that delays an insert (`bytes_to_delay_insert`)."""
+        await self._replicas.heal()
+        for host, found in self._tables():
+            if found is table and table.sends_allowed.is_set():
+                with suppress(ClickHouseError):
+                    await host.call(table.flush())
+
     async def lose_unsynced(self, server: str) -> None:
         """Remove the queued files that a loss of power need not leave on the server's disk."""
         for table in list(self._replicas.host(server).server.views.distributed.values()):

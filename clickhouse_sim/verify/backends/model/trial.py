@@ -53,7 +53,7 @@ from replica.quorum.size import quorum_size
 from replica.runtime.fault_points import Sharding
 from replica.state.replicated import TableState
 
-_BLOCKED_SECONDS = 10.0  # a statement that runs so long is taken to wait for replication
+_BLOCKED_SECONDS = 10.0  # a statement that runs so long may be waiting for a lagging replica
 _COORDINATOR_STEPS = {Point.BLOCK_NUMBER_ALLOCATED: "allocate a block number", Point.AFTER_COMMIT: "commit a part"}
 
 
@@ -125,7 +125,6 @@ class Trial:
         await self.lag.starting(statement)
         if parsed.on_cluster:
             await self.faults.distributing(statement, parsed.context)
-        self._watches[statement] = asyncio.create_task(self._release_if_blocked(statement))
 
     async def distribute(self, statement: Statement, task: str, hosts: Sequence[str]) -> None:
         """Let the hosts execute a task of the DDL queue one after the other, the initiator first.
@@ -133,6 +132,7 @@ class Trial:
         Any replica of a shard may execute an ALTER or OPTIMIZE for all (DDLWorker.cpp). Under the fault `lag`, one
         that lags does.
         """
+        self._watch(statement)
         prompt = sorted(hosts, key=lambda each: each != statement.replica)
         if (
             statement.kind is Kind.CHANGE
@@ -161,6 +161,8 @@ class Trial:
         if isinstance(command, Question):
             return
         statement.last_command = command
+        if statement.kind in (Kind.CHANGE, Kind.SYSTEM):
+            self._watch(statement)
         if isinstance(command, ReloadDictionaries):
             statement.reloads.add((f"{command.database}.{command.table}" if command.table else "", server))
         if server == statement.replica or (statement.kind is Kind.CHANGE and not statement.commands):
@@ -205,6 +207,7 @@ class Trial:
 
     async def awaiting(self, statement: Statement, awaited: Copy) -> None:
         """`awaited` has the path of a replica in place of that of its table."""
+        self._watch(statement)
         for name, host in self._replicas.running.items():
             for table in host.server.stored_tables():
                 if isinstance(table, TableState) and table.znodes.root == awaited[1]:
@@ -227,10 +230,15 @@ class Trial:
         if not self.lag.is_visible:
             await self.lag.sends.flush()
 
+    def _watch(self, statement: Statement) -> None:
+        """Call when a statement can begin to wait for replication. Other slow statements must not end the lag."""
+        if statement in self.faults.clients and statement not in self._watches:
+            self._watches[statement] = asyncio.create_task(self._release_if_blocked(statement))
+
     async def _release_if_blocked(self, statement: Statement) -> None:
         await asyncio.sleep(_BLOCKED_SECONDS)
-        await self.lag.awaiting(statement, None)
-        await self.lag.sends.flush()
+        if not self.faults.delays_response(statement):
+            await self.lag.unblock(statement)
 
     # --- inserts -------------------------------------------------------------------------------------------------
 
@@ -309,6 +317,7 @@ class Trial:
             self.lag.check_columns(statement, (server, zookeeper_path), table)
             await self.lag.writing(statement, zookeeper_path, others)
         elif point is Point.BEFORE_QUORUM:
+            self._watch(statement)
             size = quorum_size(first.options.insert_quorum) or (len(others) + 1) // 2 + 1
             # The inserting replica counts, unless the block is a duplicate of a part that it may lack.
             for name in [*others, server][: size - (previous is Point.AFTER_COMMIT)]:

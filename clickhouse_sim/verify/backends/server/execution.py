@@ -23,6 +23,7 @@ from clickhouse_sim.verify.backends.server.inserts import Insert, switch_off_ded
 from clickhouse_sim.verify.backends.server.ownership.ledger import Ledger, table_claim
 from clickhouse_sim.verify.backends.server.proxy.request import Request
 from clickhouse_sim.verify.backends.server.trial import Trial
+from clickhouse_sim.verify.backends.server.waits import may_wait
 from clickhouse_sim.verify.history.statements import REPLICATION_TABLES, Statement, error_name
 from clickhouse_sim.verify.report import PROGRAM, Cause
 from replica.api.commands import Command, Question
@@ -32,7 +33,7 @@ from replica.protocol.quoting import string_literal
 from replica.sql_engine.syntax import to_sql
 
 _WATCH_SECONDS = 0.1
-_CHANGE_SECONDS, _BLOCKED_SECONDS = 2.0, 10.0  # a statement that runs so long is taken to wait for a stopped queue
+_BLOCKED_SECONDS = 10.0  # a statement that runs so long may be waiting for a stopped queue
 _STAY_INSIDE = (
     "The proxy passes on only what it can undo, so that other data on the server stays safe. Change or omit the "
     "statement, or verify without --against."
@@ -287,23 +288,19 @@ class _Execution:
 
     @contextmanager
     def _watched(self) -> Iterator[None]:
-        """Start the queues that a statement turns out to wait for."""
+        """Keep a stopped queue from blocking the statement."""
         trial, has_ended, started = self._trial, threading.Event(), time.monotonic()
-        is_change = self._statement.kind is Kind.CHANGE
 
         def watch() -> None:
-            while not has_ended.wait(_WATCH_SECONDS if is_change else _CHANGE_SECONDS):
+            while not has_ended.wait(_WATCH_SECONDS):
                 with suppress(ClickHouseError), trial.bookkeeping():
                     if has_ended.is_set() or trial.is_closed:
                         return
-                    seconds = time.monotonic() - started
-                    if seconds > _BLOCKED_SECONDS:
-                        trial.lag.release()
-                    elif is_change and (seconds > _CHANGE_SECONDS or self._request.server.is_legacy):
-                        trial.lag.release(trial.lag.replicas_of(self._written))  # an old release asks its leader
-                    trial.lag.wake_up()
+                    trial.lag.waiting(self._statement)
+                    if time.monotonic() - started > _BLOCKED_SECONDS:
+                        trial.lag.unblock(self._statement, self._written)
 
-        if is_change or (trial.conditions.schedule and not self._statement.is_read):
+        if self._statement.kind is Kind.CHANGE or (trial.conditions.schedule and may_wait(self._described)):
             threading.Thread(target=watch, daemon=True).start()
         try:
             yield

@@ -10,11 +10,13 @@ from concurrent.futures import wait
 from functools import partial
 
 from clickhouse_sim.faults.catalog import Kind
+from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.verify.backends.rows import quoted
 from clickhouse_sim.verify.backends.server.catalog import Table
 from clickhouse_sim.verify.backends.server.connection import QUERY_SECONDS, in_thread
 from clickhouse_sim.verify.backends.server.description import Description
 from clickhouse_sim.verify.backends.server.ownership.ledger import Ledger
+from clickhouse_sim.verify.backends.server.waits import has_one_leader, is_leader, mutates_rows, waits_of
 from clickhouse_sim.verify.history.schedule import Outage, Staleness
 from clickhouse_sim.verify.history.statements import Statement
 from clickhouse_sim.verify.options import Options
@@ -22,7 +24,6 @@ from replica.api.errors import TimeoutExceeded, Unfinished
 
 _POLL_SECONDS = 0.02
 _MOST_WRITES = 100  # a stopped table executes no merges, and must not reach parts_to_delay_insert
-_MUTATIONS = ("DELETE", "UPDATE", "MATERIALIZE", "APPLY")
 
 _Copy = tuple[str, str]
 """A server, and a table's ZooKeeper path or name."""
@@ -38,8 +39,10 @@ class Lag:
         self.is_visible = False
         self._missing: dict[_Copy, list[Statement]] = {}
         self._stopped: set[_Copy] = set()
+        self._needed: dict[Statement, list[Table]] = {}  # what each running statement waits for
         self._mutated: set[str] = set()
         self._mutations: set[Statement] = set()
+        self._unassigned: set[Statement] = set()  # mutations that may not be in the log: nothing has waited for them
         self._polls: dict[str, Outage] = {}  # by shape, since the last write
         self._rounds: Counter[str] = Counter()
 
@@ -58,6 +61,8 @@ class Lag:
             self._rounds[statement.shape] += 1
             is_in_vain = self._rounds[statement.shape] > (patience.attempts if statement.inspects else 1)
             self.catch_up(None if is_in_vain else self._asked_about(statement, described, tables))
+        if TableName("system", "parts") in described.sources:
+            tables = self._copies_on(statement.replica)
         for table in self.replicas_of(tables) if statement.has_subquery else tables:
             if missing := self._missing.get(_copy(table)):
                 statement.stale[str(table.name)] = list(missing)
@@ -75,28 +80,50 @@ class Lag:
 
     def writing(self, statement: Statement, described: Description, tables: Sequence[Table]) -> None:
         """Call before any statement that changes these tables or waits for them."""
+        needed = self._needed.setdefault(statement, [])
         if described.kind is Kind.DDL:  # a table without a path is known by its name
             self.catch_up(table for table in tables if not table.path)
         if described.tree.get("query_type") == "SYNC_REPLICA":
-            self.catch_up(self.replicas_of(tables) if described.cluster else tables, with_mutations=False)
+            needed += self.replicas_of(tables) if described.cluster else tables
+            self.catch_up(needed, with_mutations=False)
+            for table in needed:
+                statement.released |= self._unassigned.intersection(self._missing.get(_copy(table), ()))
         if not (described.kind in (Kind.INSERT, Kind.CHANGE) or described.fills_table):
             return
         for table in (table for table in tables if table.has_parts):
             replicas = self.replicas_of([table])
-            if table.path and table.server.version < (20, 5) and _drops_partition(described):
-                replicas.sort(key=_is_follower)  # the only leader executes it, and waits only for itself
-            awaited = _awaited(described, len(replicas))
-            if statement.is_insert:  # the part is committed without the queue of its own replica
-                replicas, awaited = replicas[1:], max(0, awaited - 1)
-            self.catch_up(replicas[:awaited])
-            for replica in replicas[awaited:]:
+            waits = waits_of(described, replicas)
+            needed += waits.awaited
+            self.catch_up(waits.awaited)
+            for replica in waits.lagging:
                 self._hold(replica, statement)
+            if waits.is_for_any:
+                statement.released.add(statement)
+                for replica in replicas:
+                    self._missing.setdefault(_copy(replica), []).append(statement)
             if described.type in ("Alter", "Delete", "Update"):
                 self._mutated.add(_copy(table)[1])
-            if _is_mutation(described):
+            if mutates_rows(described):
                 self._mutations.add(statement)
+                if not waits.awaited:
+                    self._unassigned.add(statement)
+
+    def waiting(self, statement: Statement) -> None:
+        """Start the queues that a running statement needs, since a concurrent write may have stopped them."""
+        needed = set(map(_copy, self._needed[statement]))
+        self.release(table for table in self._tables() if _copy(table) in needed)
+        self.wake_up()
+
+    def unblock(self, statement: Statement, written: Sequence[Table]) -> None:
+        """Start every queue that a slow statement could be waiting for, and record whose lag ends."""
+        is_known = written and all(table.has_parts for table in written) and not statement.is_distributed_ddl
+        for table in self.replicas_of(written) if is_known else self._tables():
+            if _copy(table) in self._stopped:
+                statement.released.update(self._missing.get(_copy(table), ()))
+                self.release([table])
 
     def ended(self, statement: Statement) -> None:
+        self._needed.pop(statement, None)
         if statement.kind & Kind.WRITE and not statement.error:  # a program that makes progress is not waiting
             self._polls.clear()
             self._rounds.clear()
@@ -128,7 +155,9 @@ class Lag:
             self._sync(table, with_mutations=with_mutations)
             # The effect of a running statement may not be in the log yet.
             writes = self._missing.pop(_copy(table), [])
-            if rest := [w for w in writes if w.ended is None or (w.kind is Kind.CHANGE and not with_mutations)]:
+            if with_mutations:
+                self._unassigned -= {write for write in writes if write.ended}
+            if rest := [write for write in writes if write.ended is None or write in self._unassigned]:
                 self._missing[_copy(table)] = rest
 
     def settle(self) -> None:
@@ -167,8 +196,8 @@ class Lag:
             failures = [failure for _, is_done, failure in rows if is_done == "0"]
             if any(failures) or not (failures or set(recorded) - {row[0] for row in rows}):
                 return max(failures, default="")
-            if server.is_legacy:  # only the leader assigns mutations, and only to the parts that it has
-                self.release(self.replicas_of([table]))
+            if has_one_leader(table):  # only the leader assigns mutations, and only to the parts that it has
+                self.release(filter(is_leader, self.replicas_of([table])))
             self.wake_up()
             time.sleep(_POLL_SECONDS)
         raise TimeoutExceeded(f"The mutations of {table.name} did not finish within {QUERY_SECONDS:g} s")
@@ -190,41 +219,3 @@ def _copy(table: Table) -> _Copy:
 
 def _switch(action: str, table: Table) -> None:
     table.server.query(f"SYSTEM {action} {'REPLICATION QUEUES' if table.path else 'MERGES'} {quoted(table.name)}")
-
-
-def _is_follower(table: Table) -> bool:
-    return table.server.column(f"SELECT is_leader FROM system.replicas WHERE {table.condition}") == ["0"]
-
-
-def _drops_partition(statement: Description) -> bool:
-    """DETACH has the same command type."""
-    return any(command["command_type"] == "DROP_PARTITION" for command in statement.alterations)
-
-
-def _is_mutation(statement: Description) -> bool:
-    types = [command["command_type"] for command in statement.alterations] or [statement.type.upper()]
-    return all(name.startswith(_MUTATIONS) for name in types)
-
-
-def _awaited(statement: Description, replicas: int) -> int:
-    """Return how many replicas must have a statement's effect before it ends."""
-    settings = statement.context.effective_settings
-    if statement.kind is Kind.INSERT:
-        quorum = settings.get("insert_quorum", "0")
-        return replicas // 2 + 1 if quorum.lower() == "auto" else _number(quorum)
-    if statement.type in ("Delete", "Update"):
-        level = settings.get("lightweight_deletes_sync", "2")
-    elif _is_mutation(statement):
-        level = settings.get("mutations_sync", "0")
-    else:
-        alias = "replication_alter_partitions_sync"
-        level = statement.context.settings.get(alias) or settings.get("alter_sync") or settings.get(alias, "1")
-    if _number(level) == 0:
-        return 0
-    return 1 if _number(level) == 1 and not statement.cluster else replicas
-
-
-def _number(text: str) -> int:
-    """An old release reads the leading digits of a setting, so `False` is 0. A current one refuses other text."""
-    digits = re.match(r"\+?\d{1,20}", text)
-    return int(digits[0]) if digits else 0

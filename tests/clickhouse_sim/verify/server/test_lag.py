@@ -1,30 +1,104 @@
-"""A replica may lag only if the statement does not wait for it."""
+"""The duration of a statement must not turn a stale read into a pass."""
+
+import math
+import threading
+from contextlib import contextmanager
 
 import pytest
 
-from clickhouse_sim.sql.context import Context
-from clickhouse_sim.verify.backends.server.description import describe
-from clickhouse_sim.verify.backends.server.lag import _awaited
+from clickhouse_sim.faults.catalog import Kind
+from clickhouse_sim.verify.backends.server import execution
+from clickhouse_sim.verify.backends.server.lag import Lag
+from tests.clickhouse_sim.verify.programs import PASSED, STAGING, finding
+from tests.clickhouse_sim.verify.server.support import CLIENTS
 
-INSERT = "INSERT INTO t SELECT 1"
-LEVELS = {
-    "mutations_sync": "ALTER TABLE t DELETE WHERE 1",
-    "lightweight_deletes_sync": "DELETE FROM t WHERE 1",
-    "alter_sync": "TRUNCATE TABLE t",
-    "replication_alter_partitions_sync": "ALTER TABLE t DROP PARTITION 1",
-}
+pytestmark = pytest.mark.slow
 
-
-def awaited_of_five(sql, setting, value):
-    return _awaited(describe(sql, Context("default", settings={setting: value})), 5)
-
-
-@pytest.mark.parametrize("setting", LEVELS)
-@pytest.mark.parametrize(("value", "replicas"), [("0", 0), ("00", 0), ("False", 0), ("1", 1), ("+1", 1), ("2", 5)])
-def test_a_level_is_a_number(setting, value, replicas):
-    assert awaited_of_five(LEVELS[setting], setting, value) == replicas
+PROGRAM = f"""{CLIENTS["http"]}
+def use(number): os.environ["CLICKHOUSE_URL"] = os.environ["CLICKHOUSE_URLS"].split(",")[number]
+def use_leader(wanted):
+    for number in 0, 1:
+        use(number)
+        if run("SELECT is_leader FROM system.replicas WHERE table = 'stage'") == [str(wanted)]: return
+def copy(): run("INSERT INTO events SELECT * FROM stage ORDER BY id")
+put('stage', 1, insert_quorum=2); put('events', 2)
+"""
+DROP = "ALTER TABLE stage DROP PARTITION tuple()"
+STALE, GAP = ("duplicated", "stale-read"), ("inconclusive", "ended-lag")
 
 
-@pytest.mark.parametrize(("value", "replicas"), [("0", 0), ("False", 0), ("inf", 0), ("+2", 2), ("auto", 3)])
-def test_only_auto_is_a_majority(value, replicas):
-    assert awaited_of_five(INSERT, "insert_quorum", value) == replicas
+@pytest.fixture
+def slow_changes(monkeypatch):
+    """Each change lasts until its watcher has acted twice."""
+    rounds = {}
+
+    def waiting(lag, statement, original=Lag.waiting):
+        original(lag, statement)
+        rounds.setdefault(statement, threading.Semaphore(0)).release()
+
+    @contextmanager
+    def watched(self, original=execution._Execution._watched):
+        with original(self):
+            yield
+            if self._statement.kind is Kind.CHANGE:
+                acted = rounds.setdefault(self._statement, threading.Semaphore(0))
+                assert all(acted.acquire(timeout=60) for _ in range(2))
+
+    monkeypatch.setattr(Lag, "waiting", waiting)
+    monkeypatch.setattr(execution._Execution, "_watched", watched)
+
+
+@pytest.mark.parametrize(
+    ("is_leader", "sql", "sync", "expected"),
+    [
+        (0, DROP, 1, STALE),
+        (0, DROP, 2, PASSED),
+        (1, DROP, 1, PASSED),
+        (0, "TRUNCATE TABLE stage", 0, PASSED),
+        (0, "OPTIMIZE TABLE stage PARTITION tuple() FINAL", 1, PASSED),
+    ],
+)
+def test_the_leader_of_an_old_release_executes_changes(
+    verify, real, slow_changes, monkeypatch, is_leader, sql, sync, expected
+):
+    monkeypatch.setattr(execution, "_BLOCKED_SECONDS", math.inf)
+    program = f"{PROGRAM}use_leader({is_leader}); run({sql!r}, replication_alter_partitions_sync={sync}); copy()"
+    assert finding(verify(f"{real.both} --faults lag", program, STAGING)) == expected
+
+
+@pytest.mark.parametrize(
+    ("then", "expected"),
+    [
+        ("run('SELECT id FROM stage')", GAP),
+        ("run('SELECT name FROM system.parts')", GAP),
+        ("run('SYSTEM SYNC REPLICA stage'); copy()", PASSED),
+    ],
+)
+def test_lag_that_ends_for_a_slow_change_is_a_gap(verify, current, slow_changes, monkeypatch, then, expected):
+    monkeypatch.setattr(execution, "_BLOCKED_SECONDS", 0)
+    program = f"{PROGRAM}use(0); run({DROP!r}); use(1); {then}"
+    assert finding(verify(f"{current.both} --faults lag", program, STAGING)) == expected
+
+
+@pytest.mark.parametrize("sql", ["INSERT INTO events SELECT sleep(0.3), 'a'", "TRUNCATE TABLE events"])
+def test_a_slow_write_to_another_table_keeps_the_lag(verify, current, slow_changes, monkeypatch, sql):
+    monkeypatch.setattr(execution, "_BLOCKED_SECONDS", 0)
+    program = f"{PROGRAM}use(0); put('stage', 3); run({sql!r}); use(1); copy()"
+    assert finding(verify(f"{current.both} --faults lag", program, STAGING)) == ("lost", "stale-read")
+
+
+@pytest.mark.parametrize(
+    ("change", "sync", "expected"),
+    [("DROP PARTITION tuple()", 1, GAP), ("DROP PARTITION tuple()", 2, PASSED), ("MODIFY COMMENT 'a'", 1, PASSED)],
+)
+def test_any_replica_may_execute_a_change_on_cluster(verify, current, change, sync, expected):
+    sql = f"ALTER TABLE stage ON CLUSTER default {change}"
+    program = f"{PROGRAM}run({sql!r}, alter_sync={sync}); run('SELECT id FROM stage')"
+    assert finding(verify(f"{current.both} --faults lag", program, STAGING)) == expected
+
+
+@pytest.mark.parametrize(("sync", "expected"), [(0, GAP), (1, PASSED)])
+def test_a_sync_waits_only_for_a_mutation_that_has_started(verify, current, sync, expected):
+    program = f"""{PROGRAM}run('ALTER TABLE stage DELETE WHERE 1', mutations_sync={sync})
+use(1); run('SYSTEM SYNC REPLICA stage'); run('SELECT id FROM stage')"""
+    assert finding(verify(f"{current.both} --faults lag", program, STAGING)) == expected

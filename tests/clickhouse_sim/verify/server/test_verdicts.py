@@ -88,19 +88,6 @@ run({COPY})
     assert finding(verify(f"{real.both} --faults lag", HTTP + program, STAGING)) == expected
 
 
-@pytest.mark.parametrize(("is_leader", "sync", "is_safe"), [(0, 1, False), (0, 2, True), (1, 1, True)])
-def test_an_old_release_drops_a_partition_on_its_leader(verify, real, is_leader, sync, is_safe):
-    program = f"""
-put('stage', 1, insert_quorum=2); put('events', 2)
-for os.environ["CLICKHOUSE_URL"] in os.environ["CLICKHOUSE_URLS"].split(","):
-    if run("SELECT is_leader FROM system.replicas WHERE table = 'stage'") == ["{is_leader}"]: break
-run("ALTER TABLE stage DROP PARTITION tuple()", replication_alter_partitions_sync={sync})
-run({COPY})
-"""
-    verdict, _ = finding(verify(f"{real.both} --faults lag", HTTP + program, STAGING))
-    assert verdict == ("exactly once" if is_safe else "duplicated")
-
-
 @pytest.mark.parametrize(("between", "addresses"), [("SELECT 1", 2), ("SYSTEM SYNC REPLICA stage", 0)])
 def test_only_lag_that_servers_can_repeat_has_a_command(verify, between, addresses):
     program = f"put('stage', 1, 2); run('ALTER TABLE stage DELETE WHERE id = 1'); run({between!r}); run({COPY})"
