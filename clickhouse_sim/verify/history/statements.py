@@ -104,7 +104,7 @@ class Statement:
     reads: set[str] = field(default_factory=set)
     stale: dict[str, list[Statement]] = field(default_factory=dict)
     stale_on: dict[str, set[str]] = field(default_factory=dict)  # the servers of each stale read
-    released: set[Statement] = field(default_factory=set)  # writes whose lag ended in case it was waiting for them
+    released: set[Statement] = field(default_factory=set)  # writes that verify could not hold back, because of it
     unsent: dict[str, list[Statement]] = field(default_factory=dict)  # the part of `stale` that was in send queues
     local_reads: dict[tuple[str, str], str] = field(default_factory=dict)  # engines, by table and server
     reloads: set[tuple[str, str]] = field(default_factory=set)  # a dictionary, or "" for all, and a server

@@ -174,9 +174,12 @@ class Lag:
         if is_due or len(self._missing.get(copy, ())) >= _MOST_WRITES:
             self.catch_up([table])
         if self.staleness is not Staleness.NONE and copy not in self._stopped:
-            self._stopped.add(copy)
-            _switch("STOP", table)
+            self._stop(table)
         self._missing.setdefault(copy, []).append(statement)
+
+    def _stop(self, table: Table) -> None:
+        self._stopped.add(_copy(table))
+        _switch("STOP", table)
 
     def _sync(self, table: Table, *, with_mutations: bool) -> str:
         """Return the error of a mutation that fails."""
@@ -185,7 +188,16 @@ class Lag:
             while not wait([synced], _POLL_SECONDS).done:
                 self._ledgers[table.server.name].wake_up()
             synced.result()
-        return self._await_mutations(table) if with_mutations and _copy(table)[1] in self._mutated else ""
+        if not (with_mutations and _copy(table)[1] in self._mutated):
+            return ""
+        stopped = [replica for replica in self.replicas_of([table]) if _copy(replica) in self._stopped]
+        failure = self._await_mutations(table)
+        for leader in (replica for replica in stopped if _copy(replica) not in self._stopped):
+            self._stop(leader)
+            for write in self._missing[_copy(leader)]:
+                if write.ended:
+                    write.released.add(write)
+        return failure
 
     def _await_mutations(self, table: Table) -> str:
         server, deadline = table.server, time.monotonic() + QUERY_SECONDS

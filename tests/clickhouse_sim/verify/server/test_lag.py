@@ -102,3 +102,11 @@ def test_a_sync_waits_only_for_a_mutation_that_has_started(verify, current, sync
     program = f"""{PROGRAM}run('ALTER TABLE stage DELETE WHERE 1', mutations_sync={sync})
 use(1); run('SYSTEM SYNC REPLICA stage'); run('SELECT id FROM stage')"""
     assert finding(verify(f"{current.both} --faults lag", program, STAGING)) == expected
+
+
+def test_an_old_leader_catches_up_for_the_mutation_of_its_follower(verify, real):
+    program = f"""{PROGRAM}use_leader(0); put('stage', 3); run('ALTER TABLE stage DELETE WHERE id = 1')
+for _ in 1, 2: run('SELECT is_done FROM system.mutations')
+urls = os.environ["CLICKHOUSE_URLS"].split(",")
+use(1 - urls.index(os.environ["CLICKHOUSE_URL"])); run('SELECT id FROM stage')"""
+    assert finding(verify(f"{real.both} --faults lag", program, STAGING)) == GAP
