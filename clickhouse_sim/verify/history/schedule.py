@@ -98,6 +98,7 @@ class Conditions:
     The late request at each place of `ends_after` is executed after so many `Statement.overtakers`.
     With `kills_requests`, the program is about to kill it, so it does not wait for its change.
     With `mutated_part`, a mutation that nothing waits for changes only that part, or all others if it is negative.
+    With `initiator_executes`, the program's server executes a change with ON CLUSTER also under the fault `lag`.
     See `History` for `vocabulary` and `only_created`, and `Placement` for `usual_keys`.
     """
 
@@ -108,6 +109,7 @@ class Conditions:
     ends_after: Mapping[Place, int] = field(default_factory=dict)
     kills_requests: bool = False
     mutated_part: int = 0
+    initiator_executes: bool = False
     next_second: bool = False
     flushes_at_once: bool = False
     deduplicates: bool = True

@@ -199,6 +199,7 @@ class History:
         self.outwaited: list[Injection] = []  # the delays that the program waited for, or would have
         self.missed: list[Injection] = []  # the hits whose pause or change of a file did not come
         self.trimmed: set[str] = set()  # the tables that got more ids than their window holds
+        self.has_remote_change = False  # a replica that lags was chosen to execute a change with ON CLUSTER
         self.no_failover = ""  # why the load balancer stayed on its replica after a fault
         self.vocabulary = vocabulary
 

@@ -20,7 +20,7 @@ from replica.protocol.plurals import counted
 _NAMED = 3
 _WAIT_FOR_ALL = (
     "Before that read, wait for earlier mutations with mutations_sync = 2, and for other writes with SYSTEM SYNC "
-    "REPLICA or alter_sync = 2. If a statement is slow, verify with less data."
+    "REPLICA on the server that reads. If a statement is slow, verify with less data."
 )
 _ORDER_DEPENDENT = re.compile(r"\b(?:any|argM|groupArray|\w+_value|\w+InFrame|rowNumber|running|neighbor)\w*(?= \()")
 

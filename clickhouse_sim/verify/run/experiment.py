@@ -112,6 +112,10 @@ class Experiment:
             seen, judgement = self._with_linger(conditions, Staleness.ALL_WRITES)
         if judgement.passed and seen.history.meets_unfinished_mutation():
             seen, judgement = self._with_half_done_mutations((seen, judgement))
+        if judgement.passed and seen.history.has_remote_change:  # executing it may have ended that replica's lag
+            local = self._with_lag(replace(conditions, initiator_executes=True))
+            if not local[1].passed:
+                return local
         if not seen.history.may_be_stale() or (judgement.passed and not (seen.hits or seen.history.exits)):
             return seen, judgement
         fresh, without_lag = self._with_linger(conditions, Staleness.NONE)

@@ -84,3 +84,11 @@ run(COPY)
 """
     schema = f"CREATE TABLE errors (note String) ENGINE = ReplicatedMergeTree ORDER BY note; {TWO_PARTS}"
     assert finding(verify("--faults unfinished", program, schema)) == ("lost", "unfinished-mutation")
+
+
+@pytest.mark.parametrize(("sync", "expected"), [("SELECT 1", "lost"), ("SYSTEM SYNC REPLICA stage", "exactly once")])
+def test_either_replica_may_execute_an_optimize_on_cluster(verify, sync, expected):
+    program = f"""{PIPELINE}put('stage', 1); run('OPTIMIZE TABLE stage ON CLUSTER default')
+os.environ["CLICKHOUSE_URL"] = os.environ["CLICKHOUSE_URLS"].split(",")[1]
+run({sync!r}); run(COPY)"""
+    assert finding(verify("--replicas 2 --faults lag", program, STAGING))[0] == expected

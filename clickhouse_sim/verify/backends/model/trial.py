@@ -130,17 +130,19 @@ class Trial:
         """Let the hosts execute a task of the DDL queue one after the other, the initiator first.
 
         Any replica of a shard may execute an ALTER or OPTIMIZE for all (DDLWorker.cpp). Under the fault `lag`, one
-        that lags does.
+        that lags does, except with `initiator_executes`.
         """
         self._watch(statement)
         prompt = sorted(hosts, key=lambda each: each != statement.replica)
         if (
             statement.kind is Kind.CHANGE
             and self._has_lag
+            and not self.conditions.initiator_executes
             and self.lag.is_visible
             and statement not in self.faults.late
         ):
             prompt.reverse()
+            self.history.has_remote_change = True
         if statement in self.faults.late:
             for name in [each for each in prompt if each != statement.replica]:
                 prompt.remove(name)

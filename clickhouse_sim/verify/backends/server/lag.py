@@ -97,7 +97,7 @@ class Lag:
             self.catch_up(waits.awaited)
             for replica in waits.lagging:
                 self._hold(replica, statement)
-            if waits.is_for_any:
+            if waits.is_uncertain:
                 statement.released.add(statement)
                 for replica in replicas:
                     self._missing.setdefault(_copy(replica), []).append(statement)

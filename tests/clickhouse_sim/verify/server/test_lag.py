@@ -14,15 +14,15 @@ from tests.clickhouse_sim.verify.server.support import CLIENTS
 
 pytestmark = pytest.mark.slow
 
-PROGRAM = f"""{CLIENTS["http"]}
+HELPERS = f"""{CLIENTS["http"]}
 def use(number): os.environ["CLICKHOUSE_URL"] = os.environ["CLICKHOUSE_URLS"].split(",")[number]
 def use_leader(wanted):
     for number in 0, 1:
         use(number)
         if run("SELECT is_leader FROM system.replicas WHERE table = 'stage'") == [str(wanted)]: return
 def copy(): run("INSERT INTO events SELECT * FROM stage ORDER BY id")
-put('stage', 1, insert_quorum=2); put('events', 2)
 """
+PROGRAM = f"{HELPERS}put('stage', 1, insert_quorum=2); put('events', 2)\n"
 DROP = "ALTER TABLE stage DROP PARTITION tuple()"
 STALE, GAP = ("duplicated", "stale-read"), ("inconclusive", "ended-lag")
 
@@ -56,6 +56,7 @@ def slow_changes(monkeypatch):
         (1, DROP, 1, PASSED),
         (0, "TRUNCATE TABLE stage", 0, PASSED),
         (0, "OPTIMIZE TABLE stage PARTITION tuple() FINAL", 1, PASSED),
+        (0, "OPTIMIZE TABLE stage", 1, GAP),
     ],
 )
 def test_the_leader_of_an_old_release_executes_changes(
@@ -105,7 +106,7 @@ use(1); run('SYSTEM SYNC REPLICA stage'); run('SELECT id FROM stage')"""
 
 
 def test_an_old_leader_catches_up_for_the_mutation_of_its_follower(verify, real):
-    program = f"""{PROGRAM}use_leader(0); put('stage', 3); run('ALTER TABLE stage DELETE WHERE id = 1')
+    program = f"""{HELPERS}use_leader(0); put('stage', 1, 3); run('ALTER TABLE stage DELETE WHERE id = 1')
 for _ in 1, 2: run('SELECT is_done FROM system.mutations')
 urls = os.environ["CLICKHOUSE_URLS"].split(",")
 use(1 - urls.index(os.environ["CLICKHOUSE_URL"])); run('SELECT id FROM stage')"""
