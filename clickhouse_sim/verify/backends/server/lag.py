@@ -94,10 +94,15 @@ class Lag:
             replicas = self.replicas_of([table])
             waits = waits_of(described, replicas)
             needed += waits.awaited
-            self.catch_up(waits.awaited)
+            if waits.is_optional:
+                self._release_for(statement, waits.awaited)
+                for replica in waits.awaited:  # so that every run merges the same parts
+                    self._sync(replica, with_mutations=not self.is_visible)
+            else:
+                self.catch_up(waits.awaited)
             for replica in waits.lagging:
                 self._hold(replica, statement)
-            if waits.is_uncertain:
+            if waits.is_for_any:
                 statement.released.add(statement)
                 for replica in replicas:
                     self._missing.setdefault(_copy(replica), []).append(statement)
@@ -115,12 +120,15 @@ class Lag:
         self.wake_up()
 
     def unblock(self, statement: Statement, written: Sequence[Table]) -> None:
-        """Start every queue that a slow statement could be waiting for, and record whose lag ends."""
+        """Start every queue that a slow statement could be waiting for."""
         is_known = written and all(table.has_parts for table in written) and not statement.is_distributed_ddl
-        for table in self.replicas_of(written) if is_known else self._tables():
-            if _copy(table) in self._stopped:
-                statement.released.update(self._missing.get(_copy(table), ()))
-                self.release([table])
+        tables = self.replicas_of(written) if is_known else self._tables()
+        self._release_for(statement, [table for table in tables if _copy(table) in self._stopped])
+
+    def _release_for(self, statement: Statement, tables: Sequence[Table]) -> None:
+        """The writes stay recorded as missing, so that a later read of these copies becomes a gap."""
+        statement.released.update(*(self._missing.get(_copy(table), ()) for table in tables))
+        self.release(tables)
 
     def ended(self, statement: Statement) -> None:
         self._needed.pop(statement, None)

@@ -15,11 +15,15 @@ _ON_EACH_HOST = frozenset(("MODIFY_SETTING", "RESET_SETTING", "COMMENT_COLUMN", 
 
 
 class Waits(NamedTuple):
-    """With `is_uncertain`, the servers decide which of `awaited` the write waits for."""
+    """With `is_for_any`, the write waits for one of `awaited`, which the servers choose.
+
+    With `is_optional`, it may have no effect and wait for none.
+    """
 
     awaited: Sequence[Table]
     lagging: Sequence[Table] = ()
-    is_uncertain: bool = False
+    is_for_any: bool = False
+    is_optional: bool = False
 
 
 def waits_of(write: Description, replicas: Sequence[Table]) -> Waits:
@@ -32,13 +36,13 @@ def waits_of(write: Description, replicas: Sequence[Table]) -> Waits:
         if write.tree.get("kind") == "Truncate":
             return Waits(replicas)
         if write.type == "Optimize" and count:  # it waits only if it finds parts to merge
-            return Waits(replicas, is_uncertain=not write.tree.get("final"))
+            return Waits(replicas, is_optional=True)
         if "DROP_PARTITION" in commands:  # also DETACH; the leader executes it
             replicas = sorted(replicas, key=is_leader, reverse=True)
             return Waits(replicas[:count], replicas[count:])
     if write.cluster and 0 < count < len(replicas):
         is_on_each_host = write.kind is Kind.DDL or (commands and commands <= _ON_EACH_HOST)
-        return Waits(replicas, is_uncertain=not is_on_each_host)
+        return Waits(replicas, is_for_any=not is_on_each_host)
     return Waits(replicas[:count], replicas[count:])
 
 

@@ -17,9 +17,11 @@ pytestmark = pytest.mark.slow
 HELPERS = f"""{CLIENTS["http"]}
 def use(number): os.environ["CLICKHOUSE_URL"] = os.environ["CLICKHOUSE_URLS"].split(",")[number]
 def use_leader(wanted):
-    for number in 0, 1:
+    for number in (0, 1) * 100:  # the election is asynchronous
         use(number)
-        if run("SELECT is_leader FROM system.replicas WHERE table = 'stage'") == [str(wanted)]: return
+        if run("SELECT is_leader FROM system.replicas WHERE table = 'stage'") == ["1"]:
+            return use(number if wanted else 1 - number)
+    raise SystemExit("no leader")
 def copy(): run("INSERT INTO events SELECT * FROM stage ORDER BY id")
 """
 PROGRAM = f"{HELPERS}put('stage', 1, insert_quorum=2); put('events', 2)\n"
@@ -56,7 +58,7 @@ def slow_changes(monkeypatch):
         (1, DROP, 1, PASSED),
         (0, "TRUNCATE TABLE stage", 0, PASSED),
         (0, "OPTIMIZE TABLE stage PARTITION tuple() FINAL", 1, PASSED),
-        (0, "OPTIMIZE TABLE stage", 1, GAP),
+        (0, "OPTIMIZE TABLE stage", 1, PASSED),
     ],
 )
 def test_the_leader_of_an_old_release_executes_changes(
@@ -110,4 +112,12 @@ def test_an_old_leader_catches_up_for_the_mutation_of_its_follower(verify, real)
 for _ in 1, 2: run('SELECT is_done FROM system.mutations')
 urls = os.environ["CLICKHOUSE_URLS"].split(",")
 use(1 - urls.index(os.environ["CLICKHOUSE_URL"])); run('SELECT id FROM stage')"""
+    assert finding(verify(f"{real.both} --faults lag", program, STAGING)) == GAP
+
+
+@pytest.mark.parametrize("clause", ["", "PARTITION tuple() FINAL"])
+def test_an_old_leader_without_the_parts_optimizes_nothing(verify, real, clause):
+    program = f"""{HELPERS}use_leader(0); put('stage', 1)
+use(1 - os.environ["CLICKHOUSE_URLS"].split(",").index(os.environ["CLICKHOUSE_URL"]))
+run('OPTIMIZE TABLE stage {clause}'); copy()"""
     assert finding(verify(f"{real.both} --faults lag", program, STAGING)) == GAP
