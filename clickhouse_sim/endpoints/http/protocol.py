@@ -45,6 +45,9 @@ class HttpProtocol(web.RequestHandler):
     def data_received(self, data: bytes) -> None:
         try:
             super().data_received(data)
+            # After a pause at the end of a chunk, aiohttp 3.14 holds back the next packet, which may be the last.
+            if getattr(self._parser, "_payload_has_more_data", False) and not self._reading_paused:
+                super().data_received(b"")
         except ValueError:  # the parser lets it escape for a Content-Length of thousands of digits
             self.force_close()
 
