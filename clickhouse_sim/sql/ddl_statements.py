@@ -1,4 +1,4 @@
-"""Run the tasks of the DDL queue through the dispatcher. Implements `Statements`."""
+"""Run the tasks of the DDL queue through the dispatcher. Implements `Statements` and `DatabaseStatements`."""
 
 from __future__ import annotations
 
@@ -16,6 +16,7 @@ from typing import Protocol, TypeVar
 from clickhouse_sim.access.redaction import HIDDEN
 from clickhouse_sim.sql.cancellation import Cancellation
 from clickhouse_sim.sql.context import Context, Profile
+from clickhouse_sim.sql.database.entries import compile_entry
 from clickhouse_sim.sql.ddl.functions import stored_functions
 from clickhouse_sim.sql.dispatch import Dispatcher
 from clickhouse_sim.sql.implied import logged_table
@@ -32,7 +33,7 @@ from clickhouse_sim.sql.statements import Parsed, parse_statement
 from replica.api.commands import AlterSettings, AlterTable, UseCluster
 from replica.api.errors import IncorrectQuery
 from replica.ddl_queue.entry import DdlEntry
-from replica.ddl_queue.statements import Prepared
+from replica.ddl_queue.statements import Compiled, Prepared
 from replica.protocol.quoting import unescape
 
 T = TypeVar("T")
@@ -78,6 +79,9 @@ class DispatchedStatements:
             parsed.cluster, partial(self._run, parsed, servers or self.servers), table, next(altered, None)
         )
 
+    async def compile(self, database: str, task: str, entry: DdlEntry, servers: Servers | None = None) -> Compiled:
+        return await self.blocking(partial(compile_entry, database, entry, self.profile, servers or self.servers))
+
     def shown(self, entry: DdlEntry) -> tuple[str, DdlEntry]:
         words = [token[0] for token in tokens(entry.query)]
         names = (words[at + 2] for at in range(len(words) - 2) if words[at : at + 2] == ["ON", "CLUSTER"])
@@ -104,7 +108,7 @@ class DispatchedStatements:
         steps = [
             replace(each, wait_for_peers=True) if isinstance(each, AlterTable) else each for each in parsed.steps
         ]
-        return replace(parsed, steps=steps, on_cluster=False, is_listed=True), table
+        return replace(parsed, steps=steps, on_cluster=False, is_listed=True, tree={}), table
 
     async def _run(self, parsed: Parsed, servers: Servers) -> None:
         cancellation = Cancellation()

@@ -15,6 +15,8 @@ from clickhouse_sim.sql.cancellation import Cancellation
 from clickhouse_sim.sql.cluster_names import use_cluster
 from clickhouse_sim.sql.columns import select_columns, with_pretty_types
 from clickhouse_sim.sql.context import Context
+from clickhouse_sim.sql.database.routing import logging_database
+from clickhouse_sim.sql.database.statement import LoggedStatement
 from clickhouse_sim.sql.ddl.create import DerivedCreate
 from clickhouse_sim.sql.ddl.replacement import dropped_on_failure, lacking, replacement
 from clickhouse_sim.sql.implied import (
@@ -35,6 +37,7 @@ from clickhouse_sim.sql.optimize import Optimization
 from clickhouse_sim.sql.query.result import QueryResult
 from clickhouse_sim.sql.query.sources import SYSTEM, GivenSource
 from clickhouse_sim.sql.query.system_views import constant_select
+from clickhouse_sim.sql.references import identifier
 from clickhouse_sim.sql.results import Executed, ExecutedOnCluster, PendingInsert, Result, queued_only_if_small
 from clickhouse_sim.sql.select import Answer, Query
 from clickhouse_sim.sql.servers import Member, Replica, Servers
@@ -50,8 +53,12 @@ from replica.api.commands import (
     AlterTable,
     CheckTable,
     Command,
+    CreateReplicatedDatabase,
     Definition,
     DescribeTable,
+    DetachTable,
+    DropPartition,
+    DropTable,
     InsertOptions,
     Mutate,
     ShowCreateTable,
@@ -99,6 +106,9 @@ class Dispatcher:
         """Run each step as its result is requested. Raises ClickHouseError."""
         _check_permissions(parsed, self.session.context)
         parsed = self.with_listed_cluster(parsed)
+        if any(logged := [logging_database(step, parsed, self._servers) for step in parsed.steps]):
+            yield from self._execute_logged(parsed, logged)
+            return
         if self._is_queued(parsed):
             yield from run_on_cluster(parsed, self._servers, self.cancellation, self.new_uuid)
             return
@@ -106,6 +116,19 @@ class Dispatcher:
             self.cancellation.check()
             with suppress(*((UnknownTable, UnknownDatabase) if parsed.if_exists else ())):
                 yield from self._step(step, parsed)
+
+    def _execute_logged(self, parsed: Parsed, databases: Sequence[str]) -> Iterator[Result]:
+        """`databases` has the Replicated database of each step, if any. Only a DROP can name several tables."""
+        if len(parsed.steps) > 1 and parsed.tree["type"] == "DropQuery":
+            for step in parsed.steps:
+                assert isinstance(step, DropTable | DropPartition | DetachTable)
+                tree = {key: node for key, node in parsed.tree.items() if key != "database_and_tables"}
+                for key, name in (("database", step.database), ("table", step.table)):
+                    tree |= {key: name, f"{key}_ast": identifier(name)}
+                yield from self.execute(replace(parsed, steps=[step], tree=tree))
+            return
+        with suppress(*((UnknownTable,) if parsed.if_exists else ())):
+            yield from LoggedStatement(max(databases), parsed, self._servers, self.cancellation, self.new_uuid).run()
 
     def with_listed_cluster(self, parsed: Parsed) -> Parsed:
         """Add the name after ON CLUSTER to system.clusters, once."""
@@ -281,7 +304,7 @@ class Dispatcher:
             if is_implied and (table := logged_table(command, replica)):
                 members = one_per_log(self._servers, *table)
                 command = replace(command, wait_for_peers=True) if isinstance(command, AlterTable) else command
-        if isinstance(command, Definition) and not command.uuid:
+        if isinstance(command, Definition | CreateReplicatedDatabase) and not command.uuid:
             command = replace(command, uuid=str(self.new_uuid()))
         with ExitStack() as stack:
             clients = {

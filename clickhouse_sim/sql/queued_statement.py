@@ -33,7 +33,7 @@ def queued_texts(parsed: Parsed, cluster: str, server: Replica, new_uuid: Callab
             _complete(tree, step, server)
         if not tree.get("uuid"):
             tree.update(uuid=str(new_uuid()), has_uuid=True, has_uuid_clause=True)
-    _add_database(tree, context)
+    add_database(tree, context)
     actions = children(tree, "command_list")
     if not context.profile.ddl_on_cluster:
         _refuse_unsupported(actions)
@@ -68,7 +68,7 @@ def _complete(tree: Node, step: DerivedCreate, server: Replica) -> None:
         tree["columns_list"] = {"type": "Columns definition", **elements}
 
 
-def _add_database(tree: Node, context: Context) -> None:
+def add_database(tree: Node, context: Context) -> None:
     """Qualify the tables that the statement acts on, for those who read the queue."""
     places = [(tree, ""), *((each, side) for each in tree.get("elements", ()) for side in ("from_", "to_"))]
     for node, prefix in places:

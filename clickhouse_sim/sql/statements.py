@@ -49,6 +49,11 @@ Statement = (
     Command | DerivedCreate | InsertStatement | Question | Optimization | KillMutations | KillQueries | ContextChange
 )
 
+_DDL_TYPES = (
+    *("CreateQuery", "DropQuery", "RenameQuery", "AlterQuery"),
+    *("DeleteQuery", "UpdateQuery", "CreateIndexQuery", "DropIndexQuery"),
+)
+
 
 @dataclass(frozen=True, slots=True)
 class Parsed:
@@ -67,7 +72,7 @@ class Parsed:
     missed_cluster: str = ""  # set by the dispatcher: see `use_cluster`
     sql: str = ""  # as the client sent it, without data
     is_listed: bool = False  # set by the dispatcher: the cluster is in system.clusters
-    tree: Node = field(default_factory=dict)  # with ON CLUSTER, for the DDL queue
+    tree: Node = field(default_factory=dict)  # of a statement that may enter a DDL log
 
 
 def parse_statements(text: str) -> list[Statement]:
@@ -138,7 +143,7 @@ def parse_statement(text: StatementText, context: Context) -> Parsed:
     check_inner_settings(tree, context)
     context = parse_change(tree.pop("settings_ast", {})).applied_to(context)
     output_format = tree.pop("format_ast", {}).get("name", "")
-    queued = copied(tree) if tree.get("cluster") else {}
+    queued = copied(tree) if tree.get("cluster") or tree["type"] in _DDL_TYPES else {}
     apply_statement_settings(tree, context)
     cluster = tree.pop("cluster") if isinstance(tree.get("cluster"), str) else ""
     on_cluster = bool(cluster)

@@ -10,6 +10,7 @@ from clickhouse_sim.sql.query_settings import INSERT_SETTINGS, amount, checked_s
 from replica.api.commands import (
     Action,
     ControlView,
+    DropDatabaseReplica,
     DropReplica,
     FlushAsyncInserts,
     FlushDistributed,
@@ -18,11 +19,13 @@ from replica.api.commands import (
     RestoreReplica,
     SwitchAction,
     SwitchDistributedSends,
+    SyncDatabaseReplica,
     SyncMode,
     SyncReplica,
     SystemCommand,
     ViewAction,
 )
+from replica.api.commands.databases import DatabaseLogCommand
 from replica.api.errors import BadArguments, NotImplementedInModel, SqlSyntaxError
 from replica.sql_engine.syntax import Node, settings_of
 
@@ -31,13 +34,13 @@ _NOTHING_TO_DO = re.compile(r"FLUSH LOGS|(CLEAR|DROP) [A-Z ]*CACHES?|(STOP|START
 _SUPPORTED = "STOP, START, or SYNC, RESTART, RESTORE or DROP REPLICA, or FLUSH DISTRIBUTED or ASYNC INSERT QUEUE"
 
 
-def parse_system(tree: Node, context: Context) -> list[SystemCommand]:
+def parse_system(tree: Node, context: Context) -> list[SystemCommand | DatabaseLogCommand]:
     """Return the command, or none if the statement has nothing to do here. Raises NotImplementedInModel."""
     kind = tree["query_type"].replace("_", " ")
     return [] if _NOTHING_TO_DO.fullmatch(kind) else [_command(kind, tree, context)]
 
 
-def _command(kind: str, tree: Node, context: Context) -> SystemCommand:
+def _command(kind: str, tree: Node, context: Context) -> SystemCommand | DatabaseLogCommand:
     database, table = context.table_of(tree)
     match kind.split(" ", 1):
         case [verb, "VIEW" | "VIEWS"] if verb in list(ViewAction):
@@ -61,6 +64,11 @@ def _command(kind: str, tree: Node, context: Context) -> SystemCommand:
                 raise BadArguments("ZKPATH needs the path of a table")
             database = database if table else name_at(tree, "database")
             return DropReplica(database, table, tree.get("replica", ""), tree.get("replica_zk_path", ""))
+        case ["SYNC", "DATABASE REPLICA"]:
+            is_strict = tree.get("sync_replica_mode") == "STRICT"
+            return SyncDatabaseReplica(database, is_strict, amount(context.settings.get("receive_timeout", "0")))
+        case ["DROP", "DATABASE REPLICA"]:
+            return _drop_database_replica(tree)
         case ["RELOAD", "DICTIONARY" | "DICTIONARIES"]:
             return ReloadDictionaries(database, table)
         case ["RESTART", "REPLICAS"]:
@@ -81,3 +89,16 @@ def _command(kind: str, tree: Node, context: Context) -> SystemCommand:
         case ["FLUSH", "ASYNC INSERT QUEUE"]:
             return FlushAsyncInserts(tuple(map(context.table_of, tree.get("tables", ()))))
     raise NotImplementedInModel(f"SYSTEM {kind} is not supported; use SYSTEM {_SUPPORTED}")
+
+
+def _drop_database_replica(tree: Node) -> DropDatabaseReplica:
+    if tree.get("with_tables"):
+        raise NotImplementedInModel("WITH TABLES is not supported: omit it, and also run SYSTEM DROP REPLICA")
+    if tree.get("zk_name", "default") != "default":
+        raise NotImplementedInModel("Auxiliary ZooKeepers are not supported: remove the name from ZKPATH")
+    if not any(map(tree.get, ("database", "replica_zk_path", "is_drop_whole_replica"))):
+        raise BadArguments("ZKPATH needs the path of a database")
+    if not tree.get("replica"):
+        raise BadArguments("Replica name is empty")
+    name = f"{tree['shard']}|{tree['replica']}" if tree.get("shard") else tree["replica"]
+    return DropDatabaseReplica(name, name_at(tree, "database"), tree.get("replica_zk_path", ""))

@@ -24,7 +24,14 @@ from clickhouse_sim.testing.stored_schema import StartupOnUse, StoredState
 from coordinator.api import SessionLost
 from coordinator.clients.local_service import LocalService
 from replica.api.commands import Action, FlushAsyncInserts, ListTables, SyncMode, SyncReplica
-from replica.api.errors import BadArguments, ClickHouseError, KeeperException, TableIsReadOnly, Unfinished
+from replica.api.errors import (
+    BadArguments,
+    ClickHouseError,
+    KeeperException,
+    TableIsReadOnly,
+    TimeoutExceeded,
+    Unfinished,
+)
 from replica.api.fault_points import ConnectionDropped
 from replica.background.attach import FORCE_FILE
 from replica.distributed.table import DistributedTable
@@ -172,10 +179,13 @@ class ReplicaSet:
             raise Unfinished(f"Rows of {table.full_name} are still queued on {host.name}: {reason}")
 
     async def catch_up_with_ddl(self, names: Sequence[str], seconds: float | None = None) -> None:
-        """Wait until those of these replicas that run have executed the DDL queue."""
+        """Wait until those of these replicas that run have executed the DDL queue and the logs of their databases."""
         for host in filter(None, map(self.running.get, names)):
             with suppress(ConnectionDropped):
                 await host.call(host.server.ddl_queue.catch_up(seconds))
+                for worker in list(host.server.replicated_databases.values()):
+                    with suppress(TimeoutExceeded):
+                        await host.call(worker.sync(seconds))
 
     async def sync(self) -> None:
         """Wait until every running replica has the parts in the log, after the send queues. Raises Unfinished."""

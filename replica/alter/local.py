@@ -9,6 +9,7 @@ from functools import partial
 
 from replica.alter.pending_mutations import check_pending_mutations
 from replica.alter.plan import AlterPlan
+from replica.keeper.metadata_transaction import commit_metadata
 from replica.mutations.non_replicated import create_local_mutation
 from replica.state.non_replicated import PlainState
 from replica.state.stored_table import StoredTable
@@ -17,6 +18,8 @@ from replica.state.stored_table import StoredTable
 async def alter_locally(table: StoredTable, plan: AlterPlan) -> str:
     """Return the id of the mutation, or "". The caller holds `ddl_lock`. Raises BadArguments and OSError."""
     await check_pending_mutations(table, plan)
+    table.server.table_settings(plan.definition)  # they may conflict with the configuration
+    await commit_metadata({table.name: plan.definition})
     commit = partial(table.redefine, plan.definition, plan.structure)
     mutation = ""
     if plan.mutation and isinstance(table, PlainState):

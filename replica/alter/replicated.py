@@ -21,6 +21,7 @@ from replica.alter.plan import AlterPlan
 from replica.api.commands import AlterTable
 from replica.api.errors import CannotAssignAlter, KeeperException, Unfinished
 from replica.keeper.column_ids import record_column_ids
+from replica.keeper.metadata_transaction import commit_with_table
 from replica.keeper.session import ServerSession
 from replica.mutations.creation import mutation_id, mutation_operations
 from replica.mutations.loading import load_mutations
@@ -30,6 +31,7 @@ from replica.protocol.log_entry import AlterMetadata, EntryType, LogEntry
 from replica.state.replicated import TableState
 
 _PEER_SECONDS = 3.0
+_STRUCTURE_SECONDS = 30.0
 _POLL_SECONDS = 0.01
 
 
@@ -91,7 +93,7 @@ async def _attempt(state: TableState, session: ServerSession, plan: AlterPlan) -
             await load_mutations(state, session)
             await check_pending_mutations(state, plan)
         try:
-            results = await session.multi_checked(operations)
+            results = await commit_with_table(session, operations, {state.name: plan.definition})
         except MultiFailed as failure:
             if not isinstance(failure.error, BadVersion):
                 raise failure.error from failure
@@ -124,6 +126,21 @@ async def wait_for_alter(state: TableState, assigned: Assigned, command: AlterTa
         raise Unfinished(
             f"The ALTER is in the log and will be executed, but waiting for it failed: {problem}"
         ) from None
+
+
+async def wait_for_current_structure(state: TableState) -> None:
+    """Wait until this replica has executed the ALTERs in its log. Raises CannotAssignAlter and CoordinationError."""
+    version = (await state.writable_session().get(state.znodes.table.metadata))[1].version
+    if state.definition.metadata_version < version:
+        await state.reach_wait()
+        try:
+            async with asyncio.timeout(_STRUCTURE_SECONDS):
+                await state.wait_for_progress(lambda: state.definition.metadata_version >= version)
+        except TimeoutError:
+            raise CannotAssignAlter(
+                f"{state.znodes.name} has not executed a previous ALTER of {state.full_name}. Nothing was changed. "
+                "You can retry; if it persists, see system.replication_queue"
+            ) from None
 
 
 async def _wait_for_earlier_alters(state: TableState, version: int) -> None:

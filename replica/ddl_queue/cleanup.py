@@ -27,8 +27,13 @@ async def remove_old_tasks(
             continue
         is_expired = found[1].ctime / 1000 + settings.task_max_lifetime < now
         if is_expired or task.number + settings.max_tasks_in_queue < tasks[-1].number:
-            with suppress(NoNode, MultiFailed):  # another host is executing or removing it
-                await session.multi_checked([Delete(path) for path in await _subtree(session, task.root, task)])
+            await remove_task(session, task)
+
+
+async def remove_task(session: ServerSession, task: TaskZnodes) -> None:
+    """Remove a task atomically, unless another host is executing or removing it."""
+    with suppress(NoNode, MultiFailed):
+        await session.multi_checked([Delete(path) for path in await _subtree(session, task.root, task)])
 
 
 def _is_own(data: bytes, port: int) -> bool:

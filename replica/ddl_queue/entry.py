@@ -101,6 +101,7 @@ class TaskZnodes:
     """The paths below one `query-N`."""
 
     name: str
+    queue: str = QUEUE
 
     @property
     def number(self) -> int:
@@ -108,7 +109,7 @@ class TaskZnodes:
 
     @property
     def root(self) -> str:
-        return f"{QUEUE}/{self.name}"
+        return f"{self.queue}/{self.name}"
 
     @property
     def active(self) -> str:
@@ -122,14 +123,37 @@ class TaskZnodes:
     def shards(self) -> str:
         return f"{self.root}/shards"
 
+    def znode_of(self, host: str) -> str:
+        return host_znode(host)
+
+    def session_of(self, host: str) -> str:
+        """Return the ephemeral znode that shows that the host follows this queue."""
+        return f"{self.queue.rpartition('/')[0]}/replicas/{self.znode_of(host)}/active"
+
     def active_on(self, host: str) -> str:
-        return f"{self.active}/{host_znode(host)}"
+        return f"{self.active}/{self.znode_of(host)}"
 
     def finished_on(self, host: str) -> str:
-        return f"{self.finished}/{host_znode(host)}"
+        return f"{self.finished}/{self.znode_of(host)}"
 
     def shard(self, hosts: Iterable[str]) -> str:
         return f"{self.shards}/{','.join(sorted(each.replace('/', '%2F') for each in hosts))}"
+
+
+class DatabaseTask(TaskZnodes):
+    """An entry in the log of a Replicated database, whose hosts are named `shard|replica`."""
+
+    @property
+    def attempt(self) -> str:
+        """Ephemeral; the initiator has neither committed the entry nor given up."""
+        return f"{self.root}/try"
+
+    @property
+    def committed(self) -> str:
+        return f"{self.root}/committed"
+
+    def znode_of(self, host: str) -> str:
+        return host
 
 
 def host_znode(host: str) -> str:

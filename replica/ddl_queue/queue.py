@@ -13,9 +13,9 @@ from typing import Any
 
 from coordinator.api import CoordinationError, NoNode, SessionLost, Watch
 from replica.api.commands import AwaitDdl, EnqueueDdl
-from replica.api.errors import BadArguments, KeeperException, Unfinished
-from replica.ddl_queue.entry import QUEUE, TASK, DdlEntry, ExecutionStatus, TaskZnodes, host_znode, session_znode
-from replica.ddl_queue.statements import Statements
+from replica.api.errors import BadArguments, KeeperException, SupportIsDisabled, Unfinished
+from replica.ddl_queue.entry import QUEUE, TASK, DatabaseTask, DdlEntry, ExecutionStatus, TaskZnodes
+from replica.ddl_queue.statements import DatabaseStatements, Statements
 from replica.ddl_queue.worker import Host, Worker, create_status_znodes
 from replica.keeper.session import ServerSession, ensure_path
 
@@ -35,6 +35,12 @@ class DdlQueue:
         """Execute tasks from when the server has loaded its tables. Call it once, on the event loop."""
         self._statements = statements
         self._start_worker()
+
+    def database_statements(self) -> DatabaseStatements:
+        """Return the parser for the workers of Replicated databases. Raises SupportIsDisabled."""
+        if not isinstance(self._statements, DatabaseStatements):
+            raise SupportIsDisabled("This server has no DDL worker, which a Replicated database requires")
+        return self._statements
 
     def open(self, host: Host, tasks: asyncio.TaskGroup) -> None:
         """The server has loaded its tables."""
@@ -88,7 +94,8 @@ class DdlQueue:
         """See `AwaitDdl`."""
         if not TASK.fullmatch(command.task):
             raise BadArguments(f"{command.task!r} is not the name of a DDL task")
-        task, deadline = TaskZnodes(command.task), asyncio.get_running_loop().time() + command.seconds
+        task = DatabaseTask(command.task, f"{command.log}/log") if command.log else TaskZnodes(command.task)
+        deadline = asyncio.get_running_loop().time() + command.seconds
         while True:
             session = await self._session(f"The task {task.root} is queued, but its status is unknown")
             try:
@@ -105,7 +112,8 @@ class DdlQueue:
     async def _wait(
         self, session: ServerSession, task: TaskZnodes, command: AwaitDdl, deadline: float
     ) -> list[dict[str, Any]]:
-        hosts, loop = [self._id(each) for each in command.hosts], asyncio.get_running_loop()
+        hosts = command.hosts if command.log else [self._id(name) for name in command.hosts]
+        loop = asyncio.get_running_loop()
         while True:
             changed = Watch()
             try:
@@ -113,8 +121,8 @@ class DdlQueue:
             except NoNode:
                 await create_status_znodes(session, task)
                 finished = await session.children(task.finished, changed)
-            waiting = {each for each in hosts if host_znode(each) not in finished}
-            offline = await _offline(session, hosts) if waiting and command.only_active else set()
+            waiting = {each for each in hosts if task.znode_of(each) not in finished}
+            offline = await _offline(session, task, hosts) if waiting and command.only_active else set()
             if waiting <= offline or loop.time() >= deadline:
                 break
             with suppress(TimeoutError):
@@ -140,7 +148,7 @@ class DdlQueue:
             raise KeeperException(f"{consequence}: this server has no session with the coordinator") from None
 
 
-async def _offline(session: ServerSession, hosts: Sequence[str]) -> set[str]:
+async def _offline(session: ServerSession, task: TaskZnodes, hosts: Sequence[str]) -> set[str]:
     """If no host is connected, the workers are probably starting, and all are awaited."""
-    found = await session.get_many([session_znode(each) for each in hosts])
+    found = await session.get_many([*map(task.session_of, hosts)])
     return {host for host, node in zip(hosts, found, strict=True) if node is None} if any(found) else set()

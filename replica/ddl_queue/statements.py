@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
-from typing import Protocol
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass, field
+from typing import Protocol, runtime_checkable
 
+import pyarrow as pa
+
+from replica.api.commands import Command, InsertOptions
 from replica.ddl_queue.entry import DdlEntry
 
 
@@ -32,4 +35,20 @@ class Statements(Protocol):
 
     def shown(self, entry: DdlEntry) -> tuple[str, DdlEntry]:
         """Return the name of the entry's cluster, and the entry without credentials."""
+        ...
+
+
+@dataclass(frozen=True, slots=True)
+class Compiled:
+    """A statement in the log of a Replicated database. `rows` are inserted with `options` into a new table."""
+
+    commands: Sequence[Command]
+    rows: Sequence[pa.Table] = ()
+    options: InsertOptions = field(default_factory=InsertOptions)
+
+
+@runtime_checkable
+class DatabaseStatements(Protocol):
+    async def compile(self, database: str, task: str, entry: DdlEntry) -> Compiled:
+        """Parse the entry at the path `task`, which is empty during recovery. Raises ClickHouseError."""
         ...

@@ -82,14 +82,7 @@ class Worker:
         await self._take_over(session, path)
 
     async def _take_over(self, session: ServerSession, path: str) -> None:
-        """Create an ephemeral znode of this host, in place of one that an earlier session has left."""
-        create = Create(path, self._share.server_uuid.encode(), ephemeral=True)
-        try:
-            await session.multi_checked([create])
-        except MultiFailed as failure:
-            if not isinstance(failure.error, NodeExists):
-                raise failure.error from None
-            await session.multi_checked([Delete(path), create])
+        await take_over(session, path, self._share.server_uuid.encode())
 
     async def _follow_queue(self, session: ServerSession) -> None:
         """Execute the new tasks, and wait for a change."""
@@ -184,6 +177,17 @@ class Worker:
             if lock is not None and lock[1].ephemeral_owner == session.session_id:
                 operations.append(Delete(f"{outcome.shard}/lock"))
         await session.multi_checked(operations)
+
+
+async def take_over(session: ServerSession, path: str, data: bytes) -> None:
+    """Create an ephemeral znode of this host, in place of one that an earlier session has left."""
+    create = Create(path, data, ephemeral=True)
+    try:
+        await session.multi_checked([create])
+    except MultiFailed as failure:
+        if not isinstance(failure.error, NodeExists):
+            raise failure.error from None
+        await session.multi_checked([Delete(path), create])
 
 
 async def create_status_znodes(session: ServerSession, task: TaskZnodes) -> None:

@@ -22,6 +22,7 @@ from coordinator.api import (
 from replica.api.errors import KeeperException
 from replica.keeper.batches import batches
 from replica.keeper.block_number import BlockNumberLock, release_all
+from replica.keeper.metadata_transaction import commit_with_table
 from replica.keeper.session import ServerSession
 from replica.mutations.commands import unknown_status
 from replica.protocol.mutation_entry import MutationEntry
@@ -39,7 +40,7 @@ async def create_mutation(state: TableState, commands: str, partitions: Sequence
         while True:
             async with mutation_operations(state, session, commands, partitions) as operations:
                 try:
-                    return mutation_id((await to_the_end(session.multi_checked(operations)))[-1])
+                    return mutation_id((await to_the_end(commit_with_table(session, operations)))[-1])
                 except MultiFailed as failure:
                     if not isinstance(failure.error, BadVersion):
                         raise failure.error from failure

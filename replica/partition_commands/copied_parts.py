@@ -21,6 +21,7 @@ from coordinator.api import (
 )
 from replica.api.errors import ClickHouseError, TooManyParts
 from replica.keeper.block_number import LAST_BLOCK_NUMBER, BlockNumberLock, last_lock_path, release_all
+from replica.keeper.metadata_transaction import commit_with_table
 from replica.keeper.session import ServerSession
 from replica.operations.commit_part import activate_all, publish_all, withdraw_all
 from replica.partition_commands.logged import Logged
@@ -146,7 +147,7 @@ class CopiedParts:
             *_logging(state, entry, alter_partition_version),
         ]
         try:
-            results = await self.session.multi_checked(operations)
+            results = await commit_with_table(self.session, operations)
         except SessionLost:
             for part in published:
                 state.uncertain_parts.add(part.name, only_copy=False)

@@ -12,6 +12,7 @@ from replica.api.commands import DropPartition
 from replica.api.errors import CannotAssignAlter
 from replica.keeper.batches import batches
 from replica.keeper.block_number import LAST_BLOCK_NUMBER, BlockNumberLock, last_lock_path, release_all
+from replica.keeper.metadata_transaction import commit_with_table
 from replica.keeper.session import ServerSession
 from replica.partition_commands.logged import Logged, check_alter_sync, wait_until_done
 from replica.partition_commands.meant_partition import meant_partition
@@ -82,7 +83,7 @@ async def _write_entries(
             return []
         await clear_range(state, session, *(entry.new_part for entry in entries if entry.new_part))
         operations += [Set(table.alter_partition_version, b"", alter_stat.version), Set(table.log, b"")]
-        results = await session.multi_checked(operations)
+        results = await commit_with_table(session, operations)
         locks = [lock for lock in locks if lock.number == 0]
         return [Logged.made(entry, result) for entry, result in zip(entries, results[::2], strict=False)]
     except MultiFailed as failure:

@@ -10,12 +10,23 @@ from typing import Any
 from replica.alter.local import alter_locally
 from replica.alter.other_engines import Described, altered_description, altered_memory
 from replica.alter.plan import AlterPlan, actions_of, plan_alter
-from replica.alter.replicated import assign_alter, wait_for_alter
-from replica.api.commands import AlterTable, CreateAlias, CreateMemoryTable, CreateTable, CreateView, ModifyQuery
+from replica.alter.replicated import assign_alter, wait_for_alter, wait_for_current_structure
+from replica.api.commands import (
+    AlterSettings,
+    AlterTable,
+    CreateAlias,
+    CreateMemoryTable,
+    CreateTable,
+    CreateView,
+    Definition,
+    ModifyQuery,
+)
 from replica.api.errors import Aborted, NotImplementedInModel, TableIsBeingRestarted, Unfinished
+from replica.database.refusals import check_unlogged
 from replica.engines.view_checks import check_unused_by_views, checked
 from replica.engines.views import Name
-from replica.metadata.alter_actions import former_names
+from replica.keeper.metadata_transaction import commit_metadata, current_transaction
+from replica.metadata.alter_actions import former_names, is_local
 from replica.metadata.clauses import engine_name
 from replica.mutations.waiting import wait_for_mutation
 from replica.partition_commands.logged import check_alter_sync
@@ -41,6 +52,7 @@ class Alters:
 
     async def alter(self, command: AlterTable) -> None:
         check_alter_sync(command.alter_sync)
+        await self.wait_for_table_log(command)
         async with self._lock:
             remaining = await to_the_end(self._change(command))
         if remaining is not None:
@@ -49,6 +61,19 @@ class Alters:
                 await table.requests.wait_for(wait())
             except (Aborted, TableIsBeingRestarted) as problem:
                 raise Unfinished(f"The ALTER is recorded, but waiting for it failed. {problem.message}") from None
+
+    async def wait_for_table_log(self, command: AlterTable | AlterSettings) -> None:
+        """In a Replicated database, order a change of settings or comments after the ALTERs in the table's log.
+
+        Otherwise the initiator would publish an old structure, and an earlier ALTER would overwrite a comment.
+        """
+        if transaction := current_transaction():
+            table = self._registry.tables.get(self._registry.owned(command.database, command.table))
+            waits = (
+                all(map(is_local, actions_of(command))) if isinstance(command, AlterTable) else transaction.is_initial
+            )
+            if waits and table and isinstance(table.state, TableState):
+                await table.state.requests.wait_for(wait_for_current_structure(table.state))
 
     async def modify_query(self, command: ModifyQuery) -> None:
         async with self._lock:
@@ -75,13 +100,14 @@ class Alters:
         name = (command.database, command.table)
         while isinstance(old := self._views.definition(name), CreateAlias):
             name = self._views.chain(name)[1]
+            check_unlogged(replace(command, database=name[0]), self._registry.replicated_databases)
         if isinstance(old, CreateTable):
             return await self._change_stored(self._registry.tables[name].state, command)
         if isinstance(old, CreateMemoryTable):
             table = self._registry.memory[name]
             new, schema = await self._workers.run("plan alter", partial(altered_memory, old, table.schema, command))
             await self._check_views(name, command)
-            await table.redefine(new, schema, self._catalog.add)
+            await table.redefine(new, schema, self._store)
         else:
             self._views.schema(name)  # raises for a parameterized view
             described = await self._workers.run("plan alter", partial(altered_description, old, command))
@@ -106,9 +132,13 @@ class Alters:
         if dropped := set(names) - set(former.values()):
             await check_unused_by_views(name, dropped, self._views, self._workers)
 
+    async def _store(self, definition: Definition) -> None:
+        await commit_metadata({definition.table: definition})
+        await self._catalog.add(definition)
+
     async def _describe(self, definition: Described) -> None:
         schema = await self._workers.run("compile table", partial(TableSchema.from_definitions, definition.columns))
-        await self._catalog.add(definition)
+        await self._store(definition)
         self._views.add(definition, schema)
         self._views.links.reset(definition.uuid)
 

@@ -18,6 +18,7 @@ from replica.api.commands import (
     CreateMemoryTable,
     CreatePlainView,
     CreateRefreshableView,
+    CreateReplicatedDatabase,
     CreateSpecialTable,
     CreateTable,
     CreateView,
@@ -40,6 +41,10 @@ _STORAGE = ("engine", "zookeeper_path", "replica_name", "order_by", "partition_b
 _CLAUSES = ("merging_mode", "merging_columns", "sample_by", "ttl", "indices", "projections", "constraints")
 _QUERY = ("select", "columns", "joined")
 _KINDS: dict[str, tuple[type[Entry], tuple[str, ...]]] = {
+    "CreateReplicatedDatabase": (
+        CreateReplicatedDatabase,
+        (*_DATABASE, "zookeeper_path", "shard_name", "replica_name", "settings"),
+    ),
     "CreateDatabase": (CreateDatabase, _DATABASE),
     "CreateTable": (CreateTable, (*_COMMON, *_STORAGE, *_CLAUSES, "columns", "metadata_version", "column_ids")),
     "CreateSpecialTable": (

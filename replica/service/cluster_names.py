@@ -1,4 +1,4 @@
-"""The clusters in system.clusters: those that the configuration declares, and those that ON CLUSTER has used.
+"""The clusters in system.clusters: the declared ones, those of Replicated databases, and those that ON CLUSTER used.
 
 ClickHouse refuses an undeclared name. Here it means all servers, so that a schema runs without configuration.
 """
@@ -7,9 +7,12 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections.abc import Mapping
 from dataclasses import asdict
 from typing import Any
 
+from replica.database.membership import shards_of
+from replica.database.worker import DatabaseWorker
 from replica.protocol.macros import as_engine_argument, expanded
 from replica.protocol.topology import Shard
 from replica.runtime.cancellation import to_the_end
@@ -24,7 +27,10 @@ _log = logging.getLogger(__name__)
 
 
 class ClusterNames:
-    def __init__(self, disk: Disk, config: ServerConfig) -> None:
+    def __init__(
+        self, disk: Disk, config: ServerConfig, databases: Mapping[str, DatabaseWorker] | None = None
+    ) -> None:
+        self._databases = {} if databases is None else databases
         self._disk = disk
         self._config = config
         self._macros = config.macros
@@ -37,8 +43,12 @@ class ClusterNames:
     async def listed(self) -> list[dict[str, Any]]:
         """See `ListClusters`."""
         async with self._lock:
-            self._last_listed = self._declared | await self._loaded()
-            return [self._row(name) for name in sorted(self._last_listed)]
+            self._last_listed = self._declared | await self._loaded() | set(self._databases)
+            members = {
+                name: {"members": [*map(asdict, await worker.current_members())]}
+                for name, worker in sorted(self._databases.items())
+            }
+            return [self._row(name) | members.get(name, {}) for name in sorted(self._last_listed)]
 
     def describe(self, text: str) -> dict[str, Any]:
         """See `DescribeCluster`. Raises NoElementsInConfig for an unknown macro."""
@@ -48,14 +58,23 @@ class ClusterNames:
     def layout(self, text: str) -> tuple[Shard, ...]:
         """Return the shards of a cluster name, which may contain macros. Raises BadArguments for an unknown macro."""
         with as_engine_argument():
-            return self._config.topology().layout(expanded(text, self._macros)) or (Shard((self._config.name,)),)
+            return self._shards(expanded(text, self._macros)) or (Shard((self._config.name,)),)
 
     def _row(self, name: str) -> dict[str, Any]:
-        return {"name": name, "shards": [asdict(each) for each in self._config.topology().layout(name)]}
+        return {"name": name, "shards": [asdict(each) for each in self._shards(name)]}
+
+    def _shards(self, name: str) -> tuple[Shard, ...]:
+        """A declared name hides the cluster of a database (Context.cpp, `tryGetCluster`)."""
+        if name in self._databases and name not in self._declared:
+            return shards_of(self._databases[name].members) or (Shard((self._config.name,)),)
+        return self._config.topology().layout(name)
 
     async def use(self, text: str) -> dict[str, Any]:
         """See `UseCluster`. Raises NoElementsInConfig for an unknown macro."""
         name = expanded(text, self._macros)
+        if worker := self._databases.get(name):
+            await worker.current_members()
+            return {"name": name, "is_declared": True, "was_missed": False}
         if name not in self._declared:
             await to_the_end(self._add(name))
         was_missed = self._last_listed is not None and name not in self._last_listed

@@ -19,6 +19,7 @@ from replica.api.commands import (
     CreateView,
     Definition,
     DescribeCluster,
+    DescribeDatabase,
     DescribeStorage,
     DescribeTable,
     DropDatabase,
@@ -55,8 +56,10 @@ from replica.api.commands import (
     SyncReplica,
     UseCluster,
 )
+from replica.api.commands.databases import DatabaseLogCommand
 from replica.api.commands.entities import EntityCommand
 from replica.api.errors import BadArguments
+from replica.database.membership import shards_of
 from replica.distributed.settings import SendSettings
 from replica.engines.views import Table
 from replica.metadata.create_statement import laid_out
@@ -86,12 +89,20 @@ async def execute_command(server: Components, command: Command) -> list[dict[str
             await server.ddl.drop(command)
             return []
         case CreateDatabase():
-            await server.ddl.create_database(command)
+            await server.databases.create(command)
             return []
         case DropDatabase():
-            await server.ddl.drop_database(command)
+            await server.databases.drop(command)
             return []
+        case _ if isinstance(command, DatabaseLogCommand):
+            await server.started.wait()
+            return await server.databases.execute(command)
+        case DescribeDatabase():
+            await server.started.wait()
+            worker = server.registry.replicated_databases.get(command.name)
+            return [{"shards": len(shards_of(await worker.current_members()))}] if worker else []
         case AlterSettings():
+            await server.alters.wait_for_table_log(command)
             await server.lifecycle.alter_settings(command)
             return []
         case AlterTable():

@@ -12,6 +12,7 @@ from replica.engines.reads import Reads
 from replica.runtime.environment import Environment
 from replica.service.alter_table import Alters
 from replica.service.cluster_names import ClusterNames
+from replica.service.databases import Databases
 from replica.service.ddl import Ddl
 from replica.service.distributed_tables import DistributedTables
 from replica.service.entities import Entities
@@ -32,6 +33,7 @@ class Components:
     distributed: DistributedTables
     lifecycle: TableLifecycle
     ddl: Ddl
+    databases: Databases
     names: TableNames
     refreshes: Refreshes
 
@@ -51,7 +53,7 @@ class Components:
         self.async_inserts = async_inserts
         self.connections = connections
         self.queries = QueryLog(environment.clock)
-        self.clusters = ClusterNames(environment.disk, config)
+        self.clusters = ClusterNames(environment.disk, config, registry.replicated_databases)
         self.ddl_queue = DdlQueue()
         self.share: ServerShare | None = None
         self.started = asyncio.Event()

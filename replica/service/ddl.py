@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections.abc import Awaitable, Callable
 from dataclasses import replace
 
 from replica.api.commands import (
@@ -29,6 +30,7 @@ from replica.api.errors import (
 from replica.background.attach import take_force_flag
 from replica.engines.view_checks import check_lookups, checked
 from replica.engines.views import Name, Table
+from replica.keeper.metadata_transaction import commit_metadata, current_transaction
 from replica.metadata.clauses import engine_name
 from replica.metadata.inner_table import inner_name, is_inner, with_inner_name
 from replica.protocol.macros import with_names_in_path
@@ -81,7 +83,10 @@ class Ddl:
             await self._lifecycle.start(definition, forced=forced)
         await self._drop_orphans()
 
-    async def create_database(self, database: CreateDatabase) -> None:
+    async def create_database(
+        self, database: CreateDatabase, register: Callable[[CreateDatabase], Awaitable[None]] | None = None
+    ) -> None:
+        """`register` gets the database with its UUID before it is stored."""
         async with self._lock:
             if database.database in self._registry.databases:
                 if database.if_not_exists:
@@ -91,20 +96,25 @@ class Ddl:
             database = replace(
                 database, if_not_exists=False, uuid=database.uuid or new_uuid(self._environment.chance)
             )
+            if register:
+                await register(database)
             await self._catalog.add(database)
             self._registry.databases[database.database] = database
 
+    def check_droppable(self, name: str) -> None:
+        if name in (DEFAULT_DATABASE, SYSTEM_DATABASE):
+            raise AccessDenied(f"Database {name} is built in and cannot be dropped")
+        self._views.check_database(name)
+        if detached := [table for database, table in self._registry.detached if database == name]:
+            raise DatabaseNotEmpty(f"Table {detached[0]} is detached: attach it first")
+        self._registry.check_no_dependents([(name, table) for table in self._registry.definitions_in(name)])
+
     async def drop_database(self, command: DropDatabase) -> None:
-        if command.database in (DEFAULT_DATABASE, SYSTEM_DATABASE):
-            raise AccessDenied(f"Database {command.database} is built in and cannot be dropped")
         async with self._lock:
             if command.if_exists and command.database not in self._registry.databases:
                 return
-            self._views.check_database(command.database)
-            if detached := [table for database, table in self._registry.detached if database == command.database]:
-                raise DatabaseNotEmpty(f"Table {detached[0]} is detached: attach it first")
+            self.check_droppable(command.database)
             names = [name for name in self._views.names() if name[0] == command.database]
-            self._registry.check_no_dependents(names)
             for name in sorted(names, key=lambda each: self._views.get(each) is None):  # views before their targets
                 await self._remove(self._views.stored(name), sync=command.sync)
             await self._catalog.remove(self._registry.databases[command.database])
@@ -122,13 +132,16 @@ class Ddl:
             definition = replace(definition, if_not_exists=False, or_replace=False, must_exist=False, uuid=uuid)
             if isinstance(definition, CreateView):
                 definition = with_inner_name(definition)
-            if isinstance(definition, Dependent):
-                definition = await checked(definition, self._views, self._environment.workers)
-            await check_lookups(definition, self._views, self._environment.workers)
+            # In a Replicated database, only the initiator checks a definition against other tables.
+            is_late = (transaction := current_transaction()) is not None and not transaction.is_initial
+            if not is_late:
+                if isinstance(definition, Dependent):
+                    definition = await checked(definition, self._views, self._environment.workers)
+                await check_lookups(definition, self._views, self._environment.workers)
             try:
                 if isinstance(definition, CreateView) and definition.inner is not None:
-                    await self._add(definition.inner, self._existing(definition.inner))
-                await self._add(definition, old)
+                    await self._add(definition.inner, self._existing(definition.inner), is_late)
+                await self._add(definition, old, is_late)
             finally:
                 orphans = await self._drop_orphans()
         await self._wait([name, *orphans])
@@ -151,9 +164,20 @@ class Ddl:
                 self._registry.check_no_dependents([name])
             if command.if_empty and self._has_rows(self._registry.owned(*name)):
                 raise TableNotEmpty(f"Table {'.'.join(name)} is not empty")
+            await commit_metadata(dict.fromkeys(_with_inner(definition)))
             await self._remove(definition, sync=command.sync)
             orphans = await self._drop_orphans()
         await self._wait([name, *orphans])
+
+    async def restore(self, definition: Definition) -> None:
+        """Add one stored definition of a Replicated database as it is, in place of any view of that name."""
+        async with self._lock:
+            await self._add(definition, None, is_late=True)
+
+    async def discard(self, definition: Definition) -> None:
+        """Drop one definition without the checks of DROP."""
+        async with self._lock:
+            await self._remove(definition)
 
     def _existing(self, definition: Definition) -> Definition | None:
         """Return what has the name now. Raises if the statement does not allow for that."""
@@ -183,15 +207,22 @@ class Ddl:
         table = self._registry.tables.get(name)
         return table is not None and any(part.rows for part in table.state.store.active_parts())
 
-    async def _add(self, definition: Definition, old: Definition | None) -> None:
+    async def _add(self, definition: Definition, old: Definition | None, is_late: bool) -> None:
         if isinstance(definition, CreateTable):
             definition = with_names_in_path(definition)
         await self._drops.wait(*_name(definition))  # a drop may have begun while this waited for the lock
         if isinstance(definition, CreateTable):
             await self._drops.claim_path(definition)
+        if is_late:
+            definition = await self._lifecycle.as_late_replica(definition)
         instance = await self._lifecycle.prepare(definition)
         if isinstance(instance, Table):
             definition = instance.definition  # a joining replica has learned the metadata version
+        if not is_inner(definition):  # it is committed with its view
+            changes: dict[str, Definition | None] = dict.fromkeys(_with_inner(old) if old else ())
+            if inner := inner_name(definition):
+                changes[inner[1]] = self._views.find(inner)
+            await commit_metadata({**changes, definition.table: definition})
         if isinstance(old, WithData):
             await self._catalog.stage(definition)
             await self._catalog.mark_dropped(old)  # the commit point
@@ -239,6 +270,11 @@ class Ddl:
     async def _wait(self, names: list[Name]) -> None:
         for name in names:
             await self._drops.wait(*name)
+
+
+def _with_inner(definition: Definition) -> list[str]:
+    inner = inner_name(definition)
+    return [definition.table, inner[1]] if inner else [definition.table]
 
 
 def _name(definition: Definition) -> Name:

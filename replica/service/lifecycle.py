@@ -38,6 +38,8 @@ from replica.engines.merge_tree import PlainTable
 from replica.engines.replicated_merge_tree import ReplicatedTable, known_znodes
 from replica.engines.views import Name, Table
 from replica.insert.retries import KeeperRetries
+from replica.keeper.metadata_transaction import commit_metadata
+from replica.membership.late_replica import with_current_structure
 from replica.membership.restoration import check_restorable, put_parts_aside, take_over_metadata
 from replica.metadata.alter_settings import altered
 from replica.metadata.table_structure import compile_schema
@@ -128,6 +130,13 @@ class TableLifecycle:
             await instance.register()
         return instance
 
+    async def as_late_replica(self, definition: Definition) -> Definition:
+        """See `with_current_structure`."""
+        if isinstance(definition, CreateTable) and (znodes := known_znodes(definition, self._config.macros)):
+            self._refuse_local_owner(znodes.root)
+            return await with_current_structure(self._share, definition, znodes)
+        return definition
+
     async def start(
         self, definition: Definition, instance: Instance | None = None, *, forced: bool = False, reread: bool = False
     ) -> ClickHouseError | None:
@@ -215,6 +224,7 @@ class TableLifecycle:
             table.state.check_alterable()  # ClickHouse refuses any ALTER of a read-only table
             definition = await self._workers.run("compile table", partial(altered, table.definition, command))
             self._share.table_settings(definition)  # they may conflict with the configuration
+            await commit_metadata({definition.table: definition})
             await self._catalog.add(definition)
             await table.alter_settings(definition)
 

@@ -27,7 +27,9 @@ from replica.api.commands import (
     ProbeTable,
     Question,
     RenameTable,
+    ReplicateDdl,
     SwitchAction,
+    SyncDatabaseReplica,
     SyncReplica,
 )
 from replica.api.commands.entities import EntityCommand
@@ -65,6 +67,8 @@ def needed_by_command(command: Command, views: Views, macros: Mapping[str, str])
             | SwitchAction(table="")
         ):
             return None
+        case ReplicateDdl() | SyncDatabaseReplica():  # each command in the log asks for its own
+            return set()
         case _ if isinstance(command, _OnNamedTables):
             names = [
                 (getattr(command, f"{prefix}database", ""), getattr(command, f"{prefix}table", ""))

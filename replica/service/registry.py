@@ -33,6 +33,8 @@ from replica.api.errors import (
     UnknownTable,
     error_class,
 )
+from replica.database.definition import database_engine
+from replica.database.worker import DatabaseWorker
 from replica.engines.reads import Reads
 from replica.engines.replicated_merge_tree import ReplicatedTable
 from replica.engines.views import Forwarder, Name, Table, Views
@@ -58,6 +60,7 @@ class TableRegistry:
 
     def __init__(self, query_engine: QueryEngine | None) -> None:
         self.databases = {name: CreateDatabase(name) for name in (DEFAULT_DATABASE, SYSTEM_DATABASE)}
+        self.replicated_databases: dict[str, DatabaseWorker] = {}
         self.tables: dict[Name, Table] = {}
         self.memory: dict[Name, MemoryTable] = {}
         self.detached: dict[Name, Definition] = {}
@@ -65,6 +68,10 @@ class TableRegistry:
         self.names_are_stable = asyncio.Event()  # requests wait for it, so that none sees half of a RENAME
         self.names_are_stable.set()
         self.views = Views(self.databases, self.tables, self.memory, query_engine)
+
+    def definitions_in(self, database: str) -> dict[str, Definition]:
+        """Return the attached tables and views of a database by name."""
+        return {name[1]: self.views.stored(name) for name in self.views.names() if name[0] == database}
 
     def owned(self, database: str, name: str) -> Name:
         """Return the inner table of a view, or else the name itself. Raises UnknownDatabase and UnknownTable."""
@@ -188,8 +195,9 @@ class TableRegistry:
         name = (command.database, command.table)
         if not command.table:
             self.views.check_database(command.database)
-            comment = comment_clause(self.databases[command.database].comment)
-            return words("CREATE DATABASE", backquote_if_needed(command.database), "ENGINE = Atomic", comment)
+            database = self.databases[command.database]
+            engine, comment = f"ENGINE = {database_engine(database)}", comment_clause(database.comment)
+            return words("CREATE DATABASE", backquote_if_needed(command.database), engine, comment)
         if command.database == SYSTEM_DATABASE:
             columns = ", ".join(f"`{each.name}` {each.type}" for each in system_table(command.table).columns.columns)
             return f"CREATE TABLE system.{command.table} ({columns}) ENGINE = {system_engine(command.table)}"

@@ -30,6 +30,7 @@ from replica.api.commands import (
 from replica.api.errors import Aborted, NoSuchDataPart, reporting_full_disk
 from replica.api.fault_points import Point
 from replica.async_insert.queue import AsyncInserts
+from replica.database.refusals import check_unlogged
 from replica.ddl_queue.queue import DdlQueue
 from replica.ddl_queue.worker import Host
 from replica.dedup.chunk_number import chunk_number
@@ -39,6 +40,7 @@ from replica.distributed.table import Initiator
 from replica.engines.replicated_merge_tree import ReplicatedTable
 from replica.engines.views import Table
 from replica.engines.writes import Writes
+from replica.keeper.metadata_transaction import current_transaction
 from replica.keeper.session import SessionKeeper
 from replica.runtime.cancellation import to_the_end
 from replica.runtime.environment import Environment, PartFiles, PartRequest
@@ -48,6 +50,8 @@ from replica.service.alter_table import Alters
 from replica.service.catalog import Catalog
 from replica.service.commands import execute_command
 from replica.service.components import Components
+from replica.service.database_tables import DatabaseTables
+from replica.service.databases import Databases
 from replica.service.ddl import Ddl
 from replica.service.distributed_tables import DistributedTables
 from replica.service.drop_table import Drops
@@ -77,6 +81,7 @@ class Server:
         self._registry = TableRegistry(environment.query_engine)
         self._tables = self._registry.tables
         self.views = self._registry.views
+        self.replicated_databases = self._registry.replicated_databases
         self._writes = Writes(self.views, environment.workers, config.settings.clickhouse_version)
         self._async_inserts = AsyncInserts(
             environment.clock,
@@ -158,8 +163,13 @@ class Server:
                 await components.ddl.start(contents)
                 await components.distributed.remove_orphans()
                 self._catalog_changed()
+                host, tables = self._ddl_host(share), partial(DatabaseTables, components, self)
+                components.databases = Databases(
+                    host, self._config.macros, self._registry, components.ddl, tables, tasks
+                )
+                components.databases.start()
                 self.started.set()
-                self.ddl_queue.open(self._ddl_host(share), tasks)
+                self.ddl_queue.open(host, tasks)
                 try:
                     await self._async_inserts.run()
                 finally:
@@ -206,6 +216,8 @@ class Server:
 
     async def _execute_in_turn(self, command: Command) -> list[dict[str, Any]]:
         await self._registry.names_are_stable.wait()
+        if current_transaction() is None:
+            check_unlogged(command, self.replicated_databases)
         if isinstance(command, RestartReplica) and not command.table:
             loaded = sorted(name for name, each in self._tables.items() if isinstance(each, ReplicatedTable))
             for name in (*loaded, *sorted(name for name, each in self.views.failed.items() if each.znodes)):

@@ -29,6 +29,7 @@ from replica.api.errors import (
 )
 from replica.engines.replicated_merge_tree import ReplicatedTable
 from replica.engines.views import Name
+from replica.keeper.metadata_transaction import commit_metadata
 from replica.metadata.inner_table import inner_name, is_inner
 from replica.protocol.macros import with_names_in_path
 from replica.runtime.environment import Disk
@@ -84,6 +85,16 @@ class TableNames:
                 raise Aborted(f"Table {one.database}.{one.table} was altered or dropped meanwhile")
             await self._rename({(one.database, one.table): other, (other.database, other.table): one})
 
+    async def move(self, moves: Moves) -> None:
+        """Atomically give tables the names and UUIDs of these definitions, without the checks of RENAME."""
+        async with self._lifecycle.ddl_lock:  # an ALTER in a table's log may have changed its definition
+            await self._rename(
+                {
+                    old: replace(self._views.stored(old), database=new.database, table=new.table, uuid=new.uuid)
+                    for old, new in moves.items()
+                }
+            )
+
     async def _detach(self, command: DetachTable) -> None:
         name = (command.database, command.table)
         if command.if_exists and self._views.find(name) is None:
@@ -91,6 +102,7 @@ class TableNames:
         definition = self._own_definition(name)
         if command.permanently:
             self._registry.check_no_dependents([name])
+            await commit_metadata({command.table: None})
             await self._catalog.mark_detached(definition, detached=True)
             self._registry.permanently_detached.add(name)
         self._registry.detached[name] = definition
@@ -105,6 +117,7 @@ class TableNames:
             raise TableAlreadyExists(f"Table {'.'.join(name)} already exists")
         if (definition := self._registry.detached.get(name)) is None:
             raise UnknownTable(f"There is no detached table {'.'.join(name)}")
+        await commit_metadata({command.table: definition})
         await self._catalog.mark_detached(definition, detached=False)
         self._registry.permanently_detached.discard(name)
         if isinstance(definition, CreateView):
@@ -188,6 +201,7 @@ class TableNames:
             await self._drops.wait(*old)
             await self._drops.wait(new.database, new.table)
             await self._catalog.unstage(self._views.definition(old))  # raises if it is not loaded
+        await commit_metadata({table: None for _, table in moves} | {new.table: new for new in moves.values()})
         await commit_renames(self._disk, moves)
         memory = dict(self._registry.memory)
         self._registry.names_are_stable.clear()

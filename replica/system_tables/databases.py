@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from replica.database.definition import database_engine
 from replica.storage.file_names import escape_for_file_name
 from replica.system_tables.asked import Asked, SystemTable
 from replica.system_tables.columns import NO_UUID, Columns, Row
@@ -23,11 +24,11 @@ async def _rows(asked: Asked) -> list[Row]:
     return [
         {
             "name": each.database,
-            "engine": "Atomic",
+            "engine": database_engine(each).partition("(")[0],
             "data_path": f"data/{escape_for_file_name(each.database)}/",
             "metadata_path": f"metadata/{escape_for_file_name(each.database)}/",
             "uuid": each.uuid or NO_UUID,
-            "engine_full": "Atomic",
+            "engine_full": database_engine(each),
             "comment": each.comment,
             "database": each.database,
         }

@@ -12,7 +12,8 @@ PACKAGES = {
     "replica": """
         _moved __init__ api protocol hashing schema sql_engine expression dedup metadata runtime storage transfer
         telemetry keeper scheduling state quorum mutations operations replication insert distributed merges membership
-        async_insert partition_commands part_moves alter background refresh ddl_queue system_tables engines service
+        async_insert partition_commands part_moves alter background refresh ddl_queue database system_tables
+        engines service
     """,
     "clickhouse_sim": """
         _moved _imports __init__ terminal timeline

@@ -29,7 +29,7 @@ from clickhouse_sim.sql.results import ExecutedOnCluster, PendingInsert
 from clickhouse_sim.sql.servers import BlockSink, Member, Replica, Servers
 from clickhouse_sim.sql.session import Session
 from clickhouse_sim.sql.statements import parse_script
-from replica.api.commands import BlockOutcome, Command, EnqueueDdl, InsertOptions, Question
+from replica.api.commands import BlockOutcome, Command, CreateReplicatedDatabase, EnqueueDdl, InsertOptions, Question
 from replica.api.errors import ClickHouseError, NetworkError
 from replica.service.server import Server
 
@@ -94,7 +94,7 @@ class Link:
         return nullcontext(replace(self, replica=member.name))
 
     def execute(self, command: Command) -> list[dict[str, Any]]:
-        if isinstance(command, EnqueueDdl):
+        if isinstance(command, EnqueueDdl | CreateReplicatedDatabase):
             worker = replace(self, is_worker=True)
             wait(
                 start_ddl_workers(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, replace
+from typing import Any
 
 from clickhouse_sim.sql.columns import select_columns
 from clickhouse_sim.sql.context import Context, name_at
@@ -10,16 +11,24 @@ from clickhouse_sim.sql.ddl.dictionaries import parse_dictionary
 from clickhouse_sim.sql.ddl.parameterized import is_parameterized, parse_parameterized_view
 from clickhouse_sim.sql.ddl.refresh import with_refresh
 from clickhouse_sim.sql.ddl.special import merged_columns
-from clickhouse_sim.sql.ddl.tables import copy_structure, merge_table, parse_table, set_columns
+from clickhouse_sim.sql.ddl.tables import copy_structure, fold_constant, merge_table, parse_table, set_columns
 from clickhouse_sim.sql.ddl.views import apply_aliases, parse_materialized_view, parse_plain_view, target_of
+from clickhouse_sim.sql.query_settings import setting_type
 from clickhouse_sim.sql.references import Reference, identifier, is_lookup_call, qualify, references
 from clickhouse_sim.sql.servers import Replica
 from clickhouse_sim.sql.setting_rules import refuse_settings
 from clickhouse_sim.sql.temporary.names import TEMPORARY_DATABASE
-from replica.api.commands import CreateDatabase, CreateDistributed, CreateView, Definition, ListTables
-from replica.api.errors import IncorrectQuery, NotImplementedInModel, UnknownDatabaseEngine
-from replica.metadata.table_syntax import comment_of
-from replica.sql_engine.syntax import Node, children, copied, name_parts, to_sql, walk
+from replica.api.commands import (
+    CreateDatabase,
+    CreateDistributed,
+    CreateReplicatedDatabase,
+    CreateView,
+    Definition,
+    ListTables,
+)
+from replica.api.errors import BadArguments, IncorrectQuery, NotImplementedInModel, UnknownDatabaseEngine
+from replica.metadata.table_syntax import KEYS, columns_of, comment_of
+from replica.sql_engine.syntax import Node, children, copied, name_parts, settings_of, string_of, to_sql, walk
 
 _UNSUPPORTED = {
     "is_window_view": "WINDOW VIEW is not supported: use a materialized view",
@@ -55,6 +64,13 @@ class DerivedCreate:
                 set_columns(tree, selected)
         return _definition(tree, self.context)
 
+    def as_declared(self) -> Definition:
+        """Return the definition of a statement that a server has written with all columns, reading no table."""
+        tree = copied(self.tree)
+        if tree.get("is_ordinary_view"):
+            return _with_options(parse_plain_view(tree, self.context, columns_of(tree)), tree)
+        return _definition(tree, self.context)
+
 
 def parse_create(tree: Node, context: Context) -> Definition | CreateDatabase | DerivedCreate:
     """Return the command of a CREATE or REPLACE statement. Raises ClickHouse's error for an invalid definition."""
@@ -65,7 +81,7 @@ def parse_create(tree: Node, context: Context) -> Definition | CreateDatabase | 
     if context.is_on("create_if_not_exists") and not _replaces(tree):
         tree["if_not_exists"] = True
     if not name_at(tree, "table"):
-        return _database(tree)
+        return _database(tree, context)
     if name_at(tree, "database") == TEMPORARY_DATABASE:
         _set_temporary_engine(tree, context)
     for column in children(tree.get("columns_list", {}), "columns"):
@@ -132,12 +148,24 @@ def _replaces(tree: Node) -> bool:
     return any(tree.get(key) for key in ("replace_table", "replace_view", "create_or_replace"))
 
 
-def _database(tree: Node) -> CreateDatabase:
-    engine = tree.get("storage", {}).get("engine", {}).get("name", "Atomic")
-    if engine != "Atomic":
-        raise UnknownDatabaseEngine(
-            f"Database engine {engine} is not supported: use Atomic, and ON CLUSTER to run DDL on every server"
-        )
-    return CreateDatabase(
-        name_at(tree, "database"), bool(tree.get("if_not_exists")), tree.get("uuid", ""), comment_of(tree)
-    )
+def _database(tree: Node, context: Context) -> CreateDatabase:
+    storage = tree.get("storage", {})
+    engine = storage.get("engine", {"name": "Atomic"})
+    common = (name_at(tree, "database"), bool(tree.get("if_not_exists")), tree.get("uuid", ""), comment_of(tree))
+    if engine["name"] == "Atomic":
+        return CreateDatabase(*common)
+    if engine["name"] != "Replicated":
+        raise UnknownDatabaseEngine(f"Database engine {engine['name']} is not supported: use Atomic or Replicated")
+    if storage.keys() & {*KEYS, "ttl_table"}:
+        raise BadArguments("Database engine Replicated cannot have keys or a TTL: remove them")
+    names, arguments = ("zookeeper_path", "shard_name", "replica_name"), children(engine, "arguments")
+    if len(arguments) > len(names):
+        raise BadArguments("Replicated database requires 3 arguments: zookeeper path, shard name and replica name")
+    given: dict[str, Any] = {}
+    for name, argument in zip(names, arguments, strict=False):
+        fold_constant(argument, context)
+        if (text := argument["name"] if argument["type"] == "Identifier" else string_of(argument)) is None:
+            raise BadArguments(f"Database engine Replicated requested literal argument: quote {to_sql(argument)}")
+        given[name] = text
+    own = {name: text for name, text in settings_of(storage.get("settings")).items() if not setting_type(name)}
+    return CreateReplicatedDatabase(*common, **given, settings=own)

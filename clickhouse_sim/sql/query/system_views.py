@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any
 
 from clickhouse_sim.sql.cluster_names import described_shards
 from clickhouse_sim.sql.context import Context
@@ -30,7 +31,9 @@ FUNCTIONS = TableName(SYSTEM, "functions")
 _CLUSTER_COLUMNS = (
     "cluster String, shard_num UInt32, shard_weight UInt32, internal_replication UInt8, replica_num UInt32, "
     "host_name String, host_address String, port UInt16, is_local UInt8, user String, default_database String, "
-    "errors_count UInt32, slowdowns_count UInt32, estimated_recovery_time UInt32, is_active Nullable(UInt8)"
+    "errors_count UInt32, slowdowns_count UInt32, estimated_recovery_time UInt32, is_active Nullable(UInt8), "
+    "database_shard_name String, database_replica_name String, replication_lag Nullable(UInt32), "
+    "recovery_time Nullable(UInt64)"
 )
 _FIXED: dict[str, tuple[str, list[list[object]]]] = {
     "disks": (
@@ -106,13 +109,21 @@ def clusters_select(servers: Servers) -> str:
         (
             *(cluster["name"], shard_number, shard.weight, int(shard.internal_replication), number),
             *(each.name, *native.get(each.name, ("", 0)), int(each.name == local)),
-            *("default", "", 0, 0, 0, int(bool(each.address))),
+            *("default", "", 0, 0, 0, *_database_columns(cluster, each)),
         )
         for cluster in clusters
         for shard_number, shard in enumerate(described_shards(cluster, servers), start=1)
         for number, each in enumerate((members.get(name, Member(name)) for name in shard.replicas), start=1)
     ]
     return constant_select(_CLUSTER_COLUMNS, rows)
+
+
+def _database_columns(cluster: Mapping[str, Any], server: Member) -> tuple[object, ...]:
+    for member in cluster.get("members", ()):
+        if member["server"] == server.name:
+            shard, _, replica = member["name"].partition("|")
+            return int(member["is_active"]), shard, replica, member["lag"], None
+    return int(bool(server.address)), "", "", None, None
 
 
 def functions_select(defined: str) -> str:

@@ -4,12 +4,19 @@ from replica.api.commands.alter import AlterTable, ModifyQuery
 from replica.api.commands.clients import (
     AwaitDdl,
     DescribeCluster,
+    DescribeDatabase,
     EnqueueDdl,
     KillQuery,
     ListClusters,
     RankReplicas,
     ReportQuery,
     UseCluster,
+)
+from replica.api.commands.databases import (
+    CreateReplicatedDatabase,
+    DropDatabaseReplica,
+    ReplicateDdl,
+    SyncDatabaseReplica,
 )
 from replica.api.commands.faults import ArmFault, FaultCommand, ListFaults
 from replica.api.commands.inserts import (
@@ -116,6 +123,7 @@ __all__ = [
     "CreateMemoryTable",
     "CreatePlainView",
     "CreateRefreshableView",
+    "CreateReplicatedDatabase",
     "CreateSpecialTable",
     "CreateTable",
     "CreateView",
@@ -125,10 +133,12 @@ __all__ = [
     "Definition",
     "Dependent",
     "DescribeCluster",
+    "DescribeDatabase",
     "DescribeStorage",
     "DescribeTable",
     "DetachTable",
     "DropDatabase",
+    "DropDatabaseReplica",
     "DropDetached",
     "DropPart",
     "DropPartition",
@@ -169,6 +179,7 @@ __all__ = [
     "ReloadDictionaries",
     "RenameTable",
     "ReplacePartition",
+    "ReplicateDdl",
     "ReportQuery",
     "RestartReplica",
     "RestoreReplica",
@@ -177,6 +188,7 @@ __all__ = [
     "ShowCreateTable",
     "SwitchAction",
     "SwitchDistributedSends",
+    "SyncDatabaseReplica",
     "SyncMode",
     "SyncReplica",
     "SystemCommand",

@@ -11,7 +11,10 @@ REPORT_SECONDS = 1.0
 
 @dataclass(frozen=True, slots=True)
 class ListClusters:
-    """Return a row as `DescribeCluster` for each cluster, for a client that reads system.clusters."""
+    """Return a row as `DescribeCluster` for each cluster, for a client that reads system.clusters.
+
+    That of a Replicated database adds `members`: the fields of each `DatabaseMember`.
+    """
 
 
 @dataclass(frozen=True, slots=True)
@@ -20,6 +23,13 @@ class DescribeCluster:
 
     There are no shards if the server has not been given a topology. `native_port` is there if it listens on one.
     """
+
+    name: str
+
+
+@dataclass(frozen=True, slots=True)
+class DescribeDatabase:
+    """Return no row unless the database is Replicated, and otherwise one with the number of its `shards`."""
 
     name: str
 
@@ -92,14 +102,24 @@ class AwaitDdl:
     """Wait up to `seconds` until the named servers, or with `only_active` the connected ones, have finished a task.
 
     Returns a row for each: `host`, `state` (finished, active, waiting or offline), and its `code` and `message`.
+    With `log`, the path of a Replicated database, the task is in that log and the hosts are `shard|replica`.
     """
 
     task: str
     hosts: tuple[str, ...]
     seconds: float = 0.0
     only_active: bool = False
+    log: str = field(default="", repr=False)
 
 
 ClientCommand = (
-    ListClusters | DescribeCluster | RankReplicas | UseCluster | ReportQuery | KillQuery | EnqueueDdl | AwaitDdl
+    ListClusters
+    | DescribeCluster
+    | DescribeDatabase
+    | RankReplicas
+    | UseCluster
+    | ReportQuery
+    | KillQuery
+    | EnqueueDdl
+    | AwaitDdl
 )

@@ -1,0 +1,42 @@
+"""Prepare the replica of a table that a Replicated database creates after the table may have been altered.
+
+ClickHouse skips the comparison of the structure for such a replica (`LoadingStrictnessLevel::SECONDARY_CREATE`).
+"""
+
+from __future__ import annotations
+
+from functools import partial
+
+from coordinator.api import NoNode, SessionLost
+from replica.api.commands import CreateTable
+from replica.keeper.column_ids import read_column_ids
+from replica.membership.registration import read_shared_metadata
+from replica.membership.unregistration import unregister_replica
+from replica.metadata.table_structure import TableStructure
+from replica.protocol.znodes import ReplicaZnodes
+from replica.state.stored_table import ServerShare
+
+
+async def with_current_structure(server: ServerShare, table: CreateTable, znodes: ReplicaZnodes) -> CreateTable:
+    """Return the definition with the structure that the other replicas have now. Raises CoordinationError.
+
+    It also removes an outdated registration that this server left when it crashed during the same CREATE.
+    """
+    if (session := server.sessions.current) is None:
+        raise SessionLost("this server has no session with the coordinator")
+    await session.sync(znodes.table.root)
+    if not await session.exists(znodes.table.replicas):
+        return table
+    try:
+        shared = await read_shared_metadata(session, znodes.table)
+    except NoNode:
+        return table
+    creator, host, version = await session.get_many([znodes.creator_info, znodes.host, znodes.metadata_version])
+    is_own = creator is not None and creator[0] == f"{table.uuid}|{server.server_uuid}".encode()
+    if is_own and not (host and host[0]) and not (host and version and version[0] == b"%d" % shared.version):
+        await unregister_replica(session, znodes)
+    own = await server.environment.workers.run("compile table", partial(TableStructure.from_definition, table))
+    if (own.columns_text, own.metadata_text) == (shared.columns, shared.metadata):
+        return table
+    ids = await read_column_ids(session, znodes.table, shared.version)
+    return (await server.environment.workers.run("compile table", partial(shared.applied_to, table, ids)))[0]
