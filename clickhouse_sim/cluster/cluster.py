@@ -21,6 +21,7 @@ from clickhouse_sim.cluster.folder import ClusterFolder, Link, Ready, link_betwe
 from clickhouse_sim.cluster.layout import (
     ConfigPaths,
     chosen_topology,
+    deployed,
     has_same_servers,
     require_own_shard_macro,
     with_default_macros_of,
@@ -66,6 +67,7 @@ class Cluster:
         *,
         shards: int | None = None,
         config: ConfigPaths = (),
+        deployment: str | None = None,
     ) -> Settings:
         """Start a new cluster, or restart the one in this folder, and return when every member is ready.
 
@@ -80,7 +82,11 @@ class Cluster:
         """
         with self.folder.locked():
             is_new = not self.folder.has_cluster()
-            topology = self._topology_for(replicas, shards, config, names or ConfiguredNames())
+            topology = self._topology_for(replicas, shards, config, names or ConfiguredNames(), deployment)
+            if topology.configured.is_cloud and backend is Backend.DOCKER:
+                raise ClusterError(
+                    "Containers do not share their storage, which --deployment cloud needs: use processes"
+                )
             settings = self._settings_for(topology, session_timeout, coordination, backend)
             settings = replace(
                 settings,
@@ -308,19 +314,28 @@ class Cluster:
         return members
 
     def _topology_for(
-        self, replicas: int | None, shards: int | None, config: ConfigPaths, names: ConfiguredNames
+        self,
+        replicas: int | None,
+        shards: int | None,
+        config: ConfigPaths,
+        names: ConfiguredNames,
+        deployment: str | None,
     ) -> Topology:
         """A cluster keeps its topology: with another, rows and znodes would belong to the wrong servers.
 
         Settings and profiles may change, as at a restart of ClickHouse.
         """
         if not self.folder.has_cluster():
-            return chosen_topology(replicas, shards, config, names)
+            return deployed(chosen_topology(replicas, shards, config, names), deployment or "default")
         known = self.folder.settings().topology
         require_own_shard_macro(known, names)
         has_shards, has_replicas = len(known.shards), len(known.shards[0].replicas)
-        given = with_default_macros_of(known, chosen_topology(replicas, shards, config, names)) if config else known
-        if given.configured.time_zone != known.configured.time_zone:
+        given, saved = known, known.configured.deployment
+        if config:
+            given = with_default_macros_of(known, deployed(chosen_topology(replicas, shards, config, names), saved))
+        if deployment not in (None, saved):
+            differs, flag = f"with the deployment {saved}", "deployment"
+        elif given.configured.time_zone != known.configured.time_zone:
             differs, flag = f"with the timezone {known.configured.time_zone}", "config"
         elif not has_same_servers(given, known):
             differs, flag = "with another topology or other macros", "config"

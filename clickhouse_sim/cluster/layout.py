@@ -8,6 +8,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from replica.api.errors import BadArguments
+from replica.protocol.configured import DEPLOYMENTS
 from replica.protocol.macros import ConfiguredNames
 from replica.protocol.topology import Topology
 
@@ -39,6 +40,22 @@ def chosen_topology(
         topology = Topology.uniform(shards, replicas)
     require_own_shard_macro(topology, names)
     return topology
+
+
+def deployed(topology: Topology, deployment: str) -> Topology:
+    """Return the topology with the value of `--deployment`. Raises BadArguments."""
+    if deployment not in DEPLOYMENTS:
+        raise BadArguments(f"There is no deployment {deployment!r}: use one of {', '.join(DEPLOYMENTS)}")
+    if deployment == "cloud" and topology != Topology.one_shard(topology.servers):
+        raise BadArguments(
+            "ClickHouse Cloud has one shard and no configuration files: set only the number of replicas"
+        )
+    configured = topology.configured
+    if deployment == "operator":  # it always defines {shard}, which the database needs
+        configured = replace(
+            configured, withheld_macros=tuple(name for name in configured.withheld_macros if name != "shard")
+        )
+    return replace(topology, configured=replace(configured, deployment=deployment))
 
 
 def require_own_shard_macro(topology: Topology, names: ConfiguredNames) -> None:

@@ -1,4 +1,4 @@
-"""How injected faults end a real replica process."""
+"""How injected faults end a real replica process, and what outlives it."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ _RESPONSE_SECONDS = 0.5  # an endpoint's thread sends the response meanwhile
 
 @dataclass(frozen=True, slots=True)
 class ProcessHost:
-    """See `faults.injector.Host`. `parts` is the folder that holds the parts of all tables."""
+    """See `faults.injector.Host`. `parts` is the folder that holds the parts of all tables, unless it is shared."""
 
-    parts: Path
+    parts: Path | None
 
     def crash(self) -> NoReturn:
         os.kill(os.getpid(), signal.SIGKILL)
@@ -25,7 +25,19 @@ class ProcessHost:
 
     def lose_disk(self) -> None:
         def lose() -> None:
-            shutil.rmtree(self.parts, ignore_errors=True)
+            if self.parts:
+                shutil.rmtree(self.parts, ignore_errors=True)
             self.crash()
 
         asyncio.get_running_loop().call_later(_RESPONSE_SECONDS, lose)
+
+
+@dataclass(frozen=True, slots=True)
+class SiblingFolders:
+    """See `SharedStorage`. `parent` has a folder for each server."""
+
+    parent: Path
+
+    async def read_folder(self, server: str, path: str) -> dict[str, bytes]:
+        folder = self.parent / server / "data" / path
+        return await asyncio.to_thread(lambda: {file.name: file.read_bytes() for file in folder.iterdir()})

@@ -18,7 +18,7 @@ from clickhouse_sim.access.secret import exposure_warning, secret_from
 from clickhouse_sim.cluster.folder import ClusterFolder, hold, write_ready
 from clickhouse_sim.daemons.flight_peers import FlightPeers
 from clickhouse_sim.daemons.ports import ddl_port, free_port
-from clickhouse_sim.daemons.process_host import ProcessHost
+from clickhouse_sim.daemons.process_host import ProcessHost, SiblingFolders
 from clickhouse_sim.daemons.process_log import log_to_stderr
 from clickhouse_sim.endpoints.http.listener import HttpListener
 from clickhouse_sim.endpoints.native.listener import NativeListener
@@ -34,7 +34,7 @@ from clickhouse_sim.sql.server_zone import use_server_zone
 from clickhouse_sim.sql.servers import Member
 from clickhouse_sim.sql.view_select import ViewEngine
 from coordinator.clients.kazoo_client import KazooCoordinator
-from replica.api.errors import CorruptedData, UnknownFormatVersion
+from replica.api.errors import ClickHouseError, CorruptedData, UnknownFormatVersion
 from replica.metadata.settings import ServerSettings
 from replica.protocol.configured import Configured
 from replica.protocol.macros import ConfiguredNames
@@ -133,7 +133,10 @@ async def _serve(options: ReplicaOptions) -> None:
         secret=secret,
     )
     environment = _environment(options, workers, transfer)
-    injector = Injector(ProcessHost(options.folder / "data" / "data"), environment.coordinator)
+    parts: Path | None = options.folder / "data" / "data"
+    if options.configured.is_cloud:
+        parts, environment = None, replace(environment, shared_storage=SiblingFolders(options.folder.parent))
+    injector = Injector(ProcessHost(parts), environment.coordinator)
     environment = replace(environment, merge_workers=merge_workers, fault_points=injector)
     topology = _topology(options)
     config = ServerConfig(
@@ -203,6 +206,10 @@ async def _wait_until_ready(server: Server) -> None:
         async with asyncio.timeout(_ACTIVATION_SECONDS):
             await server.wait_for_stored_tables()
             await server.ddl_queue.catch_up(_CATCH_UP_SECONDS)
+            async with asyncio.timeout(_CATCH_UP_SECONDS):
+                for worker in list(server.replicated_databases.values()):
+                    with suppress(ClickHouseError):
+                        await worker.sync(None)
 
 
 def _apply_limits(settings: ServerSettings) -> None:

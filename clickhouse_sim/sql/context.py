@@ -58,14 +58,32 @@ CLI = Profile(
     strict_input=True,
     ddl_on_cluster=True,
 )
+_CLOUD_MODE = {"cloud_mode": "1", "cloud_mode_engine": "2"}
+_CLOUD_DEFAULTS = {
+    **_CLOUD_MODE,
+    "alter_sync": "0",
+    "lightweight_deletes_sync": "1",
+    "distributed_ddl_output_mode": "none_only_active",
+    "distributed_foreground_insert": "1",
+    "async_insert_busy_timeout_max_ms": "1000",
+    "async_insert_max_data_size": str(100 * 2**20),
+}
 
 
 def network_profile(release: str, configured: Configured | None = None) -> Profile:
-    return replace(CLICKHOUSE, release="" if release == CURRENT else release, configured=configured or Configured())
+    configured = _on_cloud(configured or Configured(), _CLOUD_DEFAULTS)
+    return replace(CLICKHOUSE, release="" if release == CURRENT else release, configured=configured)
 
 
 def cli_profile(configured: Configured) -> Profile:
-    return replace(CLI, configured=configured)
+    return replace(CLI, configured=_on_cloud(configured, _CLOUD_MODE))
+
+
+def _on_cloud(configured: Configured, defaults: Mapping[str, str]) -> Configured:
+    if not configured.is_cloud:
+        return configured
+    profile = replace(configured.profile, settings={**defaults, **configured.profile.settings})
+    return replace(configured, profile=profile)
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,6 +117,10 @@ class Context:
     def effective_settings(self) -> dict[str, str]:
         """The profile's settings, overridden by `changed_settings`."""
         return {**self.profile.settings, **self.changed_settings}
+
+    @property
+    def is_cloud(self) -> bool:
+        return self.profile.configured.is_cloud
 
     def table_of(self, node: Node, prefix: str = "") -> tuple[str, str]:
         """Return the database and table that a statement names under the keys `database` and `table`."""

@@ -12,6 +12,7 @@ import pyarrow as pa
 
 from clickhouse_sim.sql import run
 from clickhouse_sim.sql.cancellation import Cancellation
+from clickhouse_sim.sql.cloud import sync_sources
 from clickhouse_sim.sql.cluster_names import use_cluster
 from clickhouse_sim.sql.columns import select_columns, with_pretty_types
 from clickhouse_sim.sql.context import Context
@@ -115,6 +116,8 @@ class Dispatcher:
         for step in parsed.steps:
             self.cancellation.check()
             with suppress(*((UnknownTable, UnknownDatabase) if parsed.if_exists else ())):
+                if parsed.context.is_cloud:
+                    sync_sources(step, parsed.context, self._servers)
                 yield from self._step(step, parsed)
 
     def _execute_logged(self, parsed: Parsed, databases: Sequence[str]) -> Iterator[Result]:

@@ -134,6 +134,8 @@ def options_in(context: Context) -> InsertOptions:
     options = insert_options(
         {name: text for name, text in context.effective_settings.items() if name in INSERT_SETTINGS}
     )
+    if context.is_cloud:  # the storage is shared, so no insert waits for another replica
+        options = replace(options, insert_quorum="0")
     if inherited := view_settings(context.changed_settings):
         options = replace(options, view_settings=inherited)
     if not context.is_on("throw_on_max_partitions_per_insert_block", default=True):

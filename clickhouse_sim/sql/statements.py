@@ -8,6 +8,7 @@ from dataclasses import dataclass, field, replace
 
 from clickhouse_sim.sql.alter import parse_alter, parse_index_statement, parse_truncate
 from clickhouse_sim.sql.alter_partition import with_partition_in_tuple
+from clickhouse_sim.sql.cloud import apply_cloud_rules
 from clickhouse_sim.sql.context import Context, name_at
 from clickhouse_sim.sql.ddl.create import DerivedCreate, parse_create
 from clickhouse_sim.sql.ddl.drop import parse_drop
@@ -143,6 +144,8 @@ def parse_statement(text: StatementText, context: Context) -> Parsed:
     check_inner_settings(tree, context)
     context = parse_change(tree.pop("settings_ast", {})).applied_to(context)
     output_format = tree.pop("format_ast", {}).get("name", "")
+    if context.is_cloud:
+        apply_cloud_rules(tree)
     queued = copied(tree) if tree.get("cluster") or tree["type"] in _DDL_TYPES else {}
     apply_statement_settings(tree, context)
     cluster = tree.pop("cluster") if isinstance(tree.get("cluster"), str) else ""

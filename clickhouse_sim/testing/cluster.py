@@ -19,7 +19,7 @@ import pyarrow as pa
 from clickhouse_sim.access.credentials import Credentials
 from clickhouse_sim.access.http_guard import HttpGuard
 from clickhouse_sim.cluster.client_ports import listen
-from clickhouse_sim.cluster.layout import DEFAULT_REPLICAS, ConfigPaths, chosen_topology
+from clickhouse_sim.cluster.layout import DEFAULT_REPLICAS, ConfigPaths, chosen_topology, deployed
 from clickhouse_sim.cluster.settings import LOOPBACK
 from clickhouse_sim.endpoints.http.application import serve
 from clickhouse_sim.endpoints.native.server import serve as serve_native
@@ -67,7 +67,8 @@ class ThrowawayCluster:
     `url`, `host`, `port` and `native_port` are those of a load balancer that uses one replica until it goes down.
     `urls` and `native_ports` have those of each replica. `clusters`, `macros` and `config` are `--cluster`,
     `--macro` and `--config` of `chsim up`. `schema` names one or more files of SQL for the cluster to start with; a
-    process executes their leading definitions only once.
+    process executes their leading definitions only once. With the `deployment` "cloud", the load balancer chooses a
+    replica for each connection.
     Methods block, and raise `replica.api.errors.ClickHouseError`.
     """
 
@@ -85,13 +86,14 @@ class ThrowawayCluster:
         clusters: str | Sequence[str] = (),
         macros: Mapping[str, str] | None = None,
         schema: SchemaPaths = (),
+        deployment: str = "default",
     ) -> None:
         self._schema = _read_schema(schema)
         self._names = ConfiguredNames(
             (clusters,) if isinstance(clusters, str) else tuple(clusters), {**(macros or {})}
         )
         given = (None if replicas == DEFAULT_REPLICAS else replicas, None if shards == 1 else shards)
-        self.topology = chosen_topology(*given, config, self._names)
+        self.topology = deployed(chosen_topology(*given, config, self._names), deployment)
         configured = self.topology.configured
         self._settings = ServerSettings.from_text({**configured.server, "clickhouse_version": clickhouse_version})
         self._profile = cli_profile(configured)
@@ -277,23 +279,22 @@ class ThrowawayCluster:
     async def _listen(self, sockets: Sequence[tuple[str | None, socket.socket]]) -> list[asyncio.Task[None]]:
         guard = HttpGuard(LOOPBACK, environment={"CHSIM_ALLOWED_HOSTS": "localhost"})
         limit = self._settings.max_concurrent_queries
-        return [
-            asyncio.create_task(serve(each, partial(self._service, name), guard, limit)) for name, each in sockets
-        ]
+        routes = [(listener, partial(self._service, name)) for name, listener in sockets]
+        return [asyncio.create_task(serve(listener, route, guard, limit, route)) for listener, route in routes]
 
     async def _listen_native(self, sockets: Sequence[tuple[str | None, socket.socket]]) -> list[asyncio.Task[None]]:
         def route(name: str | None) -> Service:
             try:
-                return self.call(self._service(name))
+                return self.call(self._service(name, threading.current_thread()))  # one for each connection
             except concurrent.futures.CancelledError:
                 raise ConnectionDropped("The cluster is closed") from None
 
         return [asyncio.create_task(serve_native(each, partial(route, name))) for name, each in sockets]
 
-    async def _service(self, name: str | None) -> Service:
+    async def _service(self, name: str | None, client: object = None) -> Service:
         if self.replicas.before_request:
             await self.replicas.before_request()
-        host = await self.replicas.route(name)
+        host = await self.replicas.route(name, client)
         if host not in self._services:
             self._services[host] = Service(
                 HostServers(self.replicas, host),

@@ -30,6 +30,12 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     group.addoption(
         "--chsim-shards", type=int, metavar="N", help="The number of shards of the fixture chsim_cluster."
     )
+    group.addoption(
+        "--chsim-deployment",
+        default="default",
+        metavar="NAME",
+        help="cloud or operator, for the fixture chsim_cluster.",
+    )
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -43,6 +49,7 @@ def _arguments(request: pytest.FixtureRequest) -> dict[str, Any]:
         "clusters": request.config.getoption("chsim_cluster", []),
         "macros": {name: value for name, _, value in pairs},
         "schema": request.config.getoption("chsim_schema", []),
+        "deployment": request.config.getoption("chsim_deployment", "default"),
     }
     markers = list(request.node.iter_markers("chsim"))
     if not any({"shards", "replicas", "config"} & set(each.kwargs) for each in markers):

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import concurrent.futures
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Mapping
 from contextvars import Context, ContextVar, copy_context
 from dataclasses import dataclass, field
 from typing import Any, NoReturn, TypeVar
@@ -62,6 +62,11 @@ class Shared:
     make_server: ServerFactory
     startup: Startup
     running: dict[str, ReplicaHost] = field(default_factory=dict)
+    images: Mapping[str, DiskImage] = field(default_factory=dict)
+
+    async def read_folder(self, server: str, path: str) -> dict[str, bytes]:
+        """See `SharedStorage`."""
+        return self.images[server].read_folder(path)
 
 
 class ReplicaHost:
@@ -71,6 +76,7 @@ class ReplicaHost:
         self.name = config.name
         self._shared = shared
         self._image = image
+        self._is_cloud = config.topology().configured.is_cloud
         self._loop = asyncio.get_running_loop()
         self._gate = Gate()
         self.tasks: set[asyncio.Task[Any]] = set()
@@ -99,6 +105,7 @@ class ReplicaHost:
             fault_points=self.injector,
             peers=ports,
             startup=shared.startup,
+            shared_storage=shared if self._is_cloud else None,
         )
         self.server = shared.make_server(environment, config)
         self.running = self._loop.create_task(self.server.run(), context=self._context.copy())
@@ -147,7 +154,7 @@ class ReplicaHost:
     def lose_disk(self) -> None:
         def lose() -> None:
             self.kill()
-            if self._image.exists(_PARTS_FOLDER):
+            if self._image.exists(_PARTS_FOLDER) and not self._is_cloud:
                 self._image.remove(_PARTS_FOLDER)
 
         self._loop.call_soon(lose)

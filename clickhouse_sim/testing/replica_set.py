@@ -19,11 +19,12 @@ from clickhouse_sim.simulation.world.disk_image import DiskImage
 from clickhouse_sim.sql.context import network_profile
 from clickhouse_sim.sql.ddl_statements import DispatchedStatements
 from clickhouse_sim.sql.servers import Member, Replica
+from clickhouse_sim.testing.connections import ConnectionBalancer
 from clickhouse_sim.testing.replica_host import NO_TIMEOUT_SECONDS, ReplicaHost, ServerFactory, Shared
 from clickhouse_sim.testing.stored_schema import StartupOnUse, StoredState
 from coordinator.api import SessionLost
 from coordinator.clients.local_service import LocalService
-from replica.api.commands import Action, FlushAsyncInserts, ListTables, SyncMode, SyncReplica
+from replica.api.commands import Action, FlushAsyncInserts, ListFaults, ListTables, SyncMode, SyncReplica
 from replica.api.errors import (
     BadArguments,
     ClickHouseError,
@@ -78,7 +79,8 @@ class ReplicaSet:
         if stored:
             service.processor.tree, service.processor.zxid = stored.znodes.copy(), stored.zxid
         startup = StartupOnUse(stored.tables if stored else set(), self._wait_until_started)
-        self._shared = Shared(service, workers, make_server, startup)
+        self._shared = Shared(service, workers, make_server, startup, images=self._images)
+        self.connections = ConnectionBalancer(self._has_armed_fault) if self.topology.configured.is_cloud else None
         self.running = self._shared.running
 
     def host(self, name: str | None = None) -> ReplicaHost:
@@ -93,14 +95,22 @@ class ReplicaSet:
         return f"{LOOPBACK}:{port}" if (port := self._native_ports.get(name)) else ""
 
     def fail_over(self) -> None:
-        position = self.names.index(self.primary) + 1
-        following = [*self.names[position:], *self.names[:position]]
-        self.primary = next((name for name in following if name in self.running), self.primary)
+        self.primary = next(iter(self._rotation()), self.primary)
 
-    async def route(self, name: str | None) -> ReplicaHost:
-        """Return the replica for a request, once it is ready."""
+    def _rotation(self) -> list[str]:
+        """Return the running replicas, beginning after the primary."""
+        position = self.names.index(self.primary) + 1
+        return [name for name in (*self.names[position:], *self.names[:position]) if name in self.running]
+
+    def _has_armed_fault(self, name: str) -> bool:
+        return not all(row["fired"] for row in self.running[name].injector.execute(ListFaults()))
+
+    async def route(self, name: str | None, client: object = None) -> ReplicaHost:
+        """Return the replica for a request, once it is ready. See `ConnectionBalancer` for `client`."""
         if self.restarts:
             await self.heal()
+        if self.connections and self.running and name is None and client is not None:
+            self.primary = self.connections.server_for(client, self._rotation())
         host = self.host(name)
         await host.call(host.server.started.wait())
         return host

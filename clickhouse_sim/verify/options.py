@@ -24,7 +24,16 @@ _SELECTS_RUNS = (
     "fail_fast",
 )
 _REPEATABLE = ("keys", "expect", "assertions", "tables", "clusters", "macros", "clickhouse_config", "accept")
-MODEL_ONLY = ("replicas", "shards", "clickhouse_version", "clickhouse_config", "clusters", "macros", "jobs")
+MODEL_ONLY = (
+    "replicas",
+    "shards",
+    "clickhouse_version",
+    "clickhouse_config",
+    "clusters",
+    "macros",
+    "jobs",
+    "deployment",
+)
 _FREE_TEXT = ("--setup", "--until", "--assert")
 
 
@@ -82,6 +91,7 @@ class Options:
     linger: float = 0.0
     against: tuple[str, ...] = field(default=(), repr=False)  # they may have passwords
     database: str = ""
+    deployment: str = "default"
 
     def on_servers(self, urls: tuple[str, ...]) -> Options:
         """Return these options with `--against`, and without those that describe the model."""

@@ -105,8 +105,8 @@ def _check_servers(options: Options, schedule: Sequence[Injection]) -> None:
         raise BadOptions("With --against, omit --jobs. To run in parallel, give each part of --split a --database")
     if options != options.on_servers(options.against):
         raise BadOptions(
-            "--replicas, --shards, --clickhouse-version, --clickhouse-config, --cluster and --macro describe the "
-            "model. Omit them with --against, and repeat it for each replica"
+            "--replicas, --shards, --clickhouse-version, --clickhouse-config, --deployment, --cluster and --macro "
+            "describe the model. Omit them with --against, and repeat it for each replica"
         )
     for fault in (*map(FAULTS.__getitem__, options.faults), *(cell.fault for cell in schedule)):
         if fault.needs_model:
@@ -150,6 +150,7 @@ class _Verification:
             return None
         report.warnings += [*limits.warnings(clean, baseline.keys), *baseline.warnings]
         report.warnings += limits.proxy_warnings(clean) if options.against else ()
+        report.notes += () if options.against else limits.deployment_advice(clean)
         report.assumed += limits.assumptions(clean, options, report.clickhouse_version)
         report.assumed += daemon_assumptions(options)
         self.fixed += map(self._gap, limits.gaps(clean, second.tables, options, clock))

@@ -8,7 +8,7 @@ from typing import Any
 
 import pyarrow as pa
 
-from replica.api.commands import CreatePlainView, ListParts
+from replica.api.commands import CreatePlainView, ListParts, SyncMode
 from replica.api.errors import NoSuchColumnInTable, NoSuchDataPart, TooDeepRecursion
 from replica.api.fault_points import Point
 from replica.distributed.table import DistributedTable
@@ -63,7 +63,7 @@ class Reads:
 
     async def list_parts(self, command: ListParts) -> list[dict[str, Any]]:
         table = self._with_parts((command.database, command.table))
-        await table.state.reach(Point.BEFORE_READ)
+        await _before_read(table, command.sequential_consistency)
         readable: Readable = everything
         if isinstance(table, ReplicatedTable):
             readable = await table.readable(sequential=command.sequential_consistency)
@@ -129,9 +129,16 @@ class Reads:
             self.on_memory_read(table)
             rows = table.rows()
         else:
-            await table.state.reach(Point.BEFORE_READ)
+            await _before_read(table, sequential)
             return await table.scan(columns, sequential_consistency=sequential, enough_rows=enough_rows)
         return rows.select([schema.column(each).name for each in columns])
+
+
+async def _before_read(table: Table, sequential: bool) -> None:
+    """On Cloud, a sequentially consistent read waits for the parts that this replica lacks."""
+    if sequential and isinstance(table, ReplicatedTable) and table.state.server.configured.is_cloud:
+        await table.sync(SyncMode.LIGHTWEIGHT)
+    await table.state.reach(Point.BEFORE_READ)
 
 
 def _converted(rows: pa.Table, names: list[str], held: TableSchema, shown: TableSchema) -> pa.Table:

@@ -116,7 +116,7 @@ def _merge_tree(table: CreateTable) -> str:
     arguments = list(map(backquote_if_needed, table.merging_columns))
     if table.merging_mode is MergingMode.SUMMING and len(arguments) > 1:
         arguments = [f"({', '.join(arguments)})"]
-    if table.engine is Engine.REPLICATED_MERGE_TREE:
+    if table.engine is not Engine.MERGE_TREE:
         arguments = [string_literal(table.zookeeper_path), string_literal(table.replica_name), *arguments]
     clauses = {
         "PARTITION BY": table.partition_by,

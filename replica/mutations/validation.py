@@ -12,6 +12,7 @@ from replica.api.commands import CreateTable, Engine, Mutate, TableDefinition
 from replica.api.errors import BadArguments, NotImplementedInModel, SupportIsDisabled, TooManyMutations
 from replica.expression.engine_evaluator import looked_up, non_deterministic_functions
 from replica.expression.settings import is_function_setting
+from replica.metadata.deployments import as_reported
 from replica.metadata.shadow_table import normalised
 from replica.mutations.commands import (
     SESSION_TIME_ZONE,
@@ -54,7 +55,8 @@ async def checked_mutation(table: StoredTable, statement: Mutate) -> tuple[str, 
 
     def job() -> list[str] | None:
         partitions = [command.partition_ids(structure.partition_key) for command in commands]
-        check_commands(definition, statement, commands)
+        # ClickHouse requires determinism by the engine's name, so not of Shared tables (MutationsInterpreter.cpp).
+        check_commands(as_reported(definition, table.server.configured), statement, commands)
         validates = _is_on(statement.settings.get("validate_mutation_query", "1"))
         has_lookups = bool(looked_up(structure.schema))  # a command that would compute one again raises
         for command in commands:
@@ -85,7 +87,7 @@ async def without_session(server: ServerShare, statement: Mutate, schema: TableS
 def check_commands(definition: TableDefinition, statement: Mutate, commands: Sequence[MutationCommand]) -> None:
     """Run the commands, without their subqueries, on an empty copy of the table. Blocks; raises ClickHouseError."""
     tree = statement_of(statement.commands)
-    is_replicated = isinstance(definition, CreateTable) and definition.engine is not Engine.MERGE_TREE
+    is_replicated = isinstance(definition, CreateTable) and definition.engine is Engine.REPLICATED_MERGE_TREE
     for action, command in zip(children(tree, "command_list"), commands, strict=True):
         if not is_mutation(action):
             raise BadArguments(f"{command.text} is not a mutation command")

@@ -5,6 +5,7 @@ ClickHouse: StorageReplicatedMergeTree.cpp, `executeFetch`, `fetchPart`.
 
 from __future__ import annotations
 
+from contextlib import suppress
 from functools import partial
 
 from coordinator.api import CoordinationError, NoNode
@@ -22,8 +23,8 @@ from replica.quorum.insert_quorum import is_failed
 from replica.runtime.environment import PartRequest, shuffled
 from replica.scheduling.queue import QueuedEntry
 from replica.state.replicated import TableState
-from replica.storage.file_names import FETCH_PREFIX
-from replica.storage.part_files import verified_part
+from replica.storage.file_names import FETCH_PREFIX, table_folder
+from replica.storage.part_files import in_part_order, verified_part
 from replica.storage.part_store import TemporaryPart
 from replica.telemetry.running_operations import RunningFetch
 
@@ -113,7 +114,10 @@ async def find_source(
 async def _active_others(
     state: TableState, session: ServerSession, part: PartName
 ) -> list[tuple[ReplicaZnodes, bool]]:
-    """Return the other active replicas in random order, each with whether it has registered exactly this part."""
+    """Return the other active replicas in random order, each with whether it has registered exactly this part.
+
+    With shared storage, an inactive replica is a source too.
+    """
     own, name = state.znodes.name, str(part)
     found = await state.replicas.read(
         session, lambda replica: () if replica.name == own else (replica.is_active, replica.part(name))
@@ -122,7 +126,7 @@ async def _active_others(
     active = [
         (state.znodes.table.replica(replica), registered is not None)
         for replica, (is_active, registered) in found.items()
-        if is_active is not None
+        if is_active is not None or state.environment.shared_storage
     ]
     return shuffled(state.environment.chance, "fetch source", active)
 
@@ -174,10 +178,19 @@ def _check_free(state: TableState, name: PartName) -> None:
 
 async def _download(state: TableState, fetch: RunningFetch) -> TemporaryPart:
     environment, request = state.environment, PartRequest(fetch.replica.root, str(fetch.part))
-    files = await environment.transfer.fetch(
+    files = None
+    if environment.shared_storage:
+        folder = f"{table_folder(fetch.host.database, fetch.host.table)}/{fetch.part}"
+        with suppress(FileNotFoundError):  # the table is being renamed there
+            files = in_part_order(await environment.shared_storage.read_folder(fetch.replica.name, folder))
+    files = files or await environment.transfer.fetch(
         fetch.host.interserver_address, request, state.server.settings.replicated_fetches_timeout_seconds
     )
     job = partial(verified_part, files, environment.codec)
     fetch.image = image = await environment.workers.run("verify fetched part", job)
+    if environment.shared_storage:  # after an EXCHANGE, the folder may have been another table's
+        registered, _ = await state.writable_session().get(fetch.replica.part(str(fetch.part)))
+        if registered != image.header.to_bytes():
+            raise NotDone(f"Part {fetch.part} of {fetch.replica.name} has moved")
     state.blockers.check(Action.FETCHES)
     return await state.store.write_temporary(FETCH_PREFIX, image)

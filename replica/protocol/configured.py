@@ -7,6 +7,7 @@ from dataclasses import dataclass, field, fields, replace
 from typing import Any
 
 DEFAULT_USER = "default"
+DEPLOYMENTS = ("default", "cloud", "operator")
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,6 +60,16 @@ class Configured:
     profiles: Mapping[str, UserProfile] = field(default_factory=dict)
     withheld_macros: tuple[str, ...] = ()
     namesakes: Mapping[str, str] = field(default_factory=dict)
+    deployment: str = "default"
+
+    @property
+    def is_cloud(self) -> bool:
+        return self.deployment == "cloud"
+
+    @property
+    def has_replicated_default(self) -> bool:
+        """True if the database `default` has the Replicated engine."""
+        return self.deployment != "default"
 
     @classmethod
     def from_record(cls, record: Any) -> Configured:
@@ -71,6 +82,8 @@ class Configured:
         parsed["withheld_macros"] = tuple(record.get("withheld_macros", ()))
         configured = cls(**{**record, **parsed})
         _require_text(*(getattr(configured, member.name) for member in fields(cls) if member.name not in parsed))
+        if configured.deployment not in DEPLOYMENTS:
+            raise TypeError
         return configured
 
     def profile_of(self, login: str) -> UserProfile:

@@ -38,6 +38,8 @@ class Topology:
     def record(self) -> dict[str, Any]:
         """Return the form for JSON. `configured` is omitted if it is empty, because earlier releases refuse it."""
         record: dict[str, Any] = json.loads(json.dumps(asdict(self)))
+        if not self.configured.has_replicated_default:
+            del record["configured"]["deployment"]
         if self.configured == Configured():
             del record["configured"]
         return record

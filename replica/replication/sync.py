@@ -7,11 +7,14 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 
+from coordinator.api import NoNode
 from replica.api.commands import SyncMode
 from replica.api.errors import TimeoutExceeded
-from replica.protocol.log_entry import EntryType
+from replica.protocol.log_entry import MERGE_TYPES, EntryType
+from replica.protocol.part_name import PartName
 from replica.scheduling.queue import ReplicationQueue
 from replica.state.replicated import TableState
 
@@ -27,12 +30,15 @@ async def sync_replica(state: TableState, mode: SyncMode, timeout: float = 0) ->
     Raises TableIsReadOnly, TimeoutExceeded with what is still waited for, and what the pull raises.
     """
     await state.writable_session().sync(state.znodes.table.log)
+    is_shared = mode is SyncMode.LIGHTWEIGHT and state.server.configured.is_cloud
     await state.puller().pull()
     if mode is SyncMode.PULL:
         return
     await state.reach_wait()
     queue, seconds = state.queue, timeout or state.server.settings.receive_timeout
     remaining = everything(queue) if mode is SyncMode.STRICT else those_of_now(queue, mode)
+    if is_shared:
+        remaining = await _with_finished_merges(state, remaining())
     try:
         async with asyncio.timeout(seconds):
             while names := remaining():
@@ -44,6 +50,17 @@ async def sync_replica(state: TableState, mode: SyncMode, timeout: float = 0) ->
             f"SYNC REPLICA {state.full_name}: {shown} not done after {seconds:g} s (receive_timeout); see "
             "system.replication_queue"
         ) from None
+
+
+async def _with_finished_merges(state: TableState, names: list[str]) -> Callable[[], list[str]]:
+    """Add the merges and mutations that some replica has executed: on Cloud, all replicas share one set of parts."""
+    session, table, queue = state.writable_session(), state.znodes.table, state.queue
+    merges = {queued.znode_name: queued.entry.new_part for queued in queue if queued.entry.type in MERGE_TYPES}
+    for replica in await session.children(table.replicas) if merges else ():
+        with suppress(NoNode):
+            parts = list(filter(None, map(PartName.try_parse, await session.children(table.replica(replica).parts))))
+            names += [name for name, new in merges.items() if new and any(part.contains(new) for part in parts)]
+    return lambda: [name for name in dict.fromkeys(names) if name in queue]
 
 
 def _have_left(queue: ReplicationQueue, names: list[str]) -> bool:

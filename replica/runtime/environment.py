@@ -146,6 +146,14 @@ class Peers:
         raise NetworkError(f"Cannot connect to {name}: this server knows no others")
 
 
+class SharedStorage(Protocol):
+    """The disks of all servers, where they outlive a server, as the object storage of ClickHouse Cloud does."""
+
+    async def read_folder(self, server: str, path: str) -> dict[str, bytes]:
+        """Return the files in a folder of that server, even if it is down. Raises OSError."""
+        ...
+
+
 class Startup:
     """Decides when a replicated table joins the coordinator. By default, each does as soon as it is loaded.
 
@@ -279,6 +287,7 @@ class Environment:
     fault_points: FaultPoints = field(default_factory=FaultPoints)
     peers: Peers = field(default_factory=Peers)
     startup: Startup = field(default_factory=Startup)
+    shared_storage: SharedStorage | None = None
 
 
 def shuffled(chance: Chance, label: str, items: Sequence[T]) -> list[T]:

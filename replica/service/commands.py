@@ -163,7 +163,7 @@ async def execute_command(server: Components, command: Command) -> list[dict[str
         case DescribeTable():
             return server.registry.describe(command)
         case ShowCreateTable():
-            job = partial(laid_out, server.registry.create_query(command))
+            job = partial(laid_out, server.registry.create_query(command, server.config.topology().configured))
             return [{"statement": await server.environment.workers.run("format statement", job)}]
         case DescribeStorage():
             return [server.registry.describe_storage(command)]

@@ -33,7 +33,6 @@ from replica.api.errors import (
     UnknownTable,
     error_class,
 )
-from replica.database.definition import database_engine
 from replica.database.worker import DatabaseWorker
 from replica.engines.reads import Reads
 from replica.engines.replicated_merge_tree import ReplicatedTable
@@ -42,13 +41,16 @@ from replica.expression.engine_evaluator import looked_up
 from replica.metadata.clauses import comment_clause, described_column, engine_name, words
 from replica.metadata.create_statement import canonical, create_table_query
 from replica.metadata.create_view import create_dependent_query
+from replica.metadata.deployments import as_reported
 from replica.metadata.inner_table import inner_name
 from replica.metadata.merging import Merging
+from replica.protocol.configured import Configured
 from replica.protocol.quoting import backquote_if_needed
 from replica.runtime.environment import QueryEngine
 from replica.state.dictionary import Dictionary
 from replica.state.memory import MemoryTable
 from replica.system_tables import SYSTEM_TABLES, system_table
+from replica.system_tables.databases import reported_engine
 from replica.system_tables.tables import system_engine
 
 DEFAULT_DATABASE = "default"
@@ -190,19 +192,20 @@ class TableRegistry:
         select = found.select if isinstance(found, CreatePlainView) else ""
         return row | {"engine": engine_name(found), "select": select, "described": json.dumps(columns)}
 
-    def create_query(self, command: ShowCreateTable) -> str:
+    def create_query(self, command: ShowCreateTable, configured: Configured | None = None) -> str:
         """Return the CREATE statement on one line."""
+        configured = configured or Configured()
         name = (command.database, command.table)
         if not command.table:
             self.views.check_database(command.database)
             database = self.databases[command.database]
-            engine, comment = f"ENGINE = {database_engine(database)}", comment_clause(database.comment)
+            engine, comment = f"ENGINE = {reported_engine(database, configured)}", comment_clause(database.comment)
             return words("CREATE DATABASE", backquote_if_needed(command.database), engine, comment)
         if command.database == SYSTEM_DATABASE:
             columns = ", ".join(f"`{each.name}` {each.type}" for each in system_table(command.table).columns.columns)
             return f"CREATE TABLE system.{command.table} ({columns}) ENGINE = {system_engine(command.table)}"
         try:
-            definition = self.shown(name)
+            definition = as_reported(self.shown(name), configured)
         except UnknownTable as problem:
             raise CannotGetCreateTableQuery(problem.message) from problem
         if isinstance(definition, TableDefinition):

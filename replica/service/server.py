@@ -42,6 +42,7 @@ from replica.engines.views import Table
 from replica.engines.writes import Writes
 from replica.keeper.metadata_transaction import current_transaction
 from replica.keeper.session import SessionKeeper
+from replica.metadata.deployments import REPLICATED_DEFAULT
 from replica.runtime.cancellation import to_the_end
 from replica.runtime.environment import Environment, PartFiles, PartRequest
 from replica.scheduling.pools import Pools
@@ -116,6 +117,8 @@ class Server:
             return False
         if self.views.failed:
             return False
+        if not all(worker.is_active or worker.error for worker in self.replicated_databases.values()):
+            return False
         return not any(each.state.is_readonly for each in self.started_replicas())
 
     def started_replicas(self) -> list[ReplicatedTable]:
@@ -131,6 +134,10 @@ class Server:
         if contents.is_renaming:
             await complete_renames(environment.disk)
             contents = await catalog.contents()
+        is_new = not (contents.databases or contents.definitions or contents.detached)
+        if is_new and self._config.topology().configured.has_replicated_default:
+            await catalog.add(REPLICATED_DEFAULT)
+            contents.databases.append(REPLICATED_DEFAULT)
         components.entities = Entities(environment, contents.entities)
         server_uuid = await load_server_uuid(environment)
         sessions = SessionKeeper(environment.coordinator, server_uuid, ZooKeeperLog(environment.clock))

@@ -284,7 +284,11 @@ async def write_part(disk: Disk, folder: str, part: PartFiles, fsync: bool) -> N
 
 async def load_part(disk: Disk, folder: str) -> PartFiles:
     """All files in a part's folder, in the order of a part, nothing verified. FileNotFoundError without a folder."""
-    files = (await disk.read_folder(folder)).items()
+    return in_part_order(await disk.read_folder(folder))
+
+
+def in_part_order(by_name: dict[str, bytes]) -> PartFiles:
+    files = by_name.items()
     return PartFiles(tuple(sorted(files, key=lambda file: (_KNOWN_FILES.get(file[0], len(_KNOWN_FILES)), file[0]))))
 
 

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from replica.api.commands import CreateDatabase, CreateReplicatedDatabase
 from replica.database.definition import database_engine
+from replica.protocol.configured import Configured
 from replica.storage.file_names import escape_for_file_name
 from replica.system_tables.asked import Asked, SystemTable
 from replica.system_tables.columns import NO_UUID, Columns, Row
@@ -20,15 +22,20 @@ _COLUMNS = Columns.parse("""
 """)
 
 
+def reported_engine(database: CreateDatabase, configured: Configured) -> str:
+    is_shared = configured.is_cloud and isinstance(database, CreateReplicatedDatabase)
+    return "Shared" if is_shared else database_engine(database)
+
+
 async def _rows(asked: Asked) -> list[Row]:
     return [
         {
             "name": each.database,
-            "engine": database_engine(each).partition("(")[0],
+            "engine": reported_engine(each, asked.share.configured).partition("(")[0],
             "data_path": f"data/{escape_for_file_name(each.database)}/",
             "metadata_path": f"metadata/{escape_for_file_name(each.database)}/",
             "uuid": each.uuid or NO_UUID,
-            "engine_full": database_engine(each),
+            "engine_full": reported_engine(each, asked.share.configured),
             "comment": each.comment,
             "database": each.database,
         }

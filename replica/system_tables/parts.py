@@ -8,6 +8,7 @@ from typing import Any
 from urllib.parse import unquote
 
 from replica.metadata.clauses import engine_name
+from replica.metadata.deployments import as_reported
 from replica.metadata.ttl import TtlKind
 from replica.protocol.quoting import unescape
 from replica.state.stored_table import StoredTable
@@ -173,7 +174,7 @@ def _row(table: StoredTable, part: StoredPart) -> Row:
         "data_version": name.data_version,
         "database": table.database,
         "table": table.name,
-        "engine": engine_name(table.definition),
+        "engine": engine_name(as_reported(table.definition, table.server.configured)),
         "disk_name": "default",
         "path": f"{table_folder(table.database, table.name)}/{name}/",
         "hash_of_all_files": header.hash_of_all_files.hex(),

@@ -8,6 +8,7 @@ from typing import Any
 from coordinator.api import CoordinationError, NoNode, Stat
 from replica.api.errors import UnexpectedNodeInZooKeeper
 from replica.metadata.clauses import engine_name
+from replica.metadata.deployments import as_reported
 from replica.protocol.log_entry import INSERT_TYPES, EntryType
 from replica.protocol.znodes import sequence_number
 from replica.scheduling.queue import QueuedEntry
@@ -101,7 +102,7 @@ def _own(state: TableState, now: float) -> dict[str, Any]:
         "database": state.database,
         "table": state.name,
         "uuid": state.uuid,
-        "engine": "ReplicatedMergeTree",
+        "engine": engine_name(as_reported(state.definition, state.server.configured)),
         "is_leader": int(state.is_leader),
         "can_become_leader": state.structure.settings.replicated_can_become_leader,
         "is_readonly": int(state.is_readonly),

@@ -8,6 +8,7 @@ from replica.api.commands import ColumnDefinition, CreatePlainView, CreateView, 
 from replica.metadata.clauses import engine_full, engine_name
 from replica.metadata.create_statement import canonical, create_table_query
 from replica.metadata.create_view import create_dependent_query
+from replica.metadata.deployments import as_reported
 from replica.metadata.inner_table import inner_name
 from replica.state.failed import is_unreadable
 from replica.state.memory import MemoryTable
@@ -57,7 +58,7 @@ async def _rows(asked: Asked) -> list[Row]:
     rows = [
         *map(_merge_tree, asked.tables),
         *map(_memory, asked.memory),
-        *(_dependent(*each) for each in asked.dependents),
+        *(_dependent(as_reported(view, asked.share.configured), columns) for view, columns in asked.dependents),
     ]
     loaded = {(each.database, each.name) for each in asked.tables}
     rows += [_unloaded(each.definition) for name, each in asked.share.failed.items() if name not in loaded]
@@ -112,7 +113,8 @@ def _metadata_path(definition: Definition) -> str:
 
 
 def _merge_tree(table: StoredTable) -> Row:
-    definition, active = canonical(table.definition, table.structure), table.store.active_parts()
+    definition = as_reported(canonical(table.definition, table.structure), table.server.configured)
+    active = table.store.active_parts()
     return {
         **_common(definition, create_table_query(definition)),
         "data_paths": [f"{table_folder(table.database, table.name)}/"],

@@ -21,7 +21,7 @@ PACKAGES = {
         simulation.__init__ simulation.world simulation.model simulation.harness simulation.faults
         simulation.properties simulation.workloads simulation.ingest simulation.scenarios simulation.runners
         simulation.rehearsal simulation.reports
-        testing.stored_schema testing.replica_host testing.replica_set testing.cluster
+        testing.connections testing.stored_schema testing.replica_host testing.replica_set testing.cluster
         verify.__init__ verify.options verify.coverage verify.report verify.reports verify.history verify.plan
         verify.oracle verify.explain verify.backends verify.run verify.verification verify.merging
         cli.__init__ cli.output cli.actions cli.commands cli.main cli.entry testing __main__

@@ -13,6 +13,7 @@ from clickhouse_sim.cli.commands.options import (
     clickhouse_version,
     cluster_folder,
     configured_names,
+    deployment,
     output_format,
     watch_option,
 )
@@ -80,6 +81,7 @@ _WHAT_NEXT = """Try next:
     "containers. Default: the saved value, or direct.",
 )
 @clickhouse_version(None)
+@deployment(None)
 @configured_names
 @server_settings
 @cluster_folder
@@ -98,6 +100,7 @@ def up(
     macros: dict[str, str] | None = None,
     shards: int | None = None,
     config: tuple[Path, ...] = (),
+    deployment: str | None = None,
 ) -> None:
     """Start a coordinator and replicas in the background.
 
@@ -136,6 +139,7 @@ def up(
             names,
             shards=shards,
             config=config,
+            deployment=deployment,
         )
     last = started.replica_names[-1]
     narrate(_who_coordinates(started, cluster))
@@ -156,6 +160,8 @@ def _layout_lines(settings: Settings) -> list[str]:
         f"Cluster {cluster}: " + "; ".join(f"shard {n} is {', '.join(s.replicas)}" for n, s in enumerate(shards, 1))
         for cluster, shards in (topology.clusters or {"default": topology.shards}).items()
     ]
+    if topology.configured.has_replicated_default:
+        lines.append(f"Deployment: {topology.configured.deployment}")
     for name, label in topology.labels.items():
         macros = {**topology.macros.get(name, {}), "shard": topology.shard_of(name), **settings.macros}
         lines.append(f"{name} stands for {label}, with {', '.join(f'{k}={v}' for k, v in sorted(macros.items()))}")

@@ -178,3 +178,15 @@ def clickhouse_version(default: str | None) -> Callable[[_Command], _Command]:
             f"{default or 'the saved value, or current'}."
         ),
     )
+
+
+def deployment(default: str | None) -> Callable[[_Command], _Command]:
+    return click.option(
+        "--deployment",
+        type=click.Choice(["default", "cloud", "operator"]),
+        default=default,
+        help=(
+            "cloud replicates all databases and MergeTree tables, as ClickHouse Cloud does. operator makes `default` "
+            f"a Replicated database. Default: {'' if default else 'the saved value, or '}neither."
+        ),
+    )

@@ -11,7 +11,7 @@ import click
 from click.core import ParameterSource
 
 from clickhouse_sim.cli.commands.fault import fault_names
-from clickhouse_sim.cli.commands.options import FiniteRange, clickhouse_version, configured_names
+from clickhouse_sim.cli.commands.options import FiniteRange, clickhouse_version, configured_names, deployment
 
 if TYPE_CHECKING:
     from clickhouse_sim.verify.options import Options
@@ -315,6 +315,7 @@ def _apply_stored(values: dict[str, Any], stored: set[str], folder: Path) -> Non
     help="Value of CLICKHOUSE_NATIVE_PORT. Default: a free port.",
 )
 @clickhouse_version("current")
+@deployment("default")
 @configured_names
 @click.option(
     "--timeout",

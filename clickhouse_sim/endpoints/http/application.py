@@ -32,14 +32,23 @@ _OK = "Ok.\n"
 _SPARE_THREADS = 16  # to refuse and cancel queries while the limit is reached
 _SHUTDOWN_SECONDS = 1.0
 
+Balance = Callable[[object], Awaitable[Service]]
+
 
 async def serve(
-    listener: socket.socket, route: Callable[[], Awaitable[Service]], guard: HttpGuard, max_queries: int
+    listener: socket.socket,
+    route: Callable[[], Awaitable[Service]],
+    guard: HttpGuard,
+    max_queries: int,
+    balance: Balance | None = None,
 ) -> None:
-    """Serve on a listening socket until cancelled. `route` chooses the server for each request."""
+    """Serve on a listening socket until cancelled. `route` chooses the server for each request.
+
+    With `balance`, that chooses the server of a query instead, given its session id or else its connection.
+    """
     # Threads start on demand. A query that waits for a quorum or an asynchronous insert holds only its own.
     threads = ThreadPoolExecutor(max_queries + _SPARE_THREADS, "http")
-    routes = _Routes(route, guard, threads)
+    routes = _Routes(route, guard, threads, balance)
     runner = web.AppRunner(routes.application(), handler_cancellation=True, shutdown_timeout=_SHUTDOWN_SECONDS)
     await runner.setup()
     try:
@@ -56,9 +65,14 @@ async def serve(
 
 class _Routes:
     def __init__(
-        self, route: Callable[[], Awaitable[Service]], guard: HttpGuard, threads: ThreadPoolExecutor
+        self,
+        route: Callable[[], Awaitable[Service]],
+        guard: HttpGuard,
+        threads: ThreadPoolExecutor,
+        balance: Balance | None,
     ) -> None:
         self._route = route
+        self._balance = balance
         self._guard = guard
         self._threads = threads
         self.sessions: WeakKeyDictionary[Service, dict[str, NamedSessions]] = WeakKeyDictionary()  # by user
@@ -110,7 +124,8 @@ class _Routes:
             raise error_class(381, "HTTP_LENGTH_REQUIRED")(
                 "A POST request needs Content-Length or chunked Transfer-Encoding. With curl, add -d ''"
             )
-        service = await self._route()
+        owner = request.query.get("session_id") or request.transport
+        service = await (self._balance(owner) if self._balance else self._route())
         parameters, client = Parameters(request), ClientConnection(request, service.on_loop)
         service.credentials.require(credentials := parameters.credentials())
         login = credentials.user if credentials.user in service.profile.configured.users else DEFAULT_USER

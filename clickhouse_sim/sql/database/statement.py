@@ -6,8 +6,11 @@ ClickHouse: DatabaseReplicated.cpp (`tryEnqueueReplicatedDDL`) and ReplicatedDat
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from typing import Any
+
+import pyarrow as pa
 
 from clickhouse_sim.sql.cancellation import Cancellation
 from clickhouse_sim.sql.database.entries import selected_rows
@@ -32,9 +35,14 @@ from replica.api.commands import (
     Definition,
     DescribeCluster,
     DetachTable,
+    DropTable,
+    InsertOptions,
+    RenameTable,
     ReplicateDdl,
     to_json,
 )
+from replica.api.commands.tables import REPLACEMENT_PREFIX
+from replica.api.errors import ClickHouseError, TableAlreadyExists
 from replica.database import metadata
 from replica.database.refusals import on_cluster_refusal
 from replica.runtime.insert_memory import INSERT_MEMORY
@@ -92,17 +100,38 @@ class LoggedStatement:
     def _create_derived(self, step: DerivedCreate) -> Iterator[Result]:
         table = accepted(step.resolve(self._server), self._context)
         name = (table.database, table.table)
-        if step.fill_select:
+        is_filled_once = self._context.is_cloud and metadata.is_replicated(table)
+        if step.fill_select and not is_filled_once:
             check_fill(table, self._has_replicated_storage(table), self._context)
         if not step.fill_select or (table.if_not_exists and has_table(self._server, *name)):
             yield self._statuses(table, self._replicate([table]))
             return
         with INSERT_MEMORY.reservation() as memory:
             blocks, options = selected_rows(step, table, self._servers, self._cancellation, memory)
+            if is_filled_once:
+                yield from self._create_filled(table, blocks, options)
+                return
             queued = self._replicate([table], step.fill_select)
             if queued["has_changed"]:
                 yield PendingInsert(self._server, *name, options, iter(blocks))
         yield self._statuses(table, queued)
+
+    def _create_filled(self, table: Definition, blocks: list[pa.Table], options: InsertOptions) -> Iterator[Result]:
+        """CREATE … AS SELECT is atomic on Cloud. Here the table is filled under another name."""
+        name = (table.database, table.table)
+        temporary = (table.database, f"{REPLACEMENT_PREFIX}{self._new_uuid()}")
+        drop = DropTable(*temporary, if_exists=True)
+        self._replicate([replace(table, table=temporary[1], or_replace=False, must_exist=False)])
+        try:
+            yield PendingInsert(self._server, *temporary, options, iter(blocks))
+            exchange = table.must_exist or (table.or_replace and has_table(self._server, *name))
+            with suppress(*((TableAlreadyExists,) if table.if_not_exists else ())):
+                self._replicate([RenameTable(*temporary, *name, exchange=exchange)])
+        except BaseException:
+            with suppress(ClickHouseError):  # a leftover must not hide the statement's own error
+                self._replicate([drop])
+            raise
+        yield self._statuses(table, self._replicate([drop]))
 
     def _has_replicated_storage(self, table: Definition) -> bool:
         if isinstance(table, CreateView) and table.inner is None:

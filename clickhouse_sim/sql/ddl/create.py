@@ -152,6 +152,8 @@ def _database(tree: Node, context: Context) -> CreateDatabase:
     storage = tree.get("storage", {})
     engine = storage.get("engine", {"name": "Atomic"})
     common = (name_at(tree, "database"), bool(tree.get("if_not_exists")), tree.get("uuid", ""), comment_of(tree))
+    if context.is_cloud and engine["name"] in ("Atomic", "Replicated", "Shared"):
+        return CreateReplicatedDatabase(*common)
     if engine["name"] == "Atomic":
         return CreateDatabase(*common)
     if engine["name"] != "Replicated":

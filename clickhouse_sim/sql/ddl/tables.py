@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import replace
 
+from clickhouse_sim.sql.cloud import replicate_engine
 from clickhouse_sim.sql.columns import select_columns
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.ddl.forwarders import parse_alias, parse_distributed
@@ -29,7 +30,14 @@ from replica.api.commands import (
     ShowCreateTable,
     TableDefinition,
 )
-from replica.api.errors import BadArguments, ClickHouseError, IncorrectQuery, NotImplementedInModel, error_class
+from replica.api.errors import (
+    BadArguments,
+    ClickHouseError,
+    IncorrectQuery,
+    NotImplementedInModel,
+    UnknownStorage,
+    error_class,
+)
 from replica.expression.settings import is_function_setting
 from replica.metadata.clauses import column_text
 from replica.metadata.merge_patterns import merged_tables
@@ -76,6 +84,10 @@ def parse_storing_table(tree: Node, context: Context) -> TableDefinition:
     storage.setdefault("engine", {"name": context.changed_settings.get("default_table_engine", "MergeTree")})
     if _engine(tree) == "None":
         raise error_class(119, "ENGINE_REQUIRED")("The table needs an ENGINE, because default_table_engine is None")
+    if context.is_cloud:
+        replicate_engine(storage["engine"])
+    elif _engine(tree).startswith("Shared"):
+        raise UnknownStorage(f"Table engine {_engine(tree)} exists only on ClickHouse Cloud: use --deployment cloud")
     if _engine(tree) in _LOG_ENGINES:
         _store_as_merge_tree(storage)
     if _engine(tree) in SPECIAL_ENGINES:

@@ -69,6 +69,9 @@ class Firing(ABC):
     async def _tables(self, server: str) -> Sequence[Mapping[str, str]]:
         """Return the `database`, `name` and `engine` of each table."""
 
+    def _spread_connections(self) -> None:  # noqa: B027
+        """From now on, a load balancer that chooses a server for each connection may do so."""
+
     def end(self) -> None:
         """End everything except the faults of queued inserts, whose flush can come after the program has exited."""
         queued = [
@@ -221,6 +224,8 @@ class Firing(ABC):
         if not (is_sent_later or (attempt and fault.is_before and not fault.is_late)):
             await self._await_next_second(injection)
         primary, stays = balancer.primary, fault.outlasts_client and not self._conditions.leaves_requests
+        if not stays:
+            self._spread_connections()
         if is_error and not (stays or fault.is_silent):
             await self._fail_over(statement)
         if fault.ends_program and self._conditions.is_concurrent and len(self.hits) == 1:
@@ -297,6 +302,8 @@ class Firing(ABC):
 
     async def _why_single_server(self, replica: str) -> str:
         """Return why the program cannot work behind a load balancer, if its tables show that."""
+        if self._options.deployment != "default":  # these always have one
+            return ""
         tables = {name: await self._tables(name) for name in self._balancer.running}
         is_sharded = len(self._balancer.topology.shards) > 1
         on_each_server = ("Replicated", "Distributed") if is_sharded else ("Replicated",)

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Set
 from itertools import takewhile
 
 from clickhouse_sim.faults.catalog import Effect
+from clickhouse_sim.verify.explain.remedies import fresh_read, fresh_subquery, on_cluster, start_over, sync_all
 from clickhouse_sim.verify.explain.shard_causes import overtaken_rows
 from clickhouse_sim.verify.history.attempts import Attempt
 from clickhouse_sim.verify.history.observation import Observation
@@ -30,13 +31,6 @@ from replica.api.fault_points import Point
 
 RETRY_OR_EXIT = "until it succeeds, or exit with an error."
 
-_SYNC = "SYSTEM SYNC REPLICA ON CLUSTER '{{cluster}}' {}"
-_START_OVER = (
-    "After an error, start over: create the staging table again with CREATE OR REPLACE … ON CLUSTER "
-    "and {uuid} in its ZooKeeper path, fill it, swap, and drop the table that was swapped out. "
-    "Or copy it with ALTER TABLE … REPLACE PARTITION, which can be repeated, after "
-    f"{_SYNC.format('TABLE')}."
-)
 _REPEAT_MUTATION = (
     "Write the mutation so that a second execution changes nothing. Then retry it until it succeeds with "
     "mutations_sync = 2 (lightweight_deletes_sync for DELETE FROM), without checking its effect or killing it."
@@ -55,18 +49,18 @@ def stale_cause(seen: Observation) -> Cause:
     # Reads that the program repeated were polls, so begin with the statements that used stale rows directly.
     for each in sorted(statements, key=lambda each: (not each.has_subquery, each.is_read, -each.number)):
         if each.has_subquery and (each.stale or not _is_awaited(each)):
-            return _stale_subquery(each)
+            return _stale_subquery(seen, each)
         for table, writes in each.stale.items():
-            return _stale_read(each, table, writes)
+            return _stale_read(seen, each, table, writes)
     refused = "".join([f" {_first(each)} failed with {each.error}." for each in statements if each.refusal][:1])
     return Cause(
         "stale-read",
         f"The rows are right only if every replica executes the log at once.{refused}",
-        f"Run {_SYNC.format('TABLE')} before a statement that depends on earlier ones.",
+        f"Run {sync_all(seen)} before a statement that depends on earlier ones.",
     )
 
 
-def _stale_read(statement: Statement, table: str, writes: list[Statement]) -> Cause:
+def _stale_read(seen: Observation, statement: Statement, table: str, writes: list[Statement]) -> Cause:
     alters = [each for each in writes if any(isinstance(one, AlterTable) for one in each.commands)]
     if alters and table not in statement.reads:
         return Cause(
@@ -80,7 +74,7 @@ def _stale_read(statement: Statement, table: str, writes: list[Statement]) -> Ca
             "stale-detach",
             f"{_first(statement)} ran before every replica had replicated {writes[-1].label}. A replica detaches "
             "only the parts that it has, so an ATTACH there does not find the others.",
-            f"Run {_SYNC.format(table)} before the DETACH, and again before every attempt of the ATTACH.",
+            f"Run {sync_all(seen, table)} before the DETACH, and again before every attempt of the ATTACH.",
         )
     servers = " and ".join(sorted(statement.stale_on.get(table, [statement.replica])))
     read = f"{_first(statement)} read {table} on {servers}"
@@ -91,23 +85,19 @@ def _stale_read(statement: Statement, table: str, writes: list[Statement]) -> Ca
             f"{read} before the mutation of {writes[0].label} had finished. {why}.",
             _REPEAT_MUTATION,
         )
-    remedy = (
-        f"Run {_SYNC.format(table)} before it, and again before every retry of it. ON CLUSTER can be omitted only "
-        "if both are sure to reach the same server."
-    )
+    remedy = fresh_read(seen, statement, table)
     if not all(map(_is_awaited, writes)):
         remedy += " Set mutations_sync = 2 for mutations."
     return Cause("stale-read", f"{read}, which had not yet replicated {writes[-1].label}.", remedy)
 
 
-def _stale_subquery(statement: Statement) -> Cause:
+def _stale_subquery(seen: Observation, statement: Statement) -> Cause:
     tables = list(statement.stale or sorted(statement.reads))
     return Cause(
         "stale-subquery",
         f"Each replica evaluates the subquery of {statement.label} on its own copy, when it gets to it. "
         f"One copy of {', '.join(tables)} had other rows than the program had left there.",
-        f"List the keys in the statement. Or run {_SYNC.format(tables[0] if len(tables) == 1 else 'TABLE')} first, "
-        "and wait for the mutation with mutations_sync = 2, or lightweight_deletes_sync = 2 for DELETE FROM.",
+        fresh_subquery(seen, tables[0] if len(tables) == 1 else "TABLE"),
     )
 
 
@@ -118,7 +108,7 @@ def _is_awaited(statement: Statement) -> bool:
 def repeated_statement(seen: Observation, clean: Observation, *, is_changed: bool) -> Cause | None:
     """Find a statement that is not idempotent and was executed twice. `is_changed` means rows with other values."""
     pairs = _executed_twice(seen, clean, is_refilled=False)
-    return next(filter(None, (_repeated(*each, is_changed=is_changed) for each in pairs)), None)
+    return next(filter(None, (_repeated(seen, *each, is_changed=is_changed) for each in pairs)), None)
 
 
 def started_over(seen: Observation, clean: Observation) -> Cause | None:
@@ -131,7 +121,7 @@ def started_over(seen: Observation, clean: Observation) -> Cause | None:
                 "swapped out the rows of the first attempt, not those from before the job.",
                 "Drop the swapped-out table after the swap. To keep the old rows, copy them once before the job.",
             )
-        if cause := _repeated(first, again, is_changed=False):
+        if cause := _repeated(seen, first, again, is_changed=False):
             return cause
     return None
 
@@ -169,11 +159,13 @@ def swapped_between(seen: Observation, original: Attempt, retry: Attempt) -> Cau
             return None
         if any(isinstance(one, RenameTable) for one in each.commands):
             why = f"Insert {retry.number} repeated insert {original.number} after {each.label}, so it was added to"
-            return Cause("repeated-exchange", f"{why} the rows of the table that had been swapped out.", _START_OVER)
+            return Cause(
+                "repeated-exchange", f"{why} the rows of the table that had been swapped out.", start_over(seen)
+            )
     return None
 
 
-def _repeated(first: Statement, again: Statement, *, is_changed: bool) -> Cause | None:
+def _repeated(seen: Observation, first: Statement, again: Statement, *, is_changed: bool) -> Cause | None:
     got = f"although the program got {first.error}" if first.error else "and acknowledged"
     what = f"{_first(first)} was executed, {got}. Statement {again.number} repeated it"
     for command in first.commands:
@@ -181,7 +173,7 @@ def _repeated(first: Statement, again: Statement, *, is_changed: bool) -> Cause 
             return Cause(
                 "repeated-exchange",
                 f"{what}, which swapped the tables back.",
-                _START_OVER,
+                start_over(seen),
             )
         if isinstance(command, Mutate) and is_changed:
             return Cause(
@@ -299,7 +291,9 @@ def abandoned_statement(seen: Observation, hit: Hit) -> Cause | None:
         return None
     why = f"The program got {statement.error} for {hit.place} and continued without its result."
     if statement.text.split(maxsplit=1)[0].upper() in ("EXCHANGE", "RENAME"):
-        return Cause("ignored-error", why, f"Do not retry a swap by itself: it may have been executed. {_START_OVER}")
+        return Cause(
+            "ignored-error", why, f"Do not retry a swap by itself: it may have been executed. {start_over(seen)}"
+        )
     repeatable = (
         "" if statement.is_read else " A failed statement may have been executed, so it must be safe to repeat."
     )
@@ -350,10 +344,17 @@ def _late_ddl(seen: Observation) -> Cause | None:
         following = seen.history.statements[hit.statement.number :]
         for each in takewhile(lambda each: not each.is_distributed_ddl, following):
             if each.replica != hit.statement.replica:
+                why = f"{_first(each)} ran on {each.replica} before that server had executed {hit.place}."
+                if hit.statement.is_logged_ddl:
+                    return Cause(
+                        "late-ddl",
+                        f"{why} The other replicas of a database execute DDL in the background.",
+                        "Let DDL wait for all servers, and fail on a timeout. After an error, begin with DDL in that "
+                        "database, such as CREATE OR REPLACE of the staging table: each server executes it in order.",
+                    )
                 return Cause(
                     "late-ddl",
-                    f"{_first(each)} ran on {each.replica} before that server had executed {hit.place}. After a "
-                    "timeout, ON CLUSTER continues in the background.",
+                    f"{why} After a timeout, ON CLUSTER continues in the background.",
                     "After an error, begin with a statement that has ON CLUSTER, such as CREATE OR REPLACE of the "
                     "staging table: each server executes these in order. Let it fail on a timeout.",
                 )
@@ -380,7 +381,7 @@ def _local_table(seen: Observation) -> Cause | None:
                     "local-table",
                     f"Only {attempt.replica} had the rows of insert {attempt.number} in {attempt.table}, which is "
                     f"not replicated, and the program {what}.",
-                    f"Use a replicated engine, and run {_SYNC.format(attempt.table)} before reading the table. If "
+                    f"Use a replicated engine, and run {sync_all(seen, attempt.table)} before reading the table. If "
                     "the program never changes servers, verify it with --routing sticky, and avoid Memory tables.",
                 )
     return None
@@ -418,7 +419,7 @@ def missed_local_write(seen: Observation) -> Cause | None:
                     f"{_first(reader)} read {table} on {server}, but {writer.label} had reached only "
                     f"{', '.join(sorted(reached))}. Each server has its own rows of a {_kind(engine)}."
                 )
-                return Cause("local-state", why, _local_remedy(table, engine))
+                return Cause("local-state", why, _local_remedy(seen, table, engine))
     return None
 
 
@@ -426,7 +427,7 @@ def possible_local_state(seen: Observation) -> Cause | None:
     """Name a read of server-local state, for wrong values whose cause is not established."""
     for reader, table, server, engine in _local_reads(seen):
         why = f"{_first(reader)} read the {_kind(engine)} {table} on {server}, whose rows may differ between servers"
-        return Cause("local-state", f"{why} and after a restart.", _local_remedy(table, engine))
+        return Cause("local-state", f"{why} and after a restart.", _local_remedy(seen, table, engine))
     return None
 
 
@@ -443,14 +444,14 @@ def _kind(engine: str) -> str:
     return "dictionary" if engine == "Dictionary" else f"{engine} table"
 
 
-def _local_remedy(table: str, engine: str) -> str:
+def _local_remedy(seen: Observation, table: str, engine: str) -> str:
     if engine == "Dictionary":
         return (
-            f"After writing to its source, run {_SYNC.format('SOURCE')}, and then SYSTEM RELOAD DICTIONARY "
-            f"ON CLUSTER '{{cluster}}' {table}."
+            f"After writing to its source, run {sync_all(seen, 'SOURCE')}, and then SYSTEM RELOAD DICTIONARY "
+            f"{on_cluster(seen)} {table}."
         )
     return (
-        f"Keep the rows of {table} in a replicated table, and run {_SYNC.format('TABLE')} before reading it. If the "
+        f"Keep the rows of {table} in a replicated table, and run {sync_all(seen)} before reading it. If the "
         "program never changes servers, verify it with --routing sticky, and avoid Memory tables."
     )
 

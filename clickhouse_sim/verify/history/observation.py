@@ -67,6 +67,10 @@ class Observation:
     advice: str = ""  # the backend's remedy for the last statement that a server refused
 
     @property
+    def is_cloud(self) -> bool:
+        return self.topology.configured.is_cloud
+
+    @property
     def attempts(self) -> Sequence[Attempt]:
         return self.history.attempts
 

@@ -121,6 +121,7 @@ class Conditions:
     only_created: Set[str] = frozenset()
     usual_keys: Set[int] = frozenset()
     preloaded: Set[str] = frozenset()
+    usual_reads: tuple[Set[str], ...] = ()  # the tables that each statement reads in the run without faults
 
     @property
     def fails_over(self) -> bool:

@@ -87,6 +87,9 @@ class Statement:
     fault: str = ""
     servers: set[str] = field(default_factory=set)  # those that it sent requests to
     is_distributed_ddl: bool = False
+    is_logged_ddl: bool = False  # it goes through the log of a Replicated database
+    is_sequential: bool = False  # it has select_sequential_consistency
+    lists_parts: bool = False  # it read the parts or row counts in a system table
     waits_for_all_hosts: bool = False  # its ON CLUSTER has no timeout
     skips_shards: bool = False  # it, or a table that it reads, has skip_unavailable_shards
     may_skip_shards: bool = False  # it is a query that does not turn that setting off

@@ -82,6 +82,8 @@ def assumptions(clean: Observation, options: Options, version: str) -> Iterator[
     servers = counted(sum(len(shard.replicas) for shard in shards), "server")
     release = f"ClickHouse {version} {'as configured' if options.against else 'defaults'}"
     yield f"{release}; {options.routing} routing; {servers} in {counted(len(shards), 'shard')}"
+    if options.deployment != "default":
+        yield from _deployment(options)
     if options.against:
         yield from _behind_proxy(clean, options)
     limit = f"{counted(options.outage_attempts, 'attempt')} or {options.outage_seconds:g} s"
@@ -90,7 +92,7 @@ def assumptions(clean: Observation, options: Options, version: str) -> Iterator[
     if "overtaken-request" not in options.faults:
         polls = f"{counted(options.outage_attempts, 'poll')} or {options.outage_seconds:g} s"
         yield f"a late request ends by the end of its retry, and within {polls} (--faults overtaken-request)"
-    if "lost-disk" not in options.faults:
+    if "lost-disk" not in options.faults and not clean.is_cloud:
         queued = ", even while rows wait in a send queue" if any(each.is_queued for each in clean.attempts) else ""
         yield f"no server loses its disk or power{queued}"
     if options.restart is False:
@@ -126,6 +128,30 @@ def assumptions(clean: Observation, options: Options, version: str) -> Iterator[
         yield "the tables outside --tables do not matter"
     if tables.without_effect:
         yield f"these declarations have no effect: {listed(tables.without_effect)}"
+
+
+def _deployment(options: Options) -> Iterator[str]:
+    if options.deployment == "operator":
+        yield "the database default is Replicated, as under the Kubernetes operator"
+        return
+    yield "ClickHouse Cloud behaves as documented; its own storage engine did not run (docs/reference/deployments.md)"
+    if options.routing.startswith("failover"):
+        yield "a connection or HTTP session stays on its server until an error (--routing round-robin moves it)"
+    yield "DDL waits for every server that takes connections, unless it times out or the settings say otherwise"
+
+
+def deployment_advice(clean: Observation) -> Iterator[str]:
+    """Say that replicas added nothing to the verification."""
+    topology = clean.topology
+    has_replicas = any(len(shard.replicas) > 1 for shard in topology.shards)
+    is_local = all("" in table.copies for table in clean.tables.contents.values()) or (
+        clean.attempts and not any(attempt.paths for attempt in clean.attempts)
+    )
+    if has_replicas and is_local and not (topology.configured.has_replicated_default or clean.tables.distributed):
+        yield (
+            "The program writes to no replicated table, so none of its rows can be stale. If it runs on ClickHouse "
+            "Cloud, which replicates such tables, use --deployment cloud. For one server, use --replicas 1."
+        )
 
 
 def _behind_proxy(clean: Observation, options: Options) -> Iterator[str]:

@@ -267,6 +267,8 @@ class Plan:
             yield replace(cell, skip=skip, change=change, is_by_chance=not self._has_stable_files)
 
     def _has_queues(self) -> bool:
+        if self._options.deployment == "cloud":  # with lag, each connection also reaches another server
+            return True
         if any(attempt.is_queued or attempt.paths for attempt in self._clean.attempts):
             return True
         return any(isinstance(command, Mutate | PartitionCommand) for command in self._clean.commands())
@@ -327,6 +329,6 @@ def _applies(fault: Fault, statement: Statement) -> bool:
         return False
     if fault.needs_replication and not statement.uses_keeper:
         return False
-    if fault.is_late and statement.is_distributed_ddl:
+    if fault.is_late and statement.is_distributed_ddl and not statement.is_logged_ddl:
         return False  # partial-on-cluster is its late form
     return bool(statement.kind & fault.statements) and _can_observe(statement, fault)

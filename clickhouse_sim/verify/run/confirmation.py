@@ -28,6 +28,8 @@ def confirming_servers(options: Options, cells: Schedule, judgement: Judgement, 
         return ()
     if judgement.is_due_to_lag and _needs_fine_lag(statements):
         return ()
+    if options.deployment != "default" or any(statement.is_logged_ddl for statement in statements):
+        return ()  # --against refuses Replicated and Shared databases
     has_moved = len({statement.replica for statement in statements}) > 1
     needs_move = has_moved and (judgement.is_due_to_lag or any(map(_uses_local_state, statements)))
     if needs_move and options.routing == "round-robin" and not all(statement.is_http for statement in statements):

@@ -67,6 +67,7 @@ class Engine(StrEnum):
 
     REPLICATED_MERGE_TREE = "ReplicatedMergeTree"
     MERGE_TREE = "MergeTree"
+    SHARED_MERGE_TREE = "SharedMergeTree"  # only in what a server reports; see `as_reported`
 
 
 @dataclass(frozen=True, slots=True)

@@ -15,6 +15,7 @@ from clickhouse_sim.verify.backends.model.attribution import (
     ATTEMPTS,
     IS_READING,
     IS_SENDING,
+    STATEMENT,
     StatementServers,
     current_origins,
     current_statement,
@@ -32,7 +33,7 @@ from replica.api.commands import (
 from replica.api.fault_points import Point
 from replica.ddl_queue.entry import DdlEntry
 from replica.ddl_queue.queue import DdlQueue
-from replica.ddl_queue.statements import Prepared, Statements
+from replica.ddl_queue.statements import Compiled, Prepared, Statements
 from replica.distributed.connections import REPLICA_DRAW
 from replica.protocol.log_entry import LogEntry
 from replica.runtime.environment import Chance, Peer, Peers
@@ -142,6 +143,7 @@ class ObservedDdlQueue(DdlQueue):
         super().__init__()
         self._trial = trial
         self._name = name
+        self.database_hosts: dict[str, dict[str, str]] = {}  # the server of each replica, by database path
 
     def start(self, statements: Statements) -> None:
         assert isinstance(statements, DispatchedStatements)
@@ -157,6 +159,13 @@ class ObservedDdlQueue(DdlQueue):
             return replace(prepared, run=lambda: asyncio.sleep(0))  # it changes nothing, and no client waits for it
         return replace(prepared, prefers_initiator=False)  # the trial has chosen the order
 
+    async def compile(self, database: str, task: str, entry: DdlEntry) -> Compiled:
+        trial, dispatched = self._trial, self._dispatched
+        statement = await trial.lag.ddl.wait_for_turn(self._name, task) if trial.is_recording else None
+        STATEMENT.set(statement)  # the worker's task executes the commands
+        servers = StatementServers(dispatched.servers, statement) if statement else None
+        return await dispatched.compile(database, task, entry, servers)
+
     async def enqueue(self, command: EnqueueDdl) -> dict[str, Any]:
         if not (statement := current_statement()):
             return await super().enqueue(command)
@@ -171,7 +180,9 @@ class ObservedDdlQueue(DdlQueue):
         if not current_statement():
             return await super().statuses(command)
         await self._trial.heal()
-        held = [each for each in command.hosts if self._trial.lag.ddl.is_held(each, command.task)]
+        task = f"{command.log}/log/{command.task}" if command.log else command.task
+        servers = self.database_hosts.get(command.log, {})
+        held = [host for host in command.hosts if self._trial.lag.ddl.is_held(servers.get(host, host), task)]
         rows = await super().statuses(
             replace(command, hosts=tuple(each for each in command.hosts if each not in held))
         )

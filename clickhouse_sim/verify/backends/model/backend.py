@@ -55,6 +55,7 @@ class ModelBackend:
                 clickhouse_version=options.clickhouse_version,
                 clusters=options.clusters,
                 macros=options.macros,
+                deployment=options.deployment,
             )
         )
 
@@ -78,6 +79,8 @@ class ModelBackend:
         except errors.ClickHouseError as error:
             advice = f". {_USE_SERVER}" if error.name in _UNSUPPORTED else ""
             raise BadOptions(f"Cannot apply {self._options.schema}: {error.message} ({error.name}){advice}") from None
+        if connections := self._cluster.replicas.connections:
+            connections.spreads = False  # --setup runs on one server
         return self._trial.history
 
     def start(self) -> None:

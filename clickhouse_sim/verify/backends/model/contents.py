@@ -65,7 +65,7 @@ def read_tables(cluster: ThrowawayCluster, unused: Unused | None = None) -> Tabl
             if name in known:
                 contents[shown], partition_columns[shown] = known[name]
                 continue
-            storage = source.describe(name)
+            storage, engine = source.describe(name), engine.replace("Shared", "Replicated")
             schema, roles, unmerged = storage.schema.stored, Roles(), None
             if final := engine.removeprefix("Replicated") not in ("MergeTree", "Memory", "Join", "Set"):
                 created = cluster.replicas.host(replica).server.table(name.database, name.table).state.definition

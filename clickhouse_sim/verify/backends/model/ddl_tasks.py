@@ -1,4 +1,7 @@
-"""Decide when each server executes the ON CLUSTER statements of a program, so that a schedule repeats."""
+"""Decide when each server executes the DDL of a program, so that a schedule repeats.
+
+A task is a name in the DDL queue, or the path of an entry in the log of a database.
+"""
 
 from __future__ import annotations
 
@@ -9,6 +12,21 @@ from contextlib import suppress
 from clickhouse_sim.testing.replica_set import ReplicaSet
 from clickhouse_sim.verify.history.statements import Statement
 from replica.api.fault_points import ConnectionDropped
+from replica.protocol.znodes import sequence_number
+from replica.service.server import Server
+
+
+def log_of(task: str) -> str:
+    return task.rpartition("/")[0]
+
+
+async def _wait_past(server: Server, task: str, seconds: float) -> None:
+    async with asyncio.timeout(seconds):
+        if not log_of(task) and server.ddl_queue.worker:
+            await server.ddl_queue.worker.wait_past(task)
+        for worker in list(server.replicated_databases.values()):
+            if worker.znodes.log == log_of(task):
+                await worker.wait_past(sequence_number(task))
 
 
 class DdlTasks:
@@ -18,7 +36,7 @@ class DdlTasks:
         self._replicas = replicas
         self.registering = asyncio.Lock()
         self.statements: dict[str, Statement] = {}
-        self._released: dict[str, str] = defaultdict(str)  # the last task that each server may execute
+        self._released: dict[tuple[str, str], str] = defaultdict(str)  # the last task, by server and log
         self._changed = asyncio.Event()
 
     async def wait_for_turn(self, server: str, task: str) -> Statement | None:
@@ -30,21 +48,21 @@ class DdlTasks:
         return statement
 
     def is_held(self, server: str, task: str) -> bool:
-        return self._released[server] < task
+        return self._released[server, log_of(task)] < task
 
     def release(self, server: str, task: str) -> None:
         """Let the server execute this task and all earlier ones."""
-        self._released[server] = max(self._released[server], task)
+        self._released[server, log_of(task)] = max(self._released[server, log_of(task)], task)
         self._changed.set()
         self._changed.clear()
 
     async def execute(self, server: str, task: str, seconds: float) -> bool:
         """Release the task and wait for its end. Return False if the server is still executing it after `seconds`."""
         self.release(server, task)
-        if (host := self._replicas.running.get(server)) and (worker := host.server.ddl_queue.worker):
+        if host := self._replicas.running.get(server):
             try:
                 with suppress(ConnectionDropped):
-                    await host.call(asyncio.wait_for(worker.wait_past(task), seconds))
+                    await host.call(_wait_past(host.server, task, seconds))
             except TimeoutError:
                 return False
         return True

@@ -33,6 +33,30 @@ class Faults(Firing):
         self._replicas = replicas
         self._lag = lag
         self.late: set[Statement] = set()  # those that the other servers execute later
+        if replicas.connections:
+            replicas.connections.spreads, replicas.connections.preference = False, self._preference
+        if any(injection.is_lag for injection in conditions.schedule):
+            self._spread_connections()
+
+    def _spread_connections(self) -> None:
+        if self._replicas.connections:
+            self._replicas.connections.spreads = self._conditions.fails_over
+
+    def _preference(self, server: str) -> tuple[bool, int, int]:
+        """A new connection leaves the last statement's server for the one where the next read is stalest."""
+        if not self._history.statements:
+            return server == self._replicas.names[0], 0, 0
+        last = self._history.statements[-1]
+        done = (last.usual_number or last.number) - bool(last.error)
+        read = next(filter(None, self._conditions.usual_reads[done:]), ())
+        missing = self._lag.missing_on(server)
+        return server != last.replica, sum(missing.get(name, 0) for name in read), sum(missing.values())
+
+    async def _fail_over(self, statement: Statement) -> None:
+        if not self._replicas.connections:
+            await super()._fail_over(statement)
+        elif self._conditions.fails_over:
+            self._replicas.connections.leave(statement.replica)
 
     def is_armed_for(self, statement: Statement) -> bool:
         return super().is_armed_for(statement) or statement in self.late

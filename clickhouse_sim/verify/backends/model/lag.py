@@ -14,13 +14,13 @@ from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 
 from clickhouse_sim.testing.replica_set import ReplicaSet
-from clickhouse_sim.verify.backends.model.ddl_tasks import DdlTasks
+from clickhouse_sim.verify.backends.model.ddl_tasks import DdlTasks, log_of
 from clickhouse_sim.verify.backends.model.partial_mutation import PartialMutation
 from clickhouse_sim.verify.backends.model.sends import Sends
 from clickhouse_sim.verify.history.schedule import Outage, Staleness
 from clickhouse_sim.verify.history.statements import Statement
 from coordinator.api import CoordinationError
-from replica.api.commands import Action, AlterTable, Mutate, OptimizeTable, SyncMode, SyncReplica
+from replica.api.commands import Action, AlterSettings, AlterTable, Mutate, OptimizeTable, SyncMode, SyncReplica
 from replica.api.errors import ClickHouseError, TableIsReadOnly
 from replica.mutations.loading import load_mutations
 from replica.protocol.log_entry import INSERT_TYPES, MERGE_TYPES, EntryType, LogEntry
@@ -65,7 +65,8 @@ class Lag:
         self._partial: dict[str, PartialMutation] = {}  # by table
         self.ddl = DdlTasks(replicas)
         self.sends = Sends(replicas)
-        self._late_ddl: dict[str, str] = {}  # the last held task of each server
+        self._late_ddl: dict[tuple[str, str], str] = {}  # the last held task, by server and log
+        self._refreshing: set[tuple[Statement, Copy]] = set()  # on Cloud, these wait for the current parts
         self._waiters: list[tuple[object, Copy | None]] = []  # None stands for all copies
         self._polls: dict[str, _Polls] = {}
         self._writers: set[Statement] = set()
@@ -91,12 +92,14 @@ class Lag:
 
     def _needs(self, statement: Statement, copy: Copy, entry: LogEntry) -> bool:
         """Return True if the statement may be unable to end before the copy has executed the entry."""
+        if (statement, copy) in self._refreshing and self._changes_shared_parts(copy, entry):
+            return True
         match statement.last_command:
             case SyncReplica(mode=mode):
                 return mode is not SyncMode.LIGHTWEIGHT or entry.type in LIGHTWEIGHT_TYPES
             case OptimizeTable():
                 return entry.type in MERGE_TYPES
-            case Mutate() | AlterTable():
+            case Mutate() | AlterTable() | AlterSettings():
                 return entry.type in (EntryType.MUTATE_PART, EntryType.ALTER_METADATA) or any(
                     table.mutations.pending_for(part)
                     for table in self._replicated(copy)
@@ -107,6 +110,21 @@ class Lag:
             case _:  # a partition command
                 own = {table.znodes.name for name in statement.servers for table in self._replicated((name, copy[1]))}
                 return entry.type in _RANGE_TYPES and entry.source_replica in own
+
+    def _changes_shared_parts(self, copy: Copy, entry: LogEntry) -> bool:
+        """Return True if SYSTEM SYNC REPLICA … LIGHTWEIGHT on Cloud needs the entry. See `sync_replica`."""
+        if entry.type is EntryType.ALTER_METADATA:  # a mutation may be behind it
+            queued = (queued.entry for table in self._replicated(copy) for queued in table.queue)
+            return any(other.type in MERGE_TYPES and self._changes_shared_parts(copy, other) for other in queued)
+        if entry.type not in MERGE_TYPES or entry.new_part is None:
+            return entry.type in LIGHTWEIGHT_TYPES
+        tables = (table for name in self._replicas.names for table in self._replicated((name, copy[1])))
+        return any(part.name.contains(entry.new_part) for table in tables for part in table.store.parts())
+
+    def missing_on(self, server: str) -> dict[str, int]:
+        """Return how many writes each table lacks there."""
+        tables = self._replicas.host(server).server.stored_tables()
+        return {table.full_name: len(self._missing.get((server, identity(table)), ())) for table in tables}
 
     async def hold_mutations(self, table: str) -> None:
         """Return when the table's mutations may enter its log. Until then, SYNC REPLICA does not wait for them."""
@@ -149,11 +167,26 @@ class Lag:
     async def reading(self, statement: Statement, copy: Copy, name: str, *, reaches_program: bool = True) -> None:
         """Before the first fault, a copy catches up only if the program would otherwise notice its lag."""
         statement.reads.add(name)
+        if (statement, copy) in self._refreshing:
+            self._note_refresh(statement, copy)
         if not self.is_visible and (reaches_program or self._staleness is Staleness.NONE):
             await self._catch_up(copy)
         elif missing := [each for each in self._missing.get(copy, ()) if each is not statement]:
             statement.stale[name] = missing
             statement.stale_on.setdefault(name, set()).add(copy[0])
+
+    def _note_refresh(self, statement: Statement, copy: Copy) -> None:
+        """The copy now lacks only concurrent writes, ALTERs, and the changes that no replica has had to finish."""
+        self._missing[copy] = [
+            write
+            for write in self._missing[copy]
+            if write.ended is None
+            or write.ended > statement.started
+            or write in self._unassigned.get(copy[1], ())
+            or isinstance(write.last_command, AlterTable)
+            or (isinstance(write.last_command, OptimizeTable) and not write.last_command.alter_sync)
+            or (isinstance(write.last_command, Mutate) and not write.last_command.mutations_sync)
+        ]
 
     def replicas_of(self, server: str, table: str) -> list[str]:
         """Return the servers of this one's shard, and any others that have a replica of the table."""
@@ -211,12 +244,14 @@ class Lag:
                 await partial.wait()
 
     def defer(self, server: str, task: str) -> None:
-        self._late_ddl[server] = task
+        self._late_ddl[server, log_of(task)] = task
 
     async def awaiting(self, statement: Statement, copy: Copy) -> None:
         """Let a copy execute its queue until the statement ends."""
         if isinstance(statement.last_command, Mutate | AlterTable | OptimizeTable):
             await self._start_mutations(copy[1])
+        elif self._replicas.topology.configured.is_cloud and isinstance(statement.last_command, SyncReplica | None):
+            self._refreshing.add((statement, copy))
         self._open(statement, copy)
 
     async def unblock(self, statement: Statement) -> None:
@@ -241,6 +276,8 @@ class Lag:
 
     async def _finish_wait(self, statement: Statement, copy: Copy) -> None:
         """The copy has the statement's own effect, and all others unless its queue has entries that were held."""
+        if (statement, copy) in self._refreshing:
+            self._note_refresh(statement, copy)
         if all(
             self._needs(statement, copy, each.entry)
             or (each.entry.type in INSERT_TYPES and each.entry.source_replica == table.znodes.name)
@@ -269,8 +306,9 @@ class Lag:
 
     async def execute_late_ddl(self, servers: Iterable[str]) -> None:
         """Release the held tasks of the DDL queue. One that takes long is taken to wait for replication."""
-        for server in servers:
-            if (task := self._late_ddl.pop(server, "")) and not await self.ddl.execute(server, task, _DDL_SECONDS):
+        for server, log in [key for name in servers for key in self._late_ddl if key[0] == name]:
+            task = self._late_ddl.pop((server, log), "")
+            if task and not await self.ddl.execute(server, task, _DDL_SECONDS):
                 self.ddl.statements[task].released.update(*self._missing.values())
                 await self._start_mutations(None)
                 with self._opened(None):
@@ -287,6 +325,9 @@ class Lag:
         """Execute the mutation first where its sources lack earlier writes, or else after all later ones."""
 
         def lacks(server: str) -> dict[str, list[Statement]]:
+            for source in sources.values():
+                if (statement, (server, source)) in self._refreshing:
+                    self._note_refresh(statement, (server, source))
             missing = {name: self._missing[server, each] for name, each in sources.items()}
             earlier = {
                 name: [each for each in found if each.number < statement.number] for name, found in missing.items()

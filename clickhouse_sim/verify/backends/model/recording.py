@@ -12,6 +12,7 @@ import pyarrow as pa
 
 from clickhouse_sim.faults.results import has_limit, may_break
 from clickhouse_sim.faults.statements import kind_of
+from clickhouse_sim.sql.database.routing import logging_database
 from clickhouse_sim.sql.ddl.create import DerivedCreate
 from clickhouse_sim.sql.dispatch import is_read_only
 from clickhouse_sim.sql.insert import InsertSelect
@@ -56,11 +57,13 @@ from replica.api.commands import (
     InsertStatus,
     KillQuery,
     RankReplicas,
+    ReplicateDdl,
 )
 from replica.api.errors import ClickHouseError
 from replica.api.fault_points import ConnectionDropped, Point
 from replica.dedup.tokens import SourceToken
 from replica.engines.views import Name
+from replica.keeper.metadata_transaction import current_transaction
 from replica.metadata.clauses import engine_name
 from replica.metadata.releases import CURRENT
 from replica.runtime.environment import Environment
@@ -127,9 +130,17 @@ class _Observer(StatementObserver):
             self.client.is_http,
             self.client.sends_status_early,
         )
-        self.statement.uses_keeper = bool(statement.on_cluster)
+        if self._host.server.replicated_databases:
+            with suppress(ClickHouseError):  # the dispatcher reports it
+                self.statement.is_logged_ddl = any(
+                    logging_database(step, statement, servers) for step in statement.steps
+                )
+        self.statement.uses_keeper = statement.on_cluster or self.statement.is_logged_ddl
         queries = (step.query if isinstance(step, InsertSelect) else step for step in statement.steps)
         contexts = [each.context for each in queries if isinstance(each, Query)]
+        self.statement.is_sequential = any(
+            context.is_on("select_sequential_consistency") for context in (statement.context, *contexts)
+        )
         self.statement.may_skip_shards = any(each.is_on("skip_unavailable_shards", default=True) for each in contexts)
         self.statement.skips_shards = any(each.is_on("skip_unavailable_shards") for each in contexts)
         self.statement.has_limit = has_limit(statement, view_queries(self._host.server.views))
@@ -193,7 +204,7 @@ class RecordingServer(Server):
             replace(config, preserves_rows=True),
         )
         self._trial = trial
-        self.ddl_queue = ObservedDdlQueue(trial, config.name)
+        self.ddl_queue = self._observed_ddl = ObservedDdlQueue(trial, config.name)
         self._queued: list[Attempt] = []
         self._reads.on_memory_read = self._note_local_read
 
@@ -305,6 +316,12 @@ class RecordingServer(Server):
         if isinstance(command, CreateRefreshableView):
             self._trial.refreshable_views.append(f"{command.database}.{command.table}")
         if statement := current_statement():
+            if isinstance(command, ReplicateDdl):
+                return await self._replicate(statement, command)
+            if (transaction := current_transaction()) and transaction.is_initial and not transaction.is_committed:
+                worker = self.replicated_databases[getattr(command, "database", "")]
+                number = max(number for number, turn in worker.turns.items() if turn.has_come)
+                self._trial.lag.ddl.statements[worker.znodes.task(number).root] = statement
             if isinstance(command, DescribeStorage) and statement.may_skip_shards:
                 table = self.views.distributed.get((command.database, command.table))
                 statement.skips_shards |= table is not None and table.engine.settings.skip_unavailable_shards
@@ -316,6 +333,22 @@ class RecordingServer(Server):
                 statement.is_interrupted |= command != awaited
             await self._trial.executing(statement, self._config.name, command)
         return await super().execute(command)
+
+    async def _replicate(self, statement: Statement, command: ReplicateDdl) -> list[dict[str, Any]]:
+        """The other replicas of the database execute the entry when the trial lets them."""
+        tasks = self._trial.lag.ddl
+        await self._trial.lag.execute_late_ddl([self._config.name])  # of a statement that overtook this one
+        try:
+            [queued] = await super().execute(command)
+        except BaseException:  # it may be committed
+            for task in [task for task, owner in tasks.statements.items() if owner is statement]:
+                for server in self._config.topology().servers:
+                    tasks.release(server, task)
+            raise
+        self._observed_ddl.database_hosts[queued["log"]] = queued["hosts"]
+        statement.is_distributed_ddl |= len(queued["hosts"]) > 1
+        await self._trial.distribute(statement, queued["path"], list(queued["hosts"].values()))
+        return [queued]
 
     async def scan(self, database: str, table: str, *arguments: Any, **options: Any) -> pa.Table:
         if (statement := current_statement()) and database == "system":

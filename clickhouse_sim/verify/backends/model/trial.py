@@ -16,6 +16,7 @@ import numpy as np
 import pyarrow as pa
 
 from clickhouse_sim.faults.catalog import FAULTS, Kind
+from clickhouse_sim.sql.ddl_wait import with_inner_settings
 from clickhouse_sim.sql.statements import Parsed
 from clickhouse_sim.testing.replica_set import ReplicaSet
 from clickhouse_sim.verify.backends import Listener
@@ -42,6 +43,7 @@ from replica.api.commands import (
     Question,
     ReloadDictionaries,
     SwitchDistributedSends,
+    SyncDatabaseReplica,
     SyncReplica,
 )
 from replica.api.errors import ClickHouseError
@@ -80,6 +82,8 @@ class Trial:
     async def start(self, replicas: ReplicaSet) -> None:
         self._replicas = replicas
         options = self._options
+        if self.conditions.routing == "round-robin":
+            replicas.connections = None
         self.lag = Lag(replicas, self.conditions.staleness, options.outage_attempts, options.outage_seconds)
         self.faults = Faults(options, self.conditions, self.history, replicas, self.lag, self._places, self._listener)
         if self._has_lag:
@@ -120,11 +124,12 @@ class Trial:
         if statement.kind & Kind.WRITE:
             self._listener.on_write(statement)
         await self.faults.before(statement)
-        if parsed.on_cluster:  # the DDL queue is executed in order
+        is_ddl = parsed.on_cluster or statement.is_logged_ddl
+        if is_ddl:  # a log of DDL is executed in order
             await self.lag.execute_late_ddl(self._replicas.names)
         await self.lag.starting(statement)
-        if parsed.on_cluster:
-            await self.faults.distributing(statement, parsed.context)
+        if is_ddl:
+            await self.faults.distributing(statement, with_inner_settings(parsed))
 
     async def distribute(self, statement: Statement, task: str, hosts: Sequence[str]) -> None:
         """Let the hosts execute a task of the DDL queue one after the other, the initiator first.
@@ -137,6 +142,7 @@ class Trial:
         if (
             statement.kind is Kind.CHANGE
             and self._has_lag
+            and (not statement.is_logged_ddl or len(self._replicas.topology.shards) > 1)
             and not self.conditions.initiator_executes
             and self.lag.is_visible
             and statement not in self.faults.late
@@ -163,6 +169,8 @@ class Trial:
         if isinstance(command, Question):
             return
         statement.last_command = command
+        if isinstance(command, SyncDatabaseReplica):
+            await self.lag.execute_late_ddl([server])
         if statement.kind in (Kind.CHANGE, Kind.SYSTEM):
             self._watch(statement)
         if isinstance(command, ReloadDictionaries):
@@ -204,6 +212,7 @@ class Trial:
         if not self.lag.is_visible:
             await self.lag.catch_up([server])
         elif system_table == "parts":
+            statement.lists_parts = True
             for table in self._replicas.host(server).server.stored_tables():
                 await self.lag.reading(statement, (server, identity(table)), table.full_name)
 

@@ -1,0 +1,63 @@
+"""How ClickHouse Cloud reads a statement. docs/reference/deployments.md has the source of each rule."""
+
+from __future__ import annotations
+
+import re
+from contextlib import suppress
+
+from clickhouse_sim.sql.context import Context, name_at
+from clickhouse_sim.sql.servers import Servers
+from replica.api.commands import MovePartition, Mutate, ReplacePartition, SyncMode, SyncReplica
+from replica.api.errors import BadArguments, NotImplementedInModel, SupportIsDisabled, UnknownStorage
+from replica.mutations.commands import parse_commands, statement_of
+from replica.sql_engine.syntax import Node, children, settings_of, string_of, walk
+
+_SEQUENTIAL = "select_sequential_consistency"
+_MERGE_TREE = re.compile(r"(?:Replicated|Shared)?(\w*MergeTree)")
+_ENTITY_TYPES = ("CreateSQLFunctionQuery", "EntityQuery")
+
+
+def apply_cloud_rules(tree: Node) -> None:
+    """Change a statement in place, so that DDL reaches every server whether or not it has ON CLUSTER."""
+    has_table = name_at(tree, "table") or tree.get("database_and_tables")
+    if tree["type"] in _ENTITY_TYPES or (tree["type"] in ("CreateQuery", "DropQuery") and not has_table):
+        tree["cluster"] = "default"
+    elif tree["type"] not in ("SystemQuery", "KillQueryQuery", "ShowTablesQuery"):
+        tree.pop("cluster", None)
+    if tree.get("is_populate"):
+        raise SupportIsDisabled("POPULATE is not supported on ClickHouse Cloud: use INSERT … SELECT after CREATE")
+
+
+def replicate_engine(engine: Node) -> None:
+    """Turn any MergeTree engine into its replicated variant with the default path, in place."""
+    name = engine["name"]
+    if name.endswith("Log"):
+        raise UnknownStorage(f"ClickHouse Cloud does not have the table engine {name}: use MergeTree")
+    if name.removeprefix("Shared") in ("Join", "Set"):
+        raise NotImplementedInModel(f"The engine {name} is not supported with --deployment cloud: use MergeTree")
+    if family := _MERGE_TREE.fullmatch(name):
+        arguments = children(engine, "arguments")
+        if name != family[1] and len(arguments) >= 2 and string_of(arguments[0]) is not None:
+            engine["arguments"]["children"] = arguments[2:]
+        engine["name"] = f"Replicated{family[1]}"
+
+
+def sync_sources(step: object, context: Context, servers: Servers) -> None:
+    """Apply select_sequential_consistency to the source of a partition command or of a mutation's subquery.
+
+    Any server may execute a mutation, and without the session's settings.
+    """
+    members, sources = [servers.local()], []
+    if isinstance(step, ReplacePartition) and context.is_on(_SEQUENTIAL):
+        sources = [(step.from_database, step.from_table)]
+    elif isinstance(step, MovePartition) and context.is_on(_SEQUENTIAL):
+        sources = [(step.database, step.table)]
+    elif isinstance(step, Mutate):
+        clauses = (settings_of(node) for node in walk(statement_of(step.commands)) if node["type"] == "SetQuery")
+        if any(clause.get(_SEQUENTIAL, "0") not in ("0", "false") for clause in clauses):
+            members = [member for member in servers.members() if member.address]
+            sources = [name for command in parse_commands(step.commands) for name in command.tables]
+    for member in members:
+        for source in sources:
+            with servers.connect(member) as server, suppress(BadArguments, NotImplementedInModel):  # another engine
+                server.execute(SyncReplica(*source, SyncMode.LIGHTWEIGHT))

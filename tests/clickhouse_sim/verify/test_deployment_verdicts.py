@@ -1,0 +1,109 @@
+"""Verdicts with --deployment, and for programs that use a Replicated database."""
+
+import json
+
+import pytest
+
+from tests.clickhouse_sim.verify.programs import NATIVE, PASSED, PIPELINE, STAGING, failures, finding
+
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("no_clock_tick")]
+
+PLAIN = STAGING.replace("Replicated", "")
+STALE = ("lost", "stale-read")
+CLIENT = f"""{PIPELINE}
+FRESH = dict(select_sequential_consistency=1)
+SYNC = "SYSTEM SYNC REPLICA stage LIGHTWEIGHT"
+PARTS = "SELECT name FROM system.parts WHERE table = 'stage'"
+MOVE = "ALTER TABLE stage MOVE PARTITION tuple() TO TABLE events"
+DELETE = "DELETE FROM events WHERE id IN (SELECT id FROM stage {{}})"
+ADD = "ALTER TABLE events ADD COLUMN n Int8"
+ROW = 'INSERT INTO events FORMAT JSONEachRow {{"id": 1, "n": 5}}'
+put('stage', 1, 2, insert_quorum=3)
+"""
+LAG = {
+    "copy": ("run(COPY)", STALE),
+    "copy after a full rotation": ("put('events', 7); put('events', 8); run(COPY)", STALE),
+    "sequential copy": ("run(COPY, **FRESH)", PASSED),
+    "sync on another connection": ("run(SYNC); run(COPY)", STALE),
+    "sync in the session": ("run(SYNC, session_id='s'); run(COPY, session_id='s')", PASSED),
+    "sync on the connection": (f"{NATIVE}client.execute(SYNC); client.execute(COPY)", PASSED),
+    "sync on cluster": ("run('SYSTEM SYNC REPLICA ON CLUSTER default stage LIGHTWEIGHT'); run(COPY)", PASSED),
+    "parts": ("run(PARTS, **FRESH) and run(COPY, **FRESH)", STALE),
+    "parts after sync": ("run(SYNC, session_id='s'); run(PARTS, session_id='s') and run(COPY, **FRESH)", PASSED),
+    "move": ("run(MOVE)", STALE),
+    "sequential move": ("run(MOVE, **FRESH)", PASSED),
+    "truncate": ("run('TRUNCATE stage'); put('stage', 3); run(COPY, **FRESH)", PASSED),
+    "finished delete": ("run('DELETE FROM stage WHERE id = 1'); run(COPY, **FRESH)", PASSED),
+    "unfinished update": (
+        "run('ALTER TABLE stage UPDATE name = 0 WHERE 1'); run(COPY, **FRESH)",
+        ("lost", "unfinished-mutation"),
+    ),
+    "subquery": ("put('events', 1, 3); run(DELETE.format(''), **FRESH)", ("duplicated", "stale-subquery")),
+    "sequential subquery": (
+        "put('events', 1, 3); run(DELETE.format('SETTINGS select_sequential_consistency = 1'))",
+        PASSED,
+    ),
+    "new column": ("run(ADD); run(ROW)", ("lost", "stale-schema")),
+    "awaited column": ("run(ADD, alter_sync=2); run(ROW)", PASSED),
+    "new database": (
+        "run('CREATE DATABASE d'); run('CREATE TABLE d.t ORDER BY id AS SELECT * FROM stage', **FRESH)",
+        PASSED,
+    ),
+}
+
+
+@pytest.mark.parametrize(("program", "expected"), LAG.values(), ids=LAG)
+def test_lag_on_cloud(verify, program, expected):
+    assert finding(verify("--deployment cloud --faults lag", CLIENT + program, PLAIN)) == expected
+
+
+def test_the_remedy_and_the_repeat_command_are_for_cloud(verify):
+    [run] = failures(verify("--deployment cloud --faults lag", CLIENT + "run(COPY)", PLAIN))
+    assert run["cause"]["remedy"].startswith("Set select_sequential_consistency = 1")
+    assert "--deployment cloud" in run["repeat"]
+    assert not run.get("confirm")
+
+
+def test_a_plain_table_deduplicates_and_outlives_its_server_on_cloud(verify):
+    options = "--deployment cloud --faults lost-response,kill-after-commit,lost-disk"
+    assert finding(verify(options, f"{PIPELINE}put('events', 1)", PLAIN)) == PASSED
+
+
+@pytest.mark.parametrize("deployment", ["cloud", "operator"])
+def test_ddl_that_does_not_wait_is_stale(verify, deployment):
+    options = f"--deployment {deployment} --faults partial-on-cluster --routing round-robin"
+    program = f"{PIPELINE}run('CREATE OR REPLACE TABLE stage AS events', distributed_ddl_task_timeout=%d); %s"
+    fill = "put('stage', 1)"
+    assert finding(verify(options, program % (0, fill), STAGING)) == ("lost", "late-ddl")
+    assert finding(verify(options, program % (180, fill), STAGING)) == PASSED
+
+
+def test_a_repeated_swap_gets_a_remedy_without_on_cluster(verify):
+    program = f"{PIPELINE}put('stage', 1); run('EXCHANGE TABLES stage AND events')"
+    [run] = failures(verify("--deployment operator --faults lost-response --statement 2", program, STAGING))
+    assert run["cause"]["kind"] == "repeated-exchange"
+    assert "with CREATE OR REPLACE, fill it" in run["cause"]["remedy"]
+
+
+def test_the_operator_does_not_replicate_the_rows_of_a_plain_table(verify):
+    program = f"{PIPELINE}put('stage', 1); run(COPY)"
+    result = verify("--deployment operator --faults lost-request --statement 2", program, PLAIN)
+    assert finding(result) == ("lost", "local-table")
+
+
+@pytest.mark.parametrize(
+    ("options", "schema", "is_advised"), [("", PLAIN, True), ("--replicas 1", PLAIN, False), ("", STAGING, False)]
+)
+def test_plain_tables_get_advice(verify, options, schema, is_advised):
+    result = verify(f"--faults lost-request {options}", f"{PIPELINE}put('events', 1)", schema)
+    assert finding(result) == PASSED
+    assert any("--deployment cloud" in note for note in json.loads(result.stdout)["notes"]) == is_advised
+
+
+@pytest.mark.parametrize(
+    ("option", "reason"), [("--shards 2", "one shard"), ("--against http://127.0.0.1:1", "model")]
+)
+def test_options_that_do_not_fit_cloud(verify, option, reason):
+    result = verify(f"--deployment cloud {option}", "pass")
+    assert result.exit_code == 2
+    assert reason in result.output
