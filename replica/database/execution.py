@@ -6,15 +6,15 @@ ClickHouse: DDLWorker.cpp, `processTask`, and DDLTask.cpp, `DatabaseReplicatedTa
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from typing import Protocol
 
-from coordinator.api import CoordinationError, Create, Delete, MultiFailed, NodeExists, Operation, Set
+from coordinator.api import CoordinationError, Create, Delete, MultiFailed, NodeExists, NoNode, Operation, Set
 from replica.api.commands import Command, Definition, RenameTable
-from replica.database.log import remove_if_present, wait_until_absent
-from replica.database.metadata import digest_of, metadata_text, query_text
+from replica.database.log import metadata_snapshot, remove_if_present, wait_until_absent
+from replica.database.metadata import digest_of, metadata_text, query_text, uuid_of_metadata
 from replica.database.znodes import DatabaseZnodes
 from replica.ddl_queue.entry import DatabaseTask, DdlEntry, ExecutionStatus
 from replica.ddl_queue.statements import Compiled
@@ -32,6 +32,8 @@ class LocalDatabase(Protocol):
     def tables(self) -> dict[str, Definition]:
         """Return the definitions by name, except those of detached tables."""
 
+    def detached(self) -> set[str]: ...
+
     async def compile(self, task: str, entry: DdlEntry) -> Compiled:
         """See `DatabaseStatements`."""
 
@@ -40,8 +42,8 @@ class LocalDatabase(Protocol):
 
     async def execute(self, statement: Compiled) -> None: ...
 
-    async def recover(self, metadata: Mapping[str, str], log_ptr: int) -> None:
-        """Make the tables equal to the stored metadata."""
+    async def recover(self, metadata: Mapping[str, str], log_ptr: int, outdated: Container[str] = ()) -> None:
+        """Make the tables equal to the stored metadata. Detached tables are left alone unless `outdated`."""
 
 
 @dataclass(slots=True)
@@ -49,6 +51,7 @@ class Execution:
     """`is_applied` is set when the next entry may start. The statement may still be waiting for its table then.
 
     With `is_in_doubt`, the znodes and the catalog may disagree, and must be compared before the next entry.
+    With `is_recovery`, the statement is executed only for the shard, and the replica's pointer stays.
     """
 
     session: ServerSession
@@ -63,6 +66,7 @@ class Execution:
     is_in_doubt: bool = False
     is_once_per_shard: bool = False
     has_changed: bool = False
+    is_recovery: bool = False
     _holds_lock: bool = False
     _digest: int | None = None
 
@@ -71,7 +75,9 @@ class Execution:
         return f"{self.task.shards}/{self.znodes.shard}"
 
     async def run(self) -> None:
-        transaction = MetadataTransaction(self.session, self.is_initial, self._operations, self.is_applied.set)
+        transaction = MetadataTransaction(
+            self.session, self.is_initial, self._operations, self.is_applied.set, self._is_stored
+        )
         try:
             await take_over(self.session, self.task.active_on(self.znodes.name), b"")
             self.is_once_per_shard = await self.local.prepare(self.statement.commands[0])
@@ -87,6 +93,13 @@ class Execution:
             if not transaction.is_committed and self.session.alive:
                 await to_the_end(self._withdraw())
             raise
+
+    async def _is_stored(self, session: ServerSession, uuid: str) -> bool:
+        await session.sync(self.znodes.root)
+        try:
+            return uuid in map(uuid_of_metadata, (await metadata_snapshot(session, self.znodes))[1].values())
+        except NoNode:
+            return False
 
     async def _withdraw(self) -> None:
         with suppress(CoordinationError):  # they are ephemeral
@@ -116,11 +129,10 @@ class Execution:
     async def _operations(self, changes: Changes) -> list[Operation]:
         task, znodes = self.task, self.znodes
         name, number = znodes.name.encode(), b"%d" % task.number
-        operations: list[Operation] = [
-            Set(znodes.log_ptr, number),
-            Delete(task.active_on(znodes.name)),
-            Create(task.finished_on(znodes.name), ExecutionStatus().to_bytes()),
-        ]
+        operations: list[Operation] = [Delete(task.active_on(znodes.name))]
+        if not self.is_recovery:
+            finished = Create(task.finished_on(znodes.name), ExecutionStatus().to_bytes())
+            operations += [Set(znodes.log_ptr, number), finished]
         self.has_changed = bool(changes)
         if self._holds_lock:
             operations += [Create(f"{self._shard}/executed", name), Delete(f"{self._shard}/lock")]
@@ -150,6 +162,8 @@ class Execution:
             if isinstance(command, RenameTable):  # the local table may not have executed its last ALTER yet
                 text = stored.get(command.table if name == command.to_table else command.to_table, text)
             operations.append(Set(path, text) if name in stored else Create(path, text))
+            if self._holds_lock and name in stored:  # see missed.py
+                operations.append(Set(self.task.shards, stored[name]))
         if isinstance(command, Definition) and (created := changes[command.table]):
             # With its inferred columns, the statement does not depend on the tables of the other replicas.
             query = query_text(replace(created, or_replace=command.or_replace), self.select)

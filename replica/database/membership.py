@@ -112,7 +112,7 @@ def _replica_creation(znodes: DatabaseZnodes, host_id: str, max_log_ptr: bytes) 
         Create(znodes.log_ptr, b"0"),
         Create(znodes.digest, b"0"),
         Create(f"{znodes.replica}/replica_group"),
-        Create(f"{znodes.replica}/max_log_ptr_at_creation", max_log_ptr),
+        Create(znodes.max_log_ptr_at_creation, max_log_ptr),
     ]
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 from functools import lru_cache
+from typing import TypeVar
 
 from replica.api.commands import (
     AttachTable,
@@ -28,6 +29,8 @@ from replica.metadata.create_statement import create_table_query
 from replica.metadata.create_view import create_dependent_query
 from replica.protocol.quoting import backquote_if_needed
 
+_Table = TypeVar("_Table", bound=TableDefinition)
+
 
 def is_replicated(definition: Definition | None) -> bool:
     return isinstance(definition, CreateTable) and definition.engine is Engine.REPLICATED_MERGE_TREE
@@ -37,6 +40,17 @@ def metadata_text(definition: Definition) -> str:
     """Return the value of `metadata/<table>` (DatabaseOnDisk.cpp, `getObjectDefinitionFromCreateQuery`)."""
     kind, body = _kind_and_body(definition)
     return f"ATTACH {kind} _ UUID '{definition.uuid}' {body}\n"
+
+
+def uuid_of_metadata(text: str) -> str:
+    return text.partition("'")[2].partition("'")[0]
+
+
+def with_column_comments(table: _Table, source: CreateTable | CreateView) -> _Table:
+    """Return the table with the comments that its columns have in `source`."""
+    comments = {column.name: column.comment for column in source.columns}
+    columns = (replace(column, comment=comments.get(column.name, column.comment)) for column in table.columns)
+    return replace(table, columns=tuple(columns))
 
 
 def query_of_metadata(table: str, text: str) -> str:
@@ -78,6 +92,8 @@ def _create_query(definition: Definition, select: str) -> str:
 
 def _kind_and_body(definition: Definition) -> tuple[str, str]:
     nameless = replace(definition, database="_", table="_")
+    if isinstance(nameless, CreateView) and nameless.inner:  # the text has only the columns of the inner table
+        nameless = replace(nameless, inner=with_column_comments(nameless.inner, nameless))
     if isinstance(nameless, TableDefinition):
         query = create_table_query(nameless)
     else:

@@ -19,6 +19,7 @@ from replica.database.definition import DatabaseSettings
 from replica.database.execution import Execution, LocalDatabase
 from replica.database.membership import DatabaseMember, read_members, register, replica_exists
 from replica.database.metadata import digest_of
+from replica.database.missed import recover_tables
 from replica.database.znodes import DROPPED_MARK, FORCED_RECOVERY, DatabaseZnodes
 from replica.ddl_queue.entry import DatabaseTask, DdlEntry, ExecutionStatus, host_znode
 from replica.ddl_queue.once_per_shard import RETRIED_CODES
@@ -199,9 +200,8 @@ class DatabaseWorker:
             await session.multi_checked([Set(znodes.digest, b"%d" % FORCED_RECOVERY)])
         else:
             await to_the_end(log.append(session, znodes, log.MEMBERSHIP_CHANGE))
-            [pointer] = await log.read_numbers(session, f"{znodes.replica}/max_log_ptr_at_creation")
-        end, metadata = await log.metadata_snapshot(session, znodes)
-        await self.local.recover(metadata, end)
+            [pointer] = await log.read_numbers(session, znodes.max_log_ptr_at_creation)
+        end = await recover_tables(session, znodes, self.local, pointer)
         for number in await log.entry_numbers(session, znodes):
             if pointer <= number <= end:  # its client may be waiting for this replica
                 task = znodes.task(number)

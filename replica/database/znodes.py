@@ -52,6 +52,10 @@ class DatabaseZnodes:
         return f"{self.replica}/log_ptr"
 
     @property
+    def max_log_ptr_at_creation(self) -> str:
+        return f"{self.replica}/max_log_ptr_at_creation"
+
+    @property
     def digest(self) -> str:
         return f"{self.replica}/digest"
 

@@ -27,12 +27,14 @@ class MetadataTransaction:
     """`operations` returns the database's part of the multi. `on_logged` is called after a commit in a table's log.
 
     `is_initial` is false on replicas that repeat the statement. While `is_sent`, the commit may have taken effect.
+    `is_stored` returns whether the database has a table with that UUID, also in a later session.
     """
 
     session: ServerSession
     is_initial: bool
     operations: Callable[[Changes], Awaitable[list[Operation]]]
     on_logged: Callable[[], None]
+    is_stored: Callable[[ServerSession, str], Awaitable[bool]]
     is_sent: bool = False
     is_committed: bool = False
     is_open: bool = True

@@ -10,8 +10,10 @@ from functools import partial
 from coordinator.api import NoNode, SessionLost
 from replica.api.commands import CreateTable
 from replica.keeper.column_ids import read_column_ids
+from replica.keeper.session import ServerSession
 from replica.membership.registration import read_shared_metadata
 from replica.membership.unregistration import unregister_replica
+from replica.metadata.shared_metadata import SharedMetadata
 from replica.metadata.table_structure import TableStructure
 from replica.protocol.znodes import ReplicaZnodes
 from replica.state.stored_table import ServerShare
@@ -22,8 +24,7 @@ async def with_current_structure(server: ServerShare, table: CreateTable, znodes
 
     It also removes an outdated registration that this server left when it crashed during the same CREATE.
     """
-    if (session := server.sessions.current) is None:
-        raise SessionLost("this server has no session with the coordinator")
+    session = _session(server)
     await session.sync(znodes.table.root)
     if not await session.exists(znodes.table.replicas):
         return table
@@ -38,5 +39,26 @@ async def with_current_structure(server: ServerShare, table: CreateTable, znodes
     own = await server.environment.workers.run("compile table", partial(TableStructure.from_definition, table))
     if (own.columns_text, own.metadata_text) == (shared.columns, shared.metadata):
         return table
-    ids = await read_column_ids(session, znodes.table, shared.version)
+    return await _applied(server, table, znodes, shared)
+
+
+async def after_logged_alters(server: ServerShare, table: CreateTable, znodes: ReplicaZnodes) -> CreateTable:
+    """Return the definition that an existing replica has once it has executed its log. Raises CoordinationError."""
+    try:
+        shared = await read_shared_metadata(_session(server), znodes.table)
+    except NoNode:
+        return table
+    return await _applied(server, table, znodes, shared) if shared.version > table.metadata_version else table
+
+
+def _session(server: ServerShare) -> ServerSession:
+    if (session := server.sessions.current) is None:
+        raise SessionLost("this server has no session with the coordinator")
+    return session
+
+
+async def _applied(
+    server: ServerShare, table: CreateTable, znodes: ReplicaZnodes, shared: SharedMetadata
+) -> CreateTable:
+    ids = await read_column_ids(_session(server), znodes.table, shared.version)
     return (await server.environment.workers.run("compile table", partial(shared.applied_to, table, ids)))[0]

@@ -66,12 +66,13 @@ class Alters:
         """In a Replicated database, order a change of settings or comments after the ALTERs in the table's log.
 
         Otherwise the initiator would publish an old structure, and an earlier ALTER would overwrite a comment.
+        A committed ALTER of columns waits too, since it may be invalid for the old structure.
         """
         if transaction := current_transaction():
             table = self._registry.tables.get(self._registry.owned(command.database, command.table))
-            waits = (
-                all(map(is_local, actions_of(command))) if isinstance(command, AlterTable) else transaction.is_initial
-            )
+            waits = transaction.is_initial
+            if isinstance(command, AlterTable):
+                waits = not transaction.is_initial or all(map(is_local, actions_of(command)))
             if waits and table and isinstance(table.state, TableState):
                 await table.state.requests.wait_for(wait_for_current_structure(table.state))
 

@@ -7,9 +7,10 @@ ClickHouse: DatabaseReplicated.cpp, `recoverLostReplica`.
 from __future__ import annotations
 
 import logging
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 from dataclasses import dataclass, replace
 
+from replica.alter.replicated import wait_for_current_structure
 from replica.api.commands import (
     AttachTable,
     CreateDatabase,
@@ -18,7 +19,7 @@ from replica.api.commands import (
     Definition,
     Dependent,
 )
-from replica.database.metadata import is_replicated, metadata_text
+from replica.database.metadata import is_replicated, metadata_text, with_column_comments
 from replica.database.worker import ReplicationFailed
 from replica.engines.views import Name
 from replica.metadata.clauses import engine_name
@@ -45,13 +46,13 @@ class Recovery:
     texts: Mapping[str, str]
     log_ptr: int
 
-    async def run(self, max_broken_tables_ratio: float) -> None:
+    async def run(self, max_broken_tables_ratio: float, outdated: Container[str]) -> None:
         """Raises ClickHouseError, CoordinationError and OSError."""
         server, registry = self.server, self.server.registry
         await server.async_inserts.flush()  # they are queued by name
         names = {definition.uuid: name for name, definition in self.stored.items()}
         for (database, name), detached in sorted(registry.detached.items()):
-            if database == self.database and (name in self.stored or detached.uuid in names):
+            if database == self.database and (name in self.stored or name in outdated or detached.uuid in names):
                 await server.names.execute(AttachTable(database, name))
         local = registry.definitions_in(self.database)
         kept = [table for table in local.values() if self._is_kept(table, names.get(table.uuid))]
@@ -61,8 +62,7 @@ class Recovery:
                 f"Too many tables to recreate: {len(broken)} of {len(local)} (max_broken_tables_ratio). Copy their "
                 "rows, then drop the database on this server and create it again"
             )
-        # Tables go first: the inner table of a view that is gone would be dropped.
-        for table in sorted(broken, key=lambda table: isinstance(table, Dependent)):
+        for table in broken:
             await (self._set_aside(table) if self._has_rows(table) else server.ddl.discard(table))
         # A table that was set aside while it was detached elsewhere still owns its replica.
         earlier = registry.definitions_in(self.database + BROKEN_REPLICATED_SUFFIX).values()
@@ -104,24 +104,26 @@ class Recovery:
         log.warning("%s.%s differs from the stored metadata and is now %s.%s", *_name(table), database, name)
 
     async def _restore(self) -> None:
-        # Views come first, so that no insert bypasses one and no inner table is an orphan.
+        # Views come first, so that no insert bypasses one.
         for stored in sorted(self.stored.values(), key=lambda table: not isinstance(table, Dependent)):
             local = self.server.views.find(_name(stored))
             if local is None or (isinstance(local, CreateView) and not self._is_current(local)):
                 await self.server.ddl.restore(with_inner_name(stored) if isinstance(stored, CreateView) else stored)
+        for stored in self.stored.values():
             if isinstance(stored, CreateTable) and is_replicated(stored):
                 await self._restore_unlogged(stored)
 
     async def _restore_unlogged(self, stored: CreateTable) -> None:
         """Take the settings and comments, which the table's own log does not carry. ClickHouse keeps the old ones."""
+        replica = self.server.registry.replicated_table(*_name(stored))
+        latest = await self.server.lifecycle.after_logged_alters(replica.definition)
+        if latest != replica.definition and with_column_comments(latest, stored) != latest:
+            await replica.wait_started()  # a pending ALTER would bring the old comments back
+            await replica.state.requests.wait_for(wait_for_current_structure(replica.state))
         async with self.server.lifecycle.ddl_lock:
             table = self.server.registry.table(*_name(stored)).state
-            comments = {column.name: column.comment for column in stored.columns}
-            columns = tuple(
-                replace(column, comment=comments.get(column.name, column.comment))
-                for column in table.definition.columns
-            )
-            new = replace(table.definition, settings=stored.settings, comment=stored.comment, columns=columns)
+            new = replace(table.definition, settings=stored.settings, comment=stored.comment)
+            new = with_column_comments(new, stored)
             if new != table.definition:
                 workers = self.server.environment.workers
                 await table.redefine(

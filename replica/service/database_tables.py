@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
 
@@ -39,6 +39,9 @@ class DatabaseTables:
     def tables(self) -> dict[str, Definition]:
         return self.components.registry.definitions_in(self.definition.database)
 
+    def detached(self) -> set[str]:
+        return {name for database, name in self.components.registry.detached if database == self.definition.database}
+
     async def compile(self, task: str, entry: DdlEntry) -> Compiled:
         statements = self.components.ddl_queue.database_statements()
         compiled = await statements.compile(self.definition.database, task, entry)
@@ -71,7 +74,7 @@ class DatabaseTables:
                 if failure := outcome.failure():
                     raise failure
 
-    async def recover(self, metadata: Mapping[str, str], log_ptr: int) -> None:
+    async def recover(self, metadata: Mapping[str, str], log_ptr: int, outdated: Container[str] = ()) -> None:
         stored = {}
         for name, text in sorted(metadata.items()):
             definition = (await self.compile("", DdlEntry(query_of_metadata(name, text), ()))).commands[0]
@@ -79,8 +82,8 @@ class DatabaseTables:
                 raise CannotParseText(f"The stored metadata of {name} is not an ATTACH statement with a UUID")
             stored[name] = definition
         ratio = DatabaseSettings.from_text(self.definition.settings).max_broken_tables_ratio
-        if stored or self.tables():
+        if stored or outdated or self.tables():
             await self.components.need(lambda: None)
             await to_the_end(
-                Recovery(self.components, self.definition.database, stored, metadata, log_ptr).run(ratio)
+                Recovery(self.components, self.definition.database, stored, metadata, log_ptr).run(ratio, outdated)
             )

@@ -35,6 +35,7 @@ from replica.ddl_queue.worker import Host
 from replica.keeper.session import ServerSession
 from replica.protocol.znodes import checked_replica_name
 from replica.service.ddl import Ddl
+from replica.service.drop_table import start_unless_stopping
 from replica.service.registry import DEFAULT_DATABASE, TableRegistry
 
 _SESSION_SECONDS = 10.0
@@ -70,7 +71,8 @@ class Databases:
             if isinstance(database, CreateReplicatedDatabase) and name not in self._running:
                 worker = self._workers[name] = self._new_worker(database)
                 running = worker.run(registers=name == DEFAULT_DATABASE)
-                self._running[name] = self._tasks.create_task(running, context=self._context.copy())
+                if task := self._context.run(start_unless_stopping, self._tasks, running):
+                    self._running[name] = task
 
     def _new_worker(self, database: CreateReplicatedDatabase) -> DatabaseWorker:
         return DatabaseWorker(self._host, database, database_znodes(database, self._macros), self._local(database))
@@ -100,9 +102,9 @@ class Databases:
         async with self._lock:
             try:
                 if worker := self._workers.get(name):
-                    self._ddl.check_droppable(name)
+                    self._ddl.check_droppable(name, with_detached=True)
                     await self._leave(worker)
-                await self._ddl.drop_database(command)
+                await self._ddl.drop_database(command, with_detached=worker is not None)
             finally:
                 if name not in self._running:
                     self._workers.pop(name, None)
@@ -110,10 +112,13 @@ class Databases:
 
     async def _leave(self, worker: DatabaseWorker) -> None:
         async with self._session("DROP DATABASE") as session:
+            await session.sync(worker.znodes.root)
+            root, own = await session.get_many([worker.znodes.root, worker.znodes.replica])
+            if own and own[0] == worker.host_id.encode():  # otherwise a detached table can never be attached
+                self._ddl.check_droppable(worker.name)
             running = self._running.pop(worker.name)
             running.cancel()
             await asyncio.wait([running])
-            root, own = await session.get_many([worker.znodes.root, worker.znodes.replica])
             if (
                 root
                 and root[0] == DATABASE_MARK

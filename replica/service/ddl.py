@@ -7,9 +7,11 @@ import logging
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 
+from coordinator.api import CoordinationError
 from replica.api.commands import (
     CreateDatabase,
     CreatePlainView,
+    CreateReplicatedDatabase,
     CreateTable,
     CreateView,
     Definition,
@@ -20,6 +22,7 @@ from replica.api.commands import (
 from replica.api.errors import (
     AccessDenied,
     BadArguments,
+    ClickHouseError,
     DatabaseAlreadyExists,
     DatabaseNotEmpty,
     IncorrectQuery,
@@ -38,7 +41,7 @@ from replica.runtime.environment import Environment
 from replica.runtime.randomness import new_uuid
 from replica.service.catalog import Catalog, Contents, WithData
 from replica.service.drop_table import Drops
-from replica.service.lifecycle import TableLifecycle
+from replica.service.lifecycle import Instance, TableLifecycle
 from replica.service.registry import DEFAULT_DATABASE, SYSTEM_DATABASE, TableRegistry
 from replica.storage.file_names import table_folder
 
@@ -101,19 +104,25 @@ class Ddl:
             await self._catalog.add(database)
             self._registry.databases[database.database] = database
 
-    def check_droppable(self, name: str) -> None:
+    def check_droppable(self, name: str, *, with_detached: bool = False) -> None:
         if name in (DEFAULT_DATABASE, SYSTEM_DATABASE):
             raise AccessDenied(f"Database {name} is built in and cannot be dropped")
         self._views.check_database(name)
-        if detached := [table for database, table in self._registry.detached if database == name]:
+        detached = [table for database, table in self._registry.detached if database == name]
+        if detached and not with_detached:
             raise DatabaseNotEmpty(f"Table {detached[0]} is detached: attach it first")
         self._registry.check_no_dependents([(name, table) for table in self._registry.definitions_in(name)])
 
-    async def drop_database(self, command: DropDatabase) -> None:
+    async def drop_database(self, command: DropDatabase, *, with_detached: bool = False) -> None:
         async with self._lock:
             if command.if_exists and command.database not in self._registry.databases:
                 return
-            self.check_droppable(command.database)
+            self.check_droppable(command.database, with_detached=with_detached)
+            for name in [name for name in self._registry.detached if name[0] == command.database]:
+                await self._catalog.mark_detached(self._registry.detached[name], detached=False)
+                await self._remove(self._registry.detached[name])
+                self._registry.permanently_detached.discard(name)
+                del self._registry.detached[name]
             names = [name for name in self._views.names() if name[0] == command.database]
             for name in sorted(names, key=lambda each: self._views.get(each) is None):  # views before their targets
                 await self._remove(self._views.stored(name), sync=command.sync)
@@ -139,11 +148,9 @@ class Ddl:
                     definition = await checked(definition, self._views, self._environment.workers)
                 await check_lookups(definition, self._views, self._environment.workers)
             try:
-                if isinstance(definition, CreateView) and definition.inner is not None:
-                    await self._add(definition.inner, self._existing(definition.inner), is_late)
                 await self._add(definition, old, is_late)
             finally:
-                orphans = await self._drop_orphans()
+                orphans = await self._drop_orphans(old)
         await self._wait([name, *orphans])
 
     async def drop(self, command: DropTable) -> None:
@@ -166,13 +173,13 @@ class Ddl:
                 raise TableNotEmpty(f"Table {'.'.join(name)} is not empty")
             await commit_metadata(dict.fromkeys(_with_inner(definition)))
             await self._remove(definition, sync=command.sync)
-            orphans = await self._drop_orphans()
+            orphans = await self._drop_orphans(definition)
         await self._wait([name, *orphans])
 
     async def restore(self, definition: Definition) -> None:
         """Add one stored definition of a Replicated database as it is, in place of any view of that name."""
         async with self._lock:
-            await self._add(definition, None, is_late=True)
+            await self._store(*await self._prepare(definition, is_late=True), None)
 
     async def discard(self, definition: Definition) -> None:
         """Drop one definition without the checks of DROP."""
@@ -208,6 +215,33 @@ class Ddl:
         return table is not None and any(part.rows for part in table.state.store.active_parts())
 
     async def _add(self, definition: Definition, old: Definition | None, is_late: bool) -> None:
+        """An inner table is committed with its view, and stored before it."""
+        tables = [(definition, old)]
+        if isinstance(definition, CreateView) and definition.inner is not None:
+            tables.insert(0, (definition.inner, self._existing(definition.inner)))
+        try:
+            prepared = [(*await self._prepare(new, is_late), replaced) for new, replaced in tables]
+            changes: dict[str, Definition | None] = dict.fromkeys(_with_inner(old) if old else ())
+            await commit_metadata(changes | {new.table: new for new, _, _ in prepared})
+        except (ClickHouseError, CoordinationError):
+            self._abandon(tables[0][0])
+            raise
+        for new, instance, replaced in prepared:
+            await self._store(new, instance, replaced)
+
+    def _abandon(self, new: Definition) -> None:
+        """Unregister the table of a failed CREATE in a Replicated database. The other replicas retry theirs."""
+        tables = (*map(self._views.stored, self._views.names()), *self._registry.detached.values())
+        is_unused = all(table.uuid != new.uuid for table in tables)
+        if (
+            (transaction := current_transaction())
+            and transaction.is_initial
+            and is_unused
+            and isinstance(new, CreateTable)
+        ):
+            self._drops.abandon(new, transaction.is_stored)
+
+    async def _prepare(self, definition: Definition, is_late: bool) -> tuple[Definition, Instance]:
         if isinstance(definition, CreateTable):
             definition = with_names_in_path(definition)
         await self._drops.wait(*_name(definition))  # a drop may have begun while this waited for the lock
@@ -218,11 +252,9 @@ class Ddl:
         instance = await self._lifecycle.prepare(definition)
         if isinstance(instance, Table):
             definition = instance.definition  # a joining replica has learned the metadata version
-        if not is_inner(definition):  # it is committed with its view
-            changes: dict[str, Definition | None] = dict.fromkeys(_with_inner(old) if old else ())
-            if inner := inner_name(definition):
-                changes[inner[1]] = self._views.find(inner)
-            await commit_metadata({**changes, definition.table: definition})
+        return definition, instance
+
+    async def _store(self, definition: Definition, instance: Instance, old: Definition | None) -> None:
         if isinstance(old, WithData):
             await self._catalog.stage(definition)
             await self._catalog.mark_dropped(old)  # the commit point
@@ -258,11 +290,20 @@ class Ddl:
             await self._catalog.remove(definition)
             await self._lifecycle.stop(_name(definition))
 
-    async def _drop_orphans(self) -> list[Name]:
-        """Drop the inner tables that have no view. They are created before their view and dropped after it."""
+    async def _drop_orphans(self, dropped: Definition | None = None) -> list[Name]:
+        """Drop the inner tables that have no view. They are created before their view and dropped after it.
+
+        In a Replicated database, only that of the `dropped` view: another view may be detached on other replicas.
+        """
         views = (*self._views, *self._views.unloaded(), *self._registry.detached.values())
         owned = {inner_name(view) for view in views}
         orphans = [name for name in self._views.names() if is_inner(self._views.stored(name)) and name not in owned]
+        orphans = [
+            name
+            for name in orphans
+            if not isinstance(self._registry.databases.get(name[0]), CreateReplicatedDatabase)
+            or (dropped and name == inner_name(dropped))
+        ]
         for name in orphans:
             await self._remove(self._views.stored(name))
         return orphans

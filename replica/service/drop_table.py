@@ -8,7 +8,8 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Coroutine
+from typing import Any
 
 from coordinator.api import CoordinationError, NoNode
 from replica.api.commands import CreateSpecialTable, CreateTable, Engine
@@ -28,6 +29,15 @@ _LONGEST_RETRY_SECONDS = 10.0
 PATIENCE_SECONDS = 30.0
 
 
+def start_unless_stopping(tasks: asyncio.TaskGroup, work: Coroutine[Any, Any, None]) -> asyncio.Task[None] | None:
+    """A statement that the server's shutdown interrupts can no longer add tasks to its group."""
+    try:
+        return tasks.create_task(work)
+    except RuntimeError:
+        work.close()
+        return None
+
+
 class Drops:
     """The unfinished drops of one server; they run in its task group until they succeed."""
 
@@ -40,6 +50,7 @@ class Drops:
         self._tasks = tasks
         self._unfinished: dict[tuple[str, str], asyncio.Task[None]] = {}
         self._delayed: dict[str, WithData] = {}  # by replica path
+        self._abandoned: dict[str, asyncio.Task[None]] = {}  # by replica path
         self._removing = asyncio.Lock()
         self._problem = "the coordinator is not responding"
 
@@ -69,11 +80,33 @@ class Drops:
         self._delayed[self._own_znode(definition)] = definition
         self._tasks.create_task(self._finish_delayed(definition))
 
+    def abandon(self, table: CreateTable, is_stored: Callable[[ServerSession, str], Awaitable[bool]]) -> None:
+        """In the background, remove the replica that a failed CREATE has registered, unless it was committed."""
+        if (znodes := known_znodes(table, self._macros)) is None or znodes.root in self._abandoned:
+            return
+
+        async def remove_if_rolled_back(_: WithData) -> None:
+            session = await self._server.sessions.live()
+            if not await is_stored(session, table.uuid):
+                [creator] = await session.get_many([znodes.creator_info])
+                if creator and creator[0] == f"{table.uuid}|{self._server.server_uuid}".encode():
+                    await self._retry(self._unregister, table)
+
+        if removal := start_unless_stopping(self._tasks, self._retry(remove_if_rolled_back, table)):
+            self._abandoned[znodes.root] = removal
+            removal.add_done_callback(lambda _: self._abandoned.pop(znodes.root))
+
     async def claim_path(self, new: CreateTable) -> None:
         """Raise ReplicaAlreadyExists while a dropped table holds the new one's znodes, and BadArguments."""
         if new.engine is not Engine.REPLICATED_MERGE_TREE:
             return
         path = replica_znodes(new, self._macros, is_stored=False).root
+        if removal := self._abandoned.get(path):
+            await asyncio.wait([removal], timeout=PATIENCE_SECONDS)
+            if not removal.done():
+                raise ReplicaAlreadyExists(
+                    f"Replica {path} of a failed CREATE is still being removed: {self._problem}. Try again"
+                )
         if (old := self._delayed.get(path)) is None:
             return
         if self._removing.locked() or not await self._is_absent(path):

@@ -39,7 +39,7 @@ from replica.engines.replicated_merge_tree import ReplicatedTable, known_znodes
 from replica.engines.views import Name, Table
 from replica.insert.retries import KeeperRetries
 from replica.keeper.metadata_transaction import commit_metadata
-from replica.membership.late_replica import with_current_structure
+from replica.membership.late_replica import after_logged_alters, with_current_structure
 from replica.membership.restoration import check_restorable, put_parts_aside, take_over_metadata
 from replica.metadata.alter_settings import altered
 from replica.metadata.table_structure import compile_schema
@@ -136,6 +136,10 @@ class TableLifecycle:
             self._refuse_local_owner(znodes.root)
             return await with_current_structure(self._share, definition, znodes)
         return definition
+
+    async def after_logged_alters(self, table: CreateTable) -> CreateTable:
+        znodes = known_znodes(table, self._config.macros)
+        return await after_logged_alters(self._share, table, znodes) if znodes else table
 
     async def start(
         self, definition: Definition, instance: Instance | None = None, *, forced: bool = False, reread: bool = False

@@ -29,7 +29,7 @@ from replica.api.errors import (
 )
 from replica.engines.replicated_merge_tree import ReplicatedTable
 from replica.engines.views import Name
-from replica.keeper.metadata_transaction import commit_metadata
+from replica.keeper.metadata_transaction import commit_metadata, current_transaction
 from replica.metadata.inner_table import inner_name, is_inner
 from replica.protocol.macros import with_names_in_path
 from replica.runtime.environment import Disk
@@ -117,7 +117,10 @@ class TableNames:
             raise TableAlreadyExists(f"Table {'.'.join(name)} already exists")
         if (definition := self._registry.detached.get(name)) is None:
             raise UnknownTable(f"There is no detached table {'.'.join(name)}")
-        await commit_metadata({command.table: definition})
+        published = definition
+        if isinstance(definition, CreateTable) and current_transaction():
+            published = await self._lifecycle.after_logged_alters(definition)
+        await commit_metadata({command.table: published})
         await self._catalog.mark_detached(definition, detached=False)
         self._registry.permanently_detached.discard(name)
         if isinstance(definition, CreateView):
