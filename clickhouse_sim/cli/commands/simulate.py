@@ -36,6 +36,7 @@ PLAN_NAMES = (
     "table-statements",
     "keeper-map",
     "ddl",
+    "replicated-database",
     "part-moves",
     "sharded-inserts",
     "dedupe",

@@ -26,6 +26,13 @@ def _crash(scene: Scene, name: str) -> End | None:
     return lambda: scene.start_if_down(name)
 
 
+def _expire_sessions(scene: Scene, name: str) -> End:
+    for session in scene.world.service.sessions_of(name):
+        scene.world.service.expire(session)
+    return lambda: None
+
+
+SESSION_LOSS = Strike("expired session", _expire_sessions, (0,))
 CRASH = Strike("crash", _crash, range(1, 30))
 FULL_DISK = Strike("full disk", fill_disk, (0.01, 0.1, 1, 5))
 

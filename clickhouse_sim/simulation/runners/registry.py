@@ -28,6 +28,7 @@ from clickhouse_sim.simulation.runners.mutating import MutationReport, simulate_
 from clickhouse_sim.simulation.runners.non_replicated import PlainReport, simulate_plain
 from clickhouse_sim.simulation.runners.part_moves import PartMovePlan, PartMoveReport, simulate_part_moves
 from clickhouse_sim.simulation.runners.replicated import simulate
+from clickhouse_sim.simulation.runners.replicated_database import DatabasePlan, simulate_database
 from clickhouse_sim.simulation.runners.sharded_inserts import ShardedPlan, ShardedReport, simulate_sharded_inserts
 from clickhouse_sim.simulation.world.tape import Tape
 
@@ -39,6 +40,7 @@ SinglePlan = (
     | PartMovePlan
     | ShardedPlan
     | DdlPlan
+    | DatabasePlan
     | dedupe.DedupePlan
     | partition_log.PartitionLogPlan
 )
@@ -75,6 +77,7 @@ ALL_PLANS: Mapping[str, AnyPlan] = MappingProxyType(
         "table-statements": OneOf(TABLE_STATEMENTS),
         "keeper-map": KeeperMapPlan(),
         "ddl": DdlPlan(),
+        "replicated-database": DatabasePlan(),
         "part-moves": PartMovePlan(),
         "sharded-inserts": ShardedPlan(),
         "dedupe": OneOf((dedupe.IN_MEMORY, dedupe.DURABLE, dedupe.FULL)),
@@ -96,6 +99,8 @@ def play(seed: int, plan: AnyPlan, *, tape: Tape | None = None, recording: Recor
             return simulate_mutations(seed, plan, tape=tape, recording=recording)
         case DdlPlan():
             return simulate_ddl(seed, plan, tape=tape, recording=recording)
+        case DatabasePlan():
+            return simulate_database(seed, plan, tape=tape, recording=recording)
         case ShardedPlan():
             return simulate_sharded_inserts(seed, plan, tape=tape, recording=recording)
         case PartMovePlan():
