@@ -44,6 +44,7 @@ def _asked(server: Components, paths: Sequence[str]) -> Asked:
         refreshes=list(server.refreshes.tasks.values()),
         modified=server.note_definitions(),
         databases=[database for _, database in sorted(server.registry.databases.items())],
+        database_workers=[worker for _, worker in sorted(server.registry.replicated_databases.items())],
         system_tables=SYSTEM_TABLES,
         queries=server.queries,
         view_links=server.views.links,

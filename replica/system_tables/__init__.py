@@ -9,6 +9,7 @@ from replica.protocol.quoting import did_you_mean
 from replica.system_tables.asked import Asked, SystemTable
 from replica.system_tables.asynchronous_inserts import ASYNCHRONOUS_INSERT_LOG, ASYNCHRONOUS_INSERTS
 from replica.system_tables.data_skipping_indices import DATA_SKIPPING_INDICES
+from replica.system_tables.database_replicas import DATABASE_REPLICAS
 from replica.system_tables.databases import DATABASES
 from replica.system_tables.detached_parts import DETACHED_PARTS
 from replica.system_tables.dictionaries import DICTIONARIES
@@ -44,6 +45,7 @@ SYSTEM_TABLES: dict[str, SystemTable] = {
     "asynchronous_inserts": ASYNCHRONOUS_INSERTS,
     "columns": COLUMNS,
     "data_skipping_indices": DATA_SKIPPING_INDICES,
+    "database_replicas": DATABASE_REPLICAS,
     "databases": DATABASES,
     **ENTITY_TABLES,
     "dictionaries": DICTIONARIES,

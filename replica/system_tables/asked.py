@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from replica.api.commands import ColumnDefinition, CreateDatabase, Definition, Dependent
 from replica.api.commands.entities import Entity
 from replica.async_insert.queue import AsyncInserts
+from replica.database.worker import DatabaseWorker
 from replica.ddl_queue.statements import Statements
 from replica.distributed.table import DistributedTable
 from replica.refresh.task import RefreshTask
@@ -45,6 +46,7 @@ class Asked:
     distributed: Sequence[DistributedTable] = ()
     ddl_statements: Statements | None = None  # None without a DDL worker
     view_links: ViewLinks = field(default_factory=ViewLinks)
+    database_workers: Sequence[DatabaseWorker] = ()
 
     @property
     def replicated(self) -> list[TableState]:

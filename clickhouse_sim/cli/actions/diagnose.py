@@ -94,7 +94,7 @@ def require_replica(replica: str | None, tables: list[Table], hosts: Iterable[st
 def show_why(table: str | None, question: Question, stuck_after: float, origin: Origin, renderer: Renderer) -> None:
     diagnosis = Diagnosis(origin.capture(table, Detail.DIAGNOSIS), stuck_after)
     hosts = [host for queue in diagnosis.ddl_queues for host in queue.hosts]
-    hosts += (replica.name for database in diagnosis.databases for replica in database.replicas)
+    hosts += (name for database in diagnosis.databases for replica in database.all_replicas for name in replica.names)
     hosts += (each.server for each in diagnosis.send_queues)
     require_replica(question.replica, diagnosis.tables, hosts)
     explanations = diagnosis.explanations(question)

@@ -10,11 +10,13 @@ import click
 
 from clickhouse_sim.cli.actions.origin import Origin
 from clickhouse_sim.cli.output.messages import narrate, told_if_slow
-from clickhouse_sim.cli.output.rehearsals import headline, print_rehearsal, summary
+from clickhouse_sim.cli.output.rehearsals import headline, print_database_rehearsal, print_rehearsal, summary
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.diagnosis.steps import Action, Step
 from clickhouse_sim.inspector.diagnosis.wording import listed
+from clickhouse_sim.inspector.model.ddl import Database
 from clickhouse_sim.inspector.sources.capture import Detail
+from clickhouse_sim.simulation.rehearsal.database import DatabaseRehearsal, stalls
 from clickhouse_sim.simulation.rehearsal.facts import Unknown
 from clickhouse_sim.simulation.rehearsal.rehearsal import Rehearsal, Verdict, rehearsals_of
 from clickhouse_sim.simulation.reports.story import story_page
@@ -48,8 +50,13 @@ def run_rehearsal(request: Request, origin: Origin, html: Path | None, *, as_jso
     statements = [] if request.sql is None else _statements(request.sql)
     try:
         # The old log entries, which show what was merged and dropped, are read only for the chosen table.
-        found = _read(origin, request.table, Detail.DIAGNOSIS, request.stuck_after)
-        rehearsal = _read(origin, found.waits.table.path, Detail.EVERYTHING, request.stuck_after)
+        diagnosis = Diagnosis(origin.capture(request.table, Detail.DIAGNOSIS), request.stuck_after)
+        if database := _chosen_database(diagnosis):
+            if html:
+                raise click.UsageError("--html draws the timeline of a table. Omit it for a database.")
+            return _rehearse_database(database.path, request, statements, origin, as_json=as_json)
+        path = _chosen_table(diagnosis).waits.table.path
+        rehearsal = _chosen_table(Diagnosis(origin.capture(path, Detail.EVERYTHING), request.stuck_after))
     except UnknownTable as error:  # exit code 1 would read as a verdict
         raise click.UsageError(f"There are {error.message}.") from None
     steps = _steps(rehearsal, request, statements)
@@ -83,9 +90,69 @@ def _statements(sql: str) -> list[str]:
     return [f"{each.sql} {each.data or ''}".strip() for each in split_script(sql)]
 
 
-def _read(origin: Origin, table: str | None, detail: Detail, stuck_after: float) -> Rehearsal:
+def _chosen_database(diagnosis: Diagnosis) -> Database | None:
+    """A stalled database is meant if it was named, or unless exactly one table has a problem."""
+    if not diagnosis.databases:
+        return None
+    is_named = diagnosis.snapshot.named_database or any(
+        database.path == diagnosis.snapshot.scope.rstrip("/") for database in diagnosis.databases
+    )
+    tables = [table for table in rehearsals_of(diagnosis) if table.findings or table.explanations]
+    candidates = [database for database in diagnosis.databases if stalls(diagnosis, database)]
+    if candidates and len(tables) == 1 and not is_named:
+        narrate(f"The database at {candidates[0].path} is stalled too. To rehearse it, give its name or its path.")
+        return None
+    if not (candidates or tables) and (is_named or not diagnosis.tables):
+        candidates = diagnosis.databases
+    if len(candidates) > 1:
+        paths = listed((database.path for database in candidates), 5)
+        raise click.UsageError(f"A rehearsal takes one database or table. Give its name or its path: {paths}.")
+    return next(iter(candidates), None)
+
+
+def _rehearse_database(path: str, request: Request, statements: list[str], origin: Origin, *, as_json: bool) -> int:
+    diagnosis = Diagnosis(origin.capture(path, Detail.EVERYTHING), request.stuck_after)
+    if not (database := next((found for found in diagnosis.databases if found.path == path), None)):
+        raise UnknownTable(f"no znodes found for database {path}")
+    rehearsal = DatabaseRehearsal(diagnosis, database)
+    steps = _database_steps(rehearsal, request, statements)
+    with told_if_slow(f"Simulating {path}. Use --seeds 1 for a quicker result."):
+        report = rehearsal.run(steps, request.seeds, request.confirm)
+    print_database_rehearsal(report, as_json=as_json)
+    return report.verdict.exit_code
+
+
+def _database_steps(rehearsal: DatabaseRehearsal, request: Request, statements: list[str]) -> list[Step]:
+    replicas = rehearsal.database.all_replicas
+
+    def host(name: str) -> str:
+        if len(found := rehearsal.database.named(name)) != 1:
+            raise click.UsageError(
+                f"{name} is not one of the replicas {listed((other.name for other in replicas), 10)}."
+            )
+        return found[0].host
+
+    stuck = {finding.replica for finding in rehearsal.findings}
+    running = [
+        replica.host for replica in sorted(replicas, key=lambda other: other.name not in stuck) if replica.is_running
+    ]
+    started = list(dict.fromkeys(map(host, request.start)))
+    if wrong := [name for name in started if name in running]:
+        raise click.UsageError(f"--start: {wrong[0]} is already running.")
+    steps = [Step(Action.START, name) for name in started]
+    if not statements:
+        if request.replica:
+            raise click.UsageError("For a database, --replica needs --sql: the proposed steps name their servers.")
+        return steps + [step for step in rehearsal.proposed_steps() if step not in steps]
+    chosen = host(request.replica) if request.replica else next(iter(running + started), "")
+    if chosen not in running + started:
+        raise click.UsageError("The statements need a running replica. Start one with --start.")
+    return steps + [Step(Action.SQL, chosen, value=statement) for statement in statements]
+
+
+def _chosen_table(diagnosis: Diagnosis) -> Rehearsal:
     """Of several tables, the only one with a problem is meant."""
-    rehearsals = rehearsals_of(Diagnosis(origin.capture(table, detail), stuck_after))
+    rehearsals = rehearsals_of(diagnosis)
     candidates = [each for each in rehearsals if each.findings or each.explanations] or rehearsals
     if not candidates:
         raise click.UsageError("No replicated table was found in the znodes. See `chsim check`.")

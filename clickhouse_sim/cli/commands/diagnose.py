@@ -50,8 +50,8 @@ def why(
     chsim why flights --replica r2
     chsim why --zookeeper zk1:2181 --clickhouse http://ch2:8123
 
-    TABLE is a name or a znode path. Follows each wait to its root, groups entries by cause, and prints a remedy
-    without running it.
+    TABLE is the name of a table or Replicated database, or a znode path. Follows each wait to its root, groups
+    entries by cause, and prints a remedy without running it.
     """
     from clickhouse_sim.cli.actions.diagnose import question_of, show_why
 
@@ -71,8 +71,8 @@ def check(table: str | None, stuck_after: float, origin: Origin, renderer: Rende
     chsim check
     chsim check /clickhouse/tables --zookeeper zk1:2181 --format jsonl
 
-    TABLE is a name or a znode path. Exits with 0 if healthy, 1 if something is wrong, and 3 if nothing is known to be
-    wrong but something could not be checked.
+    TABLE is the name of a table or Replicated database, or a znode path. Exits with 0 if healthy, 1 if something is
+    wrong, and 3 if nothing is known to be wrong but something could not be checked.
     """
     from clickhouse_sim.cli.actions.diagnose import run_check
 
@@ -128,6 +128,8 @@ def rehearse(
     Loads the table into the simulator with placeholder parts, runs it without and with the intervention, and reports
     which block ranges are lost or duplicated. The cluster is only read. Exits with 0 if the table is cured with
     nothing lost or duplicated, 1 if not, and 3 if there is no verdict or the cure depends on an unknown fact.
+
+    TABLE can also be a Replicated database, which is loaded with its log and table definitions.
     """
     from clickhouse_sim.cli.actions.rehearse import Request, run_rehearsal
 

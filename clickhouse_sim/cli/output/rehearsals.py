@@ -11,6 +11,7 @@ from clickhouse_sim.cli.output.messages import counted
 from clickhouse_sim.cli.output.screen import write
 from clickhouse_sim.inspector.diagnosis.advice import step_text
 from clickhouse_sim.inspector.diagnosis.wording import listed
+from clickhouse_sim.simulation.rehearsal.database import DatabaseReport, DatabaseRun
 from clickhouse_sim.simulation.rehearsal.outcome import Range
 from clickhouse_sim.simulation.rehearsal.rehearsal import Report, Run, Verdict
 from clickhouse_sim.terminal.escaping import printable, printable_json
@@ -67,6 +68,44 @@ def print_rehearsal(report: Report, *, as_json: bool) -> None:
         if not case.is_cured:
             lines += ["", f"With it, if {case.otherwise}:", *_run(replace(case.run, assumptions=[]))]
     write(printable("\n".join([*lines, "", f"{headline(report)}. {summary(report)}", ""])))
+
+
+def print_database_rehearsal(report: DatabaseReport, *, as_json: bool) -> None:
+    if as_json:
+        write(printable_json(json.dumps({"exit_code": report.verdict.exit_code, **asdict(report)}, indent=2)) + "\n")
+        return
+    lines = [f"Database {report.database} ({report.zookeeper_path})"]
+    if report.without_intervention:
+        lines += [
+            "",
+            "Without intervention:",
+            *_fields({"Findings": report.without_intervention.problems or ["none"]}),
+        ]
+    if report.with_intervention:
+        lines += ["", "Intervention:", *(f"  {n}. {step_text(step)}" for n, step in enumerate(report.steps, 1))]
+        lines += [
+            "",
+            "With it:",
+            *_database_run(report.with_intervention),
+            *_fields({"Assumed": [*report.assumptions]}),
+        ]
+    conclusion = {
+        Verdict.CURED: f"CURED. The replicas follow the log and lose no rows with {counted(report.seeds, 'seed')}.",
+        Verdict.HARMFUL: "ROWS LOST. The database no longer has rows of which no other copy is known.",
+    }.get(report.verdict, f"{report.verdict.replace('-', ' ').upper()}.")
+    write(printable("\n".join([*lines, "", " ".join([conclusion, *report.reasons]), ""])))
+
+
+def _database_run(run: DatabaseRun) -> Iterator[str]:
+    lost = [f"rows of {rows.table} on {rows.replica}: {rows.note}" for rows in run.lost]
+    error = [run.failed_step] * bool(run.failed_step)
+    return _fields(
+        {
+            "Error": error,
+            "Findings": run.problems or ["none"],
+            "Lost": lost or ["unknown" if run.doubts else "nothing"],
+        }
+    )
 
 
 def _document(report: Report) -> dict[str, object]:

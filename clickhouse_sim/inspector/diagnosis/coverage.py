@@ -37,7 +37,7 @@ def gaps(snapshot: Snapshot, tables: list[Table]) -> Iterator[Finding]:
         return Finding(Severity.UNKNOWN, kind, "", path, "", evidence, *advice(kind))
 
     for server in snapshot.servers:
-        for name in (name for name in _NEEDED if name in server.unread):
+        for name in (name for name in _needed(snapshot) if name in server.unread):
             evidence = f"Cannot read system.{name} on {server.name}: {server.unread[name].rstrip('.')}."
             yield unknown("system-table-unreadable", "", evidence)
     scope = snapshot.scope or "/"
@@ -45,6 +45,11 @@ def gaps(snapshot: Snapshot, tables: list[Table]) -> Iterator[Finding]:
         if is_below(path, scope) or is_named([("", name_of(path))], scope.rpartition(".")[2]):
             yield unknown("table-not-checked", path, f"{path} is a SharedMergeTree table, which cannot be checked.")
     yield from _unlisted(snapshot, tables)
+
+
+def _needed(snapshot: Snapshot) -> tuple[str, ...]:
+    has_databases = not set(snapshot.ddl_logs).isdisjoint(snapshot.paths(Structure.DATABASE))
+    return _NEEDED + ("database_replicas", "tables") * has_databases
 
 
 def _unlisted(snapshot: Snapshot, tables: list[Table]) -> Iterator[Finding]:
@@ -88,7 +93,7 @@ def unchecked(snapshot: Snapshot) -> list[str]:
     if unread := [each.name for each in snapshot.servers if each.rows and "distribution_queue" not in each.rows]:
         phrases.append(f"the send queues of {listed(unread)}")
     for server in snapshot.servers:
-        if names := [f"system.{name}" for name in server.unread if name not in _NEEDED]:
+        if names := [f"system.{name}" for name in server.unread if name not in _needed(snapshot)]:
             phrases.append(f"{listed(names)} on {server.name}")
     if unread := [server.name for server in snapshot.servers if server.rows and "parts" not in server.rows]:
         phrases.append(f"the parts on the disks of {listed(unread)}")

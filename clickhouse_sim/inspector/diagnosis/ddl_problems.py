@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 
 from clickhouse_sim.inspector.diagnosis.advice import Advice, advice
 from clickhouse_sim.inspector.diagnosis.causes import Verdict
@@ -15,12 +15,16 @@ from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.model.ddl import DdlLog, Task
 from replica.protocol.quoting import abbreviated
 
+_NO_WAITS = ("unreadable", "database-tables-set-aside", "database-shards-differ")
 _VERDICTS = {Severity.ERROR: Verdict.STUCK, Severity.WARNING: Verdict.STUCK, Severity.UNKNOWN: Verdict.UNKNOWN}
 
 
 @dataclass(frozen=True, slots=True)
 class Problem:
-    """`severity` is None for a normal wait. `tasks` are the affected ones, starting with the cause."""
+    """`severity` is None for a normal wait. `tasks` are the affected ones, starting with the cause.
+
+    `values` fill in the remedy, and `aliases` are other names of the host.
+    """
 
     severity: Severity | None
     kind: str
@@ -28,6 +32,8 @@ class Problem:
     host: str
     evidence: str
     tasks: Sequence[Task] = ()
+    values: Mapping[str, object] = field(default_factory=dict)
+    aliases: Sequence[str] = ()
 
     def finding(self) -> Finding | None:
         if self.severity is None:
@@ -36,8 +42,8 @@ class Problem:
 
     def explanation(self, question: Question, now: float) -> Explanation | None:
         names = [task.name for task in self.tasks if question.is_general or question.entry == task.name]
-        is_asked = question.replica in (None, self.host) and (question.is_general or names)
-        if not is_asked or self.severity is Severity.INFO or self.kind == "unreadable":
+        is_asked = question.replica in (None, self.host, *self.aliases) and (question.is_general or names)
+        if not is_asked or self.severity is Severity.INFO or self.kind in _NO_WAITS:
             return None
         age = max((now - task.time for task in self.tasks if task.name in names), default=0)
         verdict, help_ = (_VERDICTS[self.severity], self._advice()) if self.severity else (Verdict.WAITING, Advice())
@@ -46,15 +52,18 @@ class Problem:
         )
 
     def _advice(self) -> Advice:
-        return advice(self.kind, None, self.path, self.host, task=self.tasks[0].name if self.tasks else None)
+        task = self.tasks[0].name if self.tasks else None
+        return advice(self.kind, None, self.path, self.host, "", task=task, **self.values)
 
 
 def with_stalled_table(problem: Problem, tables: list[Waits]) -> Problem:
     """Add why the table of a running statement is stalled. Such a statement waits for the table's replicas."""
     if not (problem.severity and problem.tasks and problem.host in problem.tasks[0].active):
         return problem
+    changed = problem.tasks[0].changed_table
+    names = (changed, f"{problem.values.get('database')}.{changed}")  # the log of a database omits its name
     for waits in tables:
-        for each in explain(waits) if waits.table.name == problem.tasks[0].changed_table else ():
+        for each in explain(waits) if waits.table.name in names else ():
             if each.verdict is Verdict.STUCK and (each.entries or each.mutations):
                 stall = f"Its table is stalled by {each.cause} in {each.zookeeper_path}: {each.explanation}"
                 return replace(problem, evidence=f"{problem.evidence} {stall}")

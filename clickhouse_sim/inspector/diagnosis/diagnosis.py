@@ -81,7 +81,7 @@ class Diagnosis:
     @property
     def has_ddl(self) -> bool:
         """Whether there was something to check apart from tables."""
-        return any(each.tasks for each in self.ddl_queues) or any(each.replicas for each in self.databases)
+        return any(each.tasks for each in self.ddl_queues) or any(each.all_replicas for each in self.databases)
 
     def explanations(self, question: Question) -> list[Explanation]:
         """Return the explanations, the worst first."""
@@ -123,6 +123,12 @@ class Diagnosis:
                 f"Only znodes were read for {listed(sorted(unasked))}. They do not show attempts, exceptions, "
                 "running work, SYSTEM STOP, send queues, settings or disks. For those, read the cluster with "
                 "--clickhouse."
+            )
+        replicas = (replica for database in self.databases for replica in database.replicas)
+        if unasked := {replica.name for replica in replicas if replica.is_active and not replica.server}:
+            notes.append(
+                f"system.database_replicas was not read for {listed(sorted(unasked))}. Znodes do not show errors, "
+                "tables that recovery set aside, or servers whose database replica was dropped."
             )
         if self.snapshot.is_time_estimated:
             notes.append(

@@ -9,9 +9,19 @@ import re
 from dataclasses import dataclass, field
 from urllib.parse import unquote
 
+from clickhouse_sim.inspector.model.database_servers import DatabaseServer
 from clickhouse_sim.inspector.sources.secrets import unescaped
+from clickhouse_sim.inspector.sources.selection import is_selected_database
 from clickhouse_sim.inspector.sources.shapes import TASK
-from clickhouse_sim.inspector.sources.snapshot import Node, Snapshot, Structure, child_of, name_of, parent_of
+from clickhouse_sim.inspector.sources.snapshot import (
+    Node,
+    ServerReport,
+    Snapshot,
+    Structure,
+    child_of,
+    name_of,
+    parent_of,
+)
 from replica.api.errors import CannotParseText
 from replica.ddl_queue.entry import DdlEntry
 
@@ -20,7 +30,9 @@ _OBJECT = re.compile(
     rf"(CREATE|DROP) (TABLE|DATABASE|DICTIONARY|(?:MATERIALIZED )?VIEW|USER|ROLE|FUNCTION) (?:IF (?:NOT )?EXISTS )?"
     rf"({_NAME}(?:\.{_NAME})?)"
 )
-_CHANGED_TABLE = re.compile(rf"(?:(?:ALTER|OPTIMIZE|TRUNCATE) TABLE|DELETE FROM) (?:IF EXISTS )?({_NAME}\.{_NAME})")
+_CHANGED_TABLE = re.compile(
+    rf"(?:(?:ALTER|OPTIMIZE|TRUNCATE) TABLE|DELETE FROM) (?:IF EXISTS )?({_NAME}(?:\.{_NAME})?)"
+)
 _FORCED_RECOVERY = "42"  # the digest with which a replica marks itself as lost
 
 
@@ -69,7 +81,7 @@ class Task:
 
     @property
     def changed_table(self) -> str:
-        """The db.name of a statement that can wait for the table's replicas, or ""."""
+        """The [db.]name of a statement that can wait for the table's replicas, or ""."""
         found = _CHANGED_TABLE.match(self.query)
         return found[1].replace("`", "") if found else ""
 
@@ -94,9 +106,12 @@ class DdlQueue(DdlLog):
         return sorted({host for task in self.tasks for host in task.hosts})
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class DatabaseReplica:
-    """`name` is shard|replica, and `moved` is when `log_ptr` last changed. None means unknown."""
+    """`name` is shard|replica, and `moved` is when `log_ptr` last changed. None means unknown.
+
+    Remedies call its server `host`. `member` is that server's report if it belongs to the local cluster.
+    """
 
     name: str
     is_active: bool | None
@@ -104,16 +119,38 @@ class DatabaseReplica:
     moved: float
     is_dropped: bool
     is_marked_lost: bool
+    host: str = ""
+    server: DatabaseServer | None = None
+    member: ServerReport | None = None
+
+    @property
+    def names(self) -> tuple[str, ...]:
+        return self.name, self.host, self.name.rpartition("|")[2]
+
+    @property
+    def is_running(self) -> bool:
+        return bool(self.is_active or self.server or (self.member and not self.member.is_down))
 
 
 @dataclass(slots=True)
 class Database(DdlLog):
-    """`moved` is when `max_log_ptr` last changed."""
+    """`moved` is when `max_log_ptr` last changed. `unregistered` replicas are known only to their servers."""
 
     max_log_ptr: int | None = None
     moved: float = 0
     logs_to_keep: int | None = None
     replicas: list[DatabaseReplica] = field(default_factory=list)
+    unregistered: list[DatabaseReplica] = field(default_factory=list)
+    name: str = ""
+
+    @property
+    def all_replicas(self) -> list[DatabaseReplica]:
+        return [*self.replicas, *self.unregistered]
+
+    def named(self, name: str) -> list[DatabaseReplica]:
+        """Find replicas by shard|replica or host, or failing that by the name without the shard."""
+        exact = [replica for replica in self.all_replicas if name in (replica.name, replica.host)]
+        return exact or [replica for replica in self.all_replicas if name in replica.names]
 
     def pending(self, replica: DatabaseReplica) -> list[Task]:
         """Replicas skip entries that were rolled back or have no query, without moving their pointers."""
@@ -149,7 +186,48 @@ def decode_databases(snapshot: Snapshot) -> list[Database]:
             database.max_log_ptr = decoder.number(f"{root}/max_log_ptr")
             database.logs_to_keep = decoder.number(f"{root}/logs_to_keep")
             database.moved = decoder.node(f"{root}/max_log_ptr").stat.mtime / 1000
+        database.name = snapshot.nodes.get(f"{root}/first_replica_database_name", Node()).text
+    servers = [
+        DatabaseServer(report, row) for report in snapshot.servers for row in report.rows.get("database_replicas", ())
+    ]
+    for server in sorted(servers, key=lambda server: server.status["is_readonly"]):
+        _attach(server, found, snapshot)
+    members = {report.name: report for report in snapshot.servers}
+    for database in found:
+        hosts = [replica.host for replica in database.all_replicas]
+        for replica in database.all_replicas:
+            replica.member = members.get(replica.host)
+            if replica.member and replica.member.is_down:
+                replica.is_active = False  # its session has yet to expire
+            if not replica.host or hosts.count(replica.host) > 1:
+                replica.host = replica.name
     return found
+
+
+def _attach(server: DatabaseServer, databases: list[Database], snapshot: Snapshot) -> None:
+    """The paths differ by a prefix if the server uses another chroot than the inspector."""
+    path = server.status["zookeeper_path"]
+    own = {row["zookeeper_path"] for row in server.report.rows["database_replicas"]}
+    rerooted = (
+        other
+        for other in databases
+        if other.path not in own
+        and other.named(server.replica)
+        and (other.path.endswith(path) or path.endswith(other.path))
+    )
+    database = next((other for other in databases if other.path == path), None) or next(rerooted, None)
+    if database is None:
+        if not is_selected_database(snapshot, server.status):
+            return
+        databases.append(database := Database(path))
+    database.name = database.name or server.database
+    replica = next((other for other in database.replicas if other.name == server.replica), None)
+    if replica and not replica.server:
+        replica.server = server
+    elif not (replica and replica.server and replica.server.status["is_readonly"] == server.status["is_readonly"]):
+        database.unregistered.append(
+            DatabaseReplica(server.replica, False, None, 0, False, False, server.report.name, server)
+        )
 
 
 class _Decoder:
@@ -167,7 +245,8 @@ class _Decoder:
         log_ptr = None if is_dropped else self.number(f"{path}/log_ptr")
         moved = (node if is_dropped else self.node(f"{path}/log_ptr")).stat.mtime / 1000
         is_marked_lost = self.node(f"{path}/digest").text == _FORCED_RECOVERY
-        return DatabaseReplica(name_of(path), is_active, log_ptr, moved, is_dropped, is_marked_lost)
+        host = unquote(node.text.partition(":")[0]) if ":" in node.text else ""
+        return DatabaseReplica(name_of(path), is_active, log_ptr, moved, is_dropped, is_marked_lost, host)
 
     def number(self, path: str) -> int | None:
         node = self.node(path)

@@ -51,7 +51,10 @@ def selected_states(snapshot: Snapshot) -> list[ServerState]:
         state
         for report in snapshot.servers
         for state in server_states(report)
-        if _path(state) in paths or is_below(_path(state), scope) or is_named([state.table_name], scope)
+        if _path(state) in paths
+        or is_below(_path(state), scope)
+        or is_named([state.table_name], scope)
+        or state.table_name[0] == snapshot.named_database
     ]
 
 

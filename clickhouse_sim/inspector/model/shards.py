@@ -47,7 +47,13 @@ def send_queues(snapshot: Snapshot) -> list[SendQueue]:
     found = (
         SendQueue(each.name, row) for each in snapshot.servers for row in each.rows.get("distribution_queue", ())
     )
-    return [each for each in found if not snapshot.scope or is_named([each.table_name], snapshot.scope)]
+    return [
+        each
+        for each in found
+        if not snapshot.scope
+        or is_named([each.table_name], snapshot.scope)
+        or each.table_name[0] == snapshot.named_database
+    ]
 
 
 def unfinished_moves(table: Table) -> list[Move]:

@@ -10,11 +10,18 @@ import time
 from collections.abc import Iterable
 from enum import IntEnum
 
-from clickhouse_sim.inspector.sources.discovery import MAX_CHILDREN, search, select_tables, too_many, zero_copy_above
+from clickhouse_sim.inspector.sources.discovery import (
+    MAX_CHILDREN,
+    search,
+    select_databases,
+    select_tables,
+    too_many,
+    zero_copy_above,
+)
 from clickhouse_sim.inspector.sources.readers import Reader, concurrently
 from clickhouse_sim.inspector.sources.secrets import hide_secrets
 from clickhouse_sim.inspector.sources.shapes import TASK
-from clickhouse_sim.inspector.sources.snapshot import NOT_RECORDED, Node, Snapshot, Structure, child_of
+from clickhouse_sim.inspector.sources.snapshot import NOT_RECORDED, Node, ServerReport, Snapshot, Structure, child_of
 from coordinator.api import NoNode, RequestRefused
 
 ID_DIRECTORIES = ("blocks", "async_blocks", "deduplication_hashes")
@@ -43,9 +50,9 @@ class Detail(IntEnum):
     EVERYTHING = 3
 
 
-async def capture(reader: Reader, scope: str, detail: Detail) -> Snapshot:
+async def capture(reader: Reader, scope: str, detail: Detail, servers: Iterable[ServerReport] = ()) -> Snapshot:
     """Read what `scope` selects. Raises SessionLost."""
-    snapshot = await locate(reader, scope)
+    snapshot = await locate(reader, scope, detail, servers)
     copy = _Capture(reader, snapshot.nodes, detail)
     await concurrently(copy.table, snapshot.tables, _TABLES_AT_ONCE)
     snapshot.tables = [path for path in snapshot.tables if path in snapshot.nodes]
@@ -61,20 +68,22 @@ async def capture(reader: Reader, scope: str, detail: Detail) -> Snapshot:
     return snapshot
 
 
-async def locate(reader: Reader, scope: str) -> Snapshot:
-    """Return a snapshot without znodes of what a table name, a path, or "" for everything selects."""
+async def locate(reader: Reader, scope: str, detail: Detail, servers: Iterable[ServerReport] = ()) -> Snapshot:
+    """Return a snapshot without znodes of what a name, a path, or "" for everything selects.
+
+    `servers` know further names of Replicated databases.
+    """
     now, root = time.time(), (scope.rstrip("/") if scope.startswith("/") else "") or "/"
     found = await search(reader, root)
-    tables = await select_tables(reader, found.tables, scope, found.unsearched)
-    logs = [path for path, each in found.structures.items() if each in (Structure.DDL_QUEUE, Structure.DATABASE)]
-    return Snapshot(
-        now,
-        tables=tables,
-        unsearched=found.unsearched,
-        scope=scope,
-        structures=found.structures | await zero_copy_above(reader, root),
-        ddl_logs=logs if scope[:1] in ("", "/") else [],
-    )
+    structures = found.structures | await zero_copy_above(reader, root)
+    snapshot = Snapshot(now, unsearched=found.unsearched, scope=scope, structures=structures)
+    databases = snapshot.paths(Structure.DATABASE)
+    if scope[:1] in ("", "/"):
+        snapshot.ddl_logs = sorted([*snapshot.paths(Structure.DDL_QUEUE), *databases])
+    elif detail >= Detail.DIAGNOSIS:
+        snapshot.ddl_logs = await select_databases(reader, databases, scope, servers)
+    snapshot.tables = await select_tables(reader, found.tables, scope, found.unsearched, snapshot.named_database)
+    return snapshot
 
 
 class _Capture:
@@ -102,10 +111,11 @@ class _Capture:
         await concurrently(self.tree, _paths(f"{path}/log", entries))
 
     async def database(self, path: str) -> None:
-        """Its log is read last, like a table's. Its table definitions are not needed."""
+        """Its log is read last, like a table's. Only a rehearsal needs its table definitions."""
         names = set(await self._read(path))
         self._skip(_paths(path, names & {"metadata", "counter"}))
-        for name in ("max_log_ptr", "logs_to_keep", "replicas"):
+        definitions = ["metadata"] * (self._detail is Detail.EVERYTHING)
+        for name in ("first_replica_database_name", "max_log_ptr", "logs_to_keep", *definitions, "replicas"):
             await self.tree(child_of(path, name))
         await self.tasks(child_of(path, "log"))
 

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Awaitable, Iterable
+from collections.abc import Awaitable, Collection, Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import TypeVar
 
 from clickhouse_sim.inspector.sources.readers import Reader, concurrently
 from clickhouse_sim.inspector.sources.shapes import TASK, is_table, may_be_dropped_table, structure_of
-from clickhouse_sim.inspector.sources.snapshot import Structure, child_of, name_of, parent_of
+from clickhouse_sim.inspector.sources.snapshot import ServerReport, Structure, child_of, name_of, parent_of
 from coordinator.api import NoNode, RequestRefused
 from replica.api.errors import ClickHouseError
 from replica.protocol.quoting import backquote_if_needed, unescape
@@ -119,22 +119,44 @@ def _ancestors(paths: Iterable[str]) -> set[str]:
 
 
 async def select_tables(
-    reader: Reader, paths: list[str], wanted: str, unnamed: dict[str, str] | None = None
+    reader: Reader, paths: list[str], wanted: str, unnamed: dict[str, str] | None = None, database: str | None = None
 ) -> list[str]:
     """Select by path prefix, or by the name on any replica, or failing that by the last path component.
 
     `unnamed` gets the other tables whose names could not be read, each with the reason. They may be further shards.
+    All tables of `database` are selected too.
     """
     if not wanted or wanted.startswith("/"):
         return [path for path in paths if is_below(path, wanted)]
     refusals: dict[str, str] = {}
     names = dict(zip(paths, await concurrently(lambda path: _names(reader, path, refusals), paths), strict=True))
-    selected = [path for path, found in names.items() if is_named(found, wanted)] or [
+    selected = [path for path, found in names.items() if is_named(found, wanted) or database in dict(found)] or [
         path for path, found in names.items() if name_of(path) == (wanted if found else wanted.rpartition(".")[2])
     ]
     if unnamed is not None:
         unnamed |= {path: refusals[path] for path in sorted(refusals) if not names[path] and path not in selected}
     return selected
+
+
+async def select_databases(
+    reader: Reader, paths: list[str], wanted: str, servers: Iterable[ServerReport]
+) -> list[str]:
+    """Select by the name on any server or on the first replica, or failing that by the last path component."""
+    wanted = wanted.strip('`"')
+    selected = databases_named(wanted, paths, servers)
+    for path in paths:
+        try:
+            name = (await reader.get(child_of(path, "first_replica_database_name")))[0].decode(errors="replace")
+        except RequestRefused:
+            name = name_of(path)
+        if name == wanted:
+            selected.add(path)
+    return sorted(selected)
+
+
+def databases_named(wanted: str, paths: Collection[str], servers: Iterable[ServerReport]) -> set[str]:
+    rows = (row for server in servers for row in server.rows.get("database_replicas", ()))
+    return {row["zookeeper_path"] for row in rows if row["database"] == wanted.strip('`"')}.intersection(paths)
 
 
 def is_below(path: str, prefix: str) -> bool:

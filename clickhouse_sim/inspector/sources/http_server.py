@@ -15,10 +15,16 @@ from urllib.parse import quote, unquote, urlencode, urlsplit
 from clickhouse_sim.access.redaction import redacted
 from clickhouse_sim.inspector.errors import InvalidSource
 from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport
-from clickhouse_sim.inspector.sources.system_tables import CLICKHOUSE_COLUMNS, REQUIRED, server_report
+from clickhouse_sim.inspector.sources.system_tables import (
+    CLICKHOUSE_COLUMNS,
+    DEFINITIONS,
+    REQUIRED,
+    database_names,
+    server_report,
+)
 from replica.protocol.quoting import string_literal
 
-# Of `COLUMNS`, only this one makes ClickHouse send requests to ZooKeeper, so it is read only for read-only tables.
+# In system.replicas, this column makes ClickHouse query ZooKeeper, so it is read only for read-only tables.
 _EXPENSIVE = "zookeeper_exception"
 _MOST_READONLY = 50
 _TIMES = ("last_attempt_time", "last_postpone_time")
@@ -79,7 +85,11 @@ class HttpServer:
         tables = {}
         for table in CLICKHOUSE_COLUMNS:
             try:
-                tables[table] = self._rows(connection, table)
+                if table not in DEFINITIONS:
+                    tables[table] = self._rows(connection, table, _CONDITIONS.get(table, ""))
+                elif names := sorted(database_names(tables.get("database_replicas", ()))):
+                    condition = f" WHERE {DEFINITIONS[table]} IN ({', '.join(map(string_literal, names))})"
+                    tables[table] = self._rows(connection, table, condition)
             except (_QueryFailed, TimeoutError) as error:
                 if table in REQUIRED:
                     raise
@@ -124,12 +134,12 @@ class HttpServer:
             connection.close()  # a response may be pending; the next request reconnects
             return None
 
-    def _rows(self, connection: http.client.HTTPConnection, table: str) -> list[Row]:
+    def _rows(self, connection: http.client.HTTPConnection, table: str, condition: str = "") -> list[Row]:
         described = self._query(connection, f"DESCRIBE TABLE system.{table}")
-        present = {row["name"] for row in described} - {_EXPENSIVE}
+        present = {row["name"] for row in described} - ({_EXPENSIVE} if table == "replicas" else set())
         columns = ", ".join(_selected(name) for name in CLICKHOUSE_COLUMNS[table] if name in present)
         limit = f" LIMIT {_MOST_PARTS + 1}" if table.endswith("parts") else ""
-        rows = self._query(connection, f"SELECT {columns} FROM system.{table}{_CONDITIONS.get(table, '')}{limit}")
+        rows = self._query(connection, f"SELECT {columns} FROM system.{table}{condition}{limit}")
         if limit and len(rows) > _MOST_PARTS:
             raise _QueryFailed(f"it has more than {_MOST_PARTS:,} rows")
         return rows

@@ -21,7 +21,7 @@ _TOKEN = re.compile(
     re.DOTALL,
 )
 _HARMLESS_AFTER = frozenset(("cluster", "uuid", "partition", "part", "id"))
-_HARMLESS_CALL = re.compile(r"replicated(\w*mergetree)?|enum(8|16)?|datetime(64)?|distributed")
+_HARMLESS_CALL = re.compile(r"replicated|(replicated|shared)\w*mergetree|enum(8|16)?|datetime(64)?|distributed")
 # These also accept an identifier or a number for a string.
 _EXTERNAL_CALL = re.compile(
     r"(materialized)?(mysql|postgresql)|mongodb|redis|remote(secure)?|[jo]dbc|externaldistributed"

@@ -6,7 +6,8 @@ from collections.abc import Container
 from dataclasses import replace
 
 from clickhouse_sim.inspector.sources.discovery import is_below
-from clickhouse_sim.inspector.sources.snapshot import ServerReport, Snapshot, Structure, child_of
+from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport, Snapshot, Structure, child_of
+from clickhouse_sim.inspector.sources.system_tables import DEFINITIONS, database_names
 
 
 def only_selected(snapshot: Snapshot, names: Container[object]) -> Snapshot:
@@ -15,27 +16,40 @@ def only_selected(snapshot: Snapshot, names: Container[object]) -> Snapshot:
     structures = {
         path: structure
         for path, structure in snapshot.structures.items()
-        if structure is Structure.ZERO_COPY or (snapshot.scope.startswith("/") and is_below(path, snapshot.scope))
+        if structure is Structure.ZERO_COPY
+        or path in snapshot.ddl_logs
+        or (snapshot.scope.startswith("/") and is_below(path, snapshot.scope))
     }
     hosts = [path for path in snapshot.paths(Structure.DDL_HOSTS) if path in structures and path in snapshot.nodes]
     paths = [*snapshot.tables, *snapshot.ddl_logs, *locks, *hosts]
     for path in paths:
         paths.extend(child_of(path, name) for name in snapshot.nodes[path].children)
     nodes = {path: replace(snapshot.nodes[path]) for path in paths}
-    servers = [_reduced(server, names) for server in snapshot.servers]
+    replicas = (row for server in snapshot.servers for row in server.rows.get("database_replicas", ()))
+    databases = database_names(row for row in replicas if is_selected_database(snapshot, row))
+    servers = [_reduced(server, names, databases) for server in snapshot.servers]
     selected = replace(snapshot, nodes=nodes, servers=servers, structures=structures)
     selected.link()
     return selected
 
 
-def _reduced(server: ServerReport, names: Container[object]) -> ServerReport:
+def is_selected_database(snapshot: Snapshot, replica: Row) -> bool:
+    """Whether a row of system.database_replicas is in the snapshot's scope, even if its znodes do not exist."""
+    path, scope = replica["zookeeper_path"], snapshot.scope or "/"
+    return path in snapshot.ddl_logs or is_below(path, scope) or replica["database"] == scope.strip('`"')
+
+
+def _reduced(server: ServerReport, names: Container[object], databases: set[str]) -> ServerReport:
+    def is_kept(row: Row, column: str = "database") -> bool:
+        return column not in row or row[column] in databases or (row[column], row.get("table")) in names
+
     kept = {
-        table: [row for row in rows if "table" not in row or (row["database"], row["table"]) in names]
+        table: [row for row in rows if is_kept(row, DEFINITIONS.get(table, "database"))]
         for table, rows in server.rows.items()
     }
     if "merges" in kept:  # TTL merges of all tables share the server's slots
-        others = (row for row in server.rows["merges"] if (row["database"], row["table"]) not in names)
+        others = (row for row in server.rows["merges"] if not is_kept(row))
         kept["merges"] += [row | dict.fromkeys(("database", "table", "result_part_name"), "") for row in others]
-    on_disk = [row for row in server.on_disk if (row["database"], row["table"]) in names]
-    verified = [row for row in server.verified if (row["database"], row["table"]) in names]
+    on_disk = [row for row in server.on_disk if is_kept(row)]
+    verified = [row for row in server.verified if is_kept(row)]
     return replace(server, rows=kept, on_disk=on_disk, verified=verified)

@@ -83,6 +83,11 @@ class Snapshot:
     def paths(self, structure: Structure) -> list[str]:
         return [path for path, found in self.structures.items() if found is structure]
 
+    @property
+    def named_database(self) -> str | None:
+        """The scope, if it is the name of a Replicated database."""
+        return self.scope.strip('`"') if self.ddl_logs and self.scope[:1] not in ("", "/") else None
+
     def zero_copy_paths(self, table: str) -> list[str]:
         """Return the directories that can hold the table's zero-copy locks, which are outside of it."""
         shared_id = self.nodes.get(child_of(table, "table_shared_id"), Node()).text

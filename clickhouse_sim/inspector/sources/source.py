@@ -10,10 +10,10 @@ from typing import TypeVar
 
 from clickhouse_sim.inspector import znodes
 from clickhouse_sim.inspector.sources.capture import Detail, capture, locate
-from clickhouse_sim.inspector.sources.discovery import is_below
+from clickhouse_sim.inspector.sources.discovery import databases_named, is_below
 from clickhouse_sim.inspector.sources.readers import PacedReader, Reader, SnapshotReader
 from clickhouse_sim.inspector.sources.recheck import changed_znodes
-from clickhouse_sim.inspector.sources.snapshot import ServerReport, Snapshot
+from clickhouse_sim.inspector.sources.snapshot import ServerReport, Snapshot, Structure
 
 T = TypeVar("T")
 
@@ -37,6 +37,9 @@ class LiveSource:
         snapshot = self.read(lambda reader: capture(reader, scope, detail))
         if detail is not Detail.LOG:
             snapshot.servers = self.servers()
+            if databases_named(scope, snapshot.paths(Structure.DATABASE), snapshot.servers) - set(snapshot.ddl_logs):
+                snapshot = self.read(lambda reader: capture(reader, scope, detail, snapshot.servers))
+                snapshot.servers = self.servers()
             snapshot.changed = self.read(lambda reader: changed_znodes(reader, snapshot))
         return snapshot
 
@@ -53,8 +56,11 @@ class RecordedSource:
         return asyncio.run(run())
 
     def snapshot(self, scope: str = "", detail: Detail = Detail.DIAGNOSIS) -> Snapshot:
+        servers = self.recorded.servers
         # A snapshot without znodes records that the search found no tables.
-        found = self.read(lambda reader: locate(reader, scope)) if self.recorded.nodes else Snapshot(0)
+        found = (
+            self.read(lambda reader: locate(reader, scope, detail, servers)) if self.recorded.nodes else Snapshot(0)
+        )
         prefix = scope if scope.startswith("/") else "/"
         hidden = {path: reason for path, reason in self.recorded.unsearched.items() if is_below(path, prefix)}
         return replace(

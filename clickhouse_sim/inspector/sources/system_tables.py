@@ -6,7 +6,8 @@ import re
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from clickhouse_sim.access.redaction import HIDDEN
+from clickhouse_sim.access.redaction import HIDDEN, redacted
+from clickhouse_sim.inspector.sources.secrets import without_secrets
 from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport
 
 _NAME = {"database": str, "table": str}
@@ -40,6 +41,12 @@ COLUMNS: dict[str, dict[str, type]] = {
         **dict.fromkeys(("data_path", "last_exception"), str),
         **dict.fromkeys(("is_blocked", "error_count", "data_files", "broken_data_files"), int),
     },
+    "database_replicas": {
+        **dict.fromkeys(("database", "zookeeper_path", "shard_name", "replica_name", "zookeeper_exception"), str),
+        **dict.fromkeys(("is_readonly", "is_session_expired", "log_ptr", "total_replicas"), int),
+    },
+    "databases": {"name": str, "engine_full": str},
+    "tables": {**dict.fromkeys(("database", "name", "uuid", "engine", "create_table_query"), str), "total_rows": int},
 }
 CLICKHOUSE_COLUMNS: dict[str, dict[str, type]] = {
     **COLUMNS,
@@ -47,6 +54,10 @@ CLICKHOUSE_COLUMNS: dict[str, dict[str, type]] = {
     "clusters": {"cluster": str, "shard_num": int, "host_name": str, "port": int, "is_local": int},
 }
 REQUIRED = ("replicas", "replication_queue")
+DEFINITIONS = {"databases": "name", "tables": "database"}
+"""These are kept only for Replicated databases. Each has the column that names the database."""
+SET_ASIDE = ("_broken_tables", "_broken_replicated_tables")
+"""Recovery moves tables to the databases with these suffixes."""
 
 _PASSWORD = re.compile(r":[^:@/\s]*@")  # in the old names of send queues: user:password@host:port
 _DEFAULTS = {"is_leader": 1}  # a snapshot without the column must not look leaderless
@@ -58,11 +69,26 @@ def server_report(name: str, tables: Mapping[str, Iterable[Mapping[str, Any]]]) 
     A table that was not read stays absent, so that it is not taken for an empty one.
     """
     read = {table: columns for table, columns in CLICKHOUSE_COLUMNS.items() if table in tables}
-    return ServerReport(name, {table: [_typed(row, read[table]) for row in tables[table]] for table in read})
+    rows = {table: list(tables[table]) for table in read}
+    kept = database_names(rows.get("database_replicas", ()))
+    for table in DEFINITIONS.keys() & rows.keys():
+        rows[table] = [row for row in rows[table] if row[DEFINITIONS[table]] in kept]
+    return ServerReport(name, {table: [_typed(row, read[table]) for row in rows[table]] for table in read})
+
+
+def database_names(replicas: Iterable[Mapping[str, Any]]) -> set[str]:
+    """Return the databases in rows of system.database_replicas, and those that their recovery creates."""
+    return {row["database"] + suffix for row in replicas for suffix in ("", *SET_ASIDE)}
 
 
 def _typed(row: Mapping[str, Any], columns: dict[str, type]) -> Row:
     typed = {name: kind(row.get(name, _DEFAULTS.get(name)) or kind()) for name, kind in columns.items()}
     for name in ("data_path", "last_exception") if "data_path" in typed else ():
         typed[name] = _PASSWORD.sub(f":{HIDDEN}@", typed[name])
+    for name in typed.keys() & {"create_table_query", "engine_full"}:
+        typed[name] = without_secrets(typed[name], set())
+    if "shard_name" in typed:  # the error of a DDL statement can quote it
+        typed["zookeeper_exception"] = redacted(without_secrets(typed["zookeeper_exception"], set()))
+    if "total_rows" in typed and row.get("total_rows") is None:
+        typed["total_rows"] = -1  # unknown is not empty
     return typed

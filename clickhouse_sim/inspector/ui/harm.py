@@ -19,6 +19,7 @@ from clickhouse_sim.inspector.sources.snapshot import Row
 ROWS_AT_RISK = frozenset(
     {
         "all-replicas-lost",
+        "database-tables-set-aside",
         "log-gap",
         "log-pointer-ahead",
         "merged-part-conflict",

@@ -11,8 +11,10 @@ from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.sources.capture import Detail, capture
 from clickhouse_sim.inspector.sources.system_tables import COLUMNS, server_report
+from clickhouse_sim.simulation.harness.cluster import SimulatedCluster
 from clickhouse_sim.simulation.rehearsal.stage import Stage
 from clickhouse_sim.simulation.world.clock import EPOCH
+from coordinator.api import Session
 from replica.storage.file_names import DETACHED
 
 
@@ -51,8 +53,12 @@ class Outcome:
 
 
 async def diagnose(stage: Stage) -> Diagnosis:
-    """Inspect the simulated table as a real one. It has settled, so all pending work is overdue."""
-    snapshot = await capture(stage.session, stage.incident.table.path, Detail.DIAGNOSIS)
+    return await diagnose_cluster(stage, stage.session, stage.incident.table.path)
+
+
+async def diagnose_cluster(stage: SimulatedCluster, session: Session, scope: str) -> Diagnosis:
+    """Inspect the simulated cluster as a real one. It has settled, so all pending work is overdue."""
+    snapshot = await capture(session, scope, Detail.DIAGNOSIS)
     for name in stage.world.running:
         server = stage.server(name)
         await server.started.wait()

@@ -118,6 +118,8 @@ def untested() -> list[str]:
     """Return the remedies and alternatives with steps that no incident executes."""
     missing = []
     for kind, keys in KINDS.items():
+        if kind.startswith("database-"):  # test_database_replicas.py executes these
+            continue
         tested = [each.when for each in incidents().values() if each.kind == kind]
         # conformance/clickhouse_18/test_ddl_queue.py executes these two.
         if "steps" in keys and "" not in tested and kind not in ("ddl-task-running", "ddl-host-absent"):

@@ -1,0 +1,318 @@
+"""Run a Replicated database without and with an intervention. As for a table, a cure needs a reproduced stall."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Collection, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field, fields
+from typing import Any
+from urllib.parse import unquote
+
+from clickhouse_sim.access.redaction import HIDDEN
+from clickhouse_sim.inspector.diagnosis.database_remedies import not_recovered
+from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
+from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity
+from clickhouse_sim.inspector.diagnosis.steps import Action, Step
+from clickhouse_sim.inspector.diagnosis.wording import listed
+from clickhouse_sim.inspector.model.database_servers import have_parts, may_have_rows
+from clickhouse_sim.inspector.model.ddl import Database, DatabaseReplica
+from clickhouse_sim.inspector.sources.snapshot import Node, Row, name_of
+from clickhouse_sim.simulation.rehearsal.database_stage import DatabaseStage, Machine
+from clickhouse_sim.simulation.rehearsal.facts import Unknown
+from clickhouse_sim.simulation.rehearsal.rehearsal import Verdict
+from clickhouse_sim.simulation.rehearsal.statements import NotRehearsed
+from clickhouse_sim.simulation.world.loop import SimulationError, run
+from clickhouse_sim.simulation.world.tape import Tape
+from coordinator.api import CoordinationError
+from replica.api.commands import CreateReplicatedDatabase
+from replica.api.errors import ClickHouseError, NotImplementedInModel
+from replica.database.definition import DatabaseSettings, database_znodes
+
+ASSUMPTIONS = (
+    "The queues of the tables work and their parts are intact; `chsim check` reports on them.",
+    "The macros {shard} and {replica} of each server are its names in the database.",
+)
+
+_FAILURES = (ClickHouseError, CoordinationError, SimulationError, OSError)
+_NAME = r"(?:`(?:[^`\\]|\\.)*`|\w+)"
+_CREATE = re.compile(rf"^CREATE ([A-Z ]+) {_NAME}\.{_NAME}(?: UUID '[^']*')?")
+_UUID = re.compile(r"UUID '[^']*'")
+_NEEDS_ROWS = re.compile(r"\b(TRUNCATE|DELETE|UPDATE|PARTITION|MATERIALIZE|CLEAR|MODIFY (COLUMN|TTL)|CREATE)\b")
+_SETTINGS = {setting.name for setting in fields(DatabaseSettings)}
+
+
+@dataclass(frozen=True, slots=True)
+class LostRows:
+    replica: str
+    table: str
+    note: str
+
+
+@dataclass(slots=True)
+class DatabaseRun:
+    """The field names are those of the output. `doubts` rule out a cure."""
+
+    seed: int
+    problems: list[str] = field(default_factory=list)
+    lost: list[LostRows] = field(default_factory=list)
+    failed_step: str = ""
+    doubts: list[str] = field(default_factory=list)
+
+    @property
+    def verdict(self) -> Verdict:
+        if self.lost:
+            return Verdict.HARMFUL
+        if self.doubts:
+            return Verdict.NONE
+        return Verdict.NOT_CURED if self.problems or self.failed_step else Verdict.CURED
+
+
+@dataclass(slots=True)
+class DatabaseReport:
+    """The field names are those of the output. The runs are the worst ones."""
+
+    database: str
+    zookeeper_path: str
+    steps: list[Step]
+    seeds: int
+    verdict: Verdict = Verdict.NONE
+    reasons: list[str] = field(default_factory=list)
+    is_reproduced: bool = False
+    without_intervention: DatabaseRun | None = None
+    with_intervention: DatabaseRun | None = None
+    assumptions: Sequence[str] = ASSUMPTIONS
+
+
+def stalls(diagnosis: Diagnosis, database: Database) -> list[Finding]:
+    found = (problem.finding() for problem in diagnosis.ddl_problems if problem.path == database.path)
+    return [finding for finding in found if finding and finding.severity in (Severity.ERROR, Severity.UNKNOWN)]
+
+
+class DatabaseRehearsal:
+    """One database of a diagnosis whose snapshot has every detail. Steps name a replica by its `host`."""
+
+    def __init__(self, diagnosis: Diagnosis, database: Database) -> None:
+        self.database = database
+        self.findings = stalls(diagnosis, database)
+        self._snapshot = snapshot = diagnosis.snapshot
+        self._name = database.name or name_of(database.path)
+        self._symptoms = _symptoms(diagnosis, database)
+        self._metadata = snapshot.node(path := f"{database.path}/metadata") or Node(gap="it does not exist")
+        self._stored = {unquote(name): snapshot.nodes[f"{path}/{name}"].text for name in self._metadata.children}
+
+    def proposed_steps(self) -> list[Step]:
+        return [step for finding in self.findings for step in finding.steps]
+
+    def run(self, steps: Sequence[Step], seeds: int, confirmed: Collection[str] = ()) -> DatabaseReport:
+        report = DatabaseReport(self._name, self.database.path, list(steps), seeds, reasons=list(self._unloadable()))
+        if not report.reasons:
+            try:
+                self._compare(report, confirmed)
+            except _FAILURES as error:
+                report.reasons = [f"The database cannot be simulated: {error}"]
+        return report
+
+    def _unloadable(self) -> Iterator[str]:
+        if not self.findings:
+            yield "The database is not stalled, so there is nothing to cure. For a recent stall, lower --stuck-after."
+        elif self.database.gaps or self._metadata.gap or not all(self._stored.values()):
+            yield f"Some znodes are missing or unreadable: {listed(self.database.gaps or ['metadata'], 2)}."
+        elif unread := [
+            replica.host
+            for replica in self.database.all_replicas
+            if replica.is_running and not (replica.server and replica.server.is_complete)
+        ]:
+            yield (
+                f"The snapshot does not have the database's tables and settings on {listed(unread)}. Read each "
+                "running server with --clickhouse; it must list the database in system.database_replicas."
+            )
+
+    def _compare(self, report: DatabaseReport, confirmed: Collection[str]) -> None:
+        machines = list(map(self._machine, self.database.all_replicas))
+
+        def runs(steps: Sequence[Step]) -> Iterator[DatabaseRun]:
+            for seed in range(1, report.seeds + 1):
+                yield run(self._run(machines, steps, seed, tape := Tape(seed)), tape)
+
+        report.without_intervention = without = max(runs(()), key=lambda found: len(found.doubts))
+        report.is_reproduced = not without.doubts
+        if without.doubts or not report.steps:
+            report.reasons = without.doubts or ["There is no safe remedy to propose. Give statements with --sql."]
+            return
+        report.with_intervention = worst = min(
+            runs(report.steps), key=lambda found: list(Verdict).index(found.verdict)
+        )
+        report.verdict, report.reasons = worst.verdict, list(worst.doubts)
+        for machine in machines if worst.verdict is Verdict.CURED else ():
+            host, fact = machine.replica.host, Unknown.TABLE_AT_START
+            is_confirmed = not {fact, *(f"{fact}:{name}" for name in machine.replica.names)}.isdisjoint(confirmed)
+            if Step(Action.START, host) in report.steps and not (is_confirmed or _on_disk(machine)):
+                report.verdict = Verdict.INCONCLUSIVE
+                report.reasons.append(
+                    f"It is no cure unless {host} is stopped, and its disk still has the database. If so, repeat the "
+                    f"rehearsal with --confirm {fact}."
+                )
+
+    def _machine(self, replica: DatabaseReplica) -> Machine:
+        server, (shard, _, name) = replica.server, replica.name.partition("|")
+        # A stopped server's settings are unknown, so its cure must not rely on automatic recovery.
+        settings = server.settings if server else {"max_retries_before_automatic_recovery": "0"}
+        definition = CreateReplicatedDatabase(
+            server.database if server else self._name,
+            zookeeper_path=self.database.path,
+            shard_name=shard,
+            replica_name=name,
+            settings={key: value for key, value in settings.items() if key in _SETTINGS},
+        )
+        database_znodes(definition, {})  # these two raise for what would keep the server from starting
+        DatabaseSettings.from_text(definition.settings)
+        if server:
+            tables = {row["name"]: _metadata_text(row) for row in server.rows("tables")}
+            return Machine(replica, definition, tables, [name for name in server.only_copies(()) if name in tables])
+        machine = Machine(replica, definition, self._stored, is_known=replica.log_ptr == self.database.max_log_ptr)
+        if not machine.is_known and any(task.number == 1 for task in self.database.tasks):
+
+            async def replay(tape: Tape) -> dict[str, str]:
+                return await DatabaseStage(self._snapshot, self.database, [machine], tape).replay(machine)
+
+            with suppress(*_FAILURES):
+                machine.tables, machine.is_known = run(replay(tape := Tape(1)), tape), True
+        if on_disk := _on_disk(machine):
+            expected = {name for name, text in machine.tables.items() if re.match(r"ATTACH TABLE .*MergeTree", text)}
+            machine.is_known &= expected <= on_disk.keys() <= machine.tables.keys()
+            machine.with_rows = [name for name, parts in on_disk.items() if parts and machine.is_known]
+        return machine
+
+    async def _run(self, machines: list[Machine], steps: Sequence[Step], seed: int, tape: Tape) -> DatabaseRun:
+        found = DatabaseRun(seed)
+
+        def note_bug(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+            if (error := context.get("exception")) and not isinstance(error, ClickHouseError):
+                found.doubts[:] = [f"The model failed with {error!r}. Please report this with the snapshot."]
+
+        asyncio.get_running_loop().set_exception_handler(note_bug)
+        stage = DatabaseStage(self._snapshot, self.database, machines, tape)
+        await stage.load()
+        await asyncio.sleep(tape.choose("pause of the operator", range(1, 20)))
+        for number, step in enumerate(steps, 1):
+            try:
+                await stage.execute(step)
+            except (NotRehearsed, NotImplementedInModel) as reason:
+                found.doubts.append(f"Step {number} cannot be rehearsed: {str(reason).rstrip('.')}.")
+                break
+            except (ClickHouseError, CoordinationError) as error:
+                found.failed_step = f"Step {number} failed: {error}"
+                break
+        model = await stage.diagnose()
+        database = next((other for other in model.databases if other.path == self.database.path), Database(""))
+        findings = (finding for finding in model.findings() if finding.severity is not Severity.INFO)
+        found.problems = sorted({f"{finding.kind} on {finding.replica or 'the cluster'}" for finding in findings})
+        if not steps:
+            symptoms = _symptoms(model, database)
+            if missing := sorted(self._symptoms - symptoms):
+                found.doubts.append(
+                    f"The model cannot reproduce {listed(missing)}: it ends by itself, "
+                    "or the snapshot lacks its cause."
+                )
+            elif added := sorted(symptoms - self._symptoms):
+                found.doubts.append(f"Only the model has {listed(added)}.")
+            return found
+        members = {replica.host for replica in database.all_replicas}
+        found.problems += (f"no replica on {name}" for name in stage.world.running if name not in members)
+        found.lost = list(self._lost(stage, members, any(step.action is Action.SQL for step in steps)))
+        for machine in machines:
+            if machine.name in stage.world.running:
+                found.doubts += self._doubts(machine, steps)
+            elif machine.name not in members and not (machine.is_known and _on_disk(machine)):
+                found.doubts.append(f"The snapshot does not show which rows only {machine.replica.host} has.")
+        return found
+
+    def _lost(self, stage: DatabaseStage, members: set[str], has_statements: bool) -> Iterator[LostRows]:
+        places = {name: stage.places(machine) for name, machine in stage.machines.items()}
+        stored = set(_UUID.findall(" ".join(self._stored.values())))
+        for name, machine in stage.machines.items():
+            for table in machine.with_rows:
+                place, uuid = places[name].get(table), set(_UUID.findall(machine.tables[table]))
+                is_dropped_by_log = not (has_statements or uuid & stored)
+                if is_dropped_by_log or (name in members and place == machine.definition.database):
+                    continue
+                keepers = [
+                    (peer.replica.server, other)
+                    for peer in stage.machines.values()
+                    for other, database in places[peer.name].items()
+                    if peer.replica.server
+                    and (database, peer.definition.shard_name)
+                    == (peer.definition.database, machine.definition.shard_name)
+                    and uuid == set(_UUID.findall(peer.tables[other]))
+                ]
+                if server := machine.replica.server:
+                    is_copied = table not in server.only_copies(peer for peer, _ in keepers)
+                else:
+                    copies = filter(None, (peer.writable.get(other) for peer, other in keepers))
+                    is_copied = have_parts(copies, _on_disk(machine)[table])
+                if not is_copied:
+                    note = f"moved to {place}" if name in members else "on a server that is no longer a replica"
+                    yield LostRows(machine.replica.host, table, note if place else "deleted")
+
+    def _doubts(self, machine: Machine, steps: Sequence[Step]) -> Iterator[str]:
+        """Yield what the outcome on a running server depends on, and the model does not have."""
+        database, replica = self.database, machine.replica
+        host, server, kinds = (
+            replica.host,
+            replica.server,
+            {item.kind for item in self.findings if item.replica == replica.name},
+        )
+        if server and (kinds or any(step.action is Action.SQL for step in steps)):
+            unloaded = [
+                row["name"]
+                for row in server.rows("tables")
+                if may_have_rows(row) and "MergeTree" not in row["engine"]
+            ]
+            if unloaded := unloaded + [row["table"] for row in server.rows("detached_tables")]:
+                yield f"Only rows in attached MergeTree tables are tracked, not {listed(unloaded)} on {host}."
+        if not kinds:
+            return
+        if not machine.is_known or (not server and "database-replica-lost" in kinds):
+            yield (
+                f"The snapshot does not have the tables and settings of {host}, so it cannot show whether a recovery "
+                "is refused or sets rows aside."
+            )
+        own = not_recovered(database, replica)
+        for task in database.pending(replica):
+            if task in own and _NEEDS_ROWS.search(task.query):
+                yield f"What it means to execute or skip {task.name} on {host} depends on the real rows."
+            elif task in own and HIDDEN in task.query:
+                yield f"The snapshot hides the strings in {task.name}."
+            elif not server and task.query.startswith("ATTACH"):
+                yield f"The snapshot does not show whether {host} has the detached table of {task.name}."
+        has_gap = kinds.isdisjoint({"database-replica-inactive", "database-entry-failing"})
+        shard = [peer for peer in database.replicas if peer.name.startswith(f"{machine.definition.shard_name}|")]
+        if server and (own or has_gap) and not any(peer.log_ptr == database.max_log_ptr for peer in shard):
+            yield f"No replica in the shard of {host} is up to date, so a recovery may skip an ALTER for all."
+
+
+def _metadata_text(table: Row) -> str:
+    """Convert a row of system.tables. It shows the columns of an Alias, which its definition must not have."""
+    query = re.sub(r" \(.*\)(?= ENGINE = Alias\()", "", table["create_table_query"])
+    query = query.replace(" ENGINE = Shared", " ENGINE = Replicated")  # as a local cloud deployment reports it
+    return _CREATE.sub(lambda found: f"ATTACH {found[1]} _ UUID '{table['uuid']}'", query)
+
+
+def _on_disk(machine: Machine) -> dict[str, list[str]]:
+    """Return the parts of each table on a stopped member of the local cluster."""
+    rows = machine.replica.member.on_disk if machine.replica.member else []
+    return {row["table"]: row["parts"] for row in rows if row["database"] == machine.definition.database}
+
+
+def _symptoms(diagnosis: Diagnosis, database: Database) -> set[str]:
+    """A failure is the same only with the same error, at the same place in the log."""
+    details = {
+        replica.name: f" (code {replica.server.error_code} after entry {replica.log_ptr})"
+        for replica in database.replicas
+        if replica.server and replica.server.error
+    }
+    return {
+        f"{stall.kind} on {stall.replica}{details.get(stall.replica, '')}" for stall in stalls(diagnosis, database)
+    }
