@@ -57,8 +57,9 @@ class Drops:
     def begin(self, definition: WithData, *, replaced: bool = False, sync: bool = True) -> None:
         """Finish a marked drop in the background. If `replaced`, the folder is a new table's."""
         name = (definition.database, definition.table)
-        self._unfinished[name] = finishing = self._tasks.create_task(self._finish(definition, replaced, sync))
-        finishing.add_done_callback(lambda _: self._unfinished.pop(name))
+        if finishing := start_unless_stopping(self._tasks, self._finish(definition, replaced, sync)):
+            self._unfinished[name] = finishing
+            finishing.add_done_callback(lambda _: self._unfinished.pop(name))
 
     async def wait(self, database: str, table: str) -> None:
         """Return when no dropped table of that name is left.

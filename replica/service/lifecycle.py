@@ -22,6 +22,7 @@ from replica.api.commands import (
 )
 from replica.api.commands.tables import REPLACEMENT_PREFIX
 from replica.api.errors import (
+    Aborted,
     ClickHouseError,
     KeeperException,
     NotEnoughSpace,
@@ -49,6 +50,7 @@ from replica.schema import TableSchema
 from replica.schema.types.depth import check_depth
 from replica.service.catalog import Catalog
 from replica.service.distributed_tables import DistributedTables
+from replica.service.drop_table import start_unless_stopping
 from replica.service.identity import (
     ServerConfig,
     new_process_identifier,
@@ -100,6 +102,7 @@ class TableLifecycle:
         self._tables = registry.tables
         self._views = registry.views
         self._tasks = tasks
+        self._server_task = asyncio.current_task()
         self._interserver_address = interserver_address
         self._identifier = new_process_identifier(share.environment.chance)
         self._catalog = Catalog(share.environment.disk)
@@ -198,7 +201,7 @@ class TableLifecycle:
             self._tables[name] = instance
         if name not in self._retried:
             self._retried.add(name)
-            self._tasks.create_task(self._keep_starting(name, forced))
+            start_unless_stopping(self._tasks, self._keep_starting(name, forced))
         return type(problem)(f"{failed.error().message}. Loading is retried in the background")
 
     async def _keep_starting(self, name: Name, forced: bool) -> None:
@@ -285,6 +288,9 @@ class TableLifecycle:
         definition = table.definition
         self._tables[definition.database, definition.table] = table
         self._share.tables[definition.database, definition.table] = table.state
+        # The worker of a database finishes its statement while the task group is already shutting down.
+        if self._registry.replicated_databases and self._server_task and self._server_task.cancelling():
+            raise Aborted("This server is stopping. The table is stored and starts with it")
         if isinstance(table, PlainTable):
             table.begin(self._tasks)
             return
