@@ -41,7 +41,7 @@ SET_ASIDE = NAMES.add("recovery set a table with rows aside")
 UNREGISTERED = NAMES.add("the replica of a rolled-back CREATE was removed")
 
 _TABLES = "/clickhouse/tables/"
-_FOLLOWED = re.compile(f"{ZNODES.root}/.*|{_TABLES}[^/]+/[^/]+/(log|replicas)/[^/]+")
+_FOLLOWED = re.compile(f"{ZNODES.root}/.*|{_TABLES}[^/]+/[^/]+/(log|replicas)/[^/]+(/is_lost)?")
 
 
 @dataclass(frozen=True, slots=True)
@@ -209,6 +209,16 @@ class DatabaseLog:
             if flags - multi.keys():
                 self.model.diverged.add(entry.uuid)
                 self.seen[SKIPPED] += 1
+
+    def has_cloned_all(self, server: str) -> bool:
+        tables, shard = (
+            (*self.model.tables.values(), *self.model.detached.values()),
+            self.cluster.config(server).shard,
+        )
+        paths = (
+            f"{_TABLES}{table.uuid}/{shard}/replicas/{server}/is_lost" for table in tables if table.is_replicated
+        )
+        return all(self.znodes.get(path) == b"0" for path in paths)
 
     def forget_rows(self, is_deleted: Callable[[Row], bool]) -> None:
         self.rows = {key: row for key, row in self.rows.items() if not is_deleted(row)}

@@ -96,6 +96,8 @@ class _Run:
         self._joining = CreateReplicatedDatabase(
             DATABASE, if_not_exists=True, zookeeper_path=ZNODES.root, settings=settings
         )
+        self._engines: tuple[str, ...] = _ENGINES
+        self._creating: set[int] = set()  # the clients that wait for the CREATE of a replicated table
         self._uuids, self._keys = count(1), count(1)
         self._acknowledged: list[str] = []
 
@@ -137,7 +139,12 @@ class _Run:
         await operator.execute_until_done(_VISITOR, self._joining)
         if self._tape.choose("a replica leaves", (False, False, True)):
             await pause(self._tape, 10)
-            await self._leave(operator)
+            # As in ClickHouse, a table needs manual repair if its only replica that is not lost is dropped.
+            self._engines = ("MergeTree",)
+            await asyncio.sleep(1)
+            if not self._creating and self._log.has_cloned_all("r2"):
+                await self._leave(operator)
+            self._engines = _ENGINES
             await operator.execute_until_done(_VISITOR, self._joining)
 
     async def _leave(self, operator: SimulatedClient) -> None:
@@ -157,10 +164,13 @@ class _Run:
             await pause(tape, tape.choose("pace", (1, self._plan.pause_seconds)), "pause before a DDL statement")
             server = tape.choose("replica", self._cluster.world.running or self._cluster.replicas)
             table = tape.choose("table", (_NAMES[0], *_NAMES))
+            if "ReplicatedMergeTree" in (statement := self._statement(table)):
+                self._creating.add(number)
             with suppress(ClickHouseError):
-                [queued] = await client.execute(server, replicated(self._statement(table), timeout=5))
+                [queued] = await client.execute(server, replicated(statement, timeout=5))
                 self._log.acknowledged(queued["task"])
                 self._acknowledged.append(queued["task"])
+            self._creating.discard(number)
             if tape.choose("an insert follows", (False, False, True)):
                 await self._insert(client, server, table)
 
@@ -173,7 +183,7 @@ class _Run:
             table=table,
             other=tape.choose("other table", [name for name in (*_NAMES, "c") if name != table]),
             uuid=UUID(int=next(self._uuids), version=4) if "{uuid}" in text else "",
-            engine=tape.choose("engine", _ENGINES),
+            engine=tape.choose("engine", self._engines),
             column=tape.choose("column", ("x", "y")),
             number=tape.choose("value", (1, 2, 3)),
         )
