@@ -6,13 +6,14 @@ import re
 from contextlib import suppress
 
 from clickhouse_sim.sql.context import Context, name_at
+from clickhouse_sim.sql.query.inner_settings import SEQUENTIAL, settings_at
+from clickhouse_sim.sql.references import references
 from clickhouse_sim.sql.servers import Servers
 from replica.api.commands import MovePartition, Mutate, ReplacePartition, SyncMode, SyncReplica
 from replica.api.errors import BadArguments, NotImplementedInModel, SupportIsDisabled, UnknownStorage
-from replica.mutations.commands import parse_commands, statement_of
-from replica.sql_engine.syntax import Node, children, settings_of, string_of, walk
+from replica.mutations.commands import statement_of
+from replica.sql_engine.syntax import Node, children, string_of
 
-_SEQUENTIAL = "select_sequential_consistency"
 _MERGE_TREE = re.compile(r"(?:Replicated|Shared)?(\w*MergeTree)")
 _ENTITY_TYPES = ("CreateSQLFunctionQuery", "EntityQuery")
 
@@ -48,15 +49,18 @@ def sync_sources(step: object, context: Context, servers: Servers) -> None:
     Any server may execute a mutation, and without the session's settings.
     """
     members, sources = [servers.local()], []
-    if isinstance(step, ReplacePartition) and context.is_on(_SEQUENTIAL):
+    if isinstance(step, ReplacePartition) and context.is_on(SEQUENTIAL):
         sources = [(step.from_database, step.from_table)]
-    elif isinstance(step, MovePartition) and context.is_on(_SEQUENTIAL):
+    elif isinstance(step, MovePartition) and context.is_on(SEQUENTIAL):
         sources = [(step.database, step.table)]
     elif isinstance(step, Mutate):
-        clauses = (settings_of(node) for node in walk(statement_of(step.commands)) if node["type"] == "SetQuery")
-        if any(clause.get(_SEQUENTIAL, "0") not in ("0", "false") for clause in clauses):
-            members = [member for member in servers.members() if member.address]
-            sources = [name for command in parse_commands(step.commands) for name in command.tables]
+        tree = statement_of(step.commands)
+        members = [member for member in servers.members() if member.address]
+        sources = [
+            (reference.name.database, reference.name.table)
+            for reference in references(tree, step.database)
+            if reference.table_expression and settings_at(reference, tree, {}).get(SEQUENTIAL, "0") != "0"
+        ]
     for member in members:
         for source in sources:
             with servers.connect(member) as server, suppress(BadArguments, NotImplementedInModel):  # another engine

@@ -9,6 +9,7 @@ import pyarrow as pa
 
 from clickhouse_sim.sql.cancellation import Cancellation
 from clickhouse_sim.sql.context import Context
+from clickhouse_sim.sql.query.inner_settings import SEQUENTIAL
 from clickhouse_sim.sql.query.readable_tables import typed_rows
 from clickhouse_sim.sql.query.result import QueryResult
 from clickhouse_sim.sql.query.sources import ClusterSource, GivenSource, Source
@@ -26,7 +27,6 @@ from replica.sql_engine.syntax import Node, children, parse, string_of, to_sql, 
 
 __all__ = ["Answer", "Query", "TableName", "parse_select", "query_of", "scanned"]
 
-_SEQUENTIAL = "select_sequential_consistency"
 _KEPT_OUTLINES, _KEPT_CHARACTERS = 256, 20_000
 _OUTLINES: dict[tuple[str, str], Query] = {}
 
@@ -97,7 +97,7 @@ def query_of(tree: Node, context: Context) -> Query:
     sql = to_sql(tree)
     query = replace(
         _outline(sql, context.database, tree),
-        sequential_consistency=any(each.is_on(_SEQUENTIAL) for each in (context, *inner)),
+        sequential_consistency=any(each.is_on(SEQUENTIAL) for each in (context, *inner)),
         context=context,
     )
     if TableName("system", "events") in query.tables:

@@ -283,13 +283,14 @@ class ThrowawayCluster:
         return [asyncio.create_task(serve(listener, route, guard, limit, route)) for listener, route in routes]
 
     async def _listen_native(self, sockets: Sequence[tuple[str | None, socket.socket]]) -> list[asyncio.Task[None]]:
-        def route(name: str | None) -> Service:
+        def route(name: str | None, client: object = None) -> Service:
             try:
-                return self.call(self._service(name, threading.current_thread()))  # one for each connection
+                return self.call(self._service(name, client))
             except concurrent.futures.CancelledError:
                 raise ConnectionDropped("The cluster is closed") from None
 
-        return [asyncio.create_task(serve_native(each, partial(route, name))) for name, each in sockets]
+        routes = [(listener, partial(route, name)) for name, listener in sockets]
+        return [asyncio.create_task(serve_native(listener, chosen, chosen)) for listener, chosen in routes]
 
     async def _service(self, name: str | None, client: object = None) -> Service:
         if self.replicas.before_request:

@@ -75,16 +75,18 @@ class Reads:
             raise NoSuchDataPart(f"Table {'.'.join(name)} has no parts")
         return table
 
-    async def snapshots(self, names: Sequence[Name], trail: tuple[Name, ...] = ()) -> OtherTables:
+    async def snapshots(
+        self, names: Sequence[Name], trail: tuple[Name, ...] = (), *, sequential: bool = False
+    ) -> OtherTables:
         """Return the current rows and the schema of each table."""
-        return {name: await self._snapshot(name, trail) for name in names}
+        return {name: await self._snapshot(name, trail, sequential) for name in names}
 
-    async def _snapshot(self, name: Name, trail: tuple[Name, ...]) -> Snapshot:
+    async def _snapshot(self, name: Name, trail: tuple[Name, ...], sequential: bool) -> Snapshot:
         """Read again if an ALTER comes between choosing the columns and scanning them."""
         while True:
             version, empty = self._views.version(name), self._views.empty_snapshot(name)
             try:
-                rows = await self.scan(name, empty.rows.column_names, trail=trail)
+                rows = await self.scan(name, empty.rows.column_names, sequential=sequential, trail=trail)
             except NoSuchColumnInTable:
                 if self._views.version(name) == version:
                     raise
@@ -116,7 +118,7 @@ class Reads:
         if isinstance(view := self._views.get(name), CreatePlainView):
             if name in trail:
                 raise TooDeepRecursion(f"View {'.'.join(name)} reads itself: drop or replace it")
-            others = await self.snapshots(view.joined, (*trail, name))
+            others = await self.snapshots(view.joined, (*trail, name), sequential=sequential)
             empty = schema.stored.arrow_schema.empty_table()
             select = partial(self._views.engine.select, view.select, name, empty, schema, schema, others)
             rows = await self._workers.run("scan", lambda: conform(select(), schema))

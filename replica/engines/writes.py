@@ -164,7 +164,8 @@ class Writes:
             if not wanted:
                 route = Route(dependents, lookups=lookups_in(self._views.engine, joined) if read else None)
                 return replace(route, source_id=definition.uuid) if isinstance(definition, CreateView) else route
-            joined.update(await self._reads.snapshots(wanted))
+            sequential = bool(options.select_sequential_consistency)
+            joined.update(await self._reads.snapshots(wanted, sequential=sequential))
 
     def _behind(
         self,

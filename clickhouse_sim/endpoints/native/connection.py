@@ -27,13 +27,19 @@ _WRONG_PORT = (
     b"This port serves ClickHouse's native protocol. For HTTP, use the URL that `chsim status` shows.\r\n"
 )
 
+Balance = Callable[[object], Service]
+
 
 class NativeConnection:
-    """`route` returns the server for each query, or raises ConnectionDropped. `query` is the one that is running."""
+    """`route` returns the server for each query, or raises ConnectionDropped. `query` is the one that is running.
 
-    def __init__(self, channel: Channel, route: Callable[[], Service]) -> None:
+    With `balance`, that chooses the server of a query instead, given this connection.
+    """
+
+    def __init__(self, channel: Channel, route: Callable[[], Service], balance: Balance | None = None) -> None:
         self.channel = channel
         self._route = route
+        self._balance = balance
         self.query: NativeQuery | None = None
 
     def serve(self) -> None:
@@ -76,7 +82,8 @@ class NativeConnection:
         match self.channel.next_packet():
             case ClientPacket.QUERY:
                 packet = read_query(self.channel.reader, revision)
-                self.query = NativeQuery(self._route(), session, self.channel, revision, packet)
+                service = self._balance(self) if self._balance else self._route()
+                self.query = NativeQuery(service, session, self.channel, revision, packet)
                 try:
                     self.query.run()
                 finally:

@@ -13,7 +13,7 @@ from contextlib import closing, suppress
 from clickhouse_sim.endpoints.listening import wait_for_connection
 from clickhouse_sim.endpoints.native import server_packets
 from clickhouse_sim.endpoints.native.channel import Channel
-from clickhouse_sim.endpoints.native.connection import NativeConnection
+from clickhouse_sim.endpoints.native.connection import Balance, NativeConnection
 from clickhouse_sim.endpoints.service import Service
 from replica.api.errors import NetworkError, TooManySimultaneousQueries, as_clickhouse_error
 
@@ -25,10 +25,10 @@ _BACKOFF_SECONDS = 1.0
 _SHUTDOWN_SECONDS = 1.0
 
 
-async def serve(listener: socket.socket, route: Callable[[], Service]) -> None:
-    """Serve on a listening socket until cancelled. `route` chooses the server for each query, and may block."""
+async def serve(listener: socket.socket, route: Callable[[], Service], balance: Balance | None = None) -> None:
+    """Serve on a listening socket until cancelled. See `NativeConnection` for the functions, which may block."""
     listener.setblocking(False)
-    connections = _Connections(route)
+    connections = _Connections(route, balance)
     try:
         while True:
             with suppress(TimeoutError):
@@ -47,12 +47,13 @@ async def serve(listener: socket.socket, route: Callable[[], Service]) -> None:
 
 
 class _Connections:
-    def __init__(self, route: Callable[[], Service]) -> None:
+    def __init__(self, route: Callable[[], Service], balance: Balance | None) -> None:
         self._route = route
+        self._balance = balance
         self.threads: dict[NativeConnection, threading.Thread] = {}
 
     def add(self, channel: Channel) -> None:
-        connection = NativeConnection(channel, self._route)
+        connection = NativeConnection(channel, self._route, self._balance)
         thread = threading.Thread(target=self._serve, args=(connection,), name="native", daemon=True)
         self.threads[connection] = thread
         if len(self.threads) <= _MAX_CONNECTIONS:

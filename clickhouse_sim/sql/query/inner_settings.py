@@ -14,13 +14,16 @@ from replica.sql_engine.syntax import (
     walk,
 )
 
+SEQUENTIAL = "select_sequential_consistency"
+
 
 def restrict_settings(select: Node) -> None:
     """Apply the rules for session settings to the SETTINGS clause of a subquery or view."""
     given = parse_change(select.pop("settings", {})).settings
     if PROFILE in given:
         raise NotImplementedInModel("A subquery or view cannot select a profile: move it to the outer SETTINGS")
-    if settings := select_settings(given):
+    kept = {SEQUENTIAL: given[SEQUENTIAL]} if SEQUENTIAL in given else {}  # for `settings_at`
+    if settings := select_settings(given) | kept:
         changes = [{"name": name, "value": string_node(value)["value"]} for name, value in settings.items()]
         select["settings"] = {"type": "SetQuery", "changes": changes}
 

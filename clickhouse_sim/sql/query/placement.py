@@ -13,9 +13,10 @@ from clickhouse_sim.sql.mirror.objects import ABSENT, DATABASE, Mirrored
 from clickhouse_sim.sql.query import definitions, system_views
 from clickhouse_sim.sql.query.constants import Constants
 from clickhouse_sim.sql.query.distributed import SHARD_NUM
+from clickhouse_sim.sql.query.inner_settings import SEQUENTIAL
 from clickhouse_sim.sql.query.merge_tables import exact_merge, matched_tables
 from clickhouse_sim.sql.query.remote_reads import RemoteReads
-from clickhouse_sim.sql.query.sources import SYSTEM, Storage, reads_rows
+from clickhouse_sim.sql.query.sources import SYSTEM, ClusterSource, Source, Storage, reads_rows
 from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.sql.temporary.names import TEMPORARY_DATABASE
 from clickhouse_sim.sql.znode_paths import ZOOKEEPER
@@ -168,7 +169,7 @@ class Placement:
             self._unstored |= dict.fromkeys(clauses.get("unstored_columns", "").split(), name)
             columns = definitions.column_list(schema.columns, clauses.get("mirror_elements", ""))
             if (definition := f"{columns} ENGINE = {clauses['mirror_engine']}") not in self._refused:
-                parts = self._source.parts(name, schema.stored)
+                parts = self._source_for(use).parts(name, schema.stored)
                 if parts.version and parts.version != clauses.get("version", parts.version):
                     raise NoSuchDataPart(f"Table {name} was altered or replaced while it was read: try again")
                 return Mirrored("TABLE", definition, schema.stored, parts)
@@ -187,7 +188,7 @@ class Placement:
             call = parse(clauses["statement"])["storage"]["engine"]
             self.place_merged(call, self._passed_on(schema, use), own=name)
             return Mirrored("TABLE", f"{definitions.column_list(schema.columns)} ENGINE = {to_sql(call)}")
-        rows = definitions.memory_table(schema, self._source.scan(name, schema.stored, (), None))
+        rows = definitions.memory_table(schema, self._source_for(use).scan(name, schema.stored, (), None))
         if engine not in ("Dictionary", "Join", "Set"):
             return rows
         source = self._add(TableName(name.database, f"{name.table}{PRIVATE_MARK}"), rows)
@@ -195,6 +196,11 @@ class Placement:
             return definitions.dictionary(clauses["statement"], source, rows)
         definition = f"{definitions.column_list(schema.columns)} {definitions.engine_clause(clauses['statement'])}"
         return Mirrored("TABLE", definition, schema.stored, filled_from=definitions.quoted(source), origin=rows)
+
+    def _source_for(self, use: Use) -> Source:
+        if isinstance(self._source, ClusterSource) and SEQUENTIAL in use.settings:
+            return replace(self._source, sequential_consistency=use.settings[SEQUENTIAL] not in ("0", "false"))
+        return self._source
 
     def _forwarder(self, name: TableName, storage: Storage, use: Use) -> Mirrored:
         schema, clauses = storage.schema, storage.clauses

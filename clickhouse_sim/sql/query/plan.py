@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import weakref
 from collections import defaultdict
+from collections.abc import Mapping
 from dataclasses import replace
 
 from clickhouse_sim.sql.context import Context
@@ -12,7 +13,7 @@ from clickhouse_sim.sql.query import system_views
 from clickhouse_sim.sql.query.constants import Constants
 from clickhouse_sim.sql.query.distributed import is_leftmost, needs_shards
 from clickhouse_sim.sql.query.gathering import Stage
-from clickhouse_sim.sql.query.inner_settings import restrict_settings, settings_at
+from clickhouse_sim.sql.query.inner_settings import SEQUENTIAL, restrict_settings, settings_at
 from clickhouse_sim.sql.query.placement import Placement, Use
 from clickhouse_sim.sql.query.server_functions import (
     is_shard_call,
@@ -28,7 +29,7 @@ from clickhouse_sim.sql.references import Reference, TableName, lookups, possibl
 from replica.api.errors import UnknownDatabase, UnknownFunction, UnknownTable
 from replica.sql_engine.guard import check_access
 from replica.sql_engine.port import PRIVATE_MARK
-from replica.sql_engine.syntax import Node, parse, parse_expressions, walk
+from replica.sql_engine.syntax import Node, parse, parse_expressions, settings_of, walk
 
 
 class Plan:
@@ -59,6 +60,11 @@ class Plan:
                 rows = parse(f"SELECT * FROM numbers({self._source.count(table.name)})")
                 table.replace({"type": "Subquery", "children": [rows]}, table.name.table)
                 return tree
+        is_sequential = isinstance(self._source, ClusterSource) and self._source.sequential_consistency
+        if is_sequential and any(
+            SEQUENTIAL in settings_of(node) for node in walk(tree) if node["type"] == "SetQuery"
+        ):
+            settings = {SEQUENTIAL: "0", **settings}  # that of a subquery covers only its own tables
         self._select(tree, Use(settings))
         self.placement.refuse_unstored_columns()
         return tree
@@ -121,7 +127,7 @@ class Plan:
         for name, group in groups.items():
             own = replace(
                 use,
-                settings=settings_at(group[0], tree, use.settings) if has_settings else use.settings,
+                settings=_settings_of(group, tree, use.settings) if has_settings else use.settings,
                 whole=use.whole or not all(reference.table_expression for reference in group),
                 needs_shards=use.needs_shards or any(map(_needs_shards, group)),
             )
@@ -148,6 +154,14 @@ class Plan:
 
     def _clause(self, name: TableName, key: str) -> str:
         return "" if system_views.is_built_in(name) else self._source.describe(name).clauses.get(key, "")
+
+
+def _settings_of(group: list[Reference], tree: Node, outer: Mapping[str, str]) -> dict[str, str]:
+    """A table is read once, so it is sequentially consistent only if all of its references are."""
+    first, *others = (settings_at(reference, tree, outer) for reference in group)
+    if any(other.get(SEQUENTIAL) != first.get(SEQUENTIAL) for other in others):
+        first[SEQUENTIAL] = "0"
+    return first
 
 
 def _needs_shards(reference: Reference) -> bool:

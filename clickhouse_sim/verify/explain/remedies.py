@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.statements import Statement
+from replica.api.commands import AttachPartition, OptimizeTable
 
 _SEQUENTIAL = "select_sequential_consistency = 1"
 
@@ -23,10 +24,25 @@ def fresh_read(seen: Observation, read: Statement, table: str) -> str:
             f"Run {sync_all(seen, table)} before it, and again before every retry of it. ON CLUSTER can be omitted "
             "only if both are sure to reach the same server."
         )
+    if read.reloads or "Dictionary" in read.local_reads.values():
+        reload = f"SYSTEM RELOAD DICTIONARY {on_cluster(seen)} NAME"
+        return f"Run {sync_all(seen, table)} and then {reload}. A dictionary ignores the settings of a query."
     sync = f"SYSTEM SYNC REPLICA {table} LIGHTWEIGHT on the same connection before it, and again before every retry"
-    if read.lists_parts:
+    if read.reads_catalog:
         return f"Run {sync}. {_SEQUENTIAL} does not cover system tables; it does cover _partition_id of the table."
-    return f"Run {sync}." if read.is_sequential else f"Set {_SEQUENTIAL} for it. Or run {sync}."
+    if read.is_sequential or isinstance(read.last_command, OptimizeTable | AttachPartition):
+        return f"Run {sync}."
+    return f"Set {_SEQUENTIAL} for the whole statement. Or run {sync}."
+
+
+def shared_rows(seen: Observation, table: str) -> str:
+    """Return how to keep rows that the program left on one server."""
+    if seen.is_cloud:
+        return f"Give {table} the engine MergeTree, and read it with {_SEQUENTIAL}."
+    return (
+        f"Use a replicated engine, and run {sync_all(seen, table)} before reading the table. If the program never "
+        "changes servers, verify it with --routing sticky, and avoid Memory tables."
+    )
 
 
 def fresh_subquery(seen: Observation, table: str) -> str:

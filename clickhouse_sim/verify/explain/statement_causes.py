@@ -7,7 +7,14 @@ from collections.abc import Iterator, Set
 from itertools import takewhile
 
 from clickhouse_sim.faults.catalog import Effect
-from clickhouse_sim.verify.explain.remedies import fresh_read, fresh_subquery, on_cluster, start_over, sync_all
+from clickhouse_sim.verify.explain.remedies import (
+    fresh_read,
+    fresh_subquery,
+    on_cluster,
+    shared_rows,
+    start_over,
+    sync_all,
+)
 from clickhouse_sim.verify.explain.shard_causes import overtaken_rows
 from clickhouse_sim.verify.history.attempts import Attempt
 from clickhouse_sim.verify.history.observation import Observation
@@ -22,6 +29,7 @@ from replica.api.commands import (
     KillMutation,
     MovePartition,
     Mutate,
+    OptimizeTable,
     RenameTable,
     ReplacePartition,
     RowSource,
@@ -63,9 +71,10 @@ def stale_cause(seen: Observation) -> Cause:
 def _stale_read(seen: Observation, statement: Statement, table: str, writes: list[Statement]) -> Cause:
     alters = [each for each in writes if any(isinstance(one, AlterTable) for one in each.commands)]
     if alters and table not in statement.reads:
+        verb = "read the columns of" if statement.is_read else "wrote to"
         return Cause(
             "stale-schema",
-            f"{_first(statement)} wrote to {table} on {statement.replica}, which had not yet executed "
+            f"{_first(statement)} {verb} {table} on {statement.replica}, which had not yet executed "
             f"{alters[-1].label}. Values for columns that a replica lacks can be skipped silently.",
             "Set alter_sync = 2 for the ALTER, so that it waits for every replica.",
         )
@@ -86,6 +95,8 @@ def _stale_read(seen: Observation, statement: Statement, table: str, writes: lis
             _REPEAT_MUTATION,
         )
     remedy = fresh_read(seen, statement, table)
+    if seen.is_cloud and any(isinstance(write.last_command, AlterTable | OptimizeTable) for write in writes):
+        remedy += " Set alter_sync = 2 for ALTER and OPTIMIZE: on Cloud, they return before they are executed."
     if not all(map(_is_awaited, writes)):
         remedy += " Set mutations_sync = 2 for mutations."
     return Cause("stale-read", f"{read}, which had not yet replicated {writes[-1].label}.", remedy)
@@ -381,8 +392,7 @@ def _local_table(seen: Observation) -> Cause | None:
                     "local-table",
                     f"Only {attempt.replica} had the rows of insert {attempt.number} in {attempt.table}, which is "
                     f"not replicated, and the program {what}.",
-                    f"Use a replicated engine, and run {sync_all(seen, attempt.table)} before reading the table. If "
-                    "the program never changes servers, verify it with --routing sticky, and avoid Memory tables.",
+                    shared_rows(seen, attempt.table),
                 )
     return None
 
@@ -450,10 +460,7 @@ def _local_remedy(seen: Observation, table: str, engine: str) -> str:
             f"After writing to its source, run {sync_all(seen, 'SOURCE')}, and then SYSTEM RELOAD DICTIONARY "
             f"{on_cluster(seen)} {table}."
         )
-    return (
-        f"Keep the rows of {table} in a replicated table, and run {sync_all(seen)} before reading it. If the "
-        "program never changes servers, verify it with --routing sticky, and avoid Memory tables."
-    )
+    return shared_rows(seen, table)
 
 
 def _first(statement: Statement) -> str:

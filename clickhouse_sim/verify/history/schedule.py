@@ -99,6 +99,7 @@ class Conditions:
     With `kills_requests`, the program is about to kill it, so it does not wait for its change.
     With `mutated_part`, a mutation that nothing waits for changes only that part, or all others if it is negative.
     With `initiator_executes`, the program's server executes a change with ON CLUSTER also under the fault `lag`.
+    On Cloud, the connection that begins with the statement `isolated` gets a server that no other one uses.
     See `History` for `vocabulary` and `only_created`, and `Placement` for `usual_keys`.
     """
 
@@ -121,7 +122,7 @@ class Conditions:
     only_created: Set[str] = frozenset()
     usual_keys: Set[int] = frozenset()
     preloaded: Set[str] = frozenset()
-    usual_reads: tuple[Set[str], ...] = ()  # the tables that each statement reads in the run without faults
+    isolated: int = 0
 
     @property
     def fails_over(self) -> bool:

@@ -88,8 +88,9 @@ class Statement:
     servers: set[str] = field(default_factory=set)  # those that it sent requests to
     is_distributed_ddl: bool = False
     is_logged_ddl: bool = False  # it goes through the log of a Replicated database
-    is_sequential: bool = False  # it has select_sequential_consistency
-    lists_parts: bool = False  # it read the parts or row counts in a system table
+    is_sequential: bool = False  # the whole statement has select_sequential_consistency
+    reads_catalog: bool = False  # it read the parts, row counts or columns of tables, but not from their rows
+    connection: int = 0  # on Cloud, the number of the first statement of its connection or session
     waits_for_all_hosts: bool = False  # its ON CLUSTER has no timeout
     skips_shards: bool = False  # it, or a table that it reads, has skip_unavailable_shards
     may_skip_shards: bool = False  # it is a query that does not turn that setting off
@@ -279,6 +280,15 @@ class History:
         for each in self.statements:
             counts[each.shape] += 1
             yield each, counts[each.shape]
+
+    def reading_connections(self) -> list[int]:
+        """Return the first and the last connection that sent each shape of a read, after an earlier write."""
+        connections: dict[str, list[int]] = {}
+        first_write = next((statement.number for statement in self.statements if not statement.is_read), 0)
+        for statement in self.statements[first_write:]:
+            if statement.connection and (statement.reads or statement.local_reads or statement.reads_catalog):
+                connections.setdefault(statement.shape, []).append(statement.connection)
+        return sorted({number for numbers in connections.values() for number in (numbers[0], numbers[-1])})
 
     def only_created(self) -> set[str]:
         """Return the tables and views that no statement needs by name, such as a materialized view and its target."""

@@ -53,7 +53,6 @@ class Baseline:
             only_created=first.history.only_created(),
             usual_keys=first.sharding_keys & second.sharding_keys,
             preloaded=_reloaded_on_one_server(first),
-            usual_reads=tuple(statement.reads for statement in first.history.statements),
         )
 
     def judgements(self, backend: Backend) -> tuple[Judgement, Judgement]:

@@ -93,6 +93,8 @@ class Experiment:
         request is executed after its retry, or right after the last other statement before that.
         """
         seen, _ = worst = self._with_lag(conditions)
+        if seen.is_cloud and conditions.fails_over and all(cell.is_lag for cell in conditions.schedule):
+            return self._with_isolated_readers(worst, conditions)
         running = {hit.injection for hit in seen.hits if hit.injection.fault.outlasts_client}
         if worst[1].verdict.exit_code != 1 and conditions.fails_over and running.difference(seen.history.outwaited):
             conditions = replace(conditions, leaves_requests=True)
@@ -102,6 +104,15 @@ class Experiment:
         for ends_after in _earlier_ends(seen):
             if worst[1].verdict.exit_code != 1:
                 worst = max(worst, self._with_lag(replace(conditions, ends_after=ends_after)), key=_rank)
+        return worst
+
+    def _with_isolated_readers(self, worst: Outcome, conditions: Conditions) -> Outcome:
+        """Give one connection a server of its own. In a rotation, others may have brought its server up to date."""
+        history = self.clean.history
+        if len({statement.connection for statement in history.statements}) > 1:
+            for connection in history.reading_connections():
+                if worst[1].verdict.exit_code != 1:
+                    worst = max(worst, self._with_lag(replace(conditions, isolated=connection)), key=_rank)
         return worst
 
     def _with_lag(self, conditions: Conditions) -> Outcome:

@@ -16,6 +16,9 @@ SYNC = "SYSTEM SYNC REPLICA stage LIGHTWEIGHT"
 PARTS = "SELECT name FROM system.parts WHERE table = 'stage'"
 MOVE = "ALTER TABLE stage MOVE PARTITION tuple() TO TABLE events"
 DELETE = "DELETE FROM events WHERE id IN (SELECT id FROM stage {{}})"
+CLAUSE = "SETTINGS select_sequential_consistency = 1"
+JOIN = "CREATE MATERIALIZED VIEW v ORDER BY id AS SELECT id FROM events JOIN stage USING id"
+TOTAL = "SELECT total_rows FROM system.tables WHERE name = 'stage'"
 ADD = "ALTER TABLE events ADD COLUMN n Int8"
 ROW = 'INSERT INTO events FORMAT JSONEachRow {{"id": 1, "n": 5}}'
 put('stage', 1, 2, insert_quorum=3)
@@ -30,6 +33,22 @@ LAG = {
     "sync on cluster": ("run('SYSTEM SYNC REPLICA ON CLUSTER default stage LIGHTWEIGHT'); run(COPY)", PASSED),
     "parts": ("run(PARTS, **FRESH) and run(COPY, **FRESH)", STALE),
     "parts after sync": ("run(SYNC, session_id='s'); run(PARTS, session_id='s') and run(COPY, **FRESH)", PASSED),
+    "two syncs on other connections": ("run(SYNC); run(SYNC); run(COPY)", STALE),
+    "poll": ("while run('SELECT count() FROM stage') == '0': pass\nrun(COPY)", STALE),
+    "pool": (
+        "for name in 'abcd': run('SELECT 1', session_id=name)\nrun(SYNC, session_id='a'); run(COPY, session_id='d')",
+        STALE,
+    ),
+    "setting of another subquery": ("run(COPY.replace('ORDER', f'WHERE (SELECT 1 {CLAUSE}) ORDER'))", STALE),
+    "setting of its subquery": ("run(COPY.replace('stage', f'(SELECT * FROM stage {CLAUSE})'))", PASSED),
+    "setting of a view": (
+        "run(f'CREATE VIEW v AS SELECT * FROM stage {CLAUSE}'); run(COPY.replace('stage', 'v'))",
+        PASSED,
+    ),
+    "joining view": ("run(JOIN); put('events', 1)", STALE),
+    "sequential joining view": ("run(JOIN); put('events', 1, **FRESH)", PASSED),
+    "total rows": ("int(run(TOTAL)) and run(COPY, **FRESH)", STALE),
+    "describe": ("run(ADD); 'Int8' in run('DESCRIBE events') and put('stage', 3)", ("lost", "stale-schema")),
     "move": ("run(MOVE)", STALE),
     "sequential move": ("run(MOVE, **FRESH)", PASSED),
     "truncate": ("run('TRUNCATE stage'); put('stage', 3); run(COPY, **FRESH)", PASSED),
@@ -40,7 +59,7 @@ LAG = {
     ),
     "subquery": ("put('events', 1, 3); run(DELETE.format(''), **FRESH)", ("duplicated", "stale-subquery")),
     "sequential subquery": (
-        "put('events', 1, 3); run(DELETE.format('SETTINGS select_sequential_consistency = 1'))",
+        "put('events', 1, 3); run(DELETE.format(CLAUSE))",
         PASSED,
     ),
     "new column": ("run(ADD); run(ROW)", ("lost", "stale-schema")),

@@ -42,15 +42,13 @@ class Faults(Firing):
         if self._replicas.connections:
             self._replicas.connections.spreads = self._conditions.fails_over
 
-    def _preference(self, server: str) -> tuple[bool, int, int]:
-        """A new connection leaves the last statement's server for the one where the next read is stalest."""
-        if not self._history.statements:
-            return server == self._replicas.names[0], 0, 0
-        last = self._history.statements[-1]
-        done = (last.usual_number or last.number) - bool(last.error)
-        read = next(filter(None, self._conditions.usual_reads[done:]), ())
-        missing = self._lag.missing_on(server)
-        return server != last.replica, sum(missing.get(name, 0) for name in read), sum(missing.values())
+    def _preference(self, server: str) -> tuple[int, ...]:
+        """A new connection leaves the last statement's server for the one that lacks the most writes."""
+        last = self._history.statements[-1] if self._history.statements else None
+        if self._conditions.isolated or last is None:
+            following = (last.usual_number or last.number) + 1 if last else 1
+            return (server == self._replicas.names[-1 if following == self._conditions.isolated else 0],)
+        return server != last.replica, self._lag.missing_on(server)
 
     async def _fail_over(self, statement: Statement) -> None:
         if not self._replicas.connections:

@@ -121,10 +121,9 @@ class Lag:
         tables = (table for name in self._replicas.names for table in self._replicated((name, copy[1])))
         return any(part.name.contains(entry.new_part) for table in tables for part in table.store.parts())
 
-    def missing_on(self, server: str) -> dict[str, int]:
-        """Return how many writes each table lacks there."""
-        tables = self._replicas.host(server).server.stored_tables()
-        return {table.full_name: len(self._missing.get((server, identity(table)), ())) for table in tables}
+    def missing_on(self, server: str) -> int:
+        """Return how many writes the server lacks."""
+        return sum(len(writes) for copy, writes in self._missing.items() if copy[0] == server)
 
     async def hold_mutations(self, table: str) -> None:
         """Return when the table's mutations may enter its log. Until then, SYNC REPLICA does not wait for them."""
@@ -198,7 +197,7 @@ class Lag:
         ]
 
     def check_columns(self, statement: Statement, copy: Copy, name: str) -> None:
-        """Mark an insert into a copy that has not executed an ALTER."""
+        """Mark a statement that uses the columns of a copy that has not executed an ALTER."""
         missing = self._missing.get(copy, ())
         if alters := [each for each in missing if any(isinstance(one, AlterTable) for one in each.commands)]:
             statement.stale.setdefault(name, alters)

@@ -350,7 +350,9 @@ class RecordingServer(Server):
         await self._trial.distribute(statement, queued["path"], list(queued["hosts"].values()))
         return [queued]
 
-    async def scan(self, database: str, table: str, *arguments: Any, **options: Any) -> pa.Table:
+    async def scan(
+        self, database: str, table: str, columns: list[str] | None = None, *arguments: Any, **options: Any
+    ) -> pa.Table:
         if (statement := current_statement()) and database == "system":
-            await self._trial.inspecting(statement, self._config.name, table)
-        return await super().scan(database, table, *arguments, **options)
+            await self._trial.inspecting(statement, self._config.name, table, columns or ())
+        return await super().scan(database, table, columns, *arguments, **options)

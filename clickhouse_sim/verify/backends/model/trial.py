@@ -37,11 +37,13 @@ from replica.api.commands import (
     Command,
     DeduplicateInsert,
     DeduplicateInsertSelect,
+    DescribeTable,
     FlushDistributed,
     InsertOptions,
     Mutate,
     Question,
     ReloadDictionaries,
+    ShowCreateTable,
     SwitchDistributedSends,
     SyncDatabaseReplica,
     SyncReplica,
@@ -77,6 +79,7 @@ class Trial:
         self.placement = Placement(conditions.usual_keys)
         self._last_points: dict[tuple[Attempt, str], Point] = {}  # on each server
         self._commits: Counter[str] = Counter()  # by ZooKeeper path
+        self._connections: dict[object, int] = {}  # the first statement of each
         self._watches: dict[Statement, asyncio.Task[None]] = {}
 
     async def start(self, replicas: ReplicaSet) -> None:
@@ -115,6 +118,8 @@ class Trial:
     async def received(self, replica: str, sql: str) -> Statement:
         statement = self.history.add(replica, sql)
         self.history.add_step(statement, PROGRAM, replica, statement.text)
+        if (balancer := self._replicas.connections) and balancer.latest:
+            statement.connection = self._connections.setdefault(balancer.latest, statement.number)
         if self.conditions.routing == "round-robin":
             move_on(self._replicas, self.conditions.routing)
         self.faults.received(statement)
@@ -166,6 +171,11 @@ class Trial:
         await self._replicas.heal()
 
     async def executing(self, statement: Statement, server: str, command: Command) -> None:
+        if isinstance(command, DescribeTable | ShowCreateTable) and statement.is_read:
+            with suppress(ClickHouseError):  # only a table with parts has a queue
+                described = self._replicas.host(server).server.table(command.database, command.table).state
+                statement.reads_catalog = True
+                self.lag.check_columns(statement, (server, identity(described)), described.full_name)
         if isinstance(command, Question):
             return
         statement.last_command = command
@@ -207,14 +217,20 @@ class Trial:
         if earlier := [each for each in writers if each is not statement]:
             statement.stale[table] = statement.unsent[table] = earlier
 
-    async def inspecting(self, statement: Statement, server: str, system_table: str) -> None:
+    async def inspecting(
+        self, statement: Statement, server: str, system_table: str, columns: Sequence[str] = ()
+    ) -> None:
         statement.inspects |= {system_table} & REPLICATION_TABLES
+        counts_rows = system_table == "parts" or (system_table == "tables" and "total_rows" in columns)
+        statement.reads_catalog |= counts_rows or system_table == "columns"
         if not self.lag.is_visible:
             await self.lag.catch_up([server])
-        elif system_table == "parts":
-            statement.lists_parts = True
-            for table in self._replicas.host(server).server.stored_tables():
+            return
+        for table in self._replicas.host(server).server.stored_tables():
+            if counts_rows:
                 await self.lag.reading(statement, (server, identity(table)), table.full_name)
+            elif system_table == "columns":
+                self.lag.check_columns(statement, (server, identity(table)), table.full_name)
 
     async def awaiting(self, statement: Statement, awaited: Copy) -> None:
         """`awaited` has the path of a replica in place of that of its table."""
