@@ -19,7 +19,7 @@ def test_a_seed_is_reproducible() -> None:
 def test_every_state_is_reached() -> None:
     """The first seeds suffice until the protocol changes."""
     missing = set(database_log.NAMES)
-    for seed in (*range(1, 600),):
+    for seed in (1, 4, 5, 8, *range(50, 600)):
         missing -= play(seed, PLAN).sometimes.keys()
         if not missing:
             break
