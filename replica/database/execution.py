@@ -24,6 +24,7 @@ from replica.keeper.session import ServerSession
 from replica.runtime.cancellation import to_the_end
 
 _LOCK_SECONDS = 60.0
+_ENFORCED = "database_replicated_enforce_synchronous_settings"
 
 
 class LocalDatabase(Protocol):
@@ -68,6 +69,7 @@ class Execution:
     has_changed: bool = False
     is_recovery: bool = False
     _holds_lock: bool = False
+    _stays_active: bool = False
     _digest: int | None = None
 
     @property
@@ -88,9 +90,11 @@ class Execution:
                     await transaction.commit({})
             if self._digest is not None and self._digest != (digest := digest_of(self.local.tables())):
                 await self.session.multi_checked([Set(self.znodes.digest, b"%d" % digest)])
+            if self._stays_active:
+                await remove_if_present(self.session, self.task.active_on(self.znodes.name))
         except BaseException:
             self.is_in_doubt = transaction.is_sent
-            if not transaction.is_committed and self.session.alive:
+            if (self._stays_active or not transaction.is_committed) and self.session.alive:
                 await to_the_end(self._withdraw())
             raise
 
@@ -129,7 +133,10 @@ class Execution:
     async def _operations(self, changes: Changes) -> list[Operation]:
         task, znodes = self.task, self.znodes
         name, number = znodes.name.encode(), b"%d" % task.number
-        operations: list[Operation] = [Delete(task.active_on(znodes.name))]
+        # A client that has its response must find the change on this replica, so it also waits for `active` to go.
+        is_enforced = self.entry.settings.get(_ENFORCED, "0") not in ("0", "false")
+        self._stays_active = not self.is_initial and (is_enforced or (bool(changes) and not self._holds_lock))
+        operations: list[Operation] = [] if self._stays_active else [Delete(task.active_on(znodes.name))]
         if not self.is_recovery:
             finished = Create(task.finished_on(znodes.name), ExecutionStatus().to_bytes())
             operations += [Set(znodes.log_ptr, number), finished]

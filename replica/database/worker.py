@@ -118,9 +118,9 @@ class DatabaseWorker:
         """SYSTEM SYNC DATABASE REPLICA. Raises TimeoutExceeded."""
         with suppress(TimeoutError):
             async with asyncio.timeout(seconds):
-                end = await self._max_log_ptr()
-                await self.wait_past(end)
-                while strict and self.position < (end := await self._max_log_ptr()):
+                allowed_lag = self.settings.max_replication_lag_to_enqueue if strict else 0
+                await self.wait_past(await self._max_log_ptr() - allowed_lag)
+                while strict and self.position < (end := await self._max_log_ptr() - allowed_lag):
                     await self.wait_past(end)
                 return
         reason = f" Its last error: {self.error.message}." if self.error else ""

@@ -122,6 +122,10 @@ class DdlQueue:
                 await create_status_znodes(session, task)
                 finished = await session.children(task.finished, changed)
             waiting = {each for each in hosts if task.znode_of(each) not in finished}
+            if command.log:  # a replica of a database commits first, and is active until it has stored the change
+                executing = await session.children(task.active, stored := Watch())
+                if storing := set(hosts).intersection(executing) - waiting:
+                    waiting, changed = waiting | storing, stored
             offline = await _offline(session, task, hosts) if waiting and command.only_active else set()
             if waiting <= offline or loop.time() >= deadline:
                 break
@@ -132,6 +136,8 @@ class DdlQueue:
         for name, host, active, done in zip(command.hosts, hosts, found, found[len(hosts) :], strict=False):
             status = ExecutionStatus.from_bytes(done[0]) if done else None
             state = "finished" if done else "active" if active else "offline" if host in offline else "waiting"
+            if command.log and done and host in waiting:
+                state = "offline" if host in offline else "active"
             rows.append(
                 {"host": name, "state": state, "code": status and status.code, "message": status and status.message}
             )

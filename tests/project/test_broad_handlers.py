@@ -33,6 +33,7 @@ REVIEWED: dict[str, list[tuple[str, str]]] = {
         ("_outcome_of", "reports everything but ClickHouseError to the loop"),
         ("_heard", "marks the ClickHouseError from _outcome_of"),
     ],
+    "replica/database/worker.py": [("run", "_report reports everything but known errors to the loop")],
     "replica/ddl_queue/worker.py": [
         ("_executed", "_status_of reports everything but known errors to the loop"),
         ("_outcome", "as in _executed"),

@@ -40,7 +40,7 @@ class ReplicateDdl:
 
 @dataclass(frozen=True, slots=True)
 class SyncDatabaseReplica:
-    """Wait for the entries that are committed now or, if `strict`, until none is left. See `SyncReplica`."""
+    """Wait for the entries that are committed now or, if `strict`, until the replica is recent enough for DDL."""
 
     database: str
     strict: bool = False

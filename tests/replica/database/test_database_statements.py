@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from tests.support.cluster import let_run
-from tests.support.farm_database import NO_WAIT, ROOT, Farm, differs, hives
+from tests.support.farm_database import NO_WAIT, ROOT, Farm, hives
 
 UUID = "0b5e55ed-0000-4000-8000-00000000bee5"
 EXPLICIT_PATH = hives("ReplicatedMergeTree('/bees/{shard}', '{replica}')", "t")
@@ -103,17 +103,12 @@ async def test_a_refused_statement_commits_nothing(cluster):
     assert (await farm.agreed("SHOW TABLES"), await farm.columns()) == (["hives"], ["hive", "kilos"])
 
 
-@differs("CLONE AS is NOT_IMPLEMENTED in every database")
-async def test_clone_as_is_disabled(cluster):
-    farm = await Farm.start(cluster, 1)
-    assert await farm.error(f"{hives()}; CREATE TABLE t CLONE AS hives") == "SUPPORT_IS_DISABLED"
-
-
 async def test_the_model_refuses_what_it_does_not_replicate(cluster):
     farm = await Farm.start(cluster, 1)
     await farm(f"{hives()}; CREATE TABLE boxes ENGINE = Alias(farm, hives)")
     for sql in (
         "DROP TABLE IF EMPTY hives",
+        "CREATE TABLE t CLONE AS hives",
         "ALTER TABLE boxes ADD COLUMN a Int8",
         "CREATE MATERIALIZED VIEW v REFRESH EVERY 1 DAY TO hives AS SELECT 1 AS hive",
         "CREATE DATABASE other ENGINE = Replicated('second:/other')",
@@ -268,7 +263,6 @@ async def test_a_power_loss_neither_repeats_entries_nor_causes_recovery(cluster,
     assert "is lost" not in caplog.text
 
 
-@differs("the table starts in a task group that is shutting down, which raises RuntimeError")
 async def test_a_follower_shuts_down_while_it_creates_a_table(cluster):
     farm = await Farm.start(cluster)
     for number in range(8):
@@ -276,3 +270,10 @@ async def test_a_follower_shuts_down_while_it_creates_a_table(cluster):
         await let_run(number * 0.005)
         await farm.restart("r2")
         await farm.sync()
+
+
+async def test_a_replica_is_reported_only_once_it_can_use_the_table(cluster):
+    farm = await Farm.start(cluster)
+    for number in range(4):
+        await farm(hives(name=f"field{number}"))
+        assert not cluster.server("r2").replicated_table("farm", f"field{number}").state.is_readonly

@@ -300,7 +300,6 @@ async def test_sync_waits_for_a_backlog(cluster):
         assert await farm.znode(f"replicas/01|{name}/log_ptr") == await farm.znode("max_log_ptr")
 
 
-@differs("database_replicated_enforce_synchronous_settings is ignored")
 async def test_enforced_settings_wait_for_the_mutation_of_another_shard(cluster):
     """force_synchronous_settings"""
     farm = await Farm.start(cluster, 1, shards=2)
@@ -438,7 +437,6 @@ async def test_sync_times_out_on_a_small_lag(cluster):
             )
 
 
-@differs("STRICT waits for the whole log")
 async def test_strict_sync_accepts_a_small_lag(cluster):
     """sync_database_replica_strict"""
     farm = await Farm.start(cluster)
