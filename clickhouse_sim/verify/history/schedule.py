@@ -99,7 +99,7 @@ class Conditions:
     With `kills_requests`, the program is about to kill it, so it does not wait for its change.
     With `mutated_part`, a mutation that nothing waits for changes only that part, or all others if it is negative.
     With `initiator_executes`, the program's server executes a change with ON CLUSTER also under the fault `lag`.
-    On Cloud, the connection that begins with the statement `isolated` gets a server that no other one uses.
+    On Cloud, the connection that begins after statements of the shapes `isolated` gets a server of its own.
     See `History` for `vocabulary` and `only_created`, and `Placement` for `usual_keys`.
     """
 
@@ -122,7 +122,7 @@ class Conditions:
     only_created: Set[str] = frozenset()
     usual_keys: Set[int] = frozenset()
     preloaded: Set[str] = frozenset()
-    isolated: int = 0
+    isolated: tuple[str, ...] | None = None
 
     @property
     def fails_over(self) -> bool:

@@ -282,13 +282,24 @@ class History:
             yield each, counts[each.shape]
 
     def reading_connections(self) -> list[int]:
-        """Return the first and the last connection that sent each shape of a read, after an earlier write."""
-        connections: dict[str, list[int]] = {}
-        first_write = next((statement.number for statement in self.statements if not statement.is_read), 0)
-        for statement in self.statements[first_write:]:
-            if statement.connection and (statement.reads or statement.local_reads or statement.reads_catalog):
-                connections.setdefault(statement.shape, []).append(statement.connection)
-        return sorted({number for numbers in connections.values() for number in (numbers[0], numbers[-1])})
+        """Return the connections whose reads follow a write: the first and the last of those that are alike.
+
+        Two reads are alike if they have the same shape and setting, after the same shapes on their own connections.
+        """
+        alike: dict[object, list[int]] = {}
+        sent: dict[int, frozenset[str]] = {}
+        has_written = False
+        for statement in self.statements:
+            earlier = sent.get(statement.connection, frozenset())
+            if (
+                has_written
+                and statement.connection
+                and (statement.reads or statement.local_reads or statement.reads_catalog)
+            ):
+                alike.setdefault((statement.shape, statement.is_sequential, earlier), []).append(statement.connection)
+            sent[statement.connection] = earlier | {statement.shape}
+            has_written |= not statement.is_read
+        return sorted({number for numbers in alike.values() for number in (numbers[0], numbers[-1])})
 
     def only_created(self) -> set[str]:
         """Return the tables and views that no statement needs by name, such as a materialized view and its target."""

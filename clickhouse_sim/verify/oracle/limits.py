@@ -137,6 +137,7 @@ def _deployment(options: Options) -> Iterator[str]:
     yield "ClickHouse Cloud behaves as documented; its own storage engine did not run (docs/reference/deployments.md)"
     if options.routing.startswith("failover"):
         yield "a connection or HTTP session stays on its server until an error (--routing round-robin moves it)"
+        yield "of the connections that send the same shapes, the first and last stand for all as the only stale one"
     yield "DDL waits for every server that takes connections, unless it times out or the settings say otherwise"
 
 

@@ -112,7 +112,8 @@ class Experiment:
         if len({statement.connection for statement in history.statements}) > 1:
             for connection in history.reading_connections():
                 if worst[1].verdict.exit_code != 1:
-                    worst = max(worst, self._with_lag(replace(conditions, isolated=connection)), key=_rank)
+                    before = tuple(statement.shape for statement in history.statements[: connection - 1])
+                    worst = max(worst, self._with_lag(replace(conditions, isolated=before)), key=_rank)
         return worst
 
     def _with_lag(self, conditions: Conditions) -> Outcome:

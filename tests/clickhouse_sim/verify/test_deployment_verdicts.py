@@ -39,6 +39,16 @@ LAG = {
         "for name in 'abcd': run('SELECT 1', session_id=name)\nrun(SYNC, session_id='a'); run(COPY, session_id='d')",
         STALE,
     ),
+    "pool with the writer": (
+        "for name in 'abcd': run('SELECT 1', session_id=name)\n"
+        "run(SYNC.replace('stage', 'ON CLUSTER default stage'))\n"
+        "put('stage', 3, session_id='a'); run(COPY, session_id='d')",
+        STALE,
+    ),
+    "one unsafe batch": (
+        "run(COPY, **FRESH); put('stage', 3); run(SYNC); run(SYNC); run(COPY); put('stage', 4); run(COPY, **FRESH)",
+        STALE,
+    ),
     "setting of another subquery": ("run(COPY.replace('ORDER', f'WHERE (SELECT 1 {CLAUSE}) ORDER'))", STALE),
     "setting of its subquery": ("run(COPY.replace('stage', f'(SELECT * FROM stage {CLAUSE})'))", PASSED),
     "setting of a view": (

@@ -44,11 +44,11 @@ class Faults(Firing):
 
     def _preference(self, server: str) -> tuple[int, ...]:
         """A new connection leaves the last statement's server for the one that lacks the most writes."""
-        last = self._history.statements[-1] if self._history.statements else None
-        if self._conditions.isolated or last is None:
-            following = (last.usual_number or last.number) + 1 if last else 1
-            return (server == self._replicas.names[-1 if following == self._conditions.isolated else 0],)
-        return server != last.replica, self._lag.missing_on(server)
+        statements, before = self._history.statements, self._conditions.isolated
+        if before is None and statements:
+            return server != statements[-1].replica, self._lag.missing_on(server)
+        is_isolated = before is not None and _has_reached(statements, before)
+        return (server == self._replicas.names[-1 if is_isolated else 0],)
 
     async def _fail_over(self, statement: Statement) -> None:
         if not self._replicas.connections:
@@ -91,6 +91,14 @@ class Faults(Firing):
 
     async def _tables(self, server: str) -> Sequence[Mapping[str, str]]:
         return await self._replicas.tables(self._replicas.host(server))
+
+
+def _has_reached(statements: Sequence[Statement], shapes: Sequence[str]) -> bool:
+    """Return True if the run is where the one without faults was after these shapes. It may have polled more."""
+    if not all(statement.shape == shape for statement, shape in zip(statements, shapes, strict=False)):
+        return statements[-1].usual_number == len(shapes)
+    extra = statements[len(shapes) :]
+    return len(statements) >= len(shapes) and all(poll.inspects and poll.shape in shapes[-1:] for poll in extra)
 
 
 def _reports_timeout(context: Context) -> bool:
