@@ -66,7 +66,7 @@ def database_path(path: str) -> str:
     """Return the path with a leading slash and without a trailing one. Raises ClickHouseError."""
     if re.match(r"[^/]+:/", path):
         raise NotImplementedInModel("Auxiliary ZooKeepers are not supported: remove the name from the path")
-    return checked_table_path("/" + path.removeprefix("/").removesuffix("/"))
+    return checked_table_path("/" + path.removeprefix("/").removesuffix("/"), "database")
 
 
 def database_engine(database: CreateDatabase) -> str:

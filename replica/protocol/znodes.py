@@ -17,13 +17,13 @@ _RESERVED = ("zookeeper", "keeper")
 _REPLICA_NAME = re.compile(r"[^/\x00-\x1f\x7f-\x9f]+")
 
 
-def checked_table_path(path: str) -> str:
+def checked_table_path(path: str, kind: str = "table") -> str:
     """The path if it can be a table's root. Raises BadArguments."""
     if not _PATH.fullmatch(path) or any(step in (".", "..") for step in path.split("/")):
-        raise BadArguments(f"{path!r} is not a valid table path: use the form /like/this")
+        raise BadArguments(f"{path!r} is not a valid {kind} path: use the form /like/this")
     if path.split("/")[1] in _RESERVED:
         raise BadArguments(
-            f"{path!r} is not a valid table path: /{path.split('/')[1]} is reserved by the coordinator"
+            f"{path!r} is not a valid {kind} path: /{path.split('/')[1]} is reserved by the coordinator"
         )
     return path
 

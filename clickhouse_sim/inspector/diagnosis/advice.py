@@ -13,6 +13,7 @@ A kind has these keys, all optional:
 `Sql` not at all, and anything else as a string. `{name:sql}` does the same elsewhere. A step that uses a list is
 repeated for each element. If a value is missing, None or "", the text shows <name> and there are no steps.
 {database} and {table_name} follow from {table}, and {partition} from {part}.
+With the value `replicates_ddl`, a remedy that drops or detaches a table is left out: it would act on every server.
 """
 
 from __future__ import annotations
@@ -29,6 +30,7 @@ from typing import Any, NamedTuple
 from clickhouse_sim.inspector.diagnosis.remedy_values import TABLE_VALUES
 from clickhouse_sim.inspector.diagnosis.steps import Action, Alternative, Step
 from clickhouse_sim.inspector.diagnosis.wording import listed
+from clickhouse_sim.inspector.model.database_servers import may_replicate_ddl
 from clickhouse_sim.inspector.model.table import Table
 from clickhouse_sim.inspector.sources.discovery import TableName, sql_name
 from replica.api import commands
@@ -53,6 +55,12 @@ _WHY_STARTS = (
 )
 _RISK_OF_STARTS = "Each of the other actions may also have been stopped on purpose."
 _RISK_OF_MERGES = "Once merges run, TTL and pending mutations can delete rows."
+_REMOVES_TABLE = ("DROP TABLE", "DETACH TABLE")
+_REPLICATED_DDL = (*_REMOVES_TABLE, "ATTACH TABLE", "ALTER TABLE {table} MODIFY")
+_RISK_OF_DDL = (
+    "In a Replicated database, DDL acts on every server, so do not drop or detach the table to repair one. After "
+    "ATTACH, a replica that lacks the detached table stalls until it recovers."
+)
 _UNKNOWN = {
     "other": "another replica",
     "others": "the other replicas",
@@ -105,6 +113,7 @@ def table_advice(kind: str, table: Table, replica: str, *cases: Values, starts: 
         "table": names.get(replica, table.table_name),
         "path": table.path,
         "replica": replica,
+        "replicates_ddl": may_replicate_ddl(table.snapshot, (names.get(replica) or table.table_name or ("",))[0]),
     }
     common |= {name: TABLE_VALUES[name](table, replica) for name in _names_in(kind) if name in TABLE_VALUES}
     return _advice(kind, [{**common, **case} for case in cases or [{}]], names, starts)
@@ -119,6 +128,8 @@ def _names_in(kind: str) -> frozenset[str]:
 
 def _advice(kind: str, cases: Sequence[Values], names: Mapping[str, TableName], starts: Starts = ()) -> Advice:
     def fitting(remedy: Mapping[str, Any]) -> list[Values]:
+        if cases[0].get("replicates_ddl") and _has_statement(remedy, _REMOVES_TABLE):
+            return []
         return [case for case in cases if all(case.get(name) not in (None, "") for name in remedy.get("needs", ()))]
 
     keys, prose = KINDS[kind], _Filler(cases[0]).fill
@@ -138,11 +149,18 @@ def _advice(kind: str, cases: Sequence[Values], names: Mapping[str, TableName], 
             alternatives.append(Alternative(condition, other_steps))
     remedy = " ".join(filter(None, sentences)).removesuffix(";")
     risk = prose(keys.get("risk", "None." if remedy else ""))
+    remedies = (keys, *keys.get("alternatives", ()))
+    if cases[0].get("replicates_ddl") and any(_has_statement(option, _REPLICATED_DDL) for option in remedies):
+        risk = f"{risk} {_RISK_OF_DDL}" if "risk" in keys else _RISK_OF_DDL
     if starts:
         risk += f" {_RISK_OF_STARTS}"
     if any(action == commands.Action.MERGES for _, action in starts):
         risk += f" {_RISK_OF_MERGES}"
     return Advice(keys.get("setting", ""), remedy, risk, steps, tuple(alternatives))
+
+
+def _has_statement(remedy: Mapping[str, Any], beginnings: tuple[str, ...]) -> bool:
+    return any(step.get("value", "").startswith(beginnings) for step in remedy.get("steps", ()))
 
 
 def _plan(

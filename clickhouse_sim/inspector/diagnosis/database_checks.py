@@ -15,6 +15,7 @@ from clickhouse_sim.inspector.diagnosis.findings import Severity
 from clickhouse_sim.inspector.diagnosis.wording import duration, listed
 from clickhouse_sim.inspector.model.database_servers import DatabaseServer, may_have_rows
 from clickhouse_sim.inspector.model.ddl import Database, DatabaseReplica, Task
+from clickhouse_sim.inspector.sources.discovery import sql_name
 from clickhouse_sim.inspector.sources.snapshot import Snapshot
 from clickhouse_sim.inspector.sources.system_tables import SET_ASIDE
 from replica.protocol.quoting import abbreviated
@@ -50,6 +51,7 @@ def database_problems(database: Database, snapshot: Snapshot, stuck_after: float
             else:
                 yield problem(Severity.UNKNOWN, "database-replica-not-found", replica, evidence)
         yield from _set_aside(database, server)
+        yield from _failing_mutations(database, replica, server)
     if snapshot.time - database.moved >= stuck_after:
         yield from _different_shards(database)
     for task in database.tasks:
@@ -76,12 +78,25 @@ def _different_shards(database: Database) -> Iterator[Problem]:
             yield Problem(Severity.WARNING, "database-shards-differ", database.path, "", evidence)
 
 
+def _failing_mutations(database: Database, replica: DatabaseReplica, server: DatabaseServer) -> Iterator[Problem]:
+    """An entry is finished once its mutation is recorded. On a non-replicated table, no znode shows the rest."""
+    replicated = {row["table"] for row in server.rows("replicas")}
+    for row in server.rows("mutations"):
+        if row["latest_fail_reason"] and not row["is_done"] and row["table"] not in replicated:
+            evidence = (
+                f"{row['mutation_id']} of the non-replicated table {sql_name((server.database, row['table']))} fails "
+                f"on {replica.host}: {abbreviated(row['latest_fail_reason'], 400).rstrip('.')}."
+            )
+            kind, values = "database-mutation-failing", {"host": replica.host}
+            yield Problem(Severity.ERROR, kind, database.path, replica.name, evidence, (), values, replica.names)
+
+
 def _set_aside(database: Database, server: DatabaseServer) -> Iterator[Problem]:
     """A replicated table is set aside only if it was dropped, detached or replaced, so no table misses its rows."""
     for suffix, severity in zip(SET_ASIDE, (Severity.WARNING, Severity.INFO), strict=True):
-        if names := [
-            f"{row['database']}.{row['name']}" for row in server.rows("tables", suffix) if may_have_rows(row)
-        ]:
+        tables = {row["name"] for row in server.rows("tables", suffix) if may_have_rows(row)}
+        tables |= {row["table"] for row in server.rows("detached_parts", suffix)}
+        if names := [sql_name((server.database + suffix, table)) for table in sorted(tables)]:
             evidence = f"The recovery of {server.replica} moved rows out of {server.database}, to {listed(names)}."
             yield Problem(severity, "database-tables-set-aside", database.path, server.replica, evidence)
 

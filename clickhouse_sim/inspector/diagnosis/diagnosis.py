@@ -23,6 +23,7 @@ from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity
 from clickhouse_sim.inspector.diagnosis.waits import Waits
 from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.model.absence import explain_absences
+from clickhouse_sim.inspector.model.database_servers import may_replicate_ddl
 from clickhouse_sim.inspector.model.ddl import decode_databases, decode_queues
 from clickhouse_sim.inspector.model.decoding import decode_tables
 from clickhouse_sim.inspector.model.servers import selected_states
@@ -165,7 +166,8 @@ def unregistered(snapshot: Snapshot, tables: list[Table]) -> Iterator[Finding]:
         else:
             severity, kind = Severity.UNKNOWN, "replica-not-found"
             evidence = f"{state.server} has the table {'.'.join(name)}, but {absent}."
-        yield Finding(severity, kind, ".".join(name), path, replica, evidence, *advice(kind, name, path, replica))
+        remedy = advice(kind, name, path, replica, replicates_ddl=may_replicate_ddl(snapshot, name[0]))
+        yield Finding(severity, kind, ".".join(name), path, replica, evidence, *remedy)
 
 
 def source_findings(snapshot: Snapshot) -> Iterator[Finding]:

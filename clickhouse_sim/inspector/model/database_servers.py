@@ -10,7 +10,7 @@ from functools import cached_property
 from clickhouse_sim.inspector.model.entries import decode_part
 from clickhouse_sim.inspector.model.servers import server_states
 from clickhouse_sim.inspector.model.table import ServerState
-from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport
+from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport, Snapshot, Structure
 
 _WITHOUT_ROWS = ("View", "MaterializedView", "Dictionary", "Merge", "Null", "Alias", "Distributed")
 
@@ -79,6 +79,14 @@ class DatabaseServer:
             for state in server_states(self.report)
             if state.table_name[0] == self.database and state.parts is not None and not state.status["is_readonly"]
         }
+
+
+def may_replicate_ddl(snapshot: Snapshot, database: str) -> bool:
+    """Return whether a database may be Replicated. Only the servers know its engine."""
+    listed = [server.rows["database_replicas"] for server in snapshot.servers if "database_replicas" in server.rows]
+    if any(row["database"] == database for rows in listed for row in rows):
+        return True
+    return not listed and bool(snapshot.paths(Structure.DATABASE))
 
 
 def may_have_rows(table: Row) -> bool:

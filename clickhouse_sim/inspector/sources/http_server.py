@@ -100,8 +100,11 @@ class HttpServer:
         if "parts" in tables and _names(tables["replicas"]) - _names(self._rows(connection, "replicas")):
             del tables["parts"]
         if "detached_parts" in tables:
+            databases = database_names(tables.get("database_replicas", ()))
             replicated = {name[:2] for name in _names(tables["replicas"])}
-            tables["detached_parts"] = [row for row in tables["detached_parts"] if _name(row) in replicated]
+            tables["detached_parts"] = [
+                row for row in tables["detached_parts"] if _name(row) in replicated or row["database"] in databases
+            ]
         if readonly := {_name(row): row for row in tables["replicas"] if int(row["is_readonly"])}:
             self._add_reasons(connection, readonly)
         return tables

@@ -256,3 +256,41 @@ def test_a_healthy_database_is_clean_by_each_of_its_names(file):
     snapshot.servers[0].unread["database_replicas"] = "Not enough privileges"
     save(snapshot, file)
     assert chsim("check", "--snapshot", file).exit_code == 3
+
+
+def test_a_mutation_that_fails_on_one_server_is_reported():
+    def test(site):
+        site.fill(own_rows=True)
+        site.ddl("ALTER TABLE d.m DELETE WHERE throwIf(k = 7)")
+        site.expect("database-mutation-failing")
+        assert site.found()[0].replica == "01|r2"
+        site.sql("r2", "KILL MUTATION WHERE table = 'm'")
+        site.expect()
+
+    on_site(test)
+
+
+def test_no_remedy_detaches_a_table_on_every_server():
+    def test(site):
+        down(site)
+        site.sql("r1", "SYSTEM DROP REPLICA 'r2' FROM TABLE d.t")
+        site.start("r2")
+        return next(finding for finding in site.diagnosis().findings() if finding.kind == "znodes-missing")
+
+    finding = on_site(test)
+    assert "RESTORE REPLICA" in finding.remedy
+    assert "DETACH" not in finding.remedy
+    assert "acts on every server" in finding.risk
+
+
+def test_detached_parts_that_were_set_aside_are_reported():
+    def test(site):
+        site.fill("logs_to_keep = 1", own_rows=True)
+        site.sql("r2", "ALTER TABLE d.m DETACH PARTITION tuple()")
+        site.stop("r2")
+        site.ddl("RENAME TABLE d.m TO d.n; RENAME TABLE d.n TO d.o")
+        site.start("r2")
+        site.expect("database-tables-set-aside")
+        assert "d_broken_tables.m_" in site.found()[0].evidence
+
+    on_site(test)
