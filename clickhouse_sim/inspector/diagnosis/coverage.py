@@ -104,6 +104,12 @@ def unchecked(snapshot: Snapshot) -> list[str]:
     if others := sorted(waiting - selected):
         phrases.append(f"the send queues of {listed('.'.join(each) for each in others)}, which hold rows")
     replicated = {name for name, _ in _rows(snapshot, "replicas")}
+    defined = (row for server in snapshot.servers for row in server.rows.get("tables", ()))
+    if (
+        plain := {(row["database"], row["name"]) for row in defined if row["engine"].endswith("MergeTree")}
+        - replicated
+    ):
+        phrases.append(f"the parts of the non-replicated {listed(map('.'.join, sorted(plain)))}")
     if detached := sorted({name for name, _ in _rows(snapshot, "detached_tables")} - replicated):
         phrases.append(f"any send queues of the detached {listed('.'.join(each) for each in detached)}")
     if snapshot.scope:

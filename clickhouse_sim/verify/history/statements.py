@@ -37,6 +37,8 @@ NO_RESPONSE = "a closed connection"
 REPLICATION_TABLES = frozenset(("distribution_queue", "mutations", "replicas", "replication_queue"))
 """A program that reads one of these system tables twice is waiting for replication."""
 
+MOST_ISOLATED = 16  # connections, each of which costs a run
+
 _SQL_LENGTH = 400
 _WORD = re.compile(r"[^\W_]+")
 _LITERALS = re.compile(r"\?(?: , \?)+")
@@ -282,23 +284,25 @@ class History:
             yield each, counts[each.shape]
 
     def reading_connections(self) -> list[int]:
-        """Return the connections whose reads follow a write: the first and the last of those that are alike.
+        """Return the connections whose reads follow a write.
 
-        Two reads are alike if they have the same shape and setting, after the same shapes on their own connections.
+        Beyond `MOST_ISOLATED`, return only the first and the last of those that are alike: their reads have the same
+        shape and setting, and follow the same shapes on that connection, both in all and since the last write.
         """
         alike: dict[object, list[int]] = {}
-        sent: dict[int, frozenset[str]] = {}
-        has_written = False
+        sent: dict[int, dict[str, int]] = {}  # the last statement of each shape, by connection
+        last_write = 0
         for statement in self.statements:
-            earlier = sent.get(statement.connection, frozenset())
-            if (
-                has_written
-                and statement.connection
-                and (statement.reads or statement.local_reads or statement.reads_catalog)
-            ):
-                alike.setdefault((statement.shape, statement.is_sequential, earlier), []).append(statement.connection)
-            sent[statement.connection] = earlier | {statement.shape}
-            has_written |= not statement.is_read
+            earlier = sent.setdefault(statement.connection, {})
+            is_reading = statement.reads or statement.local_reads or statement.reads_catalog
+            if last_write and statement.connection and is_reading:
+                context = frozenset((shape, number >= last_write) for shape, number in earlier.items())
+                alike.setdefault((statement.shape, statement.is_sequential, context), []).append(statement.connection)
+            earlier[statement.shape] = statement.number
+            if not statement.is_read and statement.kind is not Kind.SYSTEM:
+                last_write = statement.number
+        if len(connections := set[int]().union(*alike.values())) <= MOST_ISOLATED:
+            return sorted(connections)
         return sorted({number for numbers in alike.values() for number in (numbers[0], numbers[-1])})
 
     def only_created(self) -> set[str]:

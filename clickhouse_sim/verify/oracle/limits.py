@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.schedule import MOST_FILE_CHANGES, MOST_MUTATED_PARTS
+from clickhouse_sim.verify.history.statements import MOST_ISOLATED
 from clickhouse_sim.verify.history.tables import Tables
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.oracle.clock_values import Clock, clock_partitions
@@ -137,7 +138,7 @@ def _deployment(options: Options) -> Iterator[str]:
     yield "ClickHouse Cloud behaves as documented; its own storage engine did not run (docs/reference/deployments.md)"
     if options.routing.startswith("failover"):
         yield "a connection or HTTP session stays on its server until an error (--routing round-robin moves it)"
-        yield "of the connections that send the same shapes, the first and last stand for all as the only stale one"
+        yield f"with over {MOST_ISOLATED} reading connections, the first and last that send the same stand for all"
     yield "DDL waits for every server that takes connections, unless it times out or the settings say otherwise"
 
 

@@ -45,6 +45,11 @@ LAG = {
         "put('stage', 3, session_id='a'); run(COPY, session_id='d')",
         STALE,
     ),
+    "one early sync": (
+        "run(SYNC, session_id='b'); put('stage', 3)\nfor name in 'acde': run(SYNC, session_id=name)\n"
+        "put('events', *(run('SELECT count() FROM stage', session_id=name) for name in 'abcde'))",
+        STALE,
+    ),
     "one unsafe batch": (
         "run(COPY, **FRESH); put('stage', 3); run(SYNC); run(SYNC); run(COPY); put('stage', 4); run(COPY, **FRESH)",
         STALE,
