@@ -319,7 +319,7 @@ class Cluster:
         shards: int | None,
         config: ConfigPaths,
         names: ConfiguredNames,
-        deployment: str | None,
+        deployment: str | None = None,
     ) -> Topology:
         """A cluster keeps its topology: with another, rows and znodes would belong to the wrong servers.
 

@@ -131,7 +131,7 @@ _BODY = "(a Int8) ENGINE = ReplicatedMergeTree('/t', 'r') ORDER BY a"
         ("CREATE TABLE t (n Nested(a Int8)) SETTINGS flatten_nested = 0", "NOT_IMPLEMENTED", "flatten_nested"),
         ("CREATE TABLE t (s String) ENGINE = Distributed(c, d, u, s)", "TYPE_MISMATCH", "Sharding key"),
         ("CREATE MATERIALIZED VIEW v REFRESH DEPENDS ON u TO t AS SELECT 1", "NOT_IMPLEMENTED", "REFRESH EVERY"),
-        ("CREATE DATABASE d ENGINE = Replicated('/d')", "UNKNOWN_DATABASE_ENGINE", "Replicated"),
+        ("CREATE DATABASE d ENGINE = SQLite('d.db')", "UNKNOWN_DATABASE_ENGINE", "SQLite"),
         ("ALTER TABLE t FREEZE", "NOT_IMPLEMENTED", "ALTER"),
         ("HELLO", "SYNTAX_ERROR", "HELLO"),
         ("SELECT 'open", "SYNTAX_ERROR", "never closed"),
