@@ -32,7 +32,7 @@ _member = click.argument("member", metavar="NAME", shell_complete=complete_membe
 
 _WHAT_NEXT = """Try next:
   chsim sql "CREATE TABLE t (id UInt64, name String)
-             ENGINE = ReplicatedMergeTree('/clickhouse/tables/{shard}/t', '{replica}') ORDER BY id"
+             ENGINE = ReplicatedMergeTree%s ORDER BY id"
   chsim sql "INSERT INTO t VALUES (1, 'one'), (2, 'two')"
   chsim sql "SELECT count() FROM t" --replica %s
   chsim kill %s; chsim start %s
@@ -151,7 +151,10 @@ def up(
         state = cluster.member(name)
         narrate(_client_addresses(name, state.http, state.native))
     peer = started.topology.shards[0].replicas[-1]
-    narrate(_WHAT_NEXT % (peer, last, last))
+    arguments = "('/clickhouse/tables/{shard}/t', '{replica}')"
+    if started.topology.configured.has_replicated_default:
+        arguments = ""  # a Replicated database refuses them
+    narrate(_WHAT_NEXT % (arguments, peer, last, last))
 
 
 def _layout_lines(settings: Settings) -> list[str]:

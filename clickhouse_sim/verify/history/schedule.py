@@ -100,6 +100,8 @@ class Conditions:
     With `mutated_part`, a mutation that nothing waits for changes only that part, or all others if it is negative.
     With `initiator_executes`, the program's server executes a change with ON CLUSTER also under the fault `lag`.
     On Cloud, the connection that begins after statements of the shapes `isolated` gets a server of its own.
+    With `isolates_later`, all later connections join it.
+    With `late_write`, replicas lack only the statement of that `Statement.write_number`.
     See `History` for `vocabulary` and `only_created`, and `Placement` for `usual_keys`.
     """
 
@@ -123,6 +125,8 @@ class Conditions:
     usual_keys: Set[int] = frozenset()
     preloaded: Set[str] = frozenset()
     isolated: tuple[str, ...] | None = None
+    isolates_later: bool = False
+    late_write: int = 0
 
     @property
     def fails_over(self) -> bool:

@@ -38,6 +38,7 @@ REPLICATION_TABLES = frozenset(("distribution_queue", "mutations", "replicas", "
 """A program that reads one of these system tables twice is waiting for replication."""
 
 MOST_ISOLATED = 16  # connections, each of which costs a run
+MOST_LATE_WRITES = 16  # likewise
 
 _SQL_LENGTH = 400
 _WORD = re.compile(r"[^\W_]+")
@@ -74,6 +75,7 @@ class Statement:
     ended: float | None = None
     kind: Kind = Kind.NONE  # until it is parsed
     usual_number: int = 0  # its number in the run without faults, if it is recognized
+    write_number: int = 0  # on the model, its number among the writes that a replica can lack
     overtakers: list[str] = field(default_factory=list)  # the other shapes that ended while it was late
     is_http: bool = False
     sends_status_early: bool = False  # it asked for progress in HTTP headers
@@ -304,6 +306,19 @@ class History:
         if len(connections := set[int]().union(*alike.values())) <= MOST_ISOLATED:
             return sorted(connections)
         return sorted({number for numbers in alike.values() for number in (numbers[0], numbers[-1])})
+
+    def late_writes(self) -> list[int]:
+        """Return the `write_number` of each write before the last stale read, if there are several.
+
+        Beyond `MOST_LATE_WRITES`, return only the first and the last of each shape.
+        """
+        last_read = max((read.number for read in self.statements if read.stale), default=1)
+        writes = [write for write in self.statements[: last_read - 1] if write.write_number]
+        if len(writes) > MOST_LATE_WRITES:
+            first = {write.shape: write for write in reversed(writes)}
+            last = {write.shape: write for write in writes}
+            writes = [*first.values(), *last.values()]
+        return sorted({write.write_number for write in writes}) if len(writes) > 1 else []
 
     def only_created(self) -> set[str]:
         """Return the tables and views that no statement needs by name, such as a materialized view and its target."""

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.schedule import MOST_FILE_CHANGES, MOST_MUTATED_PARTS
-from clickhouse_sim.verify.history.statements import MOST_ISOLATED
+from clickhouse_sim.verify.history.statements import MOST_ISOLATED, MOST_LATE_WRITES
 from clickhouse_sim.verify.history.tables import Tables
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.oracle.clock_values import Clock, clock_partitions
@@ -112,6 +112,9 @@ def assumptions(clean: Observation, options: Options, version: str) -> Iterator[
         else:
             yield f"a mutation seen half done is on a replicated table, with at most {MOST_MUTATED_PARTS} parts"
     reads = " ".join({statement.shape for statement in clean.history.statements if statement.reads})
+    if reads and any(len(shard.replicas) > 1 for shard in shards):
+        alone = "" if options.against else f", or, without other faults, one write (sampled above {MOST_LATE_WRITES})"
+        yield f"a stale replica lacks the latest writes of every table{alone}"
     if functions := sorted(set(_ORDER_DEPENDENT.findall(reads))):
         yield f"the order in which rows are read does not matter to {listed(functions)}"
     if not is_sequential(clean):

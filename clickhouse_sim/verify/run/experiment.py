@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field, replace
 
 from clickhouse_sim.verify.coverage import Verdict
@@ -92,9 +92,9 @@ class Experiment:
         The program continues on that server, which alone has the query id and the session, or on the next one. A late
         request is executed after its retry, or right after the last other statement before that.
         """
+        if all(cell.is_lag for cell in conditions.schedule):
+            return _worst(self._with_each_lag(conditions))
         seen, _ = worst = self._with_lag(conditions)
-        if seen.is_cloud and conditions.fails_over and all(cell.is_lag for cell in conditions.schedule):
-            return self._with_isolated_readers(worst, conditions)
         running = {hit.injection for hit in seen.hits if hit.injection.fault.outlasts_client}
         if worst[1].verdict.exit_code != 1 and conditions.fails_over and running.difference(seen.history.outwaited):
             conditions = replace(conditions, leaves_requests=True)
@@ -106,15 +106,33 @@ class Experiment:
                 worst = max(worst, self._with_lag(replace(conditions, ends_after=ends_after)), key=_rank)
         return worst
 
-    def _with_isolated_readers(self, worst: Outcome, conditions: Conditions) -> Outcome:
-        """Give one connection a server of its own. In a rotation, others may have brought its server up to date."""
+    def _with_each_lag(self, conditions: Conditions) -> Iterator[Outcome]:
+        """Yield the runs of the fault `lag`: all writes late in each placement, then each write alone."""
+        stalest: Observation | None = None
+        for seen, judgement in self._in_each_placement(conditions):
+            yield seen, judgement
+            stalest = max(stalest or seen, seen, key=_stale_reads)
+        assert stalest is not None
+        placement = stalest.conditions
+        conditions = replace(conditions, isolated=placement.isolated, isolates_later=placement.isolates_later)
+        for number in stalest.history.late_writes():
+            yield self._with_lag(replace(conditions, late_write=number))
+
+    def _in_each_placement(self, conditions: Conditions) -> Iterator[Outcome]:
+        """On Cloud, also give each reader a server that earlier connections have not brought up to date.
+
+        If it reads stale rows there, let later connections follow it: they may be what corrects its result.
+        """
+        yield self._with_lag(conditions)
         history = self.clean.history
-        if len({statement.connection for statement in history.statements}) > 1:
-            for connection in history.reading_connections():
-                if worst[1].verdict.exit_code != 1:
-                    before = tuple(statement.shape for statement in history.statements[: connection - 1])
-                    worst = max(worst, self._with_lag(replace(conditions, isolated=before)), key=_rank)
-        return worst
+        if not conditions.fails_over or len({statement.connection for statement in history.statements}) < 2:
+            return
+        for connection in history.reading_connections():
+            before = tuple(statement.shape for statement in history.statements[: connection - 1])
+            seen, judgement = self._with_lag(replace(conditions, isolated=before))
+            yield seen, judgement
+            if _stale_reads(seen) and any(later.connection > connection for later in seen.history.statements):
+                yield self._with_lag(replace(conditions, isolated=before, isolates_later=True))
 
     def _with_lag(self, conditions: Conditions) -> Outcome:
         """Try each degree of lag that can change the result. Lag can cause a failure, but it can also hide one."""
@@ -208,6 +226,20 @@ def _earlier_ends(seen: Observation) -> list[dict[Place, int]]:
     if first_round != last:
         return [last, first_round]
     return [last] if last else []
+
+
+def _worst(outcomes: Iterator[Outcome]) -> Outcome:
+    """Stop at the first failure."""
+    worst = next(outcomes)
+    while worst[1].verdict.exit_code != 1 and (outcome := next(outcomes, None)):
+        worst = max(worst, outcome, key=_rank)
+    return worst
+
+
+def _stale_reads(seen: Observation) -> int:
+    """Count the pairs of a shape and a write that it missed, so that a poll counts once."""
+    reads = seen.history.statements
+    return len({(read.shape, write) for read in reads for writes in read.stale.values() for write in writes})
 
 
 def _rank(outcome: Outcome) -> tuple[int, int, int]:

@@ -21,6 +21,9 @@ JOIN = "CREATE MATERIALIZED VIEW v ORDER BY id AS SELECT id FROM events JOIN sta
 TOTAL = "SELECT total_rows FROM system.tables WHERE name = 'stage'"
 ADD = "ALTER TABLE events ADD COLUMN n Int8"
 ROW = 'INSERT INTO events FORMAT JSONEachRow {{"id": 1, "n": 5}}'
+REST = 'INSERT INTO events SELECT * FROM stage WHERE id NOT IN (SELECT id FROM events)'
+def poll(condition, **settings):
+    while run(f'SELECT {{condition}} FROM stage', **settings) == '0': pass
 put('stage', 1, 2, insert_quorum=3)
 """
 LAG = {
@@ -35,6 +38,18 @@ LAG = {
     "parts after sync": ("run(SYNC, session_id='s'); run(PARTS, session_id='s') and run(COPY, **FRESH)", PASSED),
     "two syncs on other connections": ("run(SYNC); run(SYNC); run(COPY)", STALE),
     "poll": ("while run('SELECT count() FROM stage') == '0': pass\nrun(COPY)", STALE),
+    "stale check of a stale copy": (
+        "poll('count()'); run(COPY)\n"
+        "if run('SELECT count() FROM stage') != run('SELECT count() FROM events', **FRESH): run(REST, **FRESH)",
+        STALE,
+    ),
+    "only the target is stale": ("run(REST, **FRESH); run(REST)", ("duplicated", "stale-read")),
+    "poll for any row": ("put('stage', 3); poll('count()', session_id='s'); run(COPY, session_id='s')", STALE),
+    "poll for the last row": (
+        "put('stage', 3); poll('max(id) = 3', session_id='s'); run(COPY, session_id='s')",
+        STALE,
+    ),
+    "poll for all rows": ("put('stage', 3); poll('count() = 3', session_id='s'); run(COPY, session_id='s')", PASSED),
     "pool": (
         "for name in 'abcd': run('SELECT 1', session_id=name)\nrun(SYNC, session_id='a'); run(COPY, session_id='d')",
         STALE,

@@ -32,6 +32,7 @@ class Faults(Firing):
         super().__init__(options, conditions, history, replicas, places, listener)
         self._replicas = replicas
         self._lag = lag
+        self._is_isolating = False
         self.late: set[Statement] = set()  # those that the other servers execute later
         if replicas.connections:
             replicas.connections.spreads, replicas.connections.preference = False, self._preference
@@ -47,8 +48,9 @@ class Faults(Firing):
         statements, before = self._history.statements, self._conditions.isolated
         if before is None and statements:
             return server != statements[-1].replica, self._lag.missing_on(server)
-        is_isolated = before is not None and _has_reached(statements, before)
-        return (server == self._replicas.names[-1 if is_isolated else 0],)
+        if not (self._is_isolating and self._conditions.isolates_later):
+            self._is_isolating = before is not None and _has_reached(statements, before)
+        return (server == self._replicas.names[-1 if self._is_isolating else 0],)
 
     async def _fail_over(self, statement: Statement) -> None:
         if not self._replicas.connections:

@@ -33,7 +33,7 @@ _POLL_SECONDS = 0.002
 _DDL_SECONDS = 10.0
 _MOST_WRITES = 200  # a table that waits executes no merges, and must not reach parts_to_delay_insert
 _RANGE_TYPES = (EntryType.DROP_RANGE, EntryType.DROP_PART, EntryType.REPLACE_RANGE)
-_STOP_REPLICATION = (Action.FETCHES, Action.REPLICATION_QUEUES, Action.PULLING_REPLICATION_LOG)
+STOP_REPLICATION = (Action.FETCHES, Action.REPLICATION_QUEUES, Action.PULLING_REPLICATION_LOG)
 
 Copy = tuple[str, str]
 """A server, and the `identity` of a table."""
@@ -212,6 +212,7 @@ class Lag:
                 await self._catch_up(copy)
             self._missing[copy].append(statement)
         self._writers.add(statement)
+        statement.write_number = statement.write_number or len(self._writers)
 
     async def mutating_by_subquery(self, statement: Statement, table: str, sources: dict[str, str]) -> None:
         """Call before `writing`. `sources` are the identities of the tables that the subquery reads, by name.
@@ -385,7 +386,7 @@ async def _execute_pending(table: StoredTable, *, with_mutations: bool) -> None:
     names: list[str] = []
     stopped = table.blockers.is_stopped
     if isinstance(table, TableState):
-        while not any(map(stopped, _STOP_REPLICATION)):
+        while not any(map(stopped, STOP_REPLICATION)):
             with suppress(TableIsReadOnly, CoordinationError):  # until it has a new session
                 await table.puller().pull()
                 await load_mutations(table, table.writable_session())

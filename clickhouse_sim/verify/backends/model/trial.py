@@ -24,6 +24,7 @@ from clickhouse_sim.verify.backends.balancer import move_on
 from clickhouse_sim.verify.backends.model.effects import effects_of, tables_named
 from clickhouse_sim.verify.backends.model.firing import Faults
 from clickhouse_sim.verify.backends.model.lag import Copy, Lag, identity
+from clickhouse_sim.verify.backends.model.late_write import LateWrite
 from clickhouse_sim.verify.backends.model.placement import Placement
 from clickhouse_sim.verify.backends.model.results import Results
 from clickhouse_sim.verify.history.attempts import Attempt
@@ -87,7 +88,10 @@ class Trial:
         options = self._options
         if self.conditions.routing == "round-robin":
             replicas.connections = None
-        self.lag = Lag(replicas, self.conditions.staleness, options.outage_attempts, options.outage_seconds)
+        if self.conditions.late_write:
+            self.lag: Lag = LateWrite(replicas, self.conditions, options)
+        else:
+            self.lag = Lag(replicas, self.conditions.staleness, options.outage_attempts, options.outage_seconds)
         self.faults = Faults(options, self.conditions, self.history, replicas, self.lag, self._places, self._listener)
         if self._has_lag:
             self.lag.begin()
