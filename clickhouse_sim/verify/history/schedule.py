@@ -101,7 +101,7 @@ class Conditions:
     With `initiator_executes`, the program's server executes a change with ON CLUSTER also under the fault `lag`.
     On Cloud, the connection that begins after statements of the shapes `isolated` gets a server of its own.
     With `isolates_later`, all later connections join it.
-    With `late_write`, replicas lack only the statement of that `Statement.write_number`.
+    With `late_write`, replicas lack only that one of all `Statement.write_numbers`.
     See `History` for `vocabulary` and `only_created`, and `Placement` for `usual_keys`.
     """
 

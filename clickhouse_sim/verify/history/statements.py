@@ -75,7 +75,7 @@ class Statement:
     ended: float | None = None
     kind: Kind = Kind.NONE  # until it is parsed
     usual_number: int = 0  # its number in the run without faults, if it is recognized
-    write_number: int = 0  # on the model, its number among the writes that a replica can lack
+    write_numbers: dict[str, int] = field(default_factory=dict)  # on the model, one for each table that it changes
     overtakers: list[str] = field(default_factory=list)  # the other shapes that ended while it was late
     is_http: bool = False
     sends_status_early: bool = False  # it asked for progress in HTTP headers
@@ -308,17 +308,18 @@ class History:
         return sorted({number for numbers in alike.values() for number in (numbers[0], numbers[-1])})
 
     def late_writes(self) -> list[int]:
-        """Return the `write_number` of each write before the last stale read, if there are several.
+        """Return the `write_numbers` of the writes before the last stale read, if there are several.
 
         Beyond `MOST_LATE_WRITES`, return only the first and the last of each shape.
         """
         last_read = max((read.number for read in self.statements if read.stale), default=1)
-        writes = [write for write in self.statements[: last_read - 1] if write.write_number]
+        writes = [write for write in self.statements[: last_read - 1] if write.write_numbers]
         if len(writes) > MOST_LATE_WRITES:
             first = {write.shape: write for write in reversed(writes)}
             last = {write.shape: write for write in writes}
             writes = [*first.values(), *last.values()]
-        return sorted({write.write_number for write in writes}) if len(writes) > 1 else []
+        numbers = {number for write in writes for number in write.write_numbers.values()}
+        return sorted(numbers) if len(numbers) > 1 else []
 
     def only_created(self) -> set[str]:
         """Return the tables and views that no statement needs by name, such as a materialized view and its target."""

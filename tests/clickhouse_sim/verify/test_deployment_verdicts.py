@@ -49,6 +49,17 @@ LAG = {
         "put('stage', 3); poll('max(id) = 3', session_id='s'); run(COPY, session_id='s')",
         STALE,
     ),
+    "poll after concurrent inserts": (
+        "from concurrent.futures import ThreadPoolExecutor\nrun('SYSTEM SYNC REPLICA ON CLUSTER default stage')\n"
+        "list(ThreadPoolExecutor().map(lambda key: put('stage', key, async_insert=0), (3, 4, 5)))\n"
+        "poll('count() > 3', session_id='s'); run(COPY, session_id='s')",
+        STALE,
+    ),
+    "poll that overtakes a delete": (
+        "run('DELETE FROM stage WHERE id = 1'); put('stage', 3)\n"
+        "poll('countIf(id > 1) = 2', session_id='s'); run(COPY, session_id='s')",
+        ("duplicated", "stale-read"),
+    ),
     "poll for all rows": ("put('stage', 3); poll('count() = 3', session_id='s'); run(COPY, session_id='s')", PASSED),
     "pool": (
         "for name in 'abcd': run('SELECT 1', session_id=name)\nrun(SYNC, session_id='a'); run(COPY, session_id='d')",

@@ -12,6 +12,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
+from itertools import count
 
 from clickhouse_sim.testing.replica_set import ReplicaSet
 from clickhouse_sim.verify.backends.model.ddl_tasks import DdlTasks, log_of
@@ -70,6 +71,7 @@ class Lag:
         self._waiters: list[tuple[object, Copy | None]] = []  # None stands for all copies
         self._polls: dict[str, _Polls] = {}
         self._writers: set[Statement] = set()
+        self._write_numbers = count(1)
         self._changed = asyncio.Event()
 
     def begin(self) -> None:
@@ -212,7 +214,8 @@ class Lag:
                 await self._catch_up(copy)
             self._missing[copy].append(statement)
         self._writers.add(statement)
-        statement.write_number = statement.write_number or len(self._writers)
+        if table not in statement.write_numbers:
+            statement.write_numbers[table] = next(self._write_numbers)
 
     async def mutating_by_subquery(self, statement: Statement, table: str, sources: dict[str, str]) -> None:
         """Call before `writing`. `sources` are the identities of the tables that the subquery reads, by name.
