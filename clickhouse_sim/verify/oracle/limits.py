@@ -113,8 +113,11 @@ def assumptions(clean: Observation, options: Options, version: str) -> Iterator[
             yield f"a mutation seen half done is on a replicated table, with at most {MOST_MUTATED_PARTS} parts"
     reads = " ".join({statement.shape for statement in clean.history.statements if statement.reads})
     if reads and any(len(shard.replicas) > 1 for shard in shards):
-        alone = "" if options.against else f", or, without other faults, one write (sampled above {MOST_LATE_WRITES})"
-        yield f"a stale replica lacks the latest writes of every table{alone}"
+        if options.against:
+            yield "a stale replica lacks the latest writes of every table"
+        else:
+            yield "a stale replica lacks the latest writes of every table or, under the fault lag, one whole write"
+            yield f"only inserts overtake such a write; above {MOST_LATE_WRITES} writes, a sample stands for all"
     if functions := sorted(set(_ORDER_DEPENDENT.findall(reads))):
         yield f"the order in which rows are read does not matter to {listed(functions)}"
     if not is_sequential(clean):

@@ -107,16 +107,18 @@ class Experiment:
         return worst
 
     def _with_each_lag(self, conditions: Conditions) -> Iterator[Outcome]:
-        """Yield the runs of the fault `lag`: all writes late in each placement, then each write alone."""
-        stalest: Observation | None = None
+        """Yield the runs of the fault `lag`: all writes late in each placement, then each write alone.
+
+        Placements in which the same reads miss a write share its run.
+        """
+        partial: dict[object, Conditions] = {}
         for seen, judgement in self._in_each_placement(conditions):
             yield seen, judgement
-            stalest = max(stalest or seen, seen, key=_stale_reads)
-        assert stalest is not None
-        placement = stalest.conditions
-        conditions = replace(conditions, isolated=placement.isolated, isolates_later=placement.isolates_later)
-        for number in stalest.history.late_writes():
-            yield self._with_lag(replace(conditions, late_write=number))
+            placement = seen.conditions
+            placed = replace(conditions, isolated=placement.isolated, isolates_later=placement.isolates_later)
+            for number in seen.history.late_writes():
+                partial.setdefault((number, _reads_without(number, seen)), replace(placed, late_write=number))
+        yield from map(self._with_lag, partial.values())
 
     def _in_each_placement(self, conditions: Conditions) -> Iterator[Outcome]:
         """On Cloud, also give each reader a server that earlier connections have not brought up to date.
@@ -131,7 +133,8 @@ class Experiment:
             before = tuple(statement.shape for statement in history.statements[: connection - 1])
             seen, judgement = self._with_lag(replace(conditions, isolated=before))
             yield seen, judgement
-            if _stale_reads(seen) and any(later.connection > connection for later in seen.history.statements):
+            statements = seen.history.statements
+            if any(read.stale for read in statements) and any(later.connection > connection for later in statements):
                 yield self._with_lag(replace(conditions, isolated=before, isolates_later=True))
 
     def _with_lag(self, conditions: Conditions) -> Outcome:
@@ -236,10 +239,15 @@ def _worst(outcomes: Iterator[Outcome]) -> Outcome:
     return worst
 
 
-def _stale_reads(seen: Observation) -> int:
-    """Count the pairs of a shape and a write that it missed, so that a poll counts once."""
-    reads = seen.history.statements
-    return len({(read.shape, write) for read in reads for writes in read.stale.values() for write in writes})
+def _reads_without(write_number: int, seen: Observation) -> frozenset[tuple[str, bool]]:
+    """Return the shape of each read that missed a write, and whether it ran on that write's server."""
+    return frozenset(
+        (read.shape, read.replica == write.replica)
+        for read in seen.history.statements
+        for writes in read.stale.values()
+        for write in writes
+        if write_number in write.write_numbers.values()
+    )
 
 
 def _rank(outcome: Outcome) -> tuple[int, int, int]:

@@ -117,6 +117,17 @@ def test_lag_on_cloud(verify, program, expected):
     assert finding(verify("--deployment cloud --faults lag", CLIENT + program, PLAIN)) == expected
 
 
+def test_a_poll_can_see_one_of_two_replaced_partitions(verify):
+    schema = """
+        CREATE TABLE source (id UInt64) ENGINE = MergeTree PARTITION BY id ORDER BY id;
+        CREATE TABLE stage AS source; CREATE TABLE events AS source; INSERT INTO source VALUES (1), (2);"""
+    program = f"""{PIPELINE}
+for key in 1, 2: run(f'ALTER TABLE stage REPLACE PARTITION {{key}} FROM source', session_id='w')
+while run('SELECT count() FROM stage', session_id='r') == '0': pass
+run(COPY, session_id='r')"""
+    assert finding(verify("--deployment cloud --faults lag", program, schema)) == STALE
+
+
 def test_the_remedy_and_the_repeat_command_are_for_cloud(verify):
     [run] = failures(verify("--deployment cloud --faults lag", CLIENT + "run(COPY)", PLAIN))
     assert run["cause"]["remedy"].startswith("Set select_sequential_consistency = 1")
