@@ -7,6 +7,8 @@ Each phase can be repeated.
 
 from __future__ import annotations
 
+import asyncio
+import logging
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import replace
@@ -23,6 +25,9 @@ Moves = Mapping[tuple[str, str], Definition]
 """The new definitions, by old name."""
 
 _FIRST_PHASE, _SECOND_PHASE = RENAME_JOURNALS
+_RETRY_SECONDS = 1.0
+
+log = logging.getLogger(__name__)
 
 
 async def commit_renames(disk: Disk, moves: Moves) -> None:
@@ -50,6 +55,16 @@ async def complete_renames(disk: Disk) -> None:
             await catalog.add(new)
         await disk.remove(_SECOND_PHASE)
     await disk.fsync_folder(_parent(_SECOND_PHASE))
+
+
+async def retry_renames(disk: Disk) -> None:
+    """Repeat `complete_renames` until the disk allows it. A committed rename cannot be rolled back."""
+    while True:
+        try:
+            return await complete_renames(disk)
+        except OSError as problem:
+            log.warning("a RENAME cannot be completed yet: %s", problem)
+        await asyncio.sleep(_RETRY_SECONDS)
 
 
 async def _read(disk: Disk, path: str) -> Moves:

@@ -62,7 +62,7 @@ from replica.service.lifecycle import TableLifecycle
 from replica.service.needed_tables import needed_by_command, needed_by_scan, needed_by_write
 from replica.service.refreshes import Refreshes
 from replica.service.registry import DEFAULT_DATABASE, SYSTEM_DATABASE, TableRegistry
-from replica.service.rename_journal import complete_renames
+from replica.service.rename_journal import retry_renames
 from replica.service.system_scans import scan_system
 from replica.service.table_names import TableNames
 from replica.state.replicated import TableState
@@ -132,7 +132,7 @@ class Server:
         catalog = Catalog(environment.disk)
         contents = await catalog.contents()
         if contents.is_renaming:
-            await complete_renames(environment.disk)
+            await retry_renames(environment.disk)
             contents = await catalog.contents()
         is_new = not (contents.databases or contents.definitions or contents.detached)
         if is_new and self._config.topology().configured.has_replicated_default:

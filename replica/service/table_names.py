@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
-import logging
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
@@ -37,14 +35,10 @@ from replica.service.catalog import Catalog
 from replica.service.drop_table import Drops
 from replica.service.lifecycle import TableLifecycle
 from replica.service.registry import SYSTEM_DATABASE, TableRegistry
-from replica.service.rename_journal import Moves, commit_renames, complete_renames
+from replica.service.rename_journal import Moves, commit_renames, retry_renames
 from replica.state.dictionary import Dictionary
 from replica.state.view_links import source_of
 from replica.storage.file_names import table_folder
-
-log = logging.getLogger(__name__)
-
-_RETRY_SECONDS = 1.0
 
 
 class TableNames:
@@ -214,7 +208,7 @@ class TableNames:
                 self._views.links.rename_table(*_names(step), (*self._views.materialized(), *detached))
             for old in moves:
                 await self._lifecycle.stop(old, "being renamed")
-            await self._complete()
+            await retry_renames(self._disk)
             for old, new in moves.items():
                 problem = await self._lifecycle.start(new)
                 if old in memory and not problem:
@@ -226,15 +220,6 @@ class TableNames:
         finally:
             self._registry.names_are_stable.set()
         return list(moves.values())
-
-    async def _complete(self) -> None:
-        """The rename is committed, so disk errors are retried."""
-        while True:
-            try:
-                return await complete_renames(self._disk)
-            except OSError as problem:
-                log.warning("a RENAME cannot be completed yet: %s", problem)
-            await asyncio.sleep(_RETRY_SECONDS)
 
 
 def _has_only_memory(table: Definition) -> bool:

@@ -79,8 +79,8 @@ class Faults:
         return {kind: rate for kind, rate in self.rates.items() if rate}
 
     def course(self, sometimes: dict[Name, int]) -> Course:
-        """Of the history so far, which has reached these states."""
-        return Course(self._scene.world.now(), dict(sorted(self.seen.items())), self.enabled, sometimes)
+        """Describe the history so far. The counts become plain dicts, because `asdict` garbles a Counter."""
+        return Course(self._scene.world.now(), dict(sorted(self.seen.items())), self.enabled, dict(sometimes))
 
     def _begin(self, kind: FaultKind, name: str) -> None:
         end = kind.begin(self._scene, name)

@@ -2,16 +2,36 @@
 
 from __future__ import annotations
 
+import json
+
 import pytest
 
+from clickhouse_sim.simulation.harness.recording import Recording
+from clickhouse_sim.simulation.model.standard_table import TABLE
 from clickhouse_sim.simulation.properties import database_log
+from clickhouse_sim.simulation.reports.run_folder import VERDICT, write_run
+from clickhouse_sim.simulation.reports.verdict import judge
 from clickhouse_sim.simulation.runners.registry import ALL_PLANS, play
+from clickhouse_sim.simulation.world.tape import Tape
 
 PLAN = ALL_PLANS["replicated-database"]
 
 
 def test_a_seed_is_reproducible() -> None:
     assert play(1, PLAN) == play(1, PLAN)
+
+
+def test_a_failed_run_is_saved(monkeypatch, tmp_path):
+    async def fail(_log):
+        raise OSError("a defect")
+
+    monkeypatch.setattr(database_log.DatabaseLog, "check_at_rest", fail)
+    tape, recording = Tape(1), Recording(TABLE)
+    verdict = judge(1, PLAN, tape=tape, recording=recording)
+    write_run(tmp_path / "run", "seed 1", (1, "replicated-database"), tape, verdict, recording)
+    saved = json.loads((tmp_path / "run" / VERDICT).read_text())
+    assert saved["message"] == "OSError: a defect"
+    assert saved["report"]["sometimes"] == verdict.report.sometimes != {}
 
 
 @pytest.mark.slow

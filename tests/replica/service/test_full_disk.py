@@ -20,6 +20,7 @@ from replica.api.commands import (
     RenameTable,
 )
 from replica.api.errors import NotEnoughSpace
+from replica.service.rename_journal import commit_renames
 from tests.support.cluster import keys_of
 
 PLAIN = replace(DEFINITION, engine=Engine.MERGE_TREE, zookeeper_path="", replica_name="")
@@ -70,3 +71,17 @@ async def test_statement(cluster, command):
     await asyncio.sleep(5)
     assert await cluster.keys("r1") == keys_of(0, 1)
     await cluster.server("r1").execute(command)
+
+
+async def test_a_start_waits_for_space_to_complete_a_rename(cluster):
+    await cluster.start("r1")
+    await cluster.execute("r1", PLAIN)
+    await cluster.insert("r1", 0, 1)
+    await commit_renames(cluster.server("r1")._environment.disk, {("default", "t"): replace(PLAIN, table="u")})
+    await cluster.kill("r1")
+    image = cluster.world.images["r1"]
+    image.full = True
+    asyncio.get_running_loop().call_later(5, setattr, image, "full", False)
+    await cluster.start("r1")
+    await cluster.execute("r1", RenameTable("default", "u", "default", "t"))
+    assert await cluster.keys("r1") == keys_of(0, 1)
