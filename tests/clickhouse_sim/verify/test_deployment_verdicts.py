@@ -37,7 +37,7 @@ LAG = {
     "parts": ("run(PARTS, **FRESH) and run(COPY, **FRESH)", STALE),
     "parts after sync": ("run(SYNC, session_id='s'); run(PARTS, session_id='s') and run(COPY, **FRESH)", PASSED),
     "two syncs on other connections": ("run(SYNC); run(SYNC); run(COPY)", STALE),
-    "poll": ("while run('SELECT count() FROM stage') == '0': pass\nrun(COPY)", STALE),
+    "poll": ("poll('count()'); run(COPY)", STALE),
     "stale check of a stale copy": (
         "poll('count()'); run(COPY)\n"
         "if run('SELECT count() FROM stage') != run('SELECT count() FROM events', **FRESH): run(REST, **FRESH)",
@@ -59,6 +59,17 @@ LAG = {
         "run('DELETE FROM stage WHERE id = 1'); put('stage', 3)\n"
         "poll('countIf(id > 1) = 2', session_id='s'); run(COPY, session_id='s')",
         ("duplicated", "stale-read"),
+    ),
+    "poll for the last of many inserts": (
+        "for key in range(3, 21): put('stage', key, async_insert=0, session_id='w')\n"
+        "poll('max(id) = 20', session_id='s'); run(COPY, session_id='s')",
+        STALE,
+    ),
+    "poll for any row of a view": (
+        "run('CREATE MATERIALIZED VIEW v ORDER BY id AS SELECT * FROM stage'); put('stage', 3); put('stage', 4)\n"
+        "poll('count() = 4 AND (SELECT count() FROM v)', session_id='s')\n"
+        "run(COPY.replace('stage', 'v'), session_id='s')",
+        STALE,
     ),
     "poll for all rows": ("put('stage', 3); poll('count() = 3', session_id='s'); run(COPY, session_id='s')", PASSED),
     "pool": (
