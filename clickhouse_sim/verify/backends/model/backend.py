@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import time
 from contextlib import ExitStack
 from functools import partial
@@ -27,6 +28,7 @@ from replica.api import errors
 from replica.metadata.releases import CURRENT
 
 _SETTLE_SECONDS = 60.0
+_STATEMENTS_PER_COLLECTION = 500
 _UNSUPPORTED = ("NOT_IMPLEMENTED", "UNKNOWN_STORAGE", "UNKNOWN_DATABASE_ENGINE", "ACCESS_DENIED")
 _USE_SERVER = (
     "The model does not support this. Verify the program without it, or on a real server with "
@@ -44,6 +46,7 @@ class ModelBackend:
         self._options = options
         self._schema = None if options.schema is None else schema
         self._unused: Unused = {}
+        self._uncollected_statements = 0
         self._stack = ExitStack()
         self._cluster = self._stack.enter_context(
             ThrowawayCluster(
@@ -81,6 +84,10 @@ class ModelBackend:
             raise BadOptions(f"Cannot apply {self._options.schema}: {error.message} ({error.name}){advice}") from None
         if connections := self._cluster.replicas.connections:
             connections.spreads = False  # --setup runs on one server
+        if self._uncollected_statements >= _STATEMENTS_PER_COLLECTION:
+            # Finished clusters are cycles in the oldest generation, which Python rarely collects.
+            self._uncollected_statements = 0
+            gc.collect()
         return self._trial.history
 
     def start(self) -> None:
@@ -118,6 +125,7 @@ class ModelBackend:
             is_late = self._writes() > writes
         except errors.ClickHouseError as error:
             problem = f"{error.message} ({error.name})"
+        self._uncollected_statements += len(trial.history.statements)
         return Observation(
             trial.conditions,
             cluster.topology,
