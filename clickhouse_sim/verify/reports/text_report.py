@@ -169,6 +169,8 @@ def run_lines(run: Run) -> Iterator[str]:
         yield f"Cause:  {run.cause.explanation}"
         yield f"Remedy: {run.cause.remedy}"
     yield from _statement_lines(run.statements)
+    if _is_renumbered(run):
+        yield "This run has another order of statements. The heading and Repeat count as in the run without faults."
     if run.restarts:
         yield f"The program was restarted {counted(run.restarts, 'time')}."
     if run.restarts or run.verdict in (Verdict.GAVE_UP, Verdict.INCONCLUSIVE):
@@ -178,6 +180,15 @@ def run_lines(run: Run) -> Iterator[str]:
     yield f"Repeat: {run.repeat}"
     if run.confirm:
         yield f"{_CONFIRM} {run.confirm}"
+
+
+def _is_renumbered(run: Run) -> bool:
+    faulted = next((statement for statement in run.statements if statement.fault), None)
+    if faulted is None or run.schedule:
+        return False
+    if run.position:
+        return bool(faulted.inserts) and run.position not in faulted.inserts
+    return run.statement not in (0, faulted.number)
 
 
 def _statement_lines(statements: Sequence[StatementSummary]) -> Iterator[str]:

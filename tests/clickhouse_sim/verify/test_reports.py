@@ -56,6 +56,14 @@ def diagram(run):
     return re.findall("<p>(.*?)</p></li>", html_page(report(run)))
 
 
+@pytest.mark.parametrize(
+    ("position", "number", "is_noted"), [(0, 2, False), (0, 1, True), (1, 3, False), (2, 2, True)]
+)
+def test_a_fault_with_another_number_than_in_its_heading_is_noted(position, number, is_noted):
+    run = failure(*reads(1), statement("INSERT INTO t", CLOSED, fault="outage", inserts=(1,)), statement=number)
+    assert ("another order of statements" in listed(replace(run, position=position))[-1]) == is_noted
+
+
 def test_a_short_run_is_shown_whole_with_repeats_collapsed():
     attempts = [statement("INSERT INTO t", CLOSED, f"r{1 + n % 2}", fault="outage") for n in range(10)]
     run = failure(
@@ -224,7 +232,13 @@ goroutine 1 [running]:
 main.main()
 \t/src/main.go:9 +0x1d
 exit status 2"""
+SERVER = """
+DB::Exception: Unknown identifier: x. Stack trace:
+
+0. DB::Exception::Exception(int) @ 0x000000000cf7c73b
+1. /lib/libc.so.6(+0x1098ec) [0x7fb9b83278ec]"""
 OUTPUTS = {
+    "python, with the server's stack": (PYTHON + SERVER, ["LoadError: no connection", SERVER.splitlines()[1]]),
     "python": (PYTHON, ["LoadError: no connection"]),
     "python, long message": (PYTHON + "\n\ndetail\nCode: 242", ["LoadError: no connection", "Code: 242"]),
     "python group": (GROUP, ["OSError: reset"]),
