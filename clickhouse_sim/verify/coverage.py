@@ -29,6 +29,7 @@ GAPS = (
     "safer-model",
     "scattered-versions",
     "shared-flush",
+    "short-timeout",
     "skipped-shard",
     "timeout",
     "unchecked-total",

@@ -53,6 +53,7 @@ class Firing(ABC):
         self._pending = [each for each in conditions.schedule if not each.is_lag]
         self._armed: dict[Statement | Attempt, Injection] = {}
         self._ticked: set[str] = set()
+        self._between: dict[Injection, list[Injection]] = {}  # skipped delays, by the last one of their shape
         self._inserts = 0
         self._shapes: Counter[str] = Counter()
         self._outages: dict[tuple[Fault, str], Outage] = {}  # by fault and table
@@ -217,12 +218,11 @@ class Firing(ABC):
         )
         statement.usual_number = injection.statement
         self._mark(statement, fault, attempt, server)
+        if not fault.changes_result:
+            self._begin_lag()
+        await self._await_next_second(injection, statement, attempt)
         if fault.changes_result:
             return None  # see `Results`
-        self._begin_lag()
-        is_sent_later = attempt and attempt.is_queued and statement.ended is not None
-        if not (is_sent_later or (attempt and fault.is_before and not fault.is_late)):
-            await self._await_next_second(injection, statement)
         primary, stays = balancer.primary, fault.outlasts_client and not self._conditions.leaves_requests
         if not stays:
             self._spread_connections()
@@ -246,15 +246,24 @@ class Firing(ABC):
             self._outages[lasting, table] = Outage(self._options.outage_attempts, self._options.outage_seconds, 1)
         return await self._fire(fault, server, table)
 
-    async def _await_next_second(self, injection: Injection, waiting: Statement) -> None:
-        """Let a retry meet a new timestamp: at every lost response, and otherwise once for each shape."""
-        if not self._conditions.next_second or all(statement.is_read for statement in self._history.statements):
+    async def _await_next_second(self, injection: Injection, waiting: Statement, attempt: Attempt | None) -> None:
+        """Let the program's reaction to a fault meet another timestamp than all its writes.
+
+        The mere retry of a statement without effect needs no wait, except once for SQL, which can read the clock.
+        """
+        conditions, history = self._conditions, self._history
+        is_sent_later = attempt and attempt.is_queued and waiting.ended is not None
+        if not conditions.next_second or is_sent_later or not (seconds := history.rest_of_second()):
             return
-        if injection.fault.name == "lost-response" or injection.shape not in self._ticked:
-            self._ticked.add(injection.shape)
-            await asyncio.sleep(1 - time.time() % 1)
-            if injection.fault.effect is not Effect.DELAY and (client := self.clients.get(waiting)):
-                self._history.has_left_early |= client.has_left()
+        may_skip = not conditions.always_waits and (attempt or injection.shape in self._ticked)
+        if may_skip and _has_no_effect(injection, waiting):
+            history.has_skipped_wait = True
+            return
+        self._ticked.add(injection.shape)
+        await asyncio.sleep(seconds)
+        if client := self.clients.get(waiting):
+            later = [] if conditions.is_concurrent else history.statements[waiting.number :]
+            history.has_left_early |= client.has_left() or any(retry.repeats(waiting) for retry in later)
 
     async def _let_others_overtake(self) -> None:
         """Wait until the program's other threads have done all that they can without this statement."""
@@ -265,11 +274,12 @@ class Firing(ABC):
             await asyncio.sleep(_QUIET_SECONDS)
 
     def _skip_outwaited(self, injection: Injection) -> None:
-        """A program that waits for one statement is assumed to wait for the others of its shape, except the last."""
+        """A program that waits for the first and last statement of a shape is assumed to wait for those between."""
         same = (injection.fault, injection.shape, injection.table)
-        alike = [due for due in self._pending if (due.fault, due.shape, due.table) == same][:-1]
-        self._history.outwaited += [injection, *alike]
-        self._pending = [due for due in self._pending if due not in alike]
+        self._history.outwaited += [injection, *self._between.pop(injection, ())]
+        if alike := [due for due in self._pending if (due.fault, due.shape, due.table) == same]:
+            between = self._between[alike[-1]] = alike[:-1]
+            self._pending = [due for due in self._pending if due not in between]
 
     async def _fail_over(self, statement: Statement) -> None:
         is_balanced = self._conditions.fails_over and statement.replica == self._balancer.primary
@@ -326,3 +336,11 @@ class Firing(ABC):
         statement.fault = fault.name
         text = f"{fault.name}: {fault.description}"
         self._history.add_step(statement, server, server, text, "fault", attempt)
+
+
+def _has_no_effect(injection: Injection, statement: Statement) -> bool:
+    if statement.is_read:
+        return True
+    is_first_part = len(statement.attempts) <= 1 and not injection.skip
+    has_committed = any(attempt.times_at(Point.AFTER_COMMIT) for attempt in statement.attempts)
+    return injection.fault.is_before and is_first_part and not (injection.fault.is_late or has_committed)

@@ -176,7 +176,7 @@ def _cause_in_retry(
             f"The retry of insert {target.number} arrived after its id had left the deduplication window.",
             "Make replicated_deduplication_window and its _seconds outlast your retries, or use ReplacingMergeTree.",
         )
-    if not tables & {seen.tables.shown(name) for name, _ in retry.stored()}:
+    if not tables & {seen.tables.shown(name) for name, _ in retry.stored()} or _has_stored_nothing(target):
         return None
     equal = f"The retry of insert {target.number} was equal, but"
     if bool(target.times_at(Point.BEFORE_ASYNC_FLUSH)) != bool(retry.times_at(Point.BEFORE_ASYNC_FLUSH)):
@@ -196,6 +196,12 @@ def _cause_in_retry(
         f"{equal} a value that the server computes gave it another partition or block id.",
         "Set insert_deduplication_token, and do not compute the partition key from now() or random defaults.",
     )
+
+
+def _has_stored_nothing(attempt: Attempt) -> bool:
+    if parts := attempt.parts():
+        return all(part.status is InsertStatus.DUPLICATE for _, part in parts) and not attempt.routes
+    return not (attempt.times_at(*_AFTER_STORING, *_AFTER_A_PART) or attempt.routes)
 
 
 def _deduplication_off(seen: Observation, target: Attempt, retry: Attempt, tables: set[str]) -> Cause | None:

@@ -91,6 +91,7 @@ class Reversal(Enum):
 class Conditions:
     """With `next_second`, a fault waits for the clock to advance, so that a timestamp in a retry has changed.
 
+    With `always_waits`, so does one that leaves its statement without effect.
     Without `deduplicates`, every block is stored. A daemon gets at least `backoff` seconds for a retry.
     With `lingers`, it keeps running for a while after it counts as finished.
     With `flushes_at_once`, an asynchronous insert that the program waits for does not wait for others to join it.
@@ -115,6 +116,7 @@ class Conditions:
     mutated_part: int = 0
     initiator_executes: bool = False
     next_second: bool = False
+    always_waits: bool = False
     flushes_at_once: bool = False
     deduplicates: bool = True
     reversal: Reversal = Reversal.REPEATED

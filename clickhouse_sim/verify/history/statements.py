@@ -222,6 +222,7 @@ class History:
         self.trimmed: set[str] = set()  # the tables that got more ids than their window holds
         self.has_remote_change = False  # a replica that lags was chosen to execute a change with ON CLUSTER
         self.no_failover = ""  # why the load balancer stayed on its replica after a fault
+        self.has_skipped_wait = False  # a fault without effect did not wait for the next second
         self.has_left_early = False  # the program gave up on a request while its fault waited for the next second
         self.could_fail_over = False  # at a request that outlasted its client
         self.vocabulary = vocabulary
@@ -262,6 +263,12 @@ class History:
 
     def is_concurrent(self) -> bool:
         return any(one.ended is None or one.ended > other.started for one, other in pairwise(self.statements))
+
+    def rest_of_second(self) -> float:
+        """Return the time until the next second if a write has run in this one. A failed one has had its own wait."""
+        now, elapsed = time.monotonic(), time.time() % 1
+        writes = (sent for sent in reversed(self.statements) if not (sent.is_read or (sent.fault and sent.error)))
+        return 1 - elapsed if any(now - (write.ended or now) <= elapsed for write in writes) else 0.0
 
     def pauses(self) -> dict[tuple[str, int], float]:
         """Return the seconds from the end of each statement to the next one, by shape and occurrence."""

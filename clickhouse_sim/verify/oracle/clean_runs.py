@@ -22,6 +22,13 @@ from clickhouse_sim.verify.report import Difference, Verdict
 from replica.api.commands import AlterTable, DropTable, Mutate, PartitionCommand, RenameTable
 from replica.api.errors import CannotReadAllData
 
+CLIENT_TIMEOUT = inconclusive(
+    "client-timeout",
+    "The program stopped waiting for the response to an insert although there was no fault. "
+    "Its retries cannot be distinguished from the rows that it means to store.",
+    "Make it wait for each response: raise the client's timeout, or run on a less busy machine.",
+)
+
 
 def judge_clean(seen: Observation) -> Judgement:
     """Judge whether the program did its work."""
@@ -46,12 +53,7 @@ def judge_clean(seen: Observation) -> Judgement:
     if cause := unconfirmed_loss(seen.attempts):
         return Judgement(Verdict.LOST, cause)
     if seen.has_abandoned_insert:
-        return inconclusive(
-            "client-timeout",
-            "The program stopped waiting for the response to an insert although there was no fault. "
-            "Its retries cannot be distinguished from the rows that it means to store.",
-            "Make it wait for each response: raise the client's timeout, or run on a less busy machine.",
-        )
+        return CLIENT_TIMEOUT
     if not (
         seen.attempts
         or any(isinstance(each, Mutate | PartitionCommand | RenameTable) for each in seen.history.commands())

@@ -39,7 +39,7 @@ class Evidence:
         self._has_one_shard = len(clean.topology.shards) == 1
         self._is_sequential = not (clean.history.is_concurrent() or again.history.is_concurrent())
         pairs = list(zip(clean.attempts, again.attempts, strict=False))
-        self._fixed_tokens = {one.number for one, other in pairs if one.token and one.token == other.token}
+        self._fixed_tokens = {one.number for one, other in pairs if one.token and _ids(one) == _ids(other)}
         self._varying = {(one.table, name) for one, other in pairs for name in _changed_columns(one, other)}
         self._resent: dict[str, set[Place]] = defaultdict(set)  # by fault
         self._outwaited: set[Place] = set()
@@ -58,20 +58,28 @@ class Evidence:
             all(map(self._ignores_server, cells)),
         )
 
+    def only_retries(self, seen: Observation) -> bool:
+        """Return True if, apart from the failed statements, one start has sent the same as without faults."""
+        shapes = [statement.shape for statement in seen.history.statements if not statement.fault]
+        return not seen.exit.restarts and shapes == [statement.shape for statement in self._clean.statements]
+
+    def has_fixed_ids(self, seen: Observation) -> bool:
+        """Return True if each failed insert was resent, and dropped for an id that does not depend on the clock."""
+        has_tokens = all(hit.injection.position in self._fixed_tokens for hit in seen.hits)
+        return has_tokens and self._has_one_shard and self.is_resent(seen)
+
     def is_resent(self, seen: Observation) -> bool:
         """Return True if the program only resent each failed insert, and the later copy was dropped as a duplicate.
 
         From its first fault on, it has sent nothing but rows. So it cannot have learned which copy was stored.
         """
         statements = seen.history.statements
-        if not (seen.hits and self._is_sequential) or seen.exit.restarts:
-            return False
-        if sum(not statement.fault for statement in statements) != len(self._clean.statements):
+        if not (seen.hits and self._is_sequential and self.only_retries(seen)):
             return False
         is_late = seen.hits[0].injection.fault.is_late
         failed: list[Attempt] = []
         for statement in statements[seen.hits[0].statement.number - 1 :]:
-            if not _only_sends_rows(statement) or bool(statement.error) != bool(statement.fault):
+            if not _only_sends_rows(statement) or (statement.error and not statement.fault):
                 return False
             [attempt] = statement.attempts
             if statement.fault:
@@ -103,6 +111,8 @@ class Evidence:
     def _ignores_clock(self, cell: Injection) -> bool:
         if cell.position not in self._fixed_tokens or not self._was_resent(cell, "lost-response"):
             return False
+        if cell.fault.is_late:
+            return cell.fault.effect is not Effect.DELAY
         if cell.fault.point is Point.AFTER_COMMIT:  # of the only part
             return self._clean.attempts[cell.position - 1].times_at(Point.AFTER_COMMIT) == 1
         return cell.fault.point is Point.BEFORE_RESPONSE and not (
@@ -124,6 +134,11 @@ def _only_sends_rows(statement: Statement) -> bool:
         return False
     [attempt] = statement.attempts
     return attempt.options.row_source is RowSource.DATA and not (attempt.is_opaque or attempt.is_unconfirmed)
+
+
+def _ids(attempt: Attempt) -> tuple[str, ...]:
+    """A block id also has the partition, which can come from the clock."""
+    return attempt.token, *(part.block_id or "" for _, part in attempt.parts())
 
 
 def _is_dropped(attempt: Attempt) -> bool:

@@ -13,6 +13,7 @@ from clickhouse_sim.verify.history.schedule import Conditions
 from clickhouse_sim.verify.history.tables import Tables
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.oracle.clean_runs import (
+    CLIENT_TIMEOUT,
     has_removals,
     judge_deduplication,
     judge_lingering,
@@ -63,7 +64,11 @@ class Baseline:
     def judgements(self, backend: Backend) -> tuple[Judgement, Judgement]:
         """Judge both runs. This may take one in which every block is stored, and one in which a daemon lingers."""
         repetition = judge_repetition(self.clean, self.again, self.keys)
-        judgement = judge_rows(self.clean, is_limited=bool(self._options.tables))
+        is_limited = bool(self._options.tables)
+        judgement = judge_rows(self.clean, is_limited=is_limited)
+        has_extra_inserts = repetition.passed and len(self.clean.attempts) > len(self.again.attempts)
+        if has_extra_inserts and not judgement.passed and judge_rows(self.again, is_limited=is_limited).passed:
+            return CLIENT_TIMEOUT, repetition  # one that the server did not notice
         if repetition.passed and (self.clean.may_have_dropped_rows or has_removals(self.clean)):
             judge = judge_deduplication if self.clean.may_have_dropped_rows else judge_removals
             removals = judge(self.clean, self.observe(backend, Conditions(deduplicates=False)), self.keys)
@@ -109,6 +114,9 @@ class Baseline:
 
 def _depends_on_time(clean: Observation, again: Observation) -> bool:
     """Return True if a retry may differ a second later, in what the program sends or in what the server computes."""
+    first, second = ({sent.sql for sent in seen.history.statements if not sent.is_read} for seen in (clean, again))
+    if first != second:
+        return True
     return any(differences(clean.tables, again.tables, {})) or any(
         one.token != other.token or not (one.token or one.has_rows_of(other))
         for one, other in zip(clean.attempts, again.attempts, strict=False)

@@ -28,20 +28,30 @@ from clickhouse_sim.verify.run.time_limit import TimeLimit
 
 Outcome = tuple[Observation, Judgement]
 
+_SHORT_TIMEOUT = inconclusive(
+    "short-timeout",
+    "The program's writes vary between runs, and it times out in less than a second. Its retry came too soon to show "
+    "whether it takes a new timestamp.",
+    "Raise the client's timeout to two seconds for the verification.",
+)
+
 
 @dataclass(frozen=True, slots=True)
 class Patience:
-    """What earlier runs have shown about the backoff of a daemon.
+    """What earlier runs have shown about the waits that the program needs.
 
     A daemon that was stopped before a retry gets more time in a second run. If it uses that time, `backoff` gives it
     to all later runs. If not, this is tried once for each shape, in a run that passes and in one that does not.
 
     Likewise, a daemon may resume after its retry. `lingered` has the kinds of runs that were repeated to see that.
     If it did resume, it `lingers` in all later runs.
+
+    Once a program has done more than retry a statement without effect, a fault `always_waits` for the next second.
     """
 
     backoff: float = 0.0
     waited_in_vain: frozenset[tuple[bool, str]] = frozenset()
+    always_waits: bool = False
     lingers: bool = False
     lingered: frozenset[tuple[bool, bool, bool, str]] = frozenset()
 
@@ -231,15 +241,25 @@ class Experiment:
             self.shortcuts = replace(self.shortcuts, same_second=False)
             if judgement.verdict.exit_code == 1:
                 return seen, judgement
-        seen, judgement = self._run(conditions)
-        if not seen.history.has_left_early:
-            return seen, judgement
+        seen, judgement = self._run(replace(conditions, always_waits=self.patience.always_waits))
+        if judgement.passed and seen.history.has_skipped_wait and not self.evidence.only_retries(seen):
+            self.patience = replace(self.patience, always_waits=True)
+            seen, judgement = self._run(replace(conditions, always_waits=True))
+        if judgement.passed and seen.history.has_left_early:  # a timeout of one second is rarely too short
+            seen, judgement = self._run(seen.conditions)
+        return self._without_wait(seen, judgement) if seen.history.has_left_early else (seen, judgement)
+
+    def _without_wait(self, seen: Observation, judgement: Judgement) -> Outcome:
+        """Let the fault reach a program that timed out during its wait. The retry may be equal only by chance."""
         self.notes.append(
             "The program timed out while a fault waited for the next second, so the run was repeated without that "
-            "wait. If a finding does not repeat, it needs that timeout: try --faults slow-response,slow-request."
+            "wait. If a finding does not repeat, raise the client's timeout above one second."
         )
+        hurried, at_once = self._run(replace(seen.conditions, next_second=False))
+        if at_once.passed and not self.evidence.has_fixed_ids(hurried):
+            at_once = _SHORT_TIMEOUT
         self.is_resent = False
-        return max(self._run(replace(conditions, next_second=False)), (seen, judgement), key=_rank)
+        return max((replace(hurried, conditions=seen.conditions), at_once), (seen, judgement), key=_rank)
 
     def _run(self, conditions: Conditions) -> Outcome:
         seen = self.observe(conditions, None if self.under_examination else self.limit)

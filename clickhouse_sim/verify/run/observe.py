@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable
 
 from clickhouse_sim.faults.catalog import Effect
@@ -44,6 +45,7 @@ class _Supervisor:
         self._backend = backend
         self._restart = options.restart
         self._has_faults = bool(conditions.schedule)
+        self._next_second = conditions.next_second
         self._faulted = self._futile = 0
         self._last_write: Statement | None = None
         self._history = history = backend.reset(conditions, places, self)
@@ -98,4 +100,6 @@ class _Supervisor:
             self._backend.release_requests()
         if self._futile == _FUTILE_STARTS - 1:
             self._backend.catch_up()
+        if self._next_second:
+            time.sleep(history.rest_of_second())
         return self._has_faults and self._restart is not False and self._futile < _FUTILE_STARTS

@@ -1,13 +1,9 @@
 """Runs and waits are left out only for a program that resends a failed insert unchanged."""
 
-import asyncio
 import json
-import threading
-from types import SimpleNamespace
 
 import pytest
 
-from clickhouse_sim.verify.backends import firing
 from clickhouse_sim.verify.run import baseline
 from tests.clickhouse_sim.verify.programs import PASSED, TABLE, failures, finding
 
@@ -129,17 +125,8 @@ for number, table in enumerate({tables}):
     assert [(run["position"], run["verdict"]) for run in failures(result)] == [(2, "lost")]
 
 
-def test_a_fault_reaches_a_program_that_does_not_wait_for_the_next_second(verify, monkeypatch):
-    async def until_the_client_leaves(seconds):
-        await asyncio.to_thread(has_retried.wait, 60)
-
-    has_retried, received = threading.Event(), firing.Firing.received
-    monkeypatch.setattr(firing, "asyncio", SimpleNamespace(sleep=until_the_client_leaves))
-    monkeypatch.setattr(
-        firing.Firing, "received", lambda self, sent: (sent.number > 1 and has_retried.set(), received(self, sent))
-    )
-    program = "token = '1'\nwhile error := insert(stamped(), insert_deduplication_token=token):\n"
-    program += "  token = '2' if '502' in error else token"
-    result = verify("--key events=id --faults proxy-502-after", IMPATIENT + STAMPED + program)
-    assert finding(result) == ("duplicated", "changed-token")
-    assert "timed out while a fault waited" in result.stdout
+def test_patience_at_the_first_insert_alone_does_not_cover_the_middle(verify, no_clock_tick):
+    program = f"retry(BATCHES[0])\n{IMPATIENT}insert(BATCHES[1])\nretry(BATCHES[2])"
+    program = "common.urlopen = lambda url, data, timeout: urlopen(url, data, 600)\n" + program
+    result = verify("--faults stalled-request --delay 3.5 --routing sticky", program)
+    assert [(run["position"], run["verdict"]) for run in failures(result)] == [(2, "lost")]

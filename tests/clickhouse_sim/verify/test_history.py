@@ -1,7 +1,11 @@
 """A statement is recognized in another run although its literals and generated names differ."""
 
+from types import SimpleNamespace
+
 import pytest
 
+from clickhouse_sim.faults.catalog import Kind
+from clickhouse_sim.verify.history import statements
 from clickhouse_sim.verify.history.statements import History
 
 FIRST = ["DROP TABLE tmp_0c2e9f11", "DROP TABLE load_202601010000", "DELETE FROM t WHERE id IN (1, 2) AND s = 'a'"]
@@ -32,3 +36,14 @@ def test_shapes_are_equal_between_runs_and_differ_between_statements():
 def test_the_text_has_no_password_and_no_comment(sql):
     text = history([sql]).statements[0].text
     assert (text.startswith("SELECT 1"), "hunter2" in text) == (True, False)
+
+
+@pytest.mark.parametrize(
+    ("kind", "ended", "seconds"),
+    [(Kind.INSERT, None, 0.75), (Kind.INSERT, 49.8, 0.75), (Kind.INSERT, 49.7, 0), (Kind.READ, 49.8, 0)],
+)
+def test_only_a_write_in_this_second_needs_the_next_one(monkeypatch, kind, ended, seconds):
+    monkeypatch.setattr(statements, "time", SimpleNamespace(time=lambda: 1000.25, monotonic=lambda: 50))
+    run = history(FIRST[:1])
+    run.statements[0].kind, run.statements[0].ended = kind, ended
+    assert run.rest_of_second() == seconds

@@ -1,0 +1,110 @@
+"""A program must not pass because its retry came within the same second.
+
+The programs read a clock that advances between runs, and otherwise only when a fault waits for it.
+"""
+
+import asyncio
+from types import SimpleNamespace
+
+import pytest
+
+from clickhouse_sim.verify.backends import firing
+from clickhouse_sim.verify.history.statements import History
+from tests.clickhouse_sim.verify.programs import PASSED, failures, finding
+
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("no_clock_tick")]
+
+CLOCK = """
+def now(): return 1_700_000_000 + os.path.getsize(os.environ["CLOCK"])
+def stamped(number, at): return [{"id": number, "loaded_at": at}]
+"""
+IMPATIENT = "common.urlopen = lambda url, data, timeout: urlopen(url, data, 2)\n"
+
+
+@pytest.fixture(autouse=True)
+def clock(tmp_path, monkeypatch):
+    """With `outlasts_client`, a second does not end before the client has left."""
+    path, begin, firings = tmp_path / "clock", firing.Firing.__init__, []
+    state = SimpleNamespace(waits=0, outlasts_client=False)
+
+    def tick():
+        path.write_bytes(b"." * (len(firings) + state.waits))
+
+    def new_run(self, *arguments):
+        begin(self, *arguments)
+        firings.append(self)
+        tick()
+
+    async def sleep(seconds):
+        if state.outlasts_client:
+            [client] = firings[-1].clients.values()
+            while not client.has_left():
+                await asyncio.sleep(0.01)
+        else:
+            state.waits += 1
+            tick()
+
+    monkeypatch.setenv("CLOCK", str(path))
+    monkeypatch.setattr(firing.Firing, "__init__", new_run)
+    monkeypatch.setattr(firing, "asyncio", SimpleNamespace(**vars(asyncio) | {"sleep": sleep}))
+    monkeypatch.setattr(History, "rest_of_second", lambda self: 0.001)
+    return state
+
+
+def test_every_fault_of_a_sweep_waits(verify):
+    program = """
+for number in range(1, 5):
+    at = now()
+    while insert(stamped(number, at)): at = now() if number == 3 else at
+"""
+    result = verify("--faults proxy-504-after", CLOCK + program)
+    assert [(run["position"], run["verdict"]) for run in failures(result)] == [(3, "duplicated")]
+
+
+@pytest.mark.parametrize("job", ["while load(): pass", "sys.exit(load())"], ids=["in the process", "by a restart"])
+def test_a_job_that_starts_over_after_a_refusal_meets_a_new_timestamp(verify, job):
+    program = f"def load(): return insert(stamped(1, now())) or insert(stamped(2, now())) or 0\n{job}"
+    assert finding(verify("--faults too-many-queries --position 2", CLOCK + program)) == (
+        "duplicated",
+        "changed-value",
+    )
+
+
+def test_the_retry_of_a_refused_insert_needs_no_wait(verify, clock):
+    program = "for number in (1, 2):\n  while insert(stamped(number, now())): pass"
+    assert (finding(verify("--faults too-many-queries", CLOCK + program)), clock.waits) == (PASSED, 0)
+
+
+def test_a_timestamp_that_is_only_in_a_table_name_counts(verify):
+    program = """
+while True:
+    staging = f"staging_{now()}"
+    if sql(f"EXISTS {staging}") == "1": break
+    sql(f"CREATE TABLE {staging} (id UInt8) ENGINE = Memory")
+    insert(EVENTS, deduplicate_insert="disable")
+"""
+    assert finding(verify("--faults lost-response --position 1 --routing sticky", CLOCK + program))[0] == "duplicated"
+
+
+@pytest.mark.parametrize(
+    ("token", "after_502", "expected"),
+    [
+        ("now()", "now()", ("inconclusive", "short-timeout")),
+        ("1", "1", PASSED),
+        ("1", "2", ("duplicated", "changed-token")),
+    ],
+)
+def test_a_client_that_leaves_within_the_second_needs_a_fixed_token(verify, clock, token, after_502, expected):
+    clock.outlasts_client = True
+    program = f"""
+token = {token}
+while error := insert(stamped(1, now()), insert_deduplication_token=token):
+    token = {after_502} if "502" in error else token
+"""
+    assert finding(verify("--key events=id --faults proxy-502-after", CLOCK + IMPATIENT + program)) == expected
+
+
+def test_the_cause_is_not_sought_in_a_late_request_that_was_dropped(verify):
+    program = "retry(stamped(1, now()))\nwhile insert(stamped(2, now())): pass"
+    result = verify("--schedule late-request@insert:1,late-request@insert:2", CLOCK + program)
+    assert finding(result) == ("duplicated", "changed-value")
