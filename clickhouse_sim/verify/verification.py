@@ -261,8 +261,8 @@ class _Verification:
             report.assumed.append(f"CLICKHOUSE_URL stays on one server after a fault, because {reason}")
         if any(result.has_outwaited for result in results):
             report.assumed.append(
-                f"no request takes over {self.options.delay:g} s: the program waited that long at the first and last "
-                "statement of each shape (--delay)"
+                f"no request takes over {self.options.delay:g} s (--delay), and statements of one shape have the "
+                "same timeout: the program waited that long at the first and last"
             )
 
 

@@ -52,7 +52,6 @@ class Firing(ABC):
         self._uncounted: set[Statement] = set()
         self._pending = [each for each in conditions.schedule if not each.is_lag]
         self._armed: dict[Statement | Attempt, Injection] = {}
-        self._ticked: set[str] = set()
         self._between: dict[Injection, list[Injection]] = {}  # skipped delays, by the last one of their shape
         self._inserts = 0
         self._shapes: Counter[str] = Counter()
@@ -247,19 +246,14 @@ class Firing(ABC):
         return await self._fire(fault, server, table)
 
     async def _await_next_second(self, injection: Injection, waiting: Statement, attempt: Attempt | None) -> None:
-        """Let the program's reaction to a fault meet another timestamp than all its writes.
-
-        The mere retry of a statement without effect needs no wait, except once for SQL, which can read the clock.
-        """
+        """Let the program's reaction to a fault meet another timestamp than all its writes."""
         conditions, history = self._conditions, self._history
         is_sent_later = attempt and attempt.is_queued and waiting.ended is not None
         if not conditions.next_second or is_sent_later or not (seconds := history.rest_of_second()):
             return
-        may_skip = not conditions.always_waits and (attempt or injection.shape in self._ticked)
-        if may_skip and _has_no_effect(injection, waiting):
+        if not conditions.always_waits and _has_no_effect(injection, waiting):
             history.has_skipped_wait = True
             return
-        self._ticked.add(injection.shape)
         await asyncio.sleep(seconds)
         if client := self.clients.get(waiting):
             later = [] if conditions.is_concurrent else history.statements[waiting.number :]

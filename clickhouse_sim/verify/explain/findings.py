@@ -22,6 +22,7 @@ from clickhouse_sim.verify.explain.statement_causes import (
     possible_local_state,
     repeated_statement,
     repeated_update,
+    restamped_retry,
     stale_cause,
     started_over,
     unreplicated_source,
@@ -86,7 +87,7 @@ def _of_wrong_rows(seen: Observation, clean: Observation, found: Sequence[Differ
     causes: list[Cause | None]
     if lost or (loss and not duplicated):
         causes = [deleted_before_retry(seen, lost), repeated, shared_flush(seen, lost, is_lost=True)]
-        causes += [interrupted_create(seen), loss, deleted_before_retry(seen)]
+        causes += [interrupted_create(seen), restamped_retry(seen, clean, tables), loss, deleted_before_retry(seen)]
     elif duplicated:
         retry = cause_of_duplicates(seen, clean, duplicated)
         retry = retry or cause_of_duplicates(seen, clean, seen.staging_tables(), only_stored=True)
@@ -100,6 +101,7 @@ def _of_wrong_rows(seen: Observation, clean: Observation, found: Sequence[Differ
             deleted_before_retry(seen, tables),
             local,
             started_over(seen, clean),
+            restamped_retry(seen, clean, tables),
             _changed(seen, found[0]),
         ]
     causes += [left_behind(seen), local, started_over(seen, clean), scattered_rows(seen, found)]

@@ -294,6 +294,32 @@ def deleted_before_retry(seen: Observation, tables: Set[str] | None = None) -> C
     return None
 
 
+def restamped_retry(seen: Observation, clean: Observation, tables: Set[str]) -> Cause | None:
+    """Find a retry with a new timestamp, where a merge or a later mutation can act on it."""
+    acknowledged = [attempt for attempt in seen.attempts if not attempt.error]
+    for hit in seen.hits if len(acknowledged) == len(clean.attempts) else ():
+        first, position = hit.attempt, hit.injection.position
+        if not (first and position) or (table := seen.tables.shown(first.table)) not in tables:
+            continue
+        retry, usual = acknowledged[position - 1], clean.attempts[position - 1]
+        changed, varying = (
+            {name for name, values in first.values.items() if values != other.values.get(name)}
+            for other in (retry, usual)
+        )
+        later = seen.history.statements[retry.statement :]
+        user = next((statement.label for statement in later if _removes_rows(statement, first.table)), "")
+        if not user and (contents := seen.tables.contents.get(table)) and contents.unmerged:
+            user = f"the engine of {table}"
+        if user and changed and changed <= varying < set(first.values):
+            columns = ", ".join(f"`{name}`" for name in sorted(changed))
+            return Cause(
+                "changed-value",
+                f"The retry of {hit.place} has another value in {columns}, which can change what {user} keeps.",
+                "Compute the value once, before the first attempt. A token alone does not help.",
+            )
+    return None
+
+
 def _has_id_of(attempt: Attempt, other: Attempt) -> bool:
     return (other.table, other.token) == (attempt.table, attempt.token) and (
         bool(attempt.token) or attempt.has_rows_of(other)

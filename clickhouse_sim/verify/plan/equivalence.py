@@ -39,7 +39,10 @@ class Evidence:
         self._has_one_shard = len(clean.topology.shards) == 1
         self._is_sequential = not (clean.history.is_concurrent() or again.history.is_concurrent())
         pairs = list(zip(clean.attempts, again.attempts, strict=False))
-        self._fixed_tokens = {one.number for one, other in pairs if one.token and _ids(one) == _ids(other)}
+        self.only_appends = _only_appends(clean)
+        self._fixed_tokens = {
+            one.number for one, other in pairs if self.only_appends and one.token and _ids(one) == _ids(other)
+        }
         self._varying = {(one.table, name) for one, other in pairs for name in _changed_columns(one, other)}
         self._resent: dict[str, set[Place]] = defaultdict(set)  # by fault
         self._outwaited: set[Place] = set()
@@ -127,6 +130,18 @@ class Evidence:
         return (
             self._has_one_shard and bool(cell.position) and all(cell.place in self._resent[name] for name in faults)
         )
+
+
+def _only_appends(clean: Observation) -> bool:
+    """Return True if nothing acts on the inserted values, so that a timestamp can change only a block id."""
+    named = {clean.tables.shown(attempt.table) for attempt in clean.attempts}
+    for table, contents in clean.tables.contents.items():
+        if contents.rows and (contents.unmerged or table not in named):  # a merging engine, or a view's target
+            return False
+    if not clean.attempts or any(statement.reads for statement in clean.history.statements):
+        return False
+    writes = (sent for sent in clean.history.statements[clean.attempts[0].statement :] if not sent.is_read)
+    return all(write.is_insert for write in writes) and not clean.stated.tables
 
 
 def _only_sends_rows(statement: Statement) -> bool:

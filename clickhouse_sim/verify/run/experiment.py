@@ -46,7 +46,7 @@ class Patience:
     Likewise, a daemon may resume after its retry. `lingered` has the kinds of runs that were repeated to see that.
     If it did resume, it `lingers` in all later runs.
 
-    Once a program has done more than retry a statement without effect, a fault `always_waits` for the next second.
+    A fault `always_waits` for the next second, unless the program only appends rows and only retries after an error.
     """
 
     backoff: float = 0.0
@@ -251,13 +251,14 @@ class Experiment:
 
     def _without_wait(self, seen: Observation, judgement: Judgement) -> Outcome:
         """Let the fault reach a program that timed out during its wait. The retry may be equal only by chance."""
-        self.notes.append(
-            "The program timed out while a fault waited for the next second, so the run was repeated without that "
-            "wait. If a finding does not repeat, raise the client's timeout above one second."
-        )
         hurried, at_once = self._run(replace(seen.conditions, next_second=False))
         if at_once.passed and not self.evidence.has_fixed_ids(hurried):
             at_once = _SHORT_TIMEOUT
+        if 1 in (judgement.verdict.exit_code, at_once.verdict.exit_code):
+            self.notes.append(
+                "The program timed out while a fault waited for the next second. If a finding does not repeat, "
+                "raise the client's timeout to two seconds."
+            )
         self.is_resent = False
         return max((replace(hurried, conditions=seen.conditions), at_once), (seen, judgement), key=_rank)
 

@@ -60,7 +60,7 @@ class Scheduler:
         waiting = [task for task in tasks if not task.is_combination]
         waiting.sort(key=lambda task: priority(task.cells, clean.history))
         waiting += [task for task in tasks if task.is_combination]
-        patience, known, expected = Patience(), frozenset[str](), None
+        patience, known, expected = Patience(always_waits=not evidence.only_appends), frozenset[str](), None
         estimate = Estimate(clean.exit.seconds, options.delay / jobs)
         hanging: dict[str, Decision] = {}  # by fault; each of its other tasks would also wait for the timeout
         self.limit.has_finding = False

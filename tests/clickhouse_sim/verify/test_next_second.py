@@ -75,6 +75,29 @@ def test_the_retry_of_a_refused_insert_needs_no_wait(verify, clock):
     assert (finding(verify("--faults too-many-queries", CLOCK + program)), clock.waits) == (PASSED, 0)
 
 
+@pytest.mark.parametrize("fault", ["too-many-queries", "late-request"])
+def test_a_retry_with_a_new_version_replaces_a_later_update(verify, fault):
+    program = """
+for name, at in [("new", now()), ("paid", now())]:
+    while insert([{"id": 1, "name": name, "loaded_at": at}], insert_deduplication_token=name): at = now()
+"""
+    schema = "CREATE TABLE events (id UInt8, name String, loaded_at DateTime) "
+    schema += "ENGINE = ReplicatedReplacingMergeTree(loaded_at) ORDER BY id"
+    [run] = failures(verify(f"--faults lost-response,{fault} --position 1", CLOCK + program, schema))
+    assert (run["fault"], run["cause"]["kind"]) == (fault, "changed-value")
+
+
+@pytest.mark.parametrize("fault", ["too-many-queries", "too-many-parts-outage", "lost-response"])
+def test_a_new_timestamp_makes_a_later_delete_remove_loaded_rows(verify, fault):
+    program = """
+at = now()
+for number in (1, 2):
+    while insert(stamped(number, at), insert_deduplication_token=number): at = now()
+sql(f"ALTER TABLE events DELETE WHERE loaded_at < {at}")
+"""
+    assert finding(verify(f"--faults {fault} --position 2", CLOCK + program)) == ("lost", "changed-value")
+
+
 def test_a_timestamp_that_is_only_in_a_table_name_counts(verify):
     program = """
 while True:
