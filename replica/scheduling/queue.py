@@ -354,8 +354,17 @@ class ReplicationQueue:
         else:
             queued.removed_by_other_entry = True
             for part in queued.entry.virtual_parts:
-                self._virtual_parts.remove(part)
+                if part in self._virtual_parts and not self._is_still_made(part):
+                    self._virtual_parts.remove(part)
         return True
+
+    def _is_still_made(self, part: PartName) -> bool:
+        """A missing part can have two entries: one from the check at startup, and one from the log."""
+        relevant = (other for other in self if part in other.entry.virtual_parts or other.entry.drop_range)
+        made = PartSet()
+        for other in sorted(relevant, key=lambda other: other.znode_name):
+            _apply(other.entry, made)
+        return part in made
 
     def lose(self, parts: Iterable[PartName]) -> None:
         """Parts have lost their znodes under this replica; what is to become of them, the entries say."""

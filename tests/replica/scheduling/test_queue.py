@@ -160,6 +160,14 @@ def test_ranges_are_known_while_they_execute() -> None:
     assert list(map(str, queue.executing_drop_ranges)) == [RANGE]
 
 
+def test_a_part_with_two_entries_is_virtual_until_both_are_given_up():
+    queue = queue_of(get("all_0_0_0"), get("all_0_0_0"))
+    for expected in ([name("all_0_0_0")], []):
+        queue.remove(nth(queue, 0), successful=False)
+        queue.check_invariant()
+        assert list(queue.virtual_parts) == expected
+
+
 def test_an_entry_may_leave_the_queue_before_its_attempt_is_over() -> None:
     queue = queue_of(get("all_0_0_0"))
     queued = nth(queue, 0)
