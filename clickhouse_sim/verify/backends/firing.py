@@ -212,14 +212,14 @@ class Firing(ABC):
         self._pending.remove(injection)
         if self._cursor and not self.hits:
             self._cursor.move_to(injection.place, statement)
-        self.hits.append(
-            Hit(injection, statement, attempt, attempt.number if attempt else len(self._history.attempts), table)
-        )
+        inserts = attempt.number if attempt else len(self._history.attempts)
+        hit = Hit(injection, statement, attempt, inserts, table, _has_no_effect(injection, statement))
+        self.hits.append(hit)
         statement.usual_number = injection.statement
         self._mark(statement, fault, attempt, server)
         if not fault.changes_result:
             self._begin_lag()
-        await self._await_next_second(injection, statement, attempt)
+        await self._await_next_second(hit)
         if fault.changes_result:
             return None  # see `Results`
         primary, stays = balancer.primary, fault.outlasts_client and not self._conditions.leaves_requests
@@ -245,13 +245,13 @@ class Firing(ABC):
             self._outages[lasting, table] = Outage(self._options.outage_attempts, self._options.outage_seconds, 1)
         return await self._fire(fault, server, table)
 
-    async def _await_next_second(self, injection: Injection, waiting: Statement, attempt: Attempt | None) -> None:
+    async def _await_next_second(self, hit: Hit) -> None:
         """Let the program's reaction to a fault meet another timestamp than all its writes."""
-        conditions, history = self._conditions, self._history
-        is_sent_later = attempt and attempt.is_queued and waiting.ended is not None
+        conditions, history, waiting = self._conditions, self._history, hit.statement
+        is_sent_later = hit.attempt and hit.attempt.is_queued and waiting.ended is not None
         if not conditions.next_second or is_sent_later or not (seconds := history.rest_of_second()):
             return
-        if not conditions.always_waits and _has_no_effect(injection, waiting):
+        if not conditions.always_waits and hit.is_without_effect:
             history.has_skipped_wait = True
             return
         await asyncio.sleep(seconds)

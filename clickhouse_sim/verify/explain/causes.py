@@ -72,6 +72,7 @@ def cause_of_loss(seen: Observation, clean: Observation, hit: Hit) -> Cause | No
     is_repeated = any(
         each.sql == hit.statement.sql and not each.error for each in seen.history.repetitions(hit.statement)
     )
+    is_repeated |= _successes(seen, hit.statement.shape) >= _successes(clean, hit.statement.shape) > 0
     if _rows_sent(seen, target.table) > _rows_sent(clean, target.table) or (
         is_repeated and target.options.row_source is not RowSource.DATA
     ):
@@ -250,7 +251,8 @@ def _how_to_deduplicate(retry: Attempt, *, in_view: bool, is_replicated: bool) -
         if options.deduplicate_insert_select is DeduplicateInsertSelect.DISABLE:
             return "Set deduplicate_insert_select = 'enable_when_possible' and an insert_deduplication_token."
         if options.row_source is RowSource.UNSTABLE_SELECT and not retry.token:
-            return "Add ORDER BY ALL or an insert_deduplication_token to the INSERT … SELECT."
+            remedy = "Add ORDER BY ALL or an insert_deduplication_token to the INSERT … SELECT."
+            return remedy if is_replicated else f"{remedy} MergeTree also needs non_replicated_deduplication_window."
     if options.deduplicate_insert is DeduplicateInsert.DISABLE:
         return (
             "Enable deduplicate_insert. A server that forwards INSERT … SELECT to remote() or a Distributed "
@@ -295,6 +297,10 @@ def _changed_retry(target: Attempt, retry: Attempt) -> Cause | None:
         f"{target.block.num_rows:,}"
     )
     return Cause("rebuilt-batch", f"{because} the batch was rebuilt: {sizes}.", _SAME_BATCH)
+
+
+def _successes(seen: Observation, shape: str) -> int:
+    return sum(statement.shape == shape and not statement.error for statement in seen.history.statements)
 
 
 def _rows_sent(seen: Observation, table: str) -> int:

@@ -66,12 +66,22 @@ def cause_of(seen: Observation, clean: Observation, judgement: Judgement) -> Cau
         return unordered_read(read)
     cause = judgement.reason or still_running(seen) or other_result(seen) or _of_wrong_rows(seen, clean, found)
     cause = interrupted_program(seen, cause) or cause
+    if seen.conditions.start_phase is not None:
+        return _within_one_second(cause)
     has_data = any(hit.attempt and hit.attempt.options.row_source is RowSource.DATA for hit in seen.hits)
     if has_data and cause.kind in _CHANGED_RETRY:
         return cause  # a retry that is deduplicated needs no fresh read
     if judgement.is_due_to_lag:
         return still_running(seen, after_sync=True) or stale_cause(seen)
     return cause
+
+
+def _within_one_second(cause: Cause) -> Cause:
+    why = "The rows were right after a retry in the next second, but not after an immediate one."
+    remedy = "If a timestamp distinguishes the attempts, use a value that is new in each."
+    if cause is _UNEXPLAINED:
+        return Cause("same-second", why, remedy)
+    return Cause(cause.kind, f"{why} {cause.explanation}", f"{remedy} Otherwise: {cause.remedy}")
 
 
 def _of_wrong_rows(seen: Observation, clean: Observation, found: Sequence[Difference]) -> Cause:

@@ -92,6 +92,7 @@ class Conditions:
     """With `next_second`, a fault waits for the clock to advance, so that a timestamp in a retry has changed.
 
     With `always_waits`, so does one that leaves its statement without effect.
+    With `start_phase`, the program starts at that fraction of a second.
     Without `deduplicates`, every block is stored. A daemon gets at least `backoff` seconds for a retry.
     With `lingers`, it keeps running for a while after it counts as finished.
     With `flushes_at_once`, an asynchronous insert that the program waits for does not wait for others to join it.
@@ -117,6 +118,7 @@ class Conditions:
     initiator_executes: bool = False
     next_second: bool = False
     always_waits: bool = False
+    start_phase: float | None = None
     flushes_at_once: bool = False
     deduplicates: bool = True
     reversal: Reversal = Reversal.REPEATED

@@ -190,7 +190,7 @@ class Statement:
 class Hit:
     """A fault that fired. `inserts` is the number of inserts until then, including its `attempt`.
 
-    `table` is the one that the attempt was writing to at that moment.
+    `table` is the one that the attempt was writing to at that moment. `is_without_effect` describes the statement.
     """
 
     injection: Injection
@@ -198,6 +198,7 @@ class Hit:
     attempt: Attempt | None
     inserts: int
     table: str
+    is_without_effect: bool = False
 
     @property
     def place(self) -> str:
@@ -222,6 +223,7 @@ class History:
         self.trimmed: set[str] = set()  # the tables that got more ids than their window holds
         self.has_remote_change = False  # a replica that lags was chosen to execute a change with ON CLUSTER
         self.no_failover = ""  # why the load balancer stayed on its replica after a fault
+        self.started = 0.0  # the time.monotonic() of the program's first start
         self.has_skipped_wait = False  # a fault without effect did not wait for the next second
         self.has_left_early = False  # the program gave up on a request while its fault waited for the next second
         self.could_fail_over = False  # at a request that outlasted its client

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import threading
 from collections.abc import Callable
 from concurrent.futures import CancelledError
@@ -33,11 +34,13 @@ from clickhouse_sim.verify.run.experiment import Experiment, Patience
 from clickhouse_sim.verify.run.observe import observe
 from clickhouse_sim.verify.run.time_limit import TimeLimit
 
+_CURRENT_TIME = re.compile(r"\b(?:(?:now|now64|nowInBlock|UTC_?Timestamp)\s*\(|current_timestamp\b)", re.IGNORECASE)
+
 
 class Baseline:
     """`clean` and `again` are two finished runs, with only the tables to compare. Raises BadOptions."""
 
-    def __init__(self, options: Options, first: Observation, second: Observation) -> None:
+    def __init__(self, options: Options, schema: str, first: Observation, second: Observation) -> None:
         self._options = options
         self.warnings: list[str] = []  # from `judgements`
         self._raw = (first.tables, second.tables)
@@ -50,9 +53,12 @@ class Baseline:
         self._given = {table: key for table, key in given.items() if table in self.clean.tables.contents}
         automatic, self.notes = automatic_keys(self._given, *tables)
         self.keys = {**automatic, **with_repeatable_columns(self._given, *tables)}
+        # A time that the server computes may not show in the final rows, as in a staging table.
+        texts = (schema, *(statement.sql for statement in first.history.statements))
+        may_hide_time = not self.evidence.only_appends and any(map(_CURRENT_TIME.search, texts))
         self._conditions = Conditions(
             routing=options.routing,
-            next_second=_depends_on_time(self.clean, self.again),
+            next_second=may_hide_time or _depends_on_time(self.clean, self.again),
             flushes_at_once=not (options.until or options.until_idle) and all(map(is_sequential, (first, second))),
             is_concurrent=first.history.is_concurrent() or second.history.is_concurrent(),
             vocabulary=first.history.vocabulary,

@@ -28,6 +28,7 @@ from clickhouse_sim.verify.run.time_limit import TimeLimit
 
 Outcome = tuple[Observation, Judgement]
 
+_FIRST_WRITE_PHASE = 0.2  # the timestamp is taken shortly before, and must be in the same second
 _SHORT_TIMEOUT = inconclusive(
     "short-timeout",
     "The program's writes vary between runs, and it times out in less than a second. Its retry came too soon to show "
@@ -84,6 +85,8 @@ class Experiment:
         """A query that fails only in the form that verify gave it is a gap, and not the program's mistake."""
         self.is_resent = True
         seen, judgement = self._in_each_order(schedule)
+        if judgement.passed and self.conditions.next_second and (wrong := self._within_one_second(seen)):
+            return wrong
         if not (refused := seen.history.refused_rewrite()):
             return seen, judgement
         others = tuple(cell for cell in schedule if not cell.fault.changes_result)
@@ -94,6 +97,22 @@ class Experiment:
             return plain, as_written
         why = f"verify could not reorder or shorten the result of {refused.label}: that gave {refused.error}."
         return seen, inconclusive("not-fired", why, "Simplify the query, or check it by hand and accept the gap.")
+
+    def _within_one_second(self, seen: Observation) -> Outcome | None:
+        """Repeat a right run without waits, and return it if it is wrong: a retry can also need a new timestamp."""
+        history = seen.history
+        first_write = next((statement for statement in history.statements if not statement.is_read), None)
+        if first_write is None or all(hit.injection.fault.effect is Effect.DELAY for hit in seen.hits):
+            return None
+        is_harmless = self.evidence.only_appends or all(hit.is_without_effect for hit in seen.hits)
+        if is_harmless and self.evidence.only_retries(seen):
+            return None
+        startup = first_write.started - history.started
+        if startup > 1 and seen.exit.restarts >= len(seen.hits):
+            return None
+        start_phase = (_FIRST_WRITE_PHASE - startup) % 1
+        quick, judgement = self._run(replace(seen.conditions, next_second=False, start_phase=start_phase))
+        return (quick, judgement) if judgement.verdict.exit_code == 1 else None
 
     def _in_each_order(self, schedule: Schedule) -> Outcome:
         """Try each order of rows that can change the result, or that shows whether the order is the cause."""

@@ -45,7 +45,9 @@ class _Supervisor:
         self._backend = backend
         self._restart = options.restart
         self._has_faults = bool(conditions.schedule)
-        self._next_second = conditions.next_second
+        self._start_phase = conditions.start_phase
+        # Only a supervisor can start the program again within the same second.
+        self._next_second = conditions.next_second or not (self._start_phase is None or options.restart)
         self._faulted = self._futile = 0
         self._last_write: Statement | None = None
         self._history = history = backend.reset(conditions, places, self)
@@ -63,10 +65,16 @@ class _Supervisor:
         )
 
     def run(self) -> Exit:
-        exit = self._program.run(self._backend.start)
+        exit = self._program.run(self._start)
         if self._last_write:
             self._last_write.file_changes = self._program.last_changes
         return exit
+
+    def _start(self) -> None:
+        self._backend.start()
+        if self._start_phase is not None:
+            time.sleep((self._start_phase - time.time()) % 1)
+        self._history.started = time.monotonic()
 
     def on_write(self, statement: Statement) -> None:
         if self._has_faults:

@@ -1,4 +1,4 @@
-"""A program must not pass because its retry came within the same second.
+"""A program must not pass because of the second in which its retry came.
 
 The programs read a clock that advances between runs, and otherwise only when a fault waits for it.
 """
@@ -96,6 +96,30 @@ for number in (1, 2):
 sql(f"ALTER TABLE events DELETE WHERE loaded_at < {at}")
 """
     assert finding(verify(f"--faults {fault} --position 2", CLOCK + program)) == ("lost", "changed-value")
+
+
+@pytest.mark.parametrize(("step", "verdict"), [(0, "duplicated"), (1, PASSED[0])])
+def test_a_refresh_that_starts_over_needs_a_new_stamp_within_the_second(verify, step, verdict):
+    program = f"""
+at = now()
+while insert(stamped(1, at)) or insert(stamped(2, at)): at = max(now(), at + {step})
+sql(f"ALTER TABLE events DELETE WHERE loaded_at < {{at}}")
+"""
+    schema = "CREATE TABLE events (id UInt8, loaded_at DateTime) ENGINE = MergeTree ORDER BY id"
+    result = verify("--faults lost-request --position 2", CLOCK + program, schema)
+    assert finding(result)[0] == verdict
+    assert ("not after an immediate one" in result.stdout) == (step == 0)
+
+
+@pytest.mark.parametrize(("default", "waits"), [("now()", 1), ("0", 0)])
+def test_a_default_from_the_clock_counts_in_a_table_that_ends_empty(verify, clock, default, waits):
+    program = """
+while insert([{"id": 1}], "stage"): pass
+sql("INSERT INTO events SELECT DISTINCT id FROM stage"); sql("TRUNCATE stage")
+"""
+    schema = f"CREATE TABLE stage (id UInt8, at DateTime DEFAULT {default}) ENGINE = MergeTree ORDER BY id;"
+    schema += "CREATE TABLE events (id UInt8) ENGINE = MergeTree ORDER BY id"
+    assert (finding(verify("--faults lost-response --position 1", program, schema)), clock.waits) == (PASSED, waits)
 
 
 def test_a_timestamp_that_is_only_in_a_table_name_counts(verify):

@@ -162,8 +162,8 @@ def test_ranges_are_known_while_they_execute() -> None:
 
 def test_a_part_with_two_entries_is_virtual_until_both_are_given_up():
     queue = queue_of(get("all_0_0_0"), get("all_0_0_0"))
-    for expected in ([name("all_0_0_0")], []):
-        queue.remove(nth(queue, 0), successful=False)
+    for number, expected in enumerate(([name("all_0_0_0")], [])):
+        queue.remove(nth(queue, number), successful=False)
         queue.check_invariant()
         assert list(queue.virtual_parts) == expected
 
