@@ -65,7 +65,7 @@ class _Goal:
             return
         holds = self._backend.holds(self._sql)
         self._queried = time.monotonic()
-        self.holds_since = min(self.holds_since, now) if holds else math.inf
+        self.holds_since = min(self.holds_since, self._queried) if holds else math.inf
         if not holds and self._caught_up_with < last_write <= now - _QUIET_SECONDS:
             self._caught_up_with = last_write
             self._backend.catch_up()
