@@ -79,8 +79,6 @@ def cause_of(seen: Observation, clean: Observation, judgement: Judgement) -> Cau
 def _within_one_second(cause: Cause) -> Cause:
     why = "The rows were right after a retry in the next second, but not after an immediate one."
     remedy = "If a timestamp distinguishes the attempts, use a value that is new in each."
-    if cause is _UNEXPLAINED:
-        return Cause("same-second", why, remedy)
     return Cause(cause.kind, f"{why} {cause.explanation}", f"{remedy} Otherwise: {cause.remedy}")
 
 
