@@ -148,7 +148,9 @@ token = {token}
 while error := insert(stamped(1, now()), insert_deduplication_token=token):
     token = {after_502} if "502" in error else token
 """
-    assert finding(verify("--key events=id --faults proxy-502-after", CLOCK + IMPATIENT + program)) == expected
+    result = verify("--key events=id --faults proxy-502-after", CLOCK + IMPATIENT + program)
+    assert finding(result) == expected
+    assert ("timed out while a fault waited" in result.stdout) == (result.exit_code == 1)
 
 
 def test_the_cause_is_not_sought_in_a_late_request_that_was_dropped(verify):
