@@ -55,8 +55,11 @@ _CHANGED_RETRY = ("changed-token", "changed-value", "changed-order", "changed-co
 def cause_of(seen: Observation, clean: Observation, judgement: Judgement) -> Cause | None:
     """Return a cause unless the run is right. Where the oracle's reason is the whole cause, that is returned."""
     found = [difference for difference in judgement.differences if not difference.added]
-    if judgement.passed or judgement.gap:
-        return judgement.reason or (interrupted_create(seen) or _gave_up(seen) if judgement.gap else None)
+    if judgement.passed:
+        return judgement.reason
+    if judgement.gap:
+        reason = judgement.reason or interrupted_create(seen) or _gave_up(seen)
+        return reason if seen.conditions.start_phase is None else _within_one_second(reason)
     if not (judgement.reason or seen.conditions.schedule):
         cause = deleted_before_retry(seen, {difference.table for difference in found}) or deleted_before_retry(seen)
         if seen.may_have_dropped_rows:
@@ -77,7 +80,7 @@ def cause_of(seen: Observation, clean: Observation, judgement: Judgement) -> Cau
 
 
 def _within_one_second(cause: Cause) -> Cause:
-    why = "The rows were right after a retry in the next second, but not after an immediate one."
+    why = "The run was right after a retry in the next second, but not after an immediate one."
     remedy = "If a timestamp distinguishes the attempts, use a value that is new in each."
     return Cause(cause.kind, f"{why} {cause.explanation}", f"{remedy} Otherwise: {cause.remedy}")
 

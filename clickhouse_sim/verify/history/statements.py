@@ -224,6 +224,7 @@ class History:
         self.has_remote_change = False  # a replica that lags was chosen to execute a change with ON CLUSTER
         self.no_failover = ""  # why the load balancer stayed on its replica after a fault
         self.started = 0.0  # the time.monotonic() of the program's first start
+        self.definitions: list[str] = []  # of the tables and functions after --setup, in a run without faults
         self.has_skipped_wait = False  # a fault without effect did not wait for the next second
         self.has_left_early = False  # the program gave up on a request while its fault waited for the next second
         self.could_fail_over = False  # at a request that outlasted its client

@@ -54,7 +54,7 @@ class Baseline:
         automatic, self.notes = automatic_keys(self._given, *tables)
         self.keys = {**automatic, **with_repeatable_columns(self._given, *tables)}
         # A time that the server computes may not show in the final rows, as in a staging table.
-        texts = (schema, *(statement.sql for statement in first.history.statements))
+        texts = (schema, *first.history.definitions, *(statement.sql for statement in first.history.statements))
         may_hide_time = not self.evidence.only_appends and any(map(_CURRENT_TIME.search, texts))
         self._conditions = Conditions(
             routing=options.routing,

@@ -85,8 +85,8 @@ class Experiment:
         """A query that fails only in the form that verify gave it is a gap, and not the program's mistake."""
         self.is_resent = True
         seen, judgement = self._in_each_order(schedule)
-        if judgement.passed and self.conditions.next_second and (wrong := self._within_one_second(seen)):
-            return wrong
+        if judgement.passed and self.conditions.next_second and (worse := self._within_one_second(seen)):
+            return worse
         if not (refused := seen.history.refused_rewrite()):
             return seen, judgement
         others = tuple(cell for cell in schedule if not cell.fault.changes_result)
@@ -99,7 +99,7 @@ class Experiment:
         return seen, inconclusive("not-fired", why, "Simplify the query, or check it by hand and accept the gap.")
 
     def _within_one_second(self, seen: Observation) -> Outcome | None:
-        """Repeat a right run without waits, and return it if it is wrong: a retry can also need a new timestamp."""
+        """Repeat a right run without waits, and return it if it ends worse: a retry can need a new timestamp."""
         history = seen.history
         first_write = next((statement for statement in history.statements if not statement.is_read), None)
         if first_write is None or all(hit.injection.fault.effect is Effect.DELAY for hit in seen.hits):
@@ -112,7 +112,8 @@ class Experiment:
             return None
         start_phase = (_FIRST_WRITE_PHASE - startup) % 1
         quick, judgement = self._run(replace(seen.conditions, next_second=False, start_phase=start_phase))
-        return (quick, judgement) if judgement.verdict.exit_code == 1 else None
+        has_more_exits = set(quick.history.exits) > set(history.exits)
+        return (quick, judgement) if has_more_exits or not judgement.passed else None
 
     def _in_each_order(self, schedule: Schedule) -> Outcome:
         """Try each order of rows that can change the result, or that shows whether the order is the cause."""

@@ -108,6 +108,8 @@ class _Supervisor:
             self._backend.release_requests()
         if self._futile == _FUTILE_STARTS - 1:
             self._backend.catch_up()
+            if self._start_phase is not None:
+                time.sleep(1 - time.time() % 1)  # a supervisor does not give up within one second
         if self._next_second:
             time.sleep(history.rest_of_second())
         return self._has_faults and self._restart is not False and self._futile < _FUTILE_STARTS

@@ -4,13 +4,16 @@ The programs read a clock that advances between runs, and otherwise only when a 
 """
 
 import asyncio
+import sys
+import time
 from types import SimpleNamespace
 
 import pytest
 
 from clickhouse_sim.verify.backends import firing
 from clickhouse_sim.verify.history.statements import History
-from tests.clickhouse_sim.verify.programs import PASSED, failures, finding
+from clickhouse_sim.verify.run import observe
+from tests.clickhouse_sim.verify.programs import PASSED, PRELUDE, events, failures, finding
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("no_clock_tick")]
 
@@ -30,6 +33,10 @@ def clock(tmp_path, monkeypatch):
     def tick():
         path.write_bytes(b"." * (len(firings) + state.waits))
 
+    def advance():
+        state.waits += 1
+        tick()
+
     def new_run(self, *arguments):
         begin(self, *arguments)
         firings.append(self)
@@ -41,9 +48,9 @@ def clock(tmp_path, monkeypatch):
             while not client.has_left():
                 await asyncio.sleep(0.01)
         else:
-            state.waits += 1
-            tick()
+            advance()
 
+    state.advance = advance
     monkeypatch.setenv("CLOCK", str(path))
     monkeypatch.setattr(firing.Firing, "__init__", new_run)
     monkeypatch.setattr(firing, "asyncio", SimpleNamespace(**vars(asyncio) | {"sleep": sleep}))
@@ -120,6 +127,49 @@ sql("INSERT INTO events SELECT DISTINCT id FROM stage"); sql("TRUNCATE stage")
     schema = f"CREATE TABLE stage (id UInt8, at DateTime DEFAULT {default}) ENGINE = MergeTree ORDER BY id;"
     schema += "CREATE TABLE events (id UInt8) ENGINE = MergeTree ORDER BY id"
     assert (finding(verify("--faults lost-response --position 1", program, schema)), clock.waits) == (PASSED, waits)
+
+
+@pytest.mark.parametrize(
+    ("default", "function", "waits"), [("now()", "0", 1), ("stamp()", "now()", 1), ("stamp()", "0", 0)]
+)
+def test_the_clock_counts_in_definitions_from_the_setup(verify, clock, tmp_path, default, function, waits):
+    setup = tmp_path / "setup"
+    setup.write_text(f"""#!{sys.executable}{PRELUDE}
+sql("CREATE FUNCTION stamp AS () -> {function}")
+sql("CREATE TABLE stage (id UInt8, at DateTime DEFAULT {default}) ENGINE = MergeTree ORDER BY id")
+""")
+    setup.chmod(0o700)
+    program = """
+while insert([{"id": 1}], "stage"): pass
+sql("INSERT INTO events (id) SELECT DISTINCT id FROM stage"); sql("DROP TABLE stage")
+"""
+    options = f"--setup {setup} --faults lost-response --position 1 --routing sticky"
+    assert (finding(verify(options, program, events("MergeTree"))), clock.waits) == (PASSED, waits)
+
+
+@pytest.mark.parametrize(
+    ("failure", "expected"),
+    [("sys.exit(1)", ("gave up", "gave-up")), ("time.sleep(600)", ("inconclusive", "timeout"))],
+)
+def test_a_program_that_fails_only_within_the_second_has_a_gap(verify, failure, expected):
+    program = f"""
+at = now()
+while insert(stamped(1, at), insert_deduplication_token=1):
+    if now() == at: {failure}
+sql("SELECT count() FROM events")
+"""
+    result = verify("--faults lost-response --position 1 --timeout 5", CLOCK + program)
+    assert finding(result) == expected
+    assert "not after an immediate one" in result.stdout
+
+
+def test_a_supervisor_keeps_restarting_until_the_second_is_over(verify, clock, monkeypatch):
+    monkeypatch.setattr(observe, "time", SimpleNamespace(**vars(time) | {"sleep": lambda _: clock.advance()}))
+    program = """
+os.mkdir(f"{os.environ['CHSIM_STATE_DIR']}/run-{now()}")
+sys.exit(insert(stamped(1, now()), insert_deduplication_token=1) or 0)
+"""
+    assert finding(verify("--restart --faults lost-response --position 1", CLOCK + program)) == PASSED
 
 
 def test_a_timestamp_that_is_only_in_a_table_name_counts(verify):

@@ -97,6 +97,15 @@ def read_tables(cluster: ThrowawayCluster, unused: Unused | None = None) -> Tabl
     return Tables(contents, views, tuple(sorted(distributed)), partition_columns, *others)
 
 
+def read_definitions(cluster: ThrowawayCluster) -> Iterator[str]:
+    """Yield the CREATE statements of all tables, views and functions."""
+    for replica in cluster.urls:
+        servers = cluster.servers(replica)
+        with servers.connect(servers.local()) as server:
+            for table, column in (("tables", "create_table_query"), ("user_defined_functions", "create_query")):
+                yield from server.scan("system", table, [column])[column].to_pylist()
+
+
 def _deferred(cluster: ThrowawayCluster) -> dict[TableName, tuple[str, ...]]:
     """Return the UUIDs of each table that all servers have and none has started."""
     uuids: dict[TableName, list[str]] = defaultdict(list)

@@ -13,7 +13,13 @@ from clickhouse_sim.verify.backends.balancer import address_variables
 from clickhouse_sim.verify.backends.rows import quoted
 from clickhouse_sim.verify.backends.server.blind_spots import blind_spots, row_counts
 from clickhouse_sim.verify.backends.server.connection import Server
-from clickhouse_sim.verify.backends.server.contents import SettledServers, check_query, query_values, read_tables
+from clickhouse_sim.verify.backends.server.contents import (
+    SettledServers,
+    check_query,
+    query_values,
+    read_definitions,
+    read_tables,
+)
 from clickhouse_sim.verify.backends.server.execution import execute
 from clickhouse_sim.verify.backends.server.ownership.admission import WRONG_ACCOUNT, explained, reserved
 from clickhouse_sim.verify.backends.server.ownership.guard import Guard
@@ -96,6 +102,8 @@ class ServerBackend:
             trial.lag.catch_up()
             self._initial = {} if trial.conditions.schedule else row_counts(trial)
             self._duplicates = trial.duplicates()
+            if not trial.conditions.schedule:
+                trial.history.definitions += read_definitions(self._ledgers)
         trial.start()
 
     def catch_up(self) -> None:

@@ -6,7 +6,7 @@ import io
 import json
 import re
 from collections import Counter
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import replace
 
 from clickhouse_sim.formats.insert_data import read_insert_data
@@ -49,6 +49,14 @@ def read_tables(ledgers: Sequence[Ledger]) -> Tables:
         in_key = (column for column in table.columns if mentions(table.partition_key, column.name))
         partition_columns[shown] = {column.name: column.default or "" for column in in_key if column.name in types}
     return Tables(contents, views, tuple(sorted(forwarding)), partition_columns)
+
+
+def read_definitions(ledgers: Sequence[Ledger]) -> Iterator[str]:
+    """Yield the CREATE statements of the owned tables and views, and of all functions."""
+    for ledger in ledgers:
+        yield from (table.definition for table in ledger.tables.values())
+        if ledger.server.version >= (21, 10):  # the first with CREATE FUNCTION
+            yield from ledger.server.column("SELECT create_query FROM system.functions WHERE create_query != ''")
 
 
 def copied_rows(chain: Sequence[Table], *, is_deduplicated: bool) -> Difference | None:

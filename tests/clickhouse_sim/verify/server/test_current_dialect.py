@@ -46,6 +46,12 @@ def test_all_kinds_of_objects_are_read_and_removed(server):
     assert server.column("SHOW TABLES") == server.column("SELECT table FROM system.dropped_tables") == []
 
 
+def test_the_history_has_the_definitions_that_may_read_the_clock(server):
+    with started([server.url], TABLE + OTHERS) as run:
+        kinds = {definition.split()[1] for definition in run.history.definitions}
+    assert kinds == {"TABLE", "FUNCTION", "MATERIALIZED", "DICTIONARY"}
+
+
 @pytest.mark.parametrize(
     ("rest", "expected"),
     [("put('events', 3)", PASSED), ("put('events', 1, 2)", ("lost", "deleted-before-retry"))],
