@@ -59,7 +59,7 @@ def cause_of(seen: Observation, clean: Observation, judgement: Judgement) -> Cau
         return judgement.reason
     if judgement.gap:
         reason = judgement.reason or interrupted_create(seen) or _gave_up(seen)
-        return reason if seen.conditions.start_phase is None else _within_one_second(reason)
+        return _with_timing(reason, seen) if judgement.is_due_to_clock else reason
     if not (judgement.reason or seen.conditions.schedule):
         cause = deleted_before_retry(seen, {difference.table for difference in found}) or deleted_before_retry(seen)
         if seen.may_have_dropped_rows:
@@ -69,8 +69,8 @@ def cause_of(seen: Observation, clean: Observation, judgement: Judgement) -> Cau
         return unordered_read(read)
     cause = judgement.reason or still_running(seen) or other_result(seen) or _of_wrong_rows(seen, clean, found)
     cause = interrupted_program(seen, cause) or cause
-    if seen.conditions.start_phase is not None:
-        return _within_one_second(cause)
+    if judgement.is_due_to_clock:
+        return _with_timing(cause, seen)
     has_data = any(hit.attempt and hit.attempt.options.row_source is RowSource.DATA for hit in seen.hits)
     if has_data and cause.kind in _CHANGED_RETRY:
         return cause  # a retry that is deduplicated needs no fresh read
@@ -79,10 +79,14 @@ def cause_of(seen: Observation, clean: Observation, judgement: Judgement) -> Cau
     return cause
 
 
-def _within_one_second(cause: Cause) -> Cause:
-    why = "The run was right after a retry in the next second, but not after an immediate one."
-    remedy = "If a timestamp distinguishes the attempts, use a value that is new in each."
-    return Cause(cause.kind, f"{why} {cause.explanation}", f"{remedy} Otherwise: {cause.remedy}")
+def _with_timing(cause: Cause, seen: Observation) -> Cause:
+    if seen.conditions.next_second:
+        why = "The run was right after an immediate retry, but not after one in the next second."
+        advice = "If a name, id or condition depends on the time, use that of the first attempt."
+    else:
+        why = "The run was right after a retry in the next second, but not after an immediate one."
+        advice = "A name or version that must differ between attempts needs more precision than a second."
+    return Cause(cause.kind, f"{why} {cause.explanation}", f"{cause.remedy} {advice}")
 
 
 def _of_wrong_rows(seen: Observation, clean: Observation, found: Sequence[Difference]) -> Cause:

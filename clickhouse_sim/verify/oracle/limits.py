@@ -90,7 +90,9 @@ def assumptions(clean: Observation, options: Options, version: str) -> Iterator[
     limit = f"{counted(options.outage_attempts, 'attempt')} or {options.outage_seconds:g} s"
     yield f"a statement fails once, or throughout an outage; no outage or lag is longer than {limit}"
     yield "a retry or restart comes soon: in the same minute, and before its ids expire (--faults late-retry)"
-    yield "rows and tokens contain no measured duration, such as the age of a batch; a retry is no faster than here"
+    yield "rows and tokens contain no measured duration, such as the age of a batch"
+    yield "a retry or restart is no faster than here, which matters if it needs a new timestamp"
+    yield "if no write shows a timestamp: one used after an error is also used after a closed connection"
     if "overtaken-request" not in options.faults:
         polls = f"{counted(options.outage_attempts, 'poll')} or {options.outage_seconds:g} s"
         yield f"a late request ends by the end of its retry, and within {polls} (--faults overtaken-request)"

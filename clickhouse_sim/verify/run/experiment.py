@@ -29,6 +29,14 @@ from clickhouse_sim.verify.run.time_limit import TimeLimit
 Outcome = tuple[Observation, Judgement]
 
 _FIRST_WRITE_PHASE = 0.2  # the timestamp is taken shortly before, and must be in the same second
+# One for each state that a recovery can find. To wait at all faults would add a second to every cell.
+_RECOVERY_FAULTS = (
+    "lost-request",
+    "lost-response",
+    "late-request",
+    "session-lost-after-commit",
+    "kill-program-before-insert",
+)
 _SHORT_TIMEOUT = inconclusive(
     "short-timeout",
     "The program's writes vary between runs, and it times out in less than a second. Its retry came too soon to show "
@@ -85,8 +93,9 @@ class Experiment:
         """A query that fails only in the form that verify gave it is a gap, and not the program's mistake."""
         self.is_resent = True
         seen, judgement = self._in_each_order(schedule)
-        if judgement.passed and self.conditions.next_second and (worse := self._within_one_second(seen)):
-            return worse
+        at_other_time = self._within_one_second if self.conditions.next_second else self._in_next_second
+        if judgement.passed and (other := at_other_time(seen)) and _ends_worse(other, seen):
+            return other[0], replace(other[1], is_due_to_clock=True)
         if not (refused := seen.history.refused_rewrite()):
             return seen, judgement
         others = tuple(cell for cell in schedule if not cell.fault.changes_result)
@@ -99,7 +108,7 @@ class Experiment:
         return seen, inconclusive("not-fired", why, "Simplify the query, or check it by hand and accept the gap.")
 
     def _within_one_second(self, seen: Observation) -> Outcome | None:
-        """Repeat a right run without waits, and return it if it ends worse: a retry can need a new timestamp."""
+        """Repeat a right run without waits, if its retry may need a new timestamp."""
         history = seen.history
         first_write = next((statement for statement in history.statements if not statement.is_read), None)
         if first_write is None or all(hit.injection.fault.effect is Effect.DELAY for hit in seen.hits):
@@ -111,9 +120,16 @@ class Experiment:
         if startup > 1 and seen.exit.restarts >= len(seen.hits):
             return None
         start_phase = (_FIRST_WRITE_PHASE - startup) % 1
-        quick, judgement = self._run(replace(seen.conditions, next_second=False, start_phase=start_phase))
-        has_more_exits = set(quick.history.exits) > set(history.exits)
-        return (quick, judgement) if has_more_exits or not judgement.passed else None
+        return self._run(replace(seen.conditions, next_second=False, start_phase=start_phase))
+
+    def _in_next_second(self, seen: Observation) -> Outcome | None:
+        """Repeat a right run with waits. A recovery can read the clock even if no write shows a timestamp."""
+        if not any(hit.injection.fault.name in _RECOVERY_FAULTS for hit in seen.hits):
+            return None
+        if self.evidence.has_same_statements(seen):
+            return None
+        later, judgement = self._run(replace(seen.conditions, next_second=True, always_waits=True))
+        return None if later.history.has_left_early else (later, judgement)
 
     def _in_each_order(self, schedule: Schedule) -> Outcome:
         """Try each order of rows that can change the result, or that shows whether the order is the cause."""
@@ -301,6 +317,11 @@ class Experiment:
                 "If it must not change, add it to --key."
             )
         return compared
+
+
+def _ends_worse(outcome: Outcome, right: Observation) -> bool:
+    seen, judgement = outcome
+    return not judgement.passed or set(seen.history.exits) > set(right.history.exits)
 
 
 def _earlier_ends(seen: Observation) -> list[dict[Place, int]]:

@@ -24,6 +24,11 @@ def stamped(number, at): return [{"id": number, "loaded_at": at}]
 IMPATIENT = "common.urlopen = lambda url, data, timeout: urlopen(url, data, 2)\n"
 
 
+@pytest.fixture
+def no_hidden_timestamps():
+    """Overrides that of conftest.py."""
+
+
 @pytest.fixture(autouse=True)
 def clock(tmp_path, monkeypatch):
     """With `outlasts_client`, a second does not end before the client has left."""
@@ -170,6 +175,49 @@ os.mkdir(f"{os.environ['CHSIM_STATE_DIR']}/run-{now()}")
 sys.exit(insert(stamped(1, now()), insert_deduplication_token=1) or 0)
 """
     assert finding(verify("--restart --faults lost-response --position 1", CLOCK + program)) == PASSED
+
+
+HIDDEN_TIMESTAMPS = {
+    "lost-response": """
+began = stamp()
+while insert(EVENTS) and sql(f"SELECT count() FROM events WHERE {began} >= {stamp()}") == "0": pass
+""",
+    "late-request": """
+while True:
+    query_id = f"load-{stamp()}"
+    while sql(f"SELECT count() FROM system.processes WHERE query_id = '{query_id}'") != "0": pass
+    if sql("SELECT count() FROM events") != "0" or not insert(EVENTS, query_id=query_id, async_insert=0): break
+""",
+    "kill-program-before-insert": """
+for number in (1, 2):
+    if not os.path.exists(done := f"{os.environ['CHSIM_STATE_DIR']}/{stamp()}-{number}"):
+        retry([{"id": number}])
+        open(done, "w").close()
+""",
+}
+
+
+@pytest.mark.parametrize("fault", HIDDEN_TIMESTAMPS)
+@pytest.mark.parametrize(("stamp", "verdict"), [("now()", "duplicated"), ("1", PASSED[0])])
+def test_a_recovery_meets_a_new_timestamp_that_no_write_shows(verify, fault, stamp, verdict):
+    program = f"{CLOCK}def stamp(): return {stamp}{HIDDEN_TIMESTAMPS[fault]}"
+    schema = "CREATE TABLE events (id UInt64, name String) ENGINE = MergeTree ORDER BY id"
+    result = verify(f"--replicas 1 --restart --faults {fault}", program, schema)
+    assert finding(result)[0] == verdict
+    assert ("not after one in the next second" in result.stdout) == (stamp == "now()")
+
+
+def test_a_token_from_the_clock_is_not_advised_to_change_in_each_attempt(verify):
+    program = """
+done = len(os.listdir(state := os.environ["CHSIM_STATE_DIR"]))
+for counter, number in enumerate(range(done, 2)):
+    if insert([{"id": number}], insert_deduplication_token=f"{now()}-{counter}"): sys.exit(1)
+    open(f"{state}/{number}", "w").close()
+sql("SELECT count() FROM events")
+"""
+    [run] = failures(verify("--restart --faults lost-request --position 2", CLOCK + program))
+    assert "not after an immediate one" in run["cause"]["explanation"]
+    assert run["cause"]["remedy"].startswith("Give each batch an insert_deduplication_token that a restart computes")
 
 
 def test_a_timestamp_that_is_only_in_a_table_name_counts(verify):
