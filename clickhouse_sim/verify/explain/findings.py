@@ -129,8 +129,9 @@ def _changed(seen: Observation, found: Difference) -> Cause:
         remedy = f"Check whether the values that differ come from it. If so: {possible.remedy}"
         return Cause("changed-rows", f"{why} {possible.explanation}", remedy)
     remedy = (
-        "Retry with the same values, and do not let a retry replace a later update of its rows. Only if the columns "
-        "that differ do not matter, such as the number of an attempt, name the others with --key."
+        "Retry with the same values, and do not let a retry replace a later update of its rows: a version column "
+        "must increase with each update in the input. Only if the columns that differ do not matter, such as the "
+        "number of an attempt, name the others with --key."
     )
     return Cause("changed-rows", why, remedy)
 

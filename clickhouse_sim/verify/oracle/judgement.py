@@ -33,7 +33,7 @@ class Judgement:
     start_logs: Sequence[str] = ()  # tables that may have rows from each start
     is_due_to_lag: bool = False  # the run ends better if replicas do not lag
     is_due_to_order: bool = False  # it ends better if reads return their rows in the usual order
-    is_due_to_clock: bool = False  # it ends better with the other value of `Conditions.next_second`
+    is_due_to_clock: bool = False  # it ends better if its retries come in another second
 
     @property
     def passed(self) -> bool:

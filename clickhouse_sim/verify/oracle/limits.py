@@ -92,7 +92,10 @@ def assumptions(clean: Observation, options: Options, version: str) -> Iterator[
     yield "a retry or restart comes soon: in the same minute, and before its ids expire (--faults late-retry)"
     yield "rows and tokens contain no measured duration, such as the age of a batch"
     yield "a retry or restart is no faster than here, which matters if it needs a new timestamp"
-    yield "if no write shows a timestamp: one used after an error is also used after a closed connection"
+    yield (
+        "a recovery that uses the time, as in a query id or a file name, does so for every error and batch, "
+        "and the client's timeout is over a second"
+    )
     if "overtaken-request" not in options.faults:
         polls = f"{counted(options.outage_attempts, 'poll')} or {options.outage_seconds:g} s"
         yield f"a late request ends by the end of its retry, and within {polls} (--faults overtaken-request)"

@@ -66,11 +66,6 @@ class Evidence:
         shapes = [statement.shape for statement in seen.history.statements if not statement.fault]
         return not seen.exit.restarts and shapes == [statement.shape for statement in self._clean.statements]
 
-    def has_same_statements(self, seen: Observation) -> bool:
-        """Like `only_retries`, but the literals must be equal too."""
-        texts = [statement.sql for statement in seen.history.statements if not statement.fault]
-        return not seen.exit.restarts and texts == [statement.sql for statement in self._clean.statements]
-
     def has_fixed_ids(self, seen: Observation) -> bool:
         """Return True if each failed insert was resent, and dropped for an id that does not depend on the clock."""
         has_tokens = all(hit.injection.position in self._fixed_tokens for hit in seen.hits)

@@ -11,6 +11,7 @@ from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.schedule import (
     MOST_MUTATED_PARTS,
     Conditions,
+    Injection,
     Place,
     Reversal,
     Schedule,
@@ -36,6 +37,10 @@ _RECOVERY_FAULTS = (
     "late-request",
     "session-lost-after-commit",
     "kill-program-before-insert",
+)
+_HIDDEN_BY_TIMEOUT = (
+    "The program times out in less than a second, so its retries may all have come within one. If they use the "
+    "time, as in a query id, raise the client's timeout to two seconds."
 )
 _SHORT_TIMEOUT = inconclusive(
     "short-timeout",
@@ -93,9 +98,9 @@ class Experiment:
         """A query that fails only in the form that verify gave it is a gap, and not the program's mistake."""
         self.is_resent = True
         seen, judgement = self._in_each_order(schedule)
-        at_other_time = self._within_one_second if self.conditions.next_second else self._in_next_second
-        if judgement.passed and (other := at_other_time(seen)) and _ends_worse(other, seen):
-            return other[0], replace(other[1], is_due_to_clock=True)
+        for repeat in (self._within_one_second, self._in_next_second):
+            if judgement.passed and (other := repeat(seen)) and _ends_worse(other, seen):
+                return other[0], replace(other[1], is_due_to_clock=True)
         if not (refused := seen.history.refused_rewrite()):
             return seen, judgement
         others = tuple(cell for cell in schedule if not cell.fault.changes_result)
@@ -109,6 +114,8 @@ class Experiment:
 
     def _within_one_second(self, seen: Observation) -> Outcome | None:
         """Repeat a right run without waits, if its retry may need a new timestamp."""
+        if not self.conditions.next_second:
+            return None
         history = seen.history
         first_write = next((statement for statement in history.statements if not statement.is_read), None)
         if first_write is None or all(hit.injection.fault.effect is Effect.DELAY for hit in seen.hits):
@@ -123,13 +130,18 @@ class Experiment:
         return self._run(replace(seen.conditions, next_second=False, start_phase=start_phase))
 
     def _in_next_second(self, seen: Observation) -> Outcome | None:
-        """Repeat a right run with waits. A recovery can read the clock even if no write shows a timestamp."""
-        if not any(hit.injection.fault.name in _RECOVERY_FAULTS for hit in seen.hits):
+        """Repeat a right run with all waits. A recovery can read the clock even if no write shows that."""
+        has_waited = seen.conditions.next_second and not seen.history.has_skipped_wait
+        if has_waited or not any(hit.injection.fault.name in _RECOVERY_FAULTS for hit in seen.hits):
             return None
-        if self.evidence.has_same_statements(seen):
+        schedule = seen.conditions.schedule
+        if self.evidence.only_retries(seen):
+            schedule = _first_and_last(schedule)
+        later, judgement = self._run(replace(seen.conditions, schedule=schedule, next_second=True, always_waits=True))
+        if later.history.has_left_early and judgement.verdict.exit_code != 1:
+            self.notes.append(_HIDDEN_BY_TIMEOUT)
             return None
-        later, judgement = self._run(replace(seen.conditions, next_second=True, always_waits=True))
-        return None if later.history.has_left_early else (later, judgement)
+        return later, judgement
 
     def _in_each_order(self, schedule: Schedule) -> Outcome:
         """Try each order of rows that can change the result, or that shows whether the order is the cause."""
@@ -317,6 +329,14 @@ class Experiment:
                 "If it must not change, add it to --key."
             )
         return compared
+
+
+def _first_and_last(schedule: Schedule) -> Schedule:
+    """Keep the first and the last cell of each fault and shape."""
+    ends: set[Injection] = set()
+    for cells in (schedule, schedule[::-1]):
+        ends.update({(cell.fault, cell.shape, cell.table): cell for cell in cells}.values())
+    return tuple(cell for cell in schedule if cell in ends)
 
 
 def _ends_worse(outcome: Outcome, right: Observation) -> bool:

@@ -131,7 +131,7 @@ sql("INSERT INTO events SELECT DISTINCT id FROM stage"); sql("TRUNCATE stage")
 """
     schema = f"CREATE TABLE stage (id UInt8, at DateTime DEFAULT {default}) ENGINE = MergeTree ORDER BY id;"
     schema += "CREATE TABLE events (id UInt8) ENGINE = MergeTree ORDER BY id"
-    assert (finding(verify("--faults lost-response --position 1", program, schema)), clock.waits) == (PASSED, waits)
+    assert (finding(verify("--faults proxy-502-after --position 1", program, schema)), clock.waits) == (PASSED, waits)
 
 
 @pytest.mark.parametrize(
@@ -148,7 +148,7 @@ sql("CREATE TABLE stage (id UInt8, at DateTime DEFAULT {default}) ENGINE = Merge
 while insert([{"id": 1}], "stage"): pass
 sql("INSERT INTO events (id) SELECT DISTINCT id FROM stage"); sql("DROP TABLE stage")
 """
-    options = f"--setup {setup} --faults lost-response --position 1 --routing sticky"
+    options = f"--setup {setup} --faults proxy-502-after --position 1 --routing sticky"
     assert (finding(verify(options, program, events("MergeTree"))), clock.waits) == (PASSED, waits)
 
 
@@ -178,6 +178,10 @@ sys.exit(insert(stamped(1, now()), insert_deduplication_token=1) or 0)
 
 
 HIDDEN_TIMESTAMPS = {
+    "session-lost-after-commit": """
+began = stamp()
+while insert(EVENTS, deduplicate_insert="enable" if stamp() == began else "disable"): pass
+""",
     "lost-response": """
 began = stamp()
 while insert(EVENTS) and sql(f"SELECT count() FROM events WHERE {began} >= {stamp()}") == "0": pass
@@ -202,9 +206,39 @@ for number in (1, 2):
 def test_a_recovery_meets_a_new_timestamp_that_no_write_shows(verify, fault, stamp, verdict):
     program = f"{CLOCK}def stamp(): return {stamp}{HIDDEN_TIMESTAMPS[fault]}"
     schema = "CREATE TABLE events (id UInt64, name String) ENGINE = MergeTree ORDER BY id"
+    if fault.startswith("session"):
+        schema = events("MergeTree")
     result = verify(f"--replicas 1 --restart --faults {fault}", program, schema)
     assert finding(result)[0] == verdict
     assert ("not after one in the next second" in result.stdout) == (stamp == "now()")
+
+
+@pytest.mark.parametrize("rows", ['[{"id": number}]', "stamped(number, at)"])
+def test_the_clock_may_decide_whether_a_batch_is_resent(verify, rows):
+    program = f"""
+for number in range(1, 5):
+    at = now()
+    while insert({rows}) and (now() == at or number < 4): pass
+"""
+    result = verify("--faults lost-request", CLOCK + program)
+    assert [(run["position"], run["verdict"]) for run in failures(result)] == [(4, "lost")]
+
+
+def test_the_waits_of_mere_retries_do_not_grow_with_the_batches(verify, clock):
+    waits = []
+    for batches in (3, 9):
+        clock.waits = 0
+        program = f"for number in range({batches}): retry([{{'id': number}}])"
+        assert finding(verify("--faults lost-request", program)) == PASSED
+        waits.append(clock.waits)
+    assert waits[0] == waits[1] > 0
+
+
+def test_a_short_timeout_without_timestamps_gets_a_note(verify, clock):
+    clock.outlasts_client = True
+    result = verify("--faults lost-response", IMPATIENT + "retry(EVENTS)")
+    assert finding(result) == PASSED
+    assert "times out in less than a second" in result.stdout
 
 
 def test_a_token_from_the_clock_is_not_advised_to_change_in_each_attempt(verify):
