@@ -36,6 +36,7 @@ _SAME_BATCH = (
     "Never split a batch, and put new rows into the next batch."
 )
 _BY_ACKNOWLEDGEMENT = "Count progress by acknowledged batches, not by attempts or by the rows that a SELECT finds."
+_STILL_RUNNING = "QUERY_WITH_SAME_ID_IS_ALREADY_RUNNING"
 _AFTER_A_PART = (Point.AFTER_COMMIT, Point.BETWEEN_PARTITIONS, Point.BETWEEN_TABLE_AND_VIEW)
 _AFTER_STORING = (Point.AFTER_COMMIT, Point.BETWEEN_SHARDS, Point.BEFORE_RESPONSE)
 _SURVIVES_RESTART = ("changed-value", "changed-token", "changed-order", "rebuilt-batch")
@@ -81,7 +82,7 @@ def cause_of_loss(seen: Observation, clean: Observation, hit: Hit) -> Cause | No
         return Cause(
             "skipped-insert",
             f"The program repeated {insert}, but then left out other rows that it sends without the fault.",
-            _BY_ACKNOWLEDGEMENT,
+            f"{_BY_ACKNOWLEDGEMENT} Do not find the next batch by the current time.",
         )
     if effect is Effect.KILL_PROGRAM or seen.exit.restarts:
         return Cause(
@@ -93,6 +94,9 @@ def cause_of_loss(seen: Observation, clean: Observation, hit: Hit) -> Cause | No
     if target.error == UnknownStatusOfInsert.name:
         why = f"The program took {target.error} for success, but {insert} was not stored completely."
         return Cause("unknown-status", why, f"{retry} A stored block is deduplicated.")
+    if any(later.error == _STILL_RUNNING for later in seen.history.statements[target.statement :][:1]):
+        why = f"The retry of {insert} got {_STILL_RUNNING}, and the program continued without its rows."
+        return Cause("ignored-error", why, f"A query that is running can still fail. {retry}")
     following = seen.history.repetitions(seen.history.statement_of(target))[:1]
     refused = next((statement.error for statement in following if statement.refusal), "")
     how = f"after its next attempt was refused with {refused}" if refused else "without retrying it"

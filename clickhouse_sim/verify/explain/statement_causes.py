@@ -379,10 +379,13 @@ def lost_session(seen: Observation, *, only_tables: bool = False) -> Cause | Non
         for sql, count in Counter(each.sql for each in changes).items():
             if sum(each.sql == sql for each in later) < count + (closed.sql == sql):
                 first = next(each for each in earlier if each.sql == sql)
+                end = (
+                    "Another server or session_id has another session" if closed.is_http else "That ended the session"
+                )
                 return Cause(
                     "lost-session",
-                    f"The effect of {first.label} belonged to a session that ended at statement {closed.number}, "
-                    "when the connection closed. The program continued without it.",
+                    f"The effect of {first.label} belonged to a session, and the connection closed at statement "
+                    f"{closed.number}. {end}. The program continued without that effect.",
                     "Send settings with each statement instead of SET. Create and fill a temporary table again "
                     "after every error.",
                 )

@@ -108,3 +108,14 @@ for n in (1, 2): once(values("stage", [n]), insert_quorum={quorum})
 once(COPY)
 """
     assert finding(verify("--faults late-request --position 2 --restart", program, STAGING)) == expected
+
+
+@pytest.mark.slow
+def test_a_retry_that_meets_its_running_query_is_not_called_missing(verify):
+    program = """
+common.urlopen = lambda url, data, timeout: urlopen(url, data, 2)
+if insert(EVENTS, query_id="load"): insert(EVENTS, query_id="load")
+"""
+    result = verify("--faults stalled-request", program)
+    assert finding(result) == ("lost", "ignored-error")
+    assert "The retry of insert 1 got QUERY_WITH_SAME_ID_IS_ALREADY_RUNNING" in result.stdout

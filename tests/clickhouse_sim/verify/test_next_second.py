@@ -226,7 +226,7 @@ for number in range(1, 5):
 
 def test_the_waits_of_mere_retries_do_not_grow_with_the_batches(verify, clock):
     waits = []
-    for batches in (3, 9):
+    for batches in (6, 12):
         clock.waits = 0
         program = f"for number in range({batches}): retry([{{'id': number}}])"
         assert finding(verify("--faults lost-request", program)) == PASSED
@@ -239,6 +239,16 @@ def test_a_short_timeout_without_timestamps_gets_a_note(verify, clock):
     result = verify("--faults lost-response", IMPATIENT + "retry(EVENTS)")
     assert finding(result) == PASSED
     assert "times out in less than a second" in result.stdout
+
+
+def test_a_session_id_from_the_clock_loses_its_settings(verify):
+    program = """
+urlopen(f"{os.environ['CLICKHOUSE_URL']}/?session_id={now()}", b"SET insert_deduplication_token = 'a'").read()
+while insert(EVENTS, session_id=now()): pass
+"""
+    result = verify("--faults lost-response --position 1 --routing sticky", CLOCK + program)
+    assert finding(result) == ("duplicated", "lost-session")
+    assert "Another server or session_id" in result.stdout
 
 
 def test_a_token_from_the_clock_is_not_advised_to_change_in_each_attempt(verify):
