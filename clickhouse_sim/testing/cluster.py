@@ -41,7 +41,7 @@ from clickhouse_sim.sql.table_name import parse_table_name
 from clickhouse_sim.testing.replica_host import ReplicaHost, ServerFactory, owned_task
 from clickhouse_sim.testing.replica_set import HostServers, ReplicaSet
 from clickhouse_sim.testing.stored_schema import StoredSchema, StoredState, changes_context, storable
-from replica.api.commands import ArmFault, ListFaults
+from replica.api.commands import ArmFault
 from replica.api.errors import BadArguments, ClickHouseError, TimeoutExceeded
 from replica.api.fault_points import ConnectionDropped
 from replica.metadata.settings import ServerSettings
@@ -169,8 +169,7 @@ class ThrowawayCluster:
 
     def pending_faults(self) -> list[str]:
         """Return the injected faults that have not fired."""
-        faults = self._run(lambda: [each.injector.execute(ListFaults()) for each in self.replicas.hosts])
-        return [row["fault"] for rows in faults for row in rows if not row["fired"]]
+        return self._run(lambda: [fault for host in self.replicas.hosts for fault in host.pending_faults()])
 
     def kill(self, replica: str) -> None:
         """End a replica as SIGKILL would. Its ports then close every connection without a response."""
@@ -297,6 +296,9 @@ class ThrowawayCluster:
             await self.replicas.before_request()
         host = await self.replicas.route(name, client)
         if host not in self._services:
+            for ended in self._services.keys() - self.replicas.hosts:
+                if not self._services[ended].queries.count:
+                    del self._services[ended]
             self._services[host] = Service(
                 HostServers(self.replicas, host),
                 _AnyCredentials(),

@@ -25,7 +25,7 @@ from clickhouse_sim.sql.view_select import ViewEngine
 from coordinator.clients.delivery import Delivery, Message
 from coordinator.clients.local_client import LocalCoordinator
 from coordinator.clients.local_service import LocalService
-from replica.api.commands import BlockOutcome, Command, InsertOptions
+from replica.api.commands import BlockOutcome, Command, InsertOptions, ListFaults
 from replica.api.errors import NetworkError
 from replica.api.fault_points import ConnectionDropped
 from replica.runtime.clock import WallClock
@@ -134,6 +134,9 @@ class ReplicaHost:
             return asyncio.run_coroutine_threadsafe(self.call(work), self._loop).result(seconds)
         except concurrent.futures.CancelledError:
             raise ConnectionDropped("The cluster is closed") from None
+
+    def pending_faults(self) -> list[str]:
+        return [row["fault"] for row in self.injector.execute(ListFaults()) if not row["fired"]]
 
     def kill(self) -> None:
         """End the server. Its sessions expire at once."""

@@ -24,7 +24,7 @@ from clickhouse_sim.testing.replica_host import NO_TIMEOUT_SECONDS, ReplicaHost,
 from clickhouse_sim.testing.stored_schema import StartupOnUse, StoredState
 from coordinator.api import SessionLost
 from coordinator.clients.local_service import LocalService
-from replica.api.commands import Action, FlushAsyncInserts, ListFaults, ListTables, SyncMode, SyncReplica
+from replica.api.commands import Action, FlushAsyncInserts, ListTables, SyncMode, SyncReplica
 from replica.api.errors import (
     BadArguments,
     ClickHouseError,
@@ -71,7 +71,7 @@ class ReplicaSet:
         self.primary = names[0]
         self.restarts = False
         self.before_request: Callable[[], Awaitable[None]] | None = None  # of a client, before it takes its query id
-        self.hosts: list[ReplicaHost] = []  # including those that have ended
+        self.hosts: list[ReplicaHost] = []  # the last of each name, and earlier ones with tasks or armed faults
         self._settings = settings
         self._configured = configured or ConfiguredNames()
         self._images = {name: stored.disks[name].copy() if stored else DiskImage() for name in names}
@@ -103,7 +103,7 @@ class ReplicaSet:
         return [name for name in (*self.names[position:], *self.names[:position]) if name in self.running]
 
     def _has_armed_fault(self, name: str) -> bool:
-        return not all(row["fired"] for row in self.running[name].injector.execute(ListFaults()))
+        return bool(self.running[name].pending_faults())
 
     async def route(self, name: str | None, client: object = None) -> ReplicaHost:
         """Return the replica for a request, once it is ready. See `ConnectionBalancer` for `client`."""
@@ -126,6 +126,8 @@ class ReplicaSet:
             config = ServerConfig(
                 name, shard, settings=self._settings, names=self._configured, topology=lambda: self.topology
             )
+            # An ended server holds all its parts, so to keep each would take quadratic memory in a sweep of kills.
+            self.hosts = [old for old in self.hosts if old.name != name or old.tasks or old.pending_faults()]
             self.hosts.append(host := ReplicaHost(self._shared, config, self._images[name]))
             profile = network_profile(self._settings.clickhouse_version, self.topology.configured)
             host.server.ddl_queue.start(DispatchedStatements(HostServers(self, host), profile))
