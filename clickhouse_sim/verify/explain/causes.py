@@ -25,7 +25,7 @@ from clickhouse_sim.verify.oracle.dropped_inserts import OWN_ID, OWN_TOKEN, TOKE
 from clickhouse_sim.verify.oracle.retries import repeated_inserts, retry_of
 from clickhouse_sim.verify.report import Cause
 from replica.api.commands import DeduplicateInsert, DeduplicateInsertSelect, InsertStatus, RowSource
-from replica.api.errors import UnknownStatusOfInsert
+from replica.api.errors import QueryWithSameIdIsAlreadyRunning, UnknownStatusOfInsert
 from replica.api.fault_points import Point
 from replica.dedup.chunk_number import chunk_number
 from replica.dedup.mode import deduplication_of
@@ -36,7 +36,7 @@ _SAME_BATCH = (
     "Never split a batch, and put new rows into the next batch."
 )
 _BY_ACKNOWLEDGEMENT = "Count progress by acknowledged batches, not by attempts or by the rows that a SELECT finds."
-_STILL_RUNNING = "QUERY_WITH_SAME_ID_IS_ALREADY_RUNNING"
+_STILL_RUNNING = QueryWithSameIdIsAlreadyRunning.name
 _AFTER_A_PART = (Point.AFTER_COMMIT, Point.BETWEEN_PARTITIONS, Point.BETWEEN_TABLE_AND_VIEW)
 _AFTER_STORING = (Point.AFTER_COMMIT, Point.BETWEEN_SHARDS, Point.BEFORE_RESPONSE)
 _SURVIVES_RESTART = ("changed-value", "changed-token", "changed-order", "rebuilt-batch")
