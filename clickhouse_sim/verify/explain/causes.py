@@ -94,7 +94,7 @@ def cause_of_loss(seen: Observation, clean: Observation, hit: Hit) -> Cause | No
     if target.error == UnknownStatusOfInsert.name:
         why = f"The program took {target.error} for success, but {insert} was not stored completely."
         return Cause("unknown-status", why, f"{retry} A stored block is deduplicated.")
-    if any(later.error == _STILL_RUNNING for later in seen.history.statements[target.statement :][:1]):
+    if next((later.error for later in following if not later.is_read), "") == _STILL_RUNNING:
         why = f"The retry of {insert} got {_STILL_RUNNING}, and the program continued without its rows."
         return Cause("ignored-error", why, f"A query that is running can still fail. {retry}")
     following = seen.history.repetitions(seen.history.statement_of(target))[:1]

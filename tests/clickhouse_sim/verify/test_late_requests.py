@@ -111,10 +111,11 @@ once(COPY)
 
 
 @pytest.mark.slow
-def test_a_retry_that_meets_its_running_query_is_not_called_missing(verify):
-    program = """
+@pytest.mark.parametrize("before_retry", ["pass", "sql('SELECT 1')"])
+def test_a_retry_that_meets_its_running_query_is_not_called_missing(verify, before_retry):
+    program = f"""
 common.urlopen = lambda url, data, timeout: urlopen(url, data, 2)
-if insert(EVENTS, query_id="load"): insert(EVENTS, query_id="load")
+if insert(EVENTS, query_id="load"): {before_retry}; insert(EVENTS, query_id="load")
 """
     result = verify("--faults stalled-request", program)
     assert finding(result) == ("lost", "ignored-error")
