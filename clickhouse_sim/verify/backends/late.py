@@ -48,20 +48,18 @@ class LateRequests:
         if not await lose_client(fault, client, self._options.delay, lambda: self._is_over):
             return False
         on_failure()
-        held, seconds = _Held(statement, fault.is_late, self._conditions.ends_after.get(cell.place)), math.inf
+        is_executed = fault.is_late and not self._conditions.drops_requests
+        held, seconds = _Held(statement, is_executed, self._conditions.ends_after.get(cell.place)), math.inf
         if not fault.waits_for_exit:
             self._held[statement], seconds = held, self._options.outage_seconds
         late = replace(fault, is_late=True)  # one that is dropped also keeps its query id until then
         await await_release(late, client, lambda: self._is_over or held.is_released, seconds)
-        if not fault.is_late:
+        if not is_executed:
             raise fault.raised()
         return True
 
     def on_server(self, server: str) -> list[Statement]:
         return [statement for statement in self._held if statement.replica == server]
-
-    def has_late_request(self, server: str) -> bool:
-        return any(held.is_late and held.statement.replica == server for held in self._held.values())
 
     async def execute_released(self) -> None:
         for held in list(self._held.values()):
@@ -74,7 +72,9 @@ class LateRequests:
             return
         for held in self._held.values():
             first, is_look = held.statement, LOOKS_FOR_QUERIES.search(statement.sql)
-            if statement.shape == first.shape and not statement.refusal:
+            first.is_noticed |= bool(is_look or statement.refusal or statement.kills_without_waiting)
+            is_probe = first.has_rows and not (statement.has_rows or statement.error)
+            if statement.shape == first.shape and not (statement.refusal or is_probe):
                 held.is_released |= statement.usual_number in (0, first.usual_number)  # else it is another batch
                 continue
             # Another thread may poll for something else.

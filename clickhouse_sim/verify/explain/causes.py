@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
+from dataclasses import fields, replace
 
 from clickhouse_sim.faults.catalog import Effect
 from clickhouse_sim.verify.explain.shard_causes import (
@@ -25,7 +25,7 @@ from clickhouse_sim.verify.oracle.dropped_inserts import OWN_ID, OWN_TOKEN, TOKE
 from clickhouse_sim.verify.oracle.retries import repeated_inserts, retry_of
 from clickhouse_sim.verify.report import Cause
 from replica.api.commands import DeduplicateInsert, DeduplicateInsertSelect, InsertStatus, RowSource
-from replica.api.errors import QueryWithSameIdIsAlreadyRunning, UnknownStatusOfInsert
+from replica.api.errors import QueryWithSameIdIsAlreadyRunning, SessionIsLocked, UnknownStatusOfInsert
 from replica.api.fault_points import Point
 from replica.dedup.chunk_number import chunk_number
 from replica.dedup.mode import deduplication_of
@@ -36,10 +36,11 @@ _SAME_BATCH = (
     "Never split a batch, and put new rows into the next batch."
 )
 _BY_ACKNOWLEDGEMENT = "Count progress by acknowledged batches, not by attempts or by the rows that a SELECT finds."
-_STILL_RUNNING = QueryWithSameIdIsAlreadyRunning.name
+_STILL_RUNNING = (QueryWithSameIdIsAlreadyRunning.name, SessionIsLocked.name)
 _AFTER_A_PART = (Point.AFTER_COMMIT, Point.BETWEEN_PARTITIONS, Point.BETWEEN_TABLE_AND_VIEW)
 _AFTER_STORING = (Point.AFTER_COMMIT, Point.BETWEEN_SHARDS, Point.BEFORE_RESPONSE)
-_SURVIVES_RESTART = ("changed-value", "changed-token", "changed-order", "rebuilt-batch")
+_OTHER_ROWS = ("changed-value", "changed-order", "rebuilt-batch")
+_SURVIVES_RESTART = (*_OTHER_ROWS, "changed-token")
 
 
 def cause_of_loss(seen: Observation, clean: Observation, hit: Hit) -> Cause | None:
@@ -59,6 +60,15 @@ def cause_of_loss(seen: Observation, clean: Observation, hit: Hit) -> Cause | No
         return cause
     following = seen.history.statements[hit.statement.number :]
     is_resent = any(map(target.has_rows_of, seen.attempts[target.number :]))
+    retry = f"Retry the same insert {RETRY_OR_EXIT}"
+    blocked = next((later for later in following if later.error in _STILL_RUNNING), None)
+    if blocked and hit.injection.fault.outlasts_client and not is_resent:
+        why = f"Statement {blocked.number} got {blocked.error} while {insert} was running."
+        return Cause(
+            "ignored-error",
+            f"{why} The program continued, although the rows were never stored.",
+            f"A query that is running can still fail. {retry}",
+        )
     if (
         target.last_point in _AFTER_A_PART
         and not is_resent
@@ -90,17 +100,21 @@ def cause_of_loss(seen: Observation, clean: Observation, hit: Hit) -> Cause | No
             f"After its restart, the program did not repeat {insert}, which had not been acknowledged.",
             "Record progress only after the insert has succeeded. With threads, wait for all earlier ones too.",
         )
-    retry = f"Retry the same insert {RETRY_OR_EXIT}"
     if target.error == UnknownStatusOfInsert.name:
         why = f"The program took {target.error} for success, but {insert} was not stored completely."
         return Cause("unknown-status", why, f"{retry} A stored block is deduplicated.")
-    if next((later.error for later in following if not later.is_read), "") == _STILL_RUNNING:
-        why = f"The retry of {insert} got {_STILL_RUNNING}, and the program continued without its rows."
-        return Cause("ignored-error", why, f"A query that is running can still fail. {retry}")
+    if not (error := target.error or hit.statement.error):
+        if _rows_sent(seen, target.table) == _rows_sent(clean, target.table):
+            return None
+        return Cause(
+            "skipped-insert",
+            f"The response to {insert} was late. The program then left out rows that it sends without the fault.",
+            "Send the remaining batches, or exit with an error if a time limit is over.",
+        )
     following = seen.history.repetitions(seen.history.statement_of(target))[:1]
     refused = next((statement.error for statement in following if statement.refusal), "")
     how = f"after its next attempt was refused with {refused}" if refused else "without retrying it"
-    why = f"The program got {target.error or 'a late response'} for {insert} and continued {how}."
+    why = f"The program got {error} for {insert} and continued {how}."
     return Cause("ignored-error", why, retry)
 
 
@@ -171,9 +185,14 @@ def _cause_in_retry(
         return cause
     if was_emptied_between(seen, target, retry):
         return None
-    if retry.options != target.options and (cause := lost_session(seen)):
+    names = (setting.name for setting in fields(target.options))
+    changed = {name for name in names if getattr(retry.options, name) != getattr(target.options, name)}
+    if changed and (cause := lost_session(seen, settings=changed)):
         return cause
     if cause := _deduplication_off(seen, target, retry, tables) or _changed_retry(target, retry):
+        if cause.kind in _OTHER_ROWS and (session := lost_session(seen)):
+            why = f"{cause.explanation} A lost session may have changed it. {session.explanation}"
+            return Cause(cause.kind, why, f"If the session did: {session.remedy} Otherwise: {cause.remedy}")
         return cause
     if effect is Effect.EVICT_IDS or not seen.history.trimmed.isdisjoint(name for name, _ in retry.stored()):
         return Cause(

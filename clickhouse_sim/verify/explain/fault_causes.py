@@ -23,6 +23,8 @@ def unread_error(hit: Hit) -> Cause | None:
 
 def still_running(seen: Observation, *, after_sync: bool = False) -> Cause | None:
     """Find a request that took effect after a read or a later write, or with `after_sync` after SYNC REPLICA."""
+    if seen.conditions.drops_requests:
+        return None
     for hit in seen.hits:
         first = hit.statement
         if not (hit.injection.fault.is_late and first.error and first.ended):

@@ -69,6 +69,8 @@ def cause_of(seen: Observation, clean: Observation, judgement: Judgement) -> Cau
         return unordered_read(read)
     cause = judgement.reason or still_running(seen) or other_result(seen) or _of_wrong_rows(seen, clean, found)
     cause = interrupted_program(seen, cause) or cause
+    if seen.conditions.drops_requests:
+        cause = Cause(cause.kind, f"The late request failed in this run. {cause.explanation}", cause.remedy)
     if judgement.is_due_to_clock:
         return _with_timing(cause, seen)
     has_data = any(hit.attempt and hit.attempt.options.row_source is RowSource.DATA for hit in seen.hits)

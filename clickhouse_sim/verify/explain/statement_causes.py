@@ -334,13 +334,18 @@ def abandoned_statement(seen: Observation, hit: Hit) -> Cause | None:
     """Explain a statement that failed and was not repeated with the same effect."""
     statement, retries = hit.statement, seen.history.repetitions(hit.statement)
     if hit.attempt:
-        if hit.attempt.options.row_source is RowSource.DATA and retries and retries[0].outcome == "OK, no rows":
+        is_select = hit.attempt.options.row_source is not RowSource.DATA
+        if not (is_select or statement.is_noticed) and retries and retries[0].outcome == "OK, no rows":
             return Cause(
                 "empty-retry",
                 f"The retry of {hit.place} had no rows. The first attempt may have used up an iterator or a stream.",
                 "Keep the batch in memory, or rewind its source, so that every attempt sends the same rows.",
             )
-        retries = [each for each in retries if any(map(hit.attempt.has_rows_of, each.attempts))]
+        retries = [
+            retry
+            for retry in retries
+            if any(map(hit.attempt.has_rows_of, retry.attempts)) or (is_select and retry.sql == statement.sql)
+        ]
     elif not statement.is_read:
         retries = [each for each in retries if each.sql == statement.sql]
     if not statement.error or not all(each.error for each in retries):
@@ -370,13 +375,18 @@ def left_behind(seen: Observation) -> Cause | None:
     return _late_ddl(seen) or _local_table(seen) or _local_view(seen) or lost_session(seen, only_tables=True)
 
 
-def lost_session(seen: Observation, *, only_tables: bool = False) -> Cause | None:
-    """Find a SET, USE or temporary table that the program did not restore after its connection had closed."""
+def lost_session(seen: Observation, *, only_tables: bool = False, settings: Set[str] = frozenset()) -> Cause | None:
+    """Find a SET, USE or temporary table that the program did not restore after its connection had closed.
+
+    With `settings`, only a statement that names one of them counts.
+    """
     statements = seen.history.statements
     for closed in (each for each in statements if each.error == NO_RESPONSE):
         earlier, later = statements[: closed.number - 1], statements[closed.number :]
         changes = (each for each in earlier if each.changes_session and not (only_tables and each.is_read))
         for sql, count in Counter(each.sql for each in changes).items():
+            if settings and not any(name in sql for name in settings):
+                continue
             if sum(each.sql == sql for each in later) < count + (closed.sql == sql):
                 first = next(each for each in earlier if each.sql == sql)
                 end = (
@@ -386,8 +396,8 @@ def lost_session(seen: Observation, *, only_tables: bool = False) -> Cause | Non
                     "lost-session",
                     f"The effect of {first.label} belonged to a session, and the connection closed at statement "
                     f"{closed.number}. {end}. The program continued without that effect.",
-                    "Send settings with each statement instead of SET. Create and fill a temporary table again "
-                    "after every error.",
+                    "Send settings with each statement instead of SET. After every error, drop a temporary table "
+                    "with IF EXISTS, since its session may have survived. Then create and fill it again.",
                 )
     return None
 

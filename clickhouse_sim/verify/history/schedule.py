@@ -100,6 +100,7 @@ class Conditions:
     With `leaves_requests`, the load balancer also moves on when the program gives up on a request that still runs.
     The late request at each place of `ends_after` is executed after so many `Statement.overtakers`.
     With `kills_requests`, the program is about to kill it, so it does not wait for its change.
+    With `drops_requests`, a late request ends without effect.
     With `mutated_part`, a mutation that nothing waits for changes only that part, or all others if it is negative.
     With `initiator_executes`, the program's server executes a change with ON CLUSTER also under the fault `lag`.
     On Cloud, the connection that begins after statements of the shapes `isolated` gets a server of its own.
@@ -114,6 +115,7 @@ class Conditions:
     leaves_requests: bool = False
     ends_after: Mapping[Place, int] = field(default_factory=dict)
     kills_requests: bool = False
+    drops_requests: bool = False
     mutated_part: int = 0
     initiator_executes: bool = False
     next_second: bool = False

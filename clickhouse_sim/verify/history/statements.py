@@ -85,6 +85,7 @@ class Statement:
     usual_number: int = 0  # its number in the run without faults, if it is recognized
     write_numbers: dict[str, int] = field(default_factory=dict)  # on the model, one for each table that it changes
     overtakers: list[str] = field(default_factory=list)  # the other shapes that ended while it was late
+    is_noticed: bool = False  # the program may have learned that it was still running after its error
     is_http: bool = False
     sends_status_early: bool = False  # it asked for progress in HTTP headers
     has_result: bool = False
@@ -136,6 +137,10 @@ class Statement:
         return self.kind is Kind.INSERT
 
     @property
+    def has_rows(self) -> bool:
+        return any(attempt.block.num_rows for attempt in self.attempts)
+
+    @property
     def is_swap(self) -> bool:
         return any(isinstance(command, RenameTable) for command in self.commands)
 
@@ -156,7 +161,7 @@ class Statement:
     def outcome(self) -> str:
         if self.error or self.changes_session or not self.is_insert:
             return self.error or "OK"
-        if not any(each.block.num_rows for each in self.attempts):
+        if not self.has_rows:
             return "OK, no rows"
         if any(each.deduplicated() for each in self.attempts):
             is_whole = all(each.outcome and each.outcome.status is InsertStatus.DUPLICATE for each in self.attempts)

@@ -161,13 +161,16 @@ class Experiment:
         """Vary what follows if the program gives up on a running request, and return the worst run.
 
         The program continues on that server, which alone has the query id and the session, or on the next one. A late
-        request is executed after its retry, or right after the last other statement before that.
+        request is executed after its retry, or right after the last other statement before that. If the program has
+        noticed it, it also fails in one run.
         """
         if all(cell.is_lag for cell in conditions.schedule):
             return _worst(self._with_each_lag(conditions))
         seen, _ = worst = self._with_lag(conditions)
         if self.is_resent and self.shortcuts.same_server:
             return worst
+        is_noticed = any(hit.injection.fault.is_late and hit.statement.is_noticed for hit in seen.hits)
+        dropped = [replace(conditions, drops_requests=True)] if is_noticed else []
         running = {hit.injection for hit in seen.hits if hit.injection.fault.outlasts_client}
         if (
             worst[1].verdict.exit_code != 1
@@ -178,9 +181,9 @@ class Experiment:
             seen, _ = moved = self._with_lag(conditions)
             worst = max(worst, moved, key=_rank)
         conditions = replace(conditions, kills_requests=any(statement.kills for statement in seen.history.statements))
-        for ends_after in _earlier_ends(seen):
+        for varied in [replace(conditions, ends_after=ends) for ends in _earlier_ends(seen)] + dropped:
             if worst[1].verdict.exit_code != 1:
-                worst = max(worst, self._with_lag(replace(conditions, ends_after=ends_after)), key=_rank)
+                worst = max(worst, self._with_lag(varied), key=_rank)
         return worst
 
     def _with_each_lag(self, conditions: Conditions) -> Iterator[Outcome]:

@@ -110,13 +110,52 @@ once(COPY)
     assert finding(verify("--faults late-request --position 2 --restart", program, STAGING)) == expected
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("before_retry", ["pass", "sql('SELECT 1')"])
-def test_a_retry_that_meets_its_running_query_is_not_called_missing(verify, before_retry):
-    program = f"""
-common.urlopen = lambda url, data, timeout: urlopen(url, data, 2)
-if insert(EVENTS, query_id="load"): {before_retry}; insert(EVENTS, query_id="load")
+@pytest.mark.parametrize(
+    ("before_retry", "identifier", "error"),
+    [
+        ("pass", "query_id", "QUERY_WITH_SAME_ID_IS_ALREADY_RUNNING"),
+        ("sql('SYSTEM SYNC REPLICA events')", "query_id", "QUERY_WITH_SAME_ID_IS_ALREADY_RUNNING"),
+        ("insert([])", "query_id", "QUERY_WITH_SAME_ID_IS_ALREADY_RUNNING"),
+        (KILL.format("ASYNC"), "query_id", "QUERY_WITH_SAME_ID_IS_ALREADY_RUNNING"),
+        ("pass", "session_id", "SESSION_IS_LOCKED"),
+    ],
+)
+def test_a_running_request_is_no_proof_of_success(verify, before_retry, identifier, error):
+    program = f"""{PIPELINE}
+if insert(EVENTS, {identifier}="first"): {before_retry}; insert(EVENTS, {identifier}="first")
 """
-    result = verify("--faults stalled-request", program)
+    result = verify("--faults late-request", program)
     assert finding(result) == ("lost", "ignored-error")
-    assert "The retry of insert 1 got QUERY_WITH_SAME_ID_IS_ALREADY_RUNNING" in result.stdout
+    assert f"got {error} while insert 1 was running" in result.stdout
+
+
+def test_a_stalled_request_keeps_its_id_after_a_kill_without_sync(verify):
+    program = f"""{PIPELINE}
+common.urlopen = lambda url, data, timeout: urlopen(url, data, 2)
+if insert(EVENTS, query_id="first"): {KILL.format("ASYNC")}; insert(EVENTS, query_id="first")
+"""
+    assert finding(verify("--faults stalled-request", program)) == ("lost", "ignored-error")
+
+
+@pytest.mark.parametrize("write", ["INSERT INTO events (id) VALUES (1)", "ALTER TABLE events DELETE WHERE id = 2"])
+def test_a_request_that_has_left_the_process_list_may_have_failed(verify, write):
+    program = f"""{PIPELINE}
+put("events", 2, 3)
+try: once({write!r}, query_id="first")
+except OSError:
+    if not {LOOK}: run({write!r})
+    while {LOOK}: pass
+"""
+    result = verify("--faults late-request", program, STAGING)
+    assert (result.exit_code, finding(result)[1]) == (1, "ignored-error")
+    assert "The late request failed in this run" in result.stdout
+
+
+def test_a_deadline_that_skips_batches_is_not_blamed_on_a_missing_retry(verify):
+    program = f"""{PIPELINE}
+put("events", 1)
+began = time.monotonic()
+put("events", 2)
+if time.monotonic() < began + 3: put("events", 3)
+"""
+    assert finding(verify("--faults slow-response --delay 3 --position 2", program)) == ("lost", "skipped-insert")

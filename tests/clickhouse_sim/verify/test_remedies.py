@@ -158,8 +158,8 @@ CASES = [
         "lost-session",
         "--faults lost-request --position 1",
         IN_A_SESSION + "steps(CREATE, FILL); steps(CREATE, COPY.replace('stage', 't'))",
-        "fill a temporary table again",
-        IN_A_SESSION + "steps(CREATE, FILL, COPY.replace('stage', 't'))",
+        "drop a temporary table with IF EXISTS",
+        IN_A_SESSION + "steps('DROP TEMPORARY TABLE IF EXISTS t', CREATE, FILL, COPY.replace('stage', 't'))",
     ),
     Case(
         "swapped-out-table",

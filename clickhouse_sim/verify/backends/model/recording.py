@@ -326,8 +326,8 @@ class RecordingServer(Server):
                 table = self.views.distributed.get((command.database, command.table))
                 statement.skips_shards |= table is not None and table.engine.settings.skip_unavailable_shards
             is_async_kill = isinstance(command, KillQuery) and statement.kills_without_waiting
-            if is_async_kill and self._trial.faults.requests.has_late_request(self._config.name):
-                return []  # a write that is past its last check for cancellation still commits
+            if is_async_kill and self._trial.faults.requests.on_server(self._config.name):
+                return []  # the write keeps its id for a while, and may be past its last check for cancellation
             if self._trial.holds_queues and self._trial.faults.interrupts(statement):
                 command, awaited = without_wait(command), command
                 statement.is_interrupted |= command != awaited
