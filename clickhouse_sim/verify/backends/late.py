@@ -61,6 +61,19 @@ class LateRequests:
     def on_server(self, server: str) -> list[Statement]:
         return [statement for statement in self._held if statement.replica == server]
 
+    async def survives(self, kill: Statement, server: str, query_id: str) -> bool:
+        """Return True if KILL QUERY does not end this request, as after its last check for cancellation."""
+        for statement in self.on_server(server):
+            if statement.query_id != query_id:
+                continue
+            if kill.kills_without_waiting:
+                return True
+            if self._conditions.kills_requests:
+                self._held[statement].is_released = True
+                await self.execute_released()
+                return True
+        return False
+
     async def execute_released(self) -> None:
         for held in list(self._held.values()):
             if held.is_released:

@@ -60,9 +60,11 @@ def cause_of_loss(seen: Observation, clean: Observation, hit: Hit) -> Cause | No
         return cause
     following = seen.history.statements[hit.statement.number :]
     is_resent = any(map(target.has_rows_of, seen.attempts[target.number :]))
+    is_repeated = any(later.sql == hit.statement.sql and not later.error for later in following)
+    is_select = target.options.row_source is not RowSource.DATA
     retry = f"Retry the same insert {RETRY_OR_EXIT}"
     blocked = next((later for later in following if later.error in _STILL_RUNNING), None)
-    if blocked and hit.injection.fault.outlasts_client and not is_resent:
+    if blocked and hit.injection.fault.outlasts_client and not (is_resent or (is_select and is_repeated)):
         why = f"Statement {blocked.number} got {blocked.error} while {insert} was running."
         return Cause(
             "ignored-error",
@@ -80,13 +82,8 @@ def cause_of_loss(seen: Observation, clean: Observation, hit: Hit) -> Cause | No
             "insert can be stored in only some of its partitions or views.",
             _BY_ACKNOWLEDGEMENT,
         )
-    is_repeated = any(
-        each.sql == hit.statement.sql and not each.error for each in seen.history.repetitions(hit.statement)
-    )
     is_repeated |= _successes(seen, hit.statement.shape) >= _successes(clean, hit.statement.shape) > 0
-    if _rows_sent(seen, target.table) > _rows_sent(clean, target.table) or (
-        is_repeated and target.options.row_source is not RowSource.DATA
-    ):
+    if _rows_sent(seen, target.table) > _rows_sent(clean, target.table) or (is_select and is_repeated):
         return None
     if any(each.table == target.table and each.has_rows_of(target) for each in seen.attempts[target.number :]):
         return Cause(

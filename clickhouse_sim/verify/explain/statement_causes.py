@@ -390,7 +390,9 @@ def lost_session(seen: Observation, *, only_tables: bool = False, settings: Set[
             if sum(each.sql == sql for each in later) < count + (closed.sql == sql):
                 first = next(each for each in earlier if each.sql == sql)
                 end = (
-                    "Another server or session_id has another session" if closed.is_http else "That ended the session"
+                    "Another server or session_id, or a restarted server, lacks it"
+                    if closed.is_http
+                    else "That ended the session"
                 )
                 return Cause(
                     "lost-session",

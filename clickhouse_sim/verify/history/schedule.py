@@ -99,7 +99,7 @@ class Conditions:
     The servers that the program does not begin on load the dictionaries of `preloaded` as soon as they exist.
     With `leaves_requests`, the load balancer also moves on when the program gives up on a request that still runs.
     The late request at each place of `ends_after` is executed after so many `Statement.overtakers`.
-    With `kills_requests`, the program is about to kill it, so it does not wait for its change.
+    With `kills_requests`, KILL QUERY comes too late for it, and only ends its wait for its change.
     With `drops_requests`, a late request ends without effect.
     With `mutated_part`, a mutation that nothing waits for changes only that part, or all others if it is negative.
     With `initiator_executes`, the program's server executes a change with ON CLUSTER also under the fault `lag`.

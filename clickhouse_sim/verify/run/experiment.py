@@ -161,16 +161,15 @@ class Experiment:
         """Vary what follows if the program gives up on a running request, and return the worst run.
 
         The program continues on that server, which alone has the query id and the session, or on the next one. A late
-        request is executed after its retry, or right after the last other statement before that. If the program has
-        noticed it, it also fails in one run.
+        request is executed after its retry, or right after the last other statement before that. See also
+        `_other_ends`.
         """
         if all(cell.is_lag for cell in conditions.schedule):
             return _worst(self._with_each_lag(conditions))
         seen, _ = worst = self._with_lag(conditions)
         if self.is_resent and self.shortcuts.same_server:
             return worst
-        is_noticed = any(hit.injection.fault.is_late and hit.statement.is_noticed for hit in seen.hits)
-        dropped = [replace(conditions, drops_requests=True)] if is_noticed else []
+        other_ends = list(_other_ends(seen, conditions))
         running = {hit.injection for hit in seen.hits if hit.injection.fault.outlasts_client}
         if (
             worst[1].verdict.exit_code != 1
@@ -181,7 +180,7 @@ class Experiment:
             seen, _ = moved = self._with_lag(conditions)
             worst = max(worst, moved, key=_rank)
         conditions = replace(conditions, kills_requests=any(statement.kills for statement in seen.history.statements))
-        for varied in [replace(conditions, ends_after=ends) for ends in _earlier_ends(seen)] + dropped:
+        for varied in [replace(conditions, ends_after=ends) for ends in _earlier_ends(seen)] + other_ends:
             if worst[1].verdict.exit_code != 1:
                 worst = max(worst, self._with_lag(varied), key=_rank)
         return worst
@@ -345,6 +344,15 @@ def _first_and_last(schedule: Schedule) -> Schedule:
 def _ends_worse(outcome: Outcome, right: Observation) -> bool:
     seen, judgement = outcome
     return not judgement.passed or set(seen.history.exits) > set(right.history.exits)
+
+
+def _other_ends(seen: Observation, conditions: Conditions) -> Iterator[Conditions]:
+    """Let a late request commit although the program kills it, and fail although the program saw it running."""
+    late = [hit.statement for hit in seen.hits if hit.injection.fault.is_late]
+    if late and any(sent.kills and not sent.kills_without_waiting for sent in seen.history.statements):
+        yield replace(conditions, kills_requests=True)
+    if any(statement.is_noticed for statement in late):
+        yield replace(conditions, drops_requests=True)
 
 
 def _earlier_ends(seen: Observation) -> list[dict[Place, int]]:

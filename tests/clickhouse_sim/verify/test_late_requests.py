@@ -159,3 +159,17 @@ put("events", 2)
 if time.monotonic() < began + 3: put("events", 3)
 """
     assert finding(verify("--faults slow-response --delay 3 --position 2", program)) == ("lost", "skipped-insert")
+
+
+@pytest.mark.parametrize(
+    "write", ["INSERT INTO events (id) VALUES (1)", "ALTER TABLE events ATTACH PARTITION tuple() FROM stage"]
+)
+def test_a_write_can_commit_while_it_is_killed(verify, write):
+    program = f"""{PIPELINE}
+try: once({write!r}, query_id="first")
+except OSError:
+    was_running = run("KILL QUERY WHERE query_id = 'first' SYNC", kill_throw_if_noop=0)
+    if was_running or run("SELECT count() FROM events") == "0": run({write!r})
+"""
+    schema = STAGING.replace("Replicated", "") + "INSERT INTO stage (id) VALUES (1)"
+    assert finding(verify("--faults late-request --replicas 1", program, schema)) == STILL_RUNNING

@@ -35,3 +35,12 @@ steps = [{first!r}, "CREATE TEMPORARY TABLE IF NOT EXISTS t (id UInt64, name Str
 attempts(lambda: [once(step, session_id="s") for step in (*steps, COPY.replace("stage", "t"))])
 """
     assert finding(verify("--faults read-only-outage --routing sticky --position 1", program, STAGING)) == expected
+
+
+def test_a_copy_that_outwaits_a_locked_session_is_not_called_missing(verify):
+    program = f"""{PIPELINE}
+create = "CREATE TEMPORARY TABLE IF NOT EXISTS t (id UInt64, name String)"
+steps = [create, values("t", [1]), COPY.replace("stage", "t")]
+attempts(lambda: [once(step, session_id="s", insert_deduplication_token=1) for step in steps])
+"""
+    assert finding(verify("--faults late-request --position 1", program, STAGING)) == ("duplicated", "unexplained")

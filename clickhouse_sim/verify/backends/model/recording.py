@@ -124,7 +124,7 @@ class _Observer(StatementObserver):
     def parsed(self, statement: Parsed, servers: Servers) -> Servers:
         assert self.statement is not None
         self._parsed = statement
-        self.statement.kind = kind_of(statement)
+        self.statement.kind, self.statement.query_id = kind_of(statement), statement.context.query_id
         self._trial.faults.clients[self.statement] = self.client
         self.statement.is_http, self.statement.sends_status_early = (
             self.client.is_http,
@@ -325,9 +325,9 @@ class RecordingServer(Server):
             if isinstance(command, DescribeStorage) and statement.may_skip_shards:
                 table = self.views.distributed.get((command.database, command.table))
                 statement.skips_shards |= table is not None and table.engine.settings.skip_unavailable_shards
-            is_async_kill = isinstance(command, KillQuery) and statement.kills_without_waiting
-            if is_async_kill and self._trial.faults.requests.on_server(self._config.name):
-                return []  # the write keeps its id for a while, and may be past its last check for cancellation
+            requests, server = self._trial.faults.requests, self._config.name
+            if isinstance(command, KillQuery) and await requests.survives(statement, server, command.query_id):
+                return []
             if self._trial.holds_queues and self._trial.faults.interrupts(statement):
                 command, awaited = without_wait(command), command
                 statement.is_interrupted |= command != awaited
