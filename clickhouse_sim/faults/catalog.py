@@ -165,7 +165,10 @@ class Fault:
     def raised(self, table: str = "") -> ClickHouseError:
         """Return the error for the client. Its message begins as ClickHouse's does, since some programs match it."""
         where = f": {table}" if table else ""
-        return self.error(f"{_MESSAGES.get(self.error.name, self.description)}{where} (injected fault {self.name})")
+        error = self.error(f"{_MESSAGES.get(self.error.name, self.description)}{where} (injected fault {self.name})")
+        if isinstance(error, ConnectionDropped) and not (self.is_held or self.is_in_result):
+            error.point = self.point
+        return error
 
 
 _MESSAGES = {

@@ -21,8 +21,9 @@ from clickhouse_sim.sql.select import Query
 from clickhouse_sim.sql.servers import Servers
 from clickhouse_sim.sql.statements import Parsed
 from replica.api.commands import ReportQuery
-from replica.api.commands.clients import QUERY_START, REPORT_SECONDS
+from replica.api.commands.clients import NEVER_ARRIVED, QUERY_START, REPORT_SECONDS
 from replica.api.errors import BadArguments, ClickHouseError, NetworkError, QueryWasCancelled
+from replica.api.fault_points import ConnectionDropped, Point
 
 NATIVE, HTTP = 1, 2
 _LONGEST_TEXT = 100_000  # log_queries_cut_to_length
@@ -90,7 +91,10 @@ class Progress:
         if not self._is_received:
             return
         query, problem = replace(self.state(), type="QueryFinish"), problem or self.error
-        if problem is not None:
+        lost_at = problem.point if isinstance(problem, ConnectionDropped) else None
+        if lost_at is Point.INSERT_RECEIVED and not self.summary.written_rows:
+            query = replace(query, type=NEVER_ARRIVED)
+        elif problem is not None and lost_at is not Point.BEFORE_RESPONSE:
             other = ClickHouseError if isinstance(problem, Exception) else QueryWasCancelled
             error = problem if isinstance(problem, ClickHouseError) else other(type(problem).__name__)
             message = HIDDEN if self._has_secrets else _text(error.message)  # it may quote the statement

@@ -25,6 +25,7 @@ from clickhouse_sim.sql.servers import BlockSink, Servers
 from clickhouse_sim.sql.session import ContextChange, Session, checked_changes
 from clickhouse_sim.sql.statements import Parsed, parse_statement
 from replica.api.errors import ClickHouseError, MemoryLimitExceeded, Readonly, SqlSyntaxError
+from replica.api.fault_points import ConnectionDropped, Point
 from replica.protocol.time_zone import SERVER_ZONE
 
 _LARGEST_QUERY_BYTES = 2**26
@@ -145,7 +146,12 @@ def _run(request: Request, sql: str, dispatcher: Dispatcher) -> Response:
     with closing(dispatcher.execute(request.observer.rewritten(parsed))) as results:
         for result in results:
             if isinstance(result, PendingInsert):
-                run_insert(result, summary, dispatcher.cancellation, request.observer)
+                try:
+                    run_insert(result, summary, dispatcher.cancellation, request.observer)
+                except ConnectionDropped as dropped:
+                    if dropped.point is Point.BEFORE_RESPONSE and not (is_insert(sql) and _is_exhausted(result)):
+                        dropped.point = None  # further blocks or the rest of a CREATE are missing, so the query fails
+                    raise
             elif isinstance(result, HostStatuses):
                 rows = result.rows
             elif isinstance(result, QueryResult):
@@ -201,7 +207,13 @@ def run_insert(
         if observer:
             observer.sending(f"{insert.database}.{insert.table}")
         cancellation.check()
-        if error := sink.send(block).failure():
+        try:
+            outcome = sink.send(block)
+        except ConnectionDropped as dropped:
+            if dropped.point is Point.BEFORE_RESPONSE:
+                summary.add_written(block)
+            raise
+        if error := outcome.failure():
             raise error
         summary.add_written(block)
 
@@ -211,6 +223,13 @@ def run_insert(
         if not summary.written_rows:
             raise
         raise MemoryLimitExceeded(f"{error.message}. The first {summary.written_rows:,} rows are stored") from None
+
+
+def _is_exhausted(insert: PendingInsert) -> bool:
+    try:
+        return next(insert.blocks, None) is None
+    except (ClickHouseError, OSError):
+        return False
 
 
 def _chunks(rows: QueryResult | None, format: str, summary: Summary) -> Generator[bytes]:

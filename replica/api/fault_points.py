@@ -35,7 +35,12 @@ class Point(StrEnum):
 
 
 class ConnectionDropped(NetworkError):
-    """Makes an endpoint close the client's connection without a response."""
+    """Makes an endpoint close the client's connection without a response.
+
+    `point` is set if only the network failed there, so that the server has no error to log.
+    """
+
+    point: Point | None = None
 
 
 class ProxyError(ConnectionDropped):

@@ -6,7 +6,7 @@ from collections import deque
 from dataclasses import dataclass
 from typing import Protocol
 
-from replica.api.commands.clients import QUERY_START, REPORT_SECONDS, ReportQuery
+from replica.api.commands.clients import NEVER_ARRIVED, QUERY_START, REPORT_SECONDS, ReportQuery
 from replica.runtime.environment import Clock
 
 MAX_ENTRIES = 10_000
@@ -83,7 +83,11 @@ class QueryLog:
             self._expire()
         if query.type == QUERY_START:
             self._running[query.query_id] = Entry(query, started, now, is_cancelled, own)
-        if earlier is None or query.type != QUERY_START:
+        if query.type == NEVER_ARRIVED:
+            if earlier and (start := Entry(earlier.query, started, started)) in self._entries:
+                self._entries.remove(start)
+                self._size -= start.size
+        elif earlier is None or query.type != QUERY_START:
             self._append(Entry(query, started, now))
         return is_cancelled
 

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 QUERY_START = "QueryStart"
+NEVER_ARRIVED = "NeverArrived"  # withdraws the start of a request that an injected fault has lost
 REPORT_SECONDS = 1.0
 
 
