@@ -25,6 +25,8 @@ async def lose_client(
     Raises QueryWasCancelled if it was killed or replaced meanwhile.
     """
     if fault.effect is not Effect.DELAY:
+        if fault.ends_query and client.registration:  # only its rows remain, in the asynchronous insert queue
+            client.registration.__exit__(fault.error, fault.raised(), None)
         client.cut_off(fault.raised())
         return True
     await _wait(lambda: client.has_left() or client.is_cancelled() or is_over(), seconds)

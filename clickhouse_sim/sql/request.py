@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import io
 from collections.abc import Callable, Generator, Mapping
-from contextlib import closing
+from contextlib import ExitStack, closing
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import BinaryIO
@@ -36,6 +36,7 @@ class Client:
 
     is_http = False
     sends_status_early = False
+    registration: ExitStack | None = None  # holds its session, its query id and its row in system.processes
 
     def has_left(self) -> bool:
         """Return True if it has closed its connection or cancelled the statement. Any thread may call this."""

@@ -8,7 +8,7 @@ import secrets
 import time
 import uuid
 from collections.abc import Generator, Iterable, Iterator
-from contextlib import closing
+from contextlib import ExitStack, closing
 from dataclasses import dataclass, replace
 from functools import cache
 from itertools import chain
@@ -75,16 +75,20 @@ class HttpQuery:
             timeout = 0 if given.flag("close_session") else timeout
             with (
                 service.observer() as observer,  # first, so that it sees a locked session or a taken id
-                sessions.use(given.text("session_id"), timeout, must_exist=given.flag("session_check")) as session,
-                service.queries.register(
+                ExitStack() as registration,
+            ):
+                self._client.registration = registration
+                locked = sessions.use(given.text("session_id"), timeout, must_exist=given.flag("session_check"))
+                session = registration.enter_context(locked)
+                running = service.queries.register(
                     self._id,
                     self._cancellation,
                     replace=given.flag("replace_running_query"),
                     interface=HTTP,
                     user_agent=self._client.request.headers.get("User-Agent", ""),
-                ) as self._progress,
-                external_tables(given.external_tables(), session, given.settings),
-            ):
+                )
+                self._progress = registration.enter_context(running)
+                registration.enter_context(external_tables(given.external_tables(), session, given.settings))
                 output = self._output(session)  # before the statement, which a bad parameter must not let run
                 observer.client = self._client
                 result = run_request(self._request(observer), session, service.servers, self._cancellation)

@@ -7,7 +7,7 @@ import socket
 import time
 import uuid
 from collections.abc import Iterator, Mapping
-from contextlib import closing, suppress
+from contextlib import ExitStack, closing, suppress
 from dataclasses import replace
 from functools import partial
 
@@ -101,12 +101,13 @@ class NativeQuery(Client):
             forwarded.require_independent(next_statement(self._query.text.decode(errors="surrogateescape"))[0])
         with (
             self._service.observer() as observer,  # first, so that it sees a taken id
-            self._service.queries.register(
-                self._id, self.cancellation, replace=self._replaces, interface=NATIVE
-            ) as progress,
-            external_tables(tables, self._session, self._settings()),
+            ExitStack() as registration,
         ):
-            observer.client = self
+            progress = registration.enter_context(
+                self._service.queries.register(self._id, self.cancellation, replace=self._replaces, interface=NATIVE)
+            )
+            registration.enter_context(external_tables(tables, self._session, self._settings()))
+            observer.client, self.registration = self, registration
             response = run_request(
                 self._request(observer, progress), self._session, self._service.servers, self.cancellation
             )

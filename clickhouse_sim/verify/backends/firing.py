@@ -100,6 +100,7 @@ class Firing(ABC):
             if not delayed.attempts and delayed.sql == statement.sql:
                 is_retried.set()
         await self._statement_point(statement, is_before=True)
+        await self.requests.starting(statement)
 
     async def started(self, statement: Statement) -> None:
         """A request is held only now, so that the program can find it in system.processes and kill it."""

@@ -16,12 +16,14 @@ from clickhouse_sim.verify.history.statements import Statement
 from clickhouse_sim.verify.options import Options
 
 LOOKS_FOR_QUERIES = re.compile(r"\bprocess(es|list)\b", re.IGNORECASE)
+_FLUSHES_QUEUE = re.compile(r"SYSTEM\s+FLUSH\s+ASYNC\b", re.IGNORECASE)
 
 
 @dataclass(slots=True)
 class _Held:
     statement: Statement
     is_late: bool  # otherwise it is dropped
+    is_queued: bool  # its query has ended, and its rows wait in the asynchronous insert queue
     last_overtaker: int | None
     is_released: bool = False
     polls: Counter[str] = field(default_factory=Counter)  # by text
@@ -49,17 +51,32 @@ class LateRequests:
             return False
         on_failure()
         is_executed = fault.is_late and not self._conditions.drops_requests
-        held, seconds = _Held(statement, is_executed, self._conditions.ends_after.get(cell.place)), math.inf
+        held = _Held(statement, is_executed, fault.ends_query, self._conditions.ends_after.get(cell.place))
+        seconds = math.inf
         if not fault.waits_for_exit:
             self._held[statement], seconds = held, self._options.outage_seconds
         late = replace(fault, is_late=True)  # one that is dropped also keeps its query id until then
+        statement.is_dropped = True
         await await_release(late, client, lambda: self._is_over or held.is_released, seconds)
         if not is_executed:
             raise fault.raised()
+        statement.is_dropped = False
         return True
 
     def on_server(self, server: str) -> list[Statement]:
-        return [statement for statement in self._held if statement.replica == server]
+        """Return those whose query is running there."""
+        return [sent for sent, held in self._held.items() if sent.replica == server and not held.is_queued]
+
+    async def complete(self, statement: Statement, *, queued: bool) -> None:
+        """Execute the queued inserts, or else the running requests, on the servers that a statement reaches."""
+        for sent, held in self._held.items():
+            is_reached = sent.replica == statement.replica or "cluster" in statement.sql.lower()
+            held.is_released |= is_reached and held.is_queued == queued
+        await self.execute_released()
+
+    async def starting(self, statement: Statement) -> None:
+        if _FLUSHES_QUEUE.match(statement.sql):
+            await self.complete(statement, queued=True)
 
     async def survives(self, kill: Statement, server: str, query_id: str) -> bool:
         """Return True if KILL QUERY does not end this request, as after its last check for cancellation."""
@@ -85,7 +102,8 @@ class LateRequests:
             return
         for held in self._held.values():
             first, is_look = held.statement, LOOKS_FOR_QUERIES.search(statement.sql)
-            first.is_noticed |= bool(is_look or statement.refusal or statement.kills_without_waiting)
+            first.is_noticed |= bool(is_look or statement.refusal)
+            first.is_noticed |= statement.kills_without_waiting or statement.reads_query_log
             is_probe = first.has_rows and not (statement.has_rows or statement.error)
             if statement.shape == first.shape and not (statement.refusal or is_probe):
                 held.is_released |= statement.usual_number in (0, first.usual_number)  # else it is another batch
@@ -98,10 +116,9 @@ class LateRequests:
                 first.overtakers.append(statement.shape)
                 held.is_released |= len(first.overtakers) == held.last_overtaker
 
-    def release(self, server: str = "") -> None:
-        """Release the requests to one server, or all."""
+    def release(self) -> None:
         for held in self._held.values():
-            held.is_released |= server in ("", held.statement.replica)
+            held.is_released = True
 
     def end(self) -> None:
         self._is_over = True

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import fields, replace
 
 from clickhouse_sim.faults.catalog import Effect
+from clickhouse_sim.verify.explain.session_causes import lost_session
 from clickhouse_sim.verify.explain.shard_causes import (
     lost_from_queue,
     moved_retry,
@@ -14,7 +15,6 @@ from clickhouse_sim.verify.explain.shard_causes import (
 )
 from clickhouse_sim.verify.explain.statement_causes import (
     RETRY_OR_EXIT,
-    lost_session,
     swapped_between,
     was_emptied_between,
 )

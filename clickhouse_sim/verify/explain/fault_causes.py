@@ -23,11 +23,9 @@ def unread_error(hit: Hit) -> Cause | None:
 
 def still_running(seen: Observation, *, after_sync: bool = False) -> Cause | None:
     """Find a request that took effect after a read or a later write, or with `after_sync` after SYNC REPLICA."""
-    if seen.conditions.drops_requests:
-        return None
     for hit in seen.hits:
         first = hit.statement
-        if not (hit.injection.fault.is_late and first.error and first.ended):
+        if first.is_dropped or not (hit.injection.fault.is_late and first.error and first.ended):
             continue
         meanwhile = [other for other in seen.history.statements[first.number :] if other.started < first.ended]
         decisive = [other for other in meanwhile if other.reads or not (other.is_read or other.shape == first.shape)]
@@ -38,7 +36,8 @@ def still_running(seen: Observation, *, after_sync: bool = False) -> Cause | Non
                 "still-running",
                 f"The program got {first.error} for {hit.place}, but the server executed it only after "
                 f"{decisive[-1].label}.",
-                "After an error, the request may still be running. Retry an insert unchanged with deduplication on, "
+                "After an error, the request may still be running, or its rows may be queued, where KILL QUERY does "
+                "not reach them. Retry an insert unchanged with deduplication on, "
                 "without checking for its rows; a table that is not replicated first needs "
                 "non_replicated_deduplication_window. Give any other write a query_id, and end it with "
                 "KILL QUERY ON CLUSTER … SYNC before you continue. Only then run SYSTEM SYNC REPLICA and check its "

@@ -12,6 +12,7 @@ from clickhouse_sim.verify.explain.fault_causes import (
     unordered_read,
     unread_error,
 )
+from clickhouse_sim.verify.explain.session_causes import refilled_temporary_table
 from clickhouse_sim.verify.explain.shard_causes import scattered_rows, shared_flush
 from clickhouse_sim.verify.explain.statement_causes import (
     abandoned_statement,
@@ -69,8 +70,8 @@ def cause_of(seen: Observation, clean: Observation, judgement: Judgement) -> Cau
         return unordered_read(read)
     cause = judgement.reason or still_running(seen) or other_result(seen) or _of_wrong_rows(seen, clean, found)
     cause = interrupted_program(seen, cause) or cause
-    if seen.conditions.drops_requests:
-        cause = Cause(cause.kind, f"The late request failed in this run. {cause.explanation}", cause.remedy)
+    if any(hit.injection.fault.is_late and hit.statement.is_dropped for hit in seen.hits):
+        cause = Cause(cause.kind, f"The late request failed or was killed. {cause.explanation}", cause.remedy)
     if judgement.is_due_to_clock:
         return _with_timing(cause, seen)
     has_data = any(hit.attempt and hit.attempt.options.row_source is RowSource.DATA for hit in seen.hits)
@@ -110,7 +111,7 @@ def _of_wrong_rows(seen: Observation, clean: Observation, found: Sequence[Differ
         retry = retry or cause_of_duplicates(seen, clean, seen.staging_tables(), only_stored=True)
         if local and retry and retry.kind in ("changed-value", "rebuilt-batch"):  # either may have changed the retry
             retry = Cause(local.kind, f"{local.explanation} {retry.explanation}", f"{local.remedy} {retry.remedy}")
-        causes = [repeated, retry, loss]
+        causes = [repeated, retry, loss, refilled_temporary_table(seen, clean)]
     else:
         causes = [
             repeated,

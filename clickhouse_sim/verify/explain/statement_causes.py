@@ -15,10 +15,11 @@ from clickhouse_sim.verify.explain.remedies import (
     start_over,
     sync_all,
 )
+from clickhouse_sim.verify.explain.session_causes import lost_session
 from clickhouse_sim.verify.explain.shard_causes import overtaken_rows
 from clickhouse_sim.verify.history.attempts import Attempt
 from clickhouse_sim.verify.history.observation import Observation
-from clickhouse_sim.verify.history.statements import NO_RESPONSE, Hit, Statement, is_detach
+from clickhouse_sim.verify.history.statements import Hit, Statement, is_detach
 from clickhouse_sim.verify.report import Cause
 from replica.api.commands import (
     AlterTable,
@@ -373,35 +374,6 @@ def abandoned_statement(seen: Observation, hit: Hit) -> Cause | None:
 def left_behind(seen: Observation) -> Cause | None:
     """Find a server that lacked something other than the entries of a replication log."""
     return _late_ddl(seen) or _local_table(seen) or _local_view(seen) or lost_session(seen, only_tables=True)
-
-
-def lost_session(seen: Observation, *, only_tables: bool = False, settings: Set[str] = frozenset()) -> Cause | None:
-    """Find a SET, USE or temporary table that the program did not restore after its connection had closed.
-
-    With `settings`, only a statement that names one of them counts.
-    """
-    statements = seen.history.statements
-    for closed in (each for each in statements if each.error == NO_RESPONSE):
-        earlier, later = statements[: closed.number - 1], statements[closed.number :]
-        changes = (each for each in earlier if each.changes_session and not (only_tables and each.is_read))
-        for sql, count in Counter(each.sql for each in changes).items():
-            if settings and not any(name in sql for name in settings):
-                continue
-            if sum(each.sql == sql for each in later) < count + (closed.sql == sql):
-                first = next(each for each in earlier if each.sql == sql)
-                end = (
-                    "Another server or session_id, or a restarted server, lacks it"
-                    if closed.is_http
-                    else "That ended the session"
-                )
-                return Cause(
-                    "lost-session",
-                    f"The effect of {first.label} belonged to a session, and the connection closed at statement "
-                    f"{closed.number}. {end}. The program continued without that effect.",
-                    "Send settings with each statement instead of SET. After every error, drop a temporary table "
-                    "with IF EXISTS, since its session may have survived. Then create and fill it again.",
-                )
-    return None
 
 
 def _local_view(seen: Observation) -> Cause | None:

@@ -86,7 +86,9 @@ class Statement:
     write_numbers: dict[str, int] = field(default_factory=dict)  # on the model, one for each table that it changes
     overtakers: list[str] = field(default_factory=list)  # the other shapes that ended while it was late
     is_noticed: bool = False  # the program may have learned that it was still running after its error
-    query_id: str = ""  # only the model records it
+    is_dropped: bool = False  # it was held, and has not been executed
+    query_id: str = ""  # only the model records this and the next
+    reads_query_log: bool = False
     is_http: bool = False
     sends_status_early: bool = False  # it asked for progress in HTTP headers
     has_result: bool = False

@@ -5,8 +5,11 @@ No fault cuts the power, so no run depends on the model's default of `fsync_afte
 
 from __future__ import annotations
 
-from clickhouse_sim.faults.catalog import Effect
-from clickhouse_sim.verify.history.statements import History, Hit
+import math
+import re
+
+from clickhouse_sim.faults.catalog import Effect, Kind
+from clickhouse_sim.verify.history.statements import History, Hit, Statement
 from clickhouse_sim.verify.report import Cause
 from replica.api.commands import (
     Command,
@@ -18,6 +21,37 @@ from replica.api.commands import (
     ReplacePartition,
 )
 from replica.api.fault_points import Point
+
+_FLUSHES_LOGS = re.compile(r"SYSTEM\s+FLUSH\s+LOGS\b", re.IGNORECASE)
+
+
+def reliance_on_query_log(history: History) -> Cause | None:
+    """ClickHouse buffers the log for `flush_interval_milliseconds`, by default 7.5 s (SystemLog.cpp).
+
+    A flush covers the failed writes that have ended on its servers, and running ones until another statement follows.
+    """
+    unflushed: list[Statement] = []
+    running: list[Statement] = []
+    for statement in history.statements:
+        if statement.error:
+            if statement.fault and statement.kind & Kind.WRITE:
+                unflushed.append(statement)
+        elif _FLUSHES_LOGS.match(statement.sql):
+            flushed = [
+                write for write in unflushed if statement.is_distributed_ddl or write.replica == statement.replica
+            ]
+            unflushed = [write for write in unflushed if write not in flushed]
+            running += [write for write in flushed if (write.ended or math.inf) > statement.started]
+        elif not statement.reads_query_log:
+            unflushed += running
+            running = []
+        elif unflushed:
+            return _cause(
+                f"writes system.query_log at once. On ClickHouse, {statement.label} could miss the end of statement "
+                f"{unflushed[0].number}",
+                "Run SYSTEM FLUSH LOGS ON CLUSTER right before that read. If it decides nothing, accept this gap.",
+            )
+    return None
 
 
 def reliance(history: History, hit: Hit) -> Cause | None:

@@ -148,7 +148,7 @@ except OSError:
 """
     result = verify("--faults late-request", program, STAGING)
     assert (result.exit_code, finding(result)[1]) == (1, "ignored-error")
-    assert "The late request failed in this run" in result.stdout
+    assert "The late request failed or was killed" in result.stdout
 
 
 def test_a_deadline_that_skips_batches_is_not_blamed_on_a_missing_retry(verify):
@@ -173,3 +173,52 @@ except OSError:
 """
     schema = STAGING.replace("Replicated", "") + "INSERT INTO stage (id) VALUES (1)"
     assert finding(verify("--faults late-request --replicas 1", program, schema)) == STILL_RUNNING
+
+
+def test_a_killed_request_is_not_reported_as_executed(verify):
+    program = f"{CHECKS}try: send(1, query_id='first')\nexcept OSError: {KILL.format('SYNC')}"
+    assert finding(verify("--faults late-request", program, STAGING)) == ("lost", "ignored-error")
+
+
+@pytest.mark.parametrize(
+    ("wait", "expected"),
+    [
+        (KILL.format("SYNC"), STILL_RUNNING),
+        (f"while {LOOK}: pass", STILL_RUNNING),
+        ("run('SELECT 1', query_id='first', session_id='s')", STILL_RUNNING),
+        ("run('SYSTEM FLUSH ASYNC INSERT QUEUE')", PASSED),
+    ],
+)
+def test_queued_rows_outlive_the_query_that_timed_out(verify, wait, expected):
+    program = f"""{CHECKS}
+try: sys.exit(send(1, query_id="first", session_id="s", async_insert=1))
+except OSError: pass
+{wait}
+{RESEND}
+"""
+    assert finding(verify("--faults timeout-exceeded-late --routing sticky", program, STAGING)) == expected
+
+
+FLUSH, WAIT = "run('SYSTEM FLUSH LOGS')", f"while {LOOK}: pass"
+UNFLUSHED = ("inconclusive", "safer-model")
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "entry", "expected"),
+    [
+        (WAIT, FLUSH, "QueryFinish", PASSED),
+        (WAIT, "", "QueryFinish", UNFLUSHED),
+        (FLUSH, WAIT, "QueryFinish", UNFLUSHED),
+        (FLUSH, "", "QueryStart", ("lost", "ignored-error")),
+    ],
+)
+def test_only_a_flushed_end_in_the_query_log_shows_success(verify, first, second, entry, expected):
+    program = f"""{CHECKS}
+try: sys.exit(send(1, query_id="first"))
+except OSError: pass
+{first}
+{second}
+run("SELECT 1 FROM system.query_log WHERE query_id = 'first' AND type = '{entry}'") or send(1)
+"""
+    options = "--faults lost-request,lost-response,late-request --routing sticky"
+    assert finding(verify(options, program, STAGING)) == expected

@@ -43,4 +43,7 @@ create = "CREATE TEMPORARY TABLE IF NOT EXISTS t (id UInt64, name String)"
 steps = [create, values("t", [1]), COPY.replace("stage", "t")]
 attempts(lambda: [once(step, session_id="s", insert_deduplication_token=1) for step in steps])
 """
-    assert finding(verify("--faults late-request --position 1", program, STAGING)) == ("duplicated", "unexplained")
+    assert finding(verify("--faults late-request --position 1", program, STAGING)) == (
+        "duplicated",
+        "surviving-session",
+    )
