@@ -168,7 +168,7 @@ class Dispatcher:
             yield QueryResult(constant_select(columns, found.rows), context, GivenSource({}))
         elif isinstance(step, InsertStatement):
             with INSERT_MEMORY.reservation() as memory:
-                yield from self._insert(step, memory)
+                yield from self._insert(step, parsed.context.query_id, memory)
         elif isinstance(step, DerivedCreate):
             with INSERT_MEMORY.reservation() as memory:
                 yield from self._create_derived(step, parsed, memory)
@@ -200,14 +200,15 @@ class Dispatcher:
                     return run.describe(replace(step, full=True), replica)
             return run.describe(step, replica)
 
-    def _insert(self, step: InsertStatement, memory: Reservation) -> Iterator[PendingInsert]:
+    def _insert(self, step: InsertStatement, query_id: str, memory: Reservation) -> Iterator[PendingInsert]:
         for each, servers in per_shard(step, self._servers):
             with servers.connect(servers.local()) as replica:
                 schema = run.schema_of(replica, each.database, each.table)
                 with closing(
                     run.inserted_blocks(each, schema, servers, self.data, self.cancellation, memory)
                 ) as blocks:
-                    rows = as_one_statement(each, servers, *queued_only_if_small(each.options, blocks))
+                    options = replace(each.options, query_id=query_id) if each.options.async_insert else each.options
+                    rows = as_one_statement(each, servers, *queued_only_if_small(options, blocks))
                     yield PendingInsert(replica, each.database, each.table, *rows)
 
     def _create_derived(self, step: DerivedCreate, parsed: Parsed, memory: Reservation) -> Iterator[Result]:

@@ -56,7 +56,7 @@ _SAME = {
 INSERT_SETTINGS: Mapping[str, type] = {
     field.name: int if field.default is None else type(field.default)
     for field in fields(InsertOptions)
-    if field.name not in ("row_source", "view_settings", "distributed_depth", "statement_id")
+    if field.name not in ("row_source", "view_settings", "distributed_depth", "statement_id", "query_id")
 }
 _OF_DISTRIBUTED = [
     each.name for each in fields(SendSettings) if not re.search("insert_block|materialized", each.name)

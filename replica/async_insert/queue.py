@@ -162,7 +162,8 @@ class AsyncInserts:
         shape = Shape(
             database, table, tuple(block.column_names), replace(options, insert_deduplication_token=""), schema
         )
-        insert = QueuedInsert(f"insert-{self._came}", self._clock.now(), options.insert_deduplication_token, block)
+        query_id = options.query_id or f"insert-{self._came}"
+        insert = QueuedInsert(query_id, self._clock.now(), options.insert_deduplication_token, block)
         loop = asyncio.get_running_loop()
         self._answers[insert] = loop.create_future()
         self._answers[insert].add_done_callback(_heard)

@@ -64,4 +64,4 @@ def passed_on(options: InsertOptions, settings: SendSettings) -> InsertOptions:
     if options.row_source is not RowSource.DATA:
         decided = DeduplicateInsert.ENABLE if deduplication_of(options).enabled else DeduplicateInsert.DISABLE
         options = replace(options, row_source=RowSource.DATA, deduplicate_insert=decided)
-    return replace(options, distributed_depth=options.distributed_depth + 1, statement_id="")
+    return replace(options, distributed_depth=options.distributed_depth + 1, statement_id="", query_id="")

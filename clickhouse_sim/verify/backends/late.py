@@ -16,7 +16,7 @@ from clickhouse_sim.verify.history.statements import Statement
 from clickhouse_sim.verify.options import Options
 
 LOOKS_FOR_QUERIES = re.compile(r"\bprocess(es|list)\b", re.IGNORECASE)
-_FLUSHES_QUEUE = re.compile(r"SYSTEM\s+FLUSH\s+ASYNC\b", re.IGNORECASE)
+_FLUSHES_QUEUE = re.compile(r"SYSTEM\s+FLUSH\s+ASYNC\s+INSERT\s+QUEUE(\s+ON\s+CLUSTER\s+\S+)?", re.IGNORECASE)
 
 
 @dataclass(slots=True)
@@ -67,16 +67,23 @@ class LateRequests:
         """Return those whose query is running there."""
         return [sent for sent, held in self._held.items() if sent.replica == server and not held.is_queued]
 
-    async def complete(self, statement: Statement, *, queued: bool) -> None:
-        """Execute the queued inserts, or else the running requests, on the servers that a statement reaches."""
+    async def complete_running(self, statement: Statement) -> None:
+        """Execute the running requests on the servers that a statement reaches."""
         for sent, held in self._held.items():
             is_reached = sent.replica == statement.replica or "cluster" in statement.sql.lower()
-            held.is_released |= is_reached and held.is_queued == queued
+            held.is_released |= is_reached and not held.is_queued
         await self.execute_released()
 
     async def starting(self, statement: Statement) -> None:
-        if _FLUSHES_QUEUE.match(statement.sql):
-            await self.complete(statement, queued=True)
+        """Execute the queued inserts that SYSTEM FLUSH ASYNC INSERT QUEUE covers."""
+        if not (flush := _FLUSHES_QUEUE.match(statement.sql)):
+            return
+        names = re.sub(r'[`";]', "", statement.sql[flush.end() :]).replace(",", " ").split()
+        suffixes = tuple(f".{name}" for name in names) or ("",)
+        for sent, held in self._held.items():
+            if held.is_queued and (sent.replica == statement.replica or flush[1]):
+                held.is_released |= any(f".{attempt.table}".endswith(suffixes) for attempt in sent.attempts)
+        await self.execute_released()
 
     async def survives(self, kill: Statement, server: str, query_id: str) -> bool:
         """Return True if KILL QUERY does not end this request, as after its last check for cancellation."""
@@ -102,8 +109,9 @@ class LateRequests:
             return
         for held in self._held.values():
             first, is_look = held.statement, LOOKS_FOR_QUERIES.search(statement.sql)
-            first.is_noticed |= bool(is_look or statement.refusal)
-            first.is_noticed |= statement.kills_without_waiting or statement.reads_query_log
+            first.is_noticed |= any(
+                (is_look, statement.refusal, statement.kills_without_waiting, statement.read_logs)
+            )
             is_probe = first.has_rows and not (statement.has_rows or statement.error)
             if statement.shape == first.shape and not (statement.refusal or is_probe):
                 held.is_released |= statement.usual_number in (0, first.usual_number)  # else it is another batch

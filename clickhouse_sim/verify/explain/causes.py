@@ -115,6 +115,15 @@ def cause_of_loss(seen: Observation, clean: Observation, hit: Hit) -> Cause | No
     return Cause("ignored-error", why, retry)
 
 
+def with_safe_retry(cause: Cause, clean: Observation, hit: Hit) -> Cause:
+    """Complete a remedy that asks for a retry, if that insert would not be deduplicated."""
+    position = hit.injection.position
+    for usual in clean.attempts[position - 1 : position] if position else ():
+        if off := _deduplication_off(clean, usual, usual, {usual.table}):
+            return replace(cause, remedy=f"{cause.remedy} A retry needs deduplication, which is off. {off.remedy}")
+    return cause
+
+
 def cause_of_duplicates(
     seen: Observation, clean: Observation, tables: set[str], *, only_stored: bool = False
 ) -> Cause | None:
@@ -182,7 +191,7 @@ def _cause_in_retry(
         return cause
     if was_emptied_between(seen, target, retry):
         return None
-    names = (setting.name for setting in fields(target.options))
+    names = (setting.name for setting in fields(target.options) if setting.compare)
     changed = {name for name in names if getattr(retry.options, name) != getattr(target.options, name)}
     if changed and (cause := lost_session(seen, settings=changed)):
         return cause

@@ -4,7 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from clickhouse_sim.verify.explain.causes import cause_in_other_shard, cause_of_duplicates, cause_of_loss
+from clickhouse_sim.verify.explain.causes import (
+    cause_in_other_shard,
+    cause_of_duplicates,
+    cause_of_loss,
+    with_safe_retry,
+)
 from clickhouse_sim.verify.explain.fault_causes import (
     interrupted_program,
     other_result,
@@ -50,6 +55,7 @@ _EQUAL_BLOCKS = Cause(
     "only in one partition, in the target of a view or in the flush of a Buffer table.",
     f"{OWN_TOKEN} A token does not pass through Buffer. If one copy is intended, state the rows with --expect.",
 )
+_MISSING_RETRY = ("dropped-in-outage", "early-checkpoint", "error-under-200", "ignored-error", "unknown-status")
 _CHANGED_RETRY = ("changed-token", "changed-value", "changed-order", "changed-columns", "random-sharding-key")
 
 
@@ -151,7 +157,9 @@ def _loss(seen: Observation, clean: Observation, found: Sequence[Difference]) ->
             if not any(each.table in own or each.missing_sample for each in found):
                 continue  # the insert was stored, although the program did not learn of it
         if cause := abandoned_statement(seen, hit) or cause_of_loss(seen, clean, hit):
-            return (unread_error(hit) or cause) if cause.kind == "ignored-error" else cause
+            if cause.kind == "ignored-error":
+                cause = unread_error(hit) or cause
+            return with_safe_retry(cause, clean, hit) if cause.kind in _MISSING_RETRY else cause
     return None
 
 

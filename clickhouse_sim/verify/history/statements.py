@@ -88,7 +88,7 @@ class Statement:
     is_noticed: bool = False  # the program may have learned that it was still running after its error
     is_dropped: bool = False  # it was held, and has not been executed
     query_id: str = ""  # only the model records this and the next
-    reads_query_log: bool = False
+    read_logs: tuple[str, ...] = ()  # system tables such as query_log
     is_http: bool = False
     sends_status_early: bool = False  # it asked for progress in HTTP headers
     has_result: bool = False

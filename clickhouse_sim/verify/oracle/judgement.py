@@ -15,7 +15,7 @@ from clickhouse_sim.verify.history.tables import Tables
 from clickhouse_sim.verify.oracle.comparison import Keys, differences, has_copies, unchecked_totals
 from clickhouse_sim.verify.oracle.dropped_inserts import reliance_on_flush
 from clickhouse_sim.verify.oracle.retries import was_stored_by_retry
-from clickhouse_sim.verify.oracle.safer_model import reliance, reliance_on_query_log
+from clickhouse_sim.verify.oracle.safer_model import reliance, reliance_on_logs
 from clickhouse_sim.verify.oracle.side_tables import SideWrites, is_start_log, side_writes
 from clickhouse_sim.verify.report import Cause, Difference
 from replica.api.commands import Mutate, PartitionCommand, RenameTable
@@ -119,7 +119,7 @@ def _judge_tables(seen: Observation, clean: Observation, keys: Keys, found: Sequ
             "unchecked-total", why, "Add a column that counts the rows, or make the total repeatable."
         )
     relied = next(filter(None, (reliance(seen.history, hit) for hit in seen.hits)), None)
-    relied = relied or reliance_on_flush(seen) or reliance_on_query_log(seen.history)
+    relied = relied or reliance_on_flush(seen) or reliance_on_logs(seen.history)
     return Judgement(Verdict.INCONCLUSIVE, relied, gap=relied.kind) if relied else PASSED
 
 

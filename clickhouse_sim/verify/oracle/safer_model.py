@@ -25,33 +25,43 @@ from replica.api.fault_points import Point
 _FLUSHES_LOGS = re.compile(r"SYSTEM\s+FLUSH\s+LOGS\b", re.IGNORECASE)
 
 
-def reliance_on_query_log(history: History) -> Cause | None:
-    """ClickHouse buffers the log for `flush_interval_milliseconds`, by default 7.5 s (SystemLog.cpp).
-
-    A flush covers the failed writes that have ended on its servers, and running ones until another statement follows.
-    """
-    unflushed: list[Statement] = []
-    running: list[Statement] = []
-    for statement in history.statements:
-        if statement.error:
-            if statement.fault and statement.kind & Kind.WRITE:
-                unflushed.append(statement)
-        elif _FLUSHES_LOGS.match(statement.sql):
-            flushed = [
-                write for write in unflushed if statement.is_distributed_ddl or write.replica == statement.replica
-            ]
-            unflushed = [write for write in unflushed if write not in flushed]
-            running += [write for write in flushed if (write.ended or math.inf) > statement.started]
-        elif not statement.reads_query_log:
-            unflushed += running
-            running = []
-        elif unflushed:
+def reliance_on_logs(history: History) -> Cause | None:
+    """ClickHouse buffers each system log for `flush_interval_milliseconds`, by default 7.5 s (SystemLog.cpp)."""
+    for log in sorted({log for statement in history.statements for log in statement.read_logs}):
+        if read := _unflushed_read(history, log):
             return _cause(
-                f"writes system.query_log at once. On ClickHouse, {statement.label} could miss the end of statement "
-                f"{unflushed[0].number}",
+                f"writes system.{log} at once. On ClickHouse, {read.label} could miss the latest writes",
                 "Run SYSTEM FLUSH LOGS ON CLUSTER right before that read. If it decides nothing, accept this gap.",
             )
     return None
+
+
+def _unflushed_read(history: History, log: str) -> Statement | None:
+    """A flush covers the writes that have ended on its servers, and running ones until another statement follows."""
+    unflushed: set[Statement] = set()
+    running: set[Statement] = set()
+    for statement in history.statements:
+        if statement.read_logs:
+            if log in statement.read_logs and unflushed:
+                return statement
+        elif statement.kind & Kind.WRITE:
+            unflushed.add(statement)
+        elif statement.error:
+            continue
+        elif _flushes(statement, log):
+            is_everywhere = " ON CLUSTER " in statement.text.upper()
+            flushed = {write for write in unflushed if is_everywhere or write.replica == statement.replica}
+            unflushed -= flushed
+            running |= {write for write in flushed if (write.ended or math.inf) > statement.started}
+        else:
+            unflushed |= running
+            running.clear()
+    return None
+
+
+def _flushes(statement: Statement, log: str) -> bool:
+    names = re.findall(r"\w+_log\b", statement.sql)
+    return bool(_FLUSHES_LOGS.match(statement.sql)) and (not names or log in names)
 
 
 def reliance(history: History, hit: Hit) -> Cause | None:

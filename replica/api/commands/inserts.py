@@ -75,6 +75,7 @@ class InsertOptions:
     distributed_depth: int = field(default=0, repr=False)  # how many Distributed tables have passed the rows on
     # Joins the blocks of a foreground insert through a Distributed table into one INSERT. An empty block ends it.
     statement_id: str = field(default="", repr=False)
+    query_id: str = field(default="", repr=False, compare=False)  # shown for an asynchronous insert
 
 
 class InsertStatus(StrEnum):

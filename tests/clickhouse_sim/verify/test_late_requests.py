@@ -186,6 +186,8 @@ def test_a_killed_request_is_not_reported_as_executed(verify):
         (KILL.format("SYNC"), STILL_RUNNING),
         (f"while {LOOK}: pass", STILL_RUNNING),
         ("run('SELECT 1', query_id='first', session_id='s')", STILL_RUNNING),
+        ("run('SYSTEM FLUSH ASYNC INSERT QUEUE default.stage')", STILL_RUNNING),
+        ("run('SYSTEM FLUSH ASYNC INSERT QUEUE ON CLUSTER default stage, `events`')", PASSED),
         ("run('SYSTEM FLUSH ASYNC INSERT QUEUE')", PASSED),
     ],
 )
@@ -208,6 +210,7 @@ UNFLUSHED = ("inconclusive", "safer-model")
     [
         (WAIT, FLUSH, "QueryFinish", PASSED),
         (WAIT, "", "QueryFinish", UNFLUSHED),
+        (WAIT, FLUSH.replace("LOGS", "LOGS part_log"), "QueryFinish", UNFLUSHED),
         (FLUSH, WAIT, "QueryFinish", UNFLUSHED),
         (FLUSH, "", "QueryStart", ("lost", "ignored-error")),
     ],
@@ -222,3 +225,22 @@ run("SELECT 1 FROM system.query_log WHERE query_id = 'first' AND type = '{entry}
 """
     options = "--faults lost-request,lost-response,late-request --routing sticky"
     assert finding(verify(options, program, STAGING)) == expected
+
+
+@pytest.mark.parametrize("log", ["query_log", "asynchronous_insert_log"])
+@pytest.mark.parametrize("is_flushed", [True, False])
+def test_a_successful_insert_is_logged_only_after_a_flush(verify, log, is_flushed):
+    program = f"""{PIPELINE}
+put("events", 1, query_id="first", async_insert=1)
+if {is_flushed}: run("SYSTEM FLUSH LOGS ON CLUSTER default {log}")
+assert run("SELECT 1 FROM clusterAllReplicas(default, system.{log}) WHERE query_id = 'first'")
+"""
+    result = verify("--faults lost-request --statement 2", program, STAGING)
+    assert finding(result) == (PASSED if is_flushed else UNFLUSHED)
+
+
+@pytest.mark.parametrize("engine", ["MergeTree", "ReplicatedMergeTree"])
+def test_the_advice_to_retry_includes_missing_deduplication(verify, engine):
+    result = verify("--faults lost-request", "insert(EVENTS)", STAGING.replace("ReplicatedMergeTree", engine))
+    assert finding(result) == ("lost", "ignored-error")
+    assert ("non_replicated_deduplication_window" in result.stdout) == (engine == "MergeTree")

@@ -225,7 +225,8 @@ class Trial:
         self, statement: Statement, server: str, system_table: str, columns: Sequence[str] = ()
     ) -> None:
         statement.inspects |= {system_table} & REPLICATION_TABLES
-        statement.reads_query_log |= system_table == "query_log"
+        if system_table.endswith("_log"):
+            statement.read_logs += (system_table,)
         counts_rows = system_table == "parts" or (system_table == "tables" and "total_rows" in columns)
         statement.reads_catalog |= counts_rows or system_table == "columns"
         if not self.lag.is_visible:

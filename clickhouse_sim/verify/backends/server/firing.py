@@ -50,7 +50,7 @@ class ProxyFaults(Firing):
         Its query id and session are therefore refused here. It is executed before a statement that would find it.
         """
         if LOOKS_FOR_QUERIES.search(statement.sql) or (statement.kills and not statement.kills_without_waiting):
-            await self.requests.complete(statement, queued=False)
+            await self.requests.complete_running(statement)
         await self.requests.execute_released()
         for held in map(self.clients.__getitem__, self.requests.on_server(statement.replica)):
             assert isinstance(held, Request)
@@ -60,7 +60,7 @@ class ProxyFaults(Firing):
                 if not request.context.is_on("replace_running_query"):
                     raise QueryWithSameIdIsAlreadyRunning(f"Query with id = {request.query_id} is already running")
                 held.is_replaced = True
-                await self.requests.complete(statement, queued=False)
+                await self.requests.complete_running(statement)
                 break
 
     def _begin_lag(self) -> None:
