@@ -41,7 +41,7 @@ class NoVerdict(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Result:
-    """What verify said. `causes` has the first fault of each kind of cause, and is only displayed."""
+    """What verify said. `causes` has the first fault and explanation of each kind of cause, and is only displayed."""
 
     loader: str
     exit_code: int
@@ -67,7 +67,9 @@ def measure(case: Case, schemas: Path) -> Result:
     causes: dict[str, str] = {}
     for run in runs:
         if run.get("cause"):
-            causes.setdefault(run["cause"]["kind"], run.get("fault") or "no fault")
+            causes.setdefault(
+                run["cause"]["kind"], f"{run.get('fault') or 'no fault'}: {run['cause']['explanation']}"
+            )
     return Result(case.name, process.returncode, len(runs), round(time.monotonic() - started, 1), causes)
 
 

@@ -276,12 +276,19 @@ def _how_to_deduplicate(retry: Attempt, *, in_view: bool, is_replicated: bool) -
         if is_replicated:
             return f"Set replicated_deduplication_window above 0{', also for async inserts' if is_async else ''}."
         return "Use a replicated engine, or MergeTree with non_replicated_deduplication_window."
+    setting = _setting_to_enable(retry, is_async=is_async)
+    if is_replicated:
+        return f"{setting} Keep replicated_deduplication_window above 0."
+    return f"{setting} MergeTree also needs non_replicated_deduplication_window."
+
+
+def _setting_to_enable(retry: Attempt, *, is_async: bool) -> str:
+    options = retry.options
     if options.row_source is not RowSource.DATA:
         if options.deduplicate_insert_select is DeduplicateInsertSelect.DISABLE:
             return "Set deduplicate_insert_select = 'enable_when_possible' and an insert_deduplication_token."
         if options.row_source is RowSource.UNSTABLE_SELECT and not retry.token:
-            remedy = "Add ORDER BY ALL or an insert_deduplication_token to the INSERT … SELECT."
-            return remedy if is_replicated else f"{remedy} MergeTree also needs non_replicated_deduplication_window."
+            return "Add ORDER BY ALL or an insert_deduplication_token to the INSERT … SELECT."
     if options.deduplicate_insert is DeduplicateInsert.DISABLE:
         return (
             "Enable deduplicate_insert. A server that forwards INSERT … SELECT to remote() or a Distributed "

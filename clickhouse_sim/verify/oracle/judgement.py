@@ -118,8 +118,9 @@ def _judge_tables(seen: Observation, clean: Observation, keys: Keys, found: Sequ
         return inconclusive(
             "unchecked-total", why, "Add a column that counts the rows, or make the total repeatable."
         )
-    relied = next(filter(None, (reliance(seen.history, hit) for hit in seen.hits)), None)
-    relied = relied or reliance_on_flush(seen) or reliance_on_logs(seen.history)
+    reliances = [reliance(seen.history, hit) for hit in seen.hits]
+    reliances += [reliance_on_flush(seen), reliance_on_logs(seen.history), reliance_on_logs(clean.history)]
+    relied = next(filter(None, reliances), None)
     return Judgement(Verdict.INCONCLUSIVE, relied, gap=relied.kind) if relied else PASSED
 
 

@@ -37,7 +37,7 @@ def reliance_on_logs(history: History) -> Cause | None:
 
 
 def _unflushed_read(history: History, log: str) -> Statement | None:
-    """A flush covers the writes that have ended on its servers, and running ones until another statement follows."""
+    """A flush covers the writes on its servers, but running or queued ones only until another statement follows."""
     unflushed: set[Statement] = set()
     running: set[Statement] = set()
     for statement in history.statements:
@@ -53,6 +53,7 @@ def _unflushed_read(history: History, log: str) -> Statement | None:
             flushed = {write for write in unflushed if is_everywhere or write.replica == statement.replica}
             unflushed -= flushed
             running |= {write for write in flushed if (write.ended or math.inf) > statement.started}
+            running |= {write for write in flushed if any(attempt.is_unconfirmed for attempt in write.attempts)}
         else:
             unflushed |= running
             running.clear()

@@ -240,7 +240,22 @@ assert run("SELECT 1 FROM clusterAllReplicas(default, system.{log}) WHERE query_
 
 
 @pytest.mark.parametrize("engine", ["MergeTree", "ReplicatedMergeTree"])
-def test_the_advice_to_retry_includes_missing_deduplication(verify, engine):
-    result = verify("--faults lost-request", "insert(EVENTS)", STAGING.replace("ReplicatedMergeTree", engine))
+@pytest.mark.parametrize("setting", ["enable", "disable"])
+def test_the_advice_to_retry_includes_missing_deduplication(verify, engine, setting):
+    program = f"insert(EVENTS, deduplicate_insert={setting!r})"
+    result = verify("--faults lost-request", program, STAGING.replace("ReplicatedMergeTree", engine))
     assert finding(result) == ("lost", "ignored-error")
     assert ("non_replicated_deduplication_window" in result.stdout) == (engine == "MergeTree")
+
+
+@pytest.mark.parametrize(
+    "program",
+    [
+        f"retry(EVENTS, wait_for_async_insert=0); {FLUSH}; run('SYSTEM FLUSH ASYNC INSERT QUEUE')",
+        f"if insert(EVENTS): retry(EVENTS); {FLUSH}",
+    ],
+    ids=["before the rows are written", "only after an error"],
+)
+def test_a_flush_of_the_logs_at_the_wrong_time_is_a_gap(verify, program):
+    program = f"{PIPELINE}{program}\nrun('SELECT 1 FROM system.asynchronous_insert_log')"
+    assert finding(verify("--faults lost-request --position 1 --replicas 1", program, STAGING)) == UNFLUSHED
