@@ -56,7 +56,7 @@ _LONG = ("verify-dlt", "verify-batches")
 def main(names: tuple[str, ...], inserts: int, absent_for: int) -> None:
     """Run the named benchmarks, or all of them, against their baselines.
 
-    verify-dlt and verify-batches take about an hour each, and run only if they are named.
+    verify-dlt and verify-batches take over an hour each, and run only if they are named.
 
     Missing baselines are reported with an install command. Servers listen on loopback, use temporary directories,
     and are stopped and removed on exit.

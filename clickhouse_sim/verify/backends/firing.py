@@ -44,8 +44,9 @@ class Firing(ABC):
         self._balancer = balancer
         self._listener = listener
         self._cursor = Cursor(places) if places else None
+        self._unique = places.unique if places else set()
         # Threads may send their statements in another order in each run, so counting would miss some.
-        self._uncountable = places.unique if places and conditions.is_concurrent else set()
+        self._uncountable = self._unique if conditions.is_concurrent else set()
         self.hits = history.hits
         self.clients: dict[Statement, Client] = {}  # of the running statements
         self.requests = LateRequests(conditions, options)
@@ -181,6 +182,13 @@ class Firing(ABC):
         found = self._cursor.follow(statement, attempt) if self._cursor else None
         place, is_repeated = found or ((0, 0), False)  # that of the faults in a recovery
         statement.usual_number = statement.usual_number or place[0]
+        if is_repeated and place in self._unique and not (self.hits or statement.is_read):
+            # The client has timed out by itself. Its retry must not get the fault of the next place.
+            self._armed.pop(attempt or statement, None)
+            if attempt:
+                self._inserts -= 1
+            else:
+                self._shapes[statement.shape] -= 1
         if not (self.hits or place in self._uncountable):
             return
         if is_repeated and not statement.is_read:
@@ -220,6 +228,8 @@ class Firing(ABC):
         self._mark(statement, fault, attempt, server)
         if not fault.changes_result:
             self._begin_lag()
+        if fault.is_held:  # before any wait, during which the client may time out and retry
+            self.requests.add(statement, self.clients[statement], injection)
         await self._await_next_second(hit)
         if fault.changes_result:
             return None  # see `Results`

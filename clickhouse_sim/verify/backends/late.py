@@ -22,6 +22,7 @@ _FLUSHES_QUEUE = re.compile(r"SYSTEM\s+FLUSH\s+ASYNC\s+INSERT\s+QUEUE(\s+ON\s+CL
 @dataclass(slots=True)
 class _Held:
     statement: Statement
+    client: Client
     is_late: bool  # otherwise it is dropped
     is_queued: bool  # its query has ended, and its rows wait in the asynchronous insert queue
     last_overtaker: int | None
@@ -42,34 +43,39 @@ class LateRequests:
         self._is_over = False
         self._held: dict[Statement, _Held] = {}  # except for those that wait for the program's exit
 
+    def add(self, statement: Statement, client: Client, cell: Injection) -> None:
+        """Follow the program's reaction to a request that is about to be held."""
+        if not cell.fault.waits_for_exit:
+            is_executed = cell.fault.is_late and not self._conditions.drops_requests
+            last_overtaker = self._conditions.ends_after.get(cell.place)
+            self._held[statement] = _Held(statement, client, is_executed, cell.fault.ends_query, last_overtaker)
+
     async def hold(
         self, statement: Statement, client: Client, cell: Injection, on_failure: Callable[[], None]
     ) -> bool:
         """Return False if the program waited for the request. Otherwise call `on_failure` when it has left."""
         fault = cell.fault
         if not await lose_client(fault, client, self._options.delay, lambda: self._is_over):
+            self._forget(statement)
             return False
         on_failure()
-        is_executed = fault.is_late and not self._conditions.drops_requests
-        held = _Held(statement, is_executed, fault.ends_query, self._conditions.ends_after.get(cell.place))
-        seconds = math.inf
-        if not fault.waits_for_exit:
-            self._held[statement], seconds = held, self._options.outage_seconds
+        held = self._held.get(statement)
+        seconds = self._options.outage_seconds if held else math.inf
         late = replace(fault, is_late=True)  # one that is dropped also keeps its query id until then
         statement.is_dropped = True
-        await await_release(late, client, lambda: self._is_over or held.is_released, seconds)
-        if not is_executed:
+        await await_release(late, client, lambda: self._is_over or bool(held and held.is_released), seconds)
+        if held and not held.is_late:
             raise fault.raised()
         statement.is_dropped = False
         return True
 
     def on_server(self, server: str) -> list[Statement]:
         """Return those whose query is running there."""
-        return [sent for sent, held in self._held.items() if sent.replica == server and not held.is_queued]
+        return [sent for sent, held in self._abandoned().items() if sent.replica == server and not held.is_queued]
 
     async def complete_running(self, statement: Statement) -> None:
         """Execute the running requests on the servers that a statement reaches."""
-        for sent, held in self._held.items():
+        for sent, held in self._abandoned().items():
             is_reached = sent.replica == statement.replica or "cluster" in statement.sql.lower()
             held.is_released |= is_reached and not held.is_queued
         await self.execute_released()
@@ -104,10 +110,10 @@ class LateRequests:
                 await held.has_ended.wait()
 
     def ended(self, statement: Statement) -> None:
-        if own := self._held.pop(statement, None):
-            own.has_ended.set()
+        if statement in self._held:
+            self._forget(statement)
             return
-        for held in self._held.values():
+        for held in self._abandoned().values():
             first, is_look = held.statement, LOOKS_FOR_QUERIES.search(statement.sql)
             first.is_noticed |= any(
                 (is_look, statement.refusal, statement.kills_without_waiting, statement.read_logs)
@@ -123,6 +129,13 @@ class LateRequests:
             if held.is_late and not (is_look or statement.refusal):
                 first.overtakers.append(statement.shape)
                 held.is_released |= len(first.overtakers) == held.last_overtaker
+
+    def _abandoned(self) -> dict[Statement, _Held]:
+        return {sent: held for sent, held in self._held.items() if sent.error or held.client.has_left()}
+
+    def _forget(self, statement: Statement) -> None:
+        if held := self._held.pop(statement, None):
+            held.has_ended.set()
 
     def release(self) -> None:
         for held in self._held.values():

@@ -119,7 +119,8 @@ def _judge_tables(seen: Observation, clean: Observation, keys: Keys, found: Sequ
             "unchecked-total", why, "Add a column that counts the rows, or make the total repeatable."
         )
     reliances = [reliance(seen.history, hit) for hit in seen.hits]
-    reliances += [reliance_on_flush(seen), reliance_on_logs(seen.history), reliance_on_logs(clean.history)]
+    reliances += [reliance_on_flush(seen), reliance_on_logs(seen.history, "this run")]
+    reliances.append(reliance_on_logs(clean.history, "the run without faults"))
     relied = next(filter(None, reliances), None)
     return Judgement(Verdict.INCONCLUSIVE, relied, gap=relied.kind) if relied else PASSED
 

@@ -25,13 +25,14 @@ from replica.api.fault_points import Point
 _FLUSHES_LOGS = re.compile(r"SYSTEM\s+FLUSH\s+LOGS\b", re.IGNORECASE)
 
 
-def reliance_on_logs(history: History) -> Cause | None:
+def reliance_on_logs(history: History, run: str) -> Cause | None:
     """ClickHouse buffers each system log for `flush_interval_milliseconds`, by default 7.5 s (SystemLog.cpp)."""
     for log in sorted({log for statement in history.statements for log in statement.read_logs}):
         if read := _unflushed_read(history, log):
             return _cause(
-                f"writes system.{log} at once. On ClickHouse, {read.label} could miss the latest writes",
-                "Run SYSTEM FLUSH LOGS ON CLUSTER right before that read. If it decides nothing, accept this gap.",
+                f"writes system.{log} at once. On ClickHouse, {read.label} of {run} could miss the latest writes",
+                "Run SYSTEM FLUSH LOGS right before that read, with ON CLUSTER if there are several servers. If the "
+                "read decides nothing, accept this gap.",
             )
     return None
 

@@ -299,3 +299,13 @@ def test_the_cause_is_not_sought_in_a_late_request_that_was_dropped(verify):
     program = "retry(stamped(1, now()))\nwhile insert(stamped(2, now())): pass"
     result = verify("--schedule late-request@insert:1,late-request@insert:2", CLOCK + program)
     assert finding(result) == ("duplicated", "changed-value")
+
+
+def test_a_retry_during_the_wait_ends_the_late_request(verify, monkeypatch):
+    async def outlast_retry(self, hit):
+        while not any(later.ended for later in self._history.statements[hit.statement.number :]):
+            await asyncio.sleep(0.01)
+
+    monkeypatch.setattr(firing.Firing, "_await_next_second", outlast_retry)
+    program = IMPATIENT + "retry(EVENTS); sql('TRUNCATE events'); sql('INSERT INTO events (id) VALUES (9)')"
+    assert finding(verify("--faults late-request --position 1 --replicas 1", program)) == PASSED
