@@ -183,7 +183,10 @@ class Experiment:
         for varied in [replace(conditions, ends_after=ends) for ends in _earlier_ends(seen)] + other_ends:
             if worst[1].verdict.exit_code != 1:
                 worst = max(worst, self._with_lag(varied), key=_rank)
-        return worst
+        seen, judgement = worst
+        if judgement.passed:  # further runs start from its conditions, and need a late request that is executed
+            seen = replace(seen, conditions=replace(seen.conditions, drops_requests=False))
+        return seen, judgement
 
     def _with_each_lag(self, conditions: Conditions) -> Iterator[Outcome]:
         """Yield the runs of the fault `lag`: all writes late in each placement, then each write alone.

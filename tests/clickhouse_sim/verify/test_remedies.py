@@ -54,7 +54,7 @@ run("INSERT INTO events SELECT number + 1, 'n' FROM numbers(4) ORDER BY ALL")
 def append():
     once("SYSTEM SYNC REPLICA events")
     if once("SELECT max(name) FROM events") != "n": return
-    try: once("ALTER TABLE events UPDATE name = name || toString(id) WHERE 1", query_id={!r}, mutations_sync=2)
+    try: once("ALTER TABLE events UPDATE name = name || toString(id) WHERE {}", query_id={!r}, mutations_sync=2)
     except OSError: {}; raise
 attempts(append)
 """
@@ -544,9 +544,11 @@ CASES = [
     Case(
         "still-running",
         "--faults proxy-504-late --statement 4",
-        APPENDS.format("", "0"),
+        APPENDS.format("1", "", "0"),
         "KILL QUERY ON CLUSTER",
-        APPENDS.format("append", "once(\"KILL QUERY ON CLUSTER default WHERE query_id = 'append' SYNC\")"),
+        APPENDS.format(
+            "name = 'n'", "append", "once(\"KILL QUERY ON CLUSTER default WHERE query_id = 'append' SYNC\")"
+        ),
     ),
 ]
 
