@@ -56,6 +56,16 @@ def error_name(error: ClickHouseError) -> str:
 
 
 @lru_cache(maxsize=64)
+def _without_comments(sql: str) -> str:
+    pieces, end = [], 0
+    for token in tokens(sql):
+        between = sql[end : token.start()]
+        pieces += [" " if between.strip() else between, token[0]]
+        end = token.end()
+    return "".join(pieces).lstrip()
+
+
+@lru_cache(maxsize=64)
 def _without_literals(sql: str) -> str:
     return " ".join("?" if token[0][0] in "'0123456789" else token[0] for token in tokens(sql))
 
@@ -69,6 +79,7 @@ def is_detach(command: Command) -> bool:
 class Statement:
     """One request, numbered from 1; a retry has a number of its own.
 
+    `sql` has no comments, since they must not affect a verdict.
     `shape` is its text without what varies between runs and batches. `error` is what the program got instead of
     success, and `refusal` its message if no fault caused it. `commands` are those that its own replica executed.
     `reads` are the tables whose rows it read, and `stale` those among them that lacked the effects of earlier
@@ -239,7 +250,7 @@ class History:
         self.vocabulary = vocabulary
 
     def add(self, replica: str, sql: str) -> Statement:
-        statement = Statement(len(self.statements) + 1, replica, sql)
+        statement = Statement(len(self.statements) + 1, replica, _without_comments(sql))
         statement.shape = self._shape(statement)
         self.statements.append(statement)
         return statement

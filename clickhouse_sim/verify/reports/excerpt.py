@@ -13,9 +13,6 @@ from replica.protocol.plurals import counted
 
 _FEWEST_REPEATS = 3  # an attempt and its retry stay apart
 _CONTEXT = 2
-_QUOTED_OR_COMMENT = re.compile(
-    r"""('(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*"|`(?:[^`\\]|\\.)*`)|(?:--|#[ !])[^\n]*\n|/\*.*?\*/""", re.DOTALL
-)
 _REMOVES = re.compile(
     r"(DELETE|UPDATE|TRUNCATE|DROP|DETACH|EXCHANGE|RENAME|REPLACE|CREATE OR REPLACE|OPTIMIZE)\b"
     r"|ALTER\b.*\b(DELETE|UPDATE|DROP|DETACH|REPLACE|MOVE|CLEAR)\b",
@@ -101,8 +98,7 @@ def excerpt(statements: Sequence[StatementSummary], limit: int) -> list[Repeats 
 
 
 def one_line(sql: str) -> str:
-    """Drop comments, which would hide the statement or seem to cover the rest of the line."""
-    return " ".join(_QUOTED_OR_COMMENT.sub(lambda found: found[1] or " ", sql).split())
+    return " ".join(sql.split())
 
 
 def short_sql(sql: str, width: int) -> str:

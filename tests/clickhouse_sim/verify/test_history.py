@@ -47,3 +47,9 @@ def test_only_a_write_in_this_second_needs_the_next_one(monkeypatch, kind, ended
     run = history(FIRST[:1])
     run.statements[0].kind, run.statements[0].ended = kind, ended
     assert run.rest_of_second() == seconds
+
+
+def test_a_retry_with_another_comment_is_recognized():
+    sql = "DELETE FROM t\nWHERE s = '-- /* a */'"
+    first, retry = history([f"/* trace /* 1 */ */ {sql}", f"{sql} -- trace 2"]).statements
+    assert (first.sql, retry.repeats(first)) == (sql, True)

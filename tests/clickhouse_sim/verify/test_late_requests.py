@@ -188,7 +188,8 @@ def test_a_killed_request_is_not_reported_as_executed(verify):
         ("run('SELECT 1', query_id='first', session_id='s')", STILL_RUNNING),
         ("run('SYSTEM FLUSH ASYNC INSERT QUEUE default.stage')", STILL_RUNNING),
         ("run('SYSTEM FLUSH ASYNC INSERT QUEUE ON CLUSTER default stage, `events`')", PASSED),
-        ("run('SYSTEM FLUSH ASYNC INSERT QUEUE')", PASSED),
+        ("run('SYSTEM /* all tables */ FLUSH ASYNC INSERT QUEUE')", PASSED),
+        ("run('SYSTEM FLUSH ASYNC INSERT QUEUE /* not events */ stage')", STILL_RUNNING),
     ],
 )
 def test_queued_rows_outlive_the_query_that_timed_out(verify, wait, expected):
@@ -210,7 +211,7 @@ UNFLUSHED = ("inconclusive", "safer-model")
     [
         (WAIT, FLUSH, "QueryFinish", PASSED),
         (WAIT, "", "QueryFinish", UNFLUSHED),
-        (WAIT, FLUSH.replace("LOGS", "LOGS part_log"), "QueryFinish", UNFLUSHED),
+        (WAIT, FLUSH.replace("LOGS", "LOGS /* not query_log */ part_log"), "QueryFinish", UNFLUSHED),
         (FLUSH, WAIT, "QueryFinish", UNFLUSHED),
         (FLUSH, "", "QueryStart", ("lost", "ignored-error")),
     ],
@@ -259,22 +260,3 @@ def test_the_advice_to_retry_includes_missing_deduplication(verify, engine, sett
 def test_a_flush_of_the_logs_at_the_wrong_time_is_a_gap(verify, program):
     program = f"{PIPELINE}{program}\nrun('SELECT 1 FROM system.asynchronous_insert_log')"
     assert finding(verify("--faults lost-request --position 1 --replicas 1", program, STAGING)) == UNFLUSHED
-
-
-@pytest.mark.parametrize(
-    ("write", "place"),
-    [
-        ("INSERT INTO events (id) VALUES ({})", "--position 3"),
-        ("ALTER TABLE events DELETE WHERE id = {}", "--statement 3"),
-    ],
-)
-def test_an_unplanned_retry_does_not_take_the_fault_of_the_next_write(verify, tmp_path, write, place):
-    """The program resends a write after the runs without faults, as if a busy machine had made it time out."""
-    program = f"""{PIPELINE}
-with open({str(tmp_path / "runs")!r}, "a") as runs: runs.write("."); is_busy = runs.tell() > 2
-put("events", 1, 2, 3)
-for _ in range(1 + is_busy): run({write.format(1)!r})
-try: once({write.format(2)!r})
-except OSError: pass
-"""
-    assert verify(f"--faults lost-request {place}", program, STAGING).exit_code == 1

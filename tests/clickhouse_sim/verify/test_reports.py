@@ -91,7 +91,7 @@ def test_a_short_run_is_shown_whole_with_repeats_collapsed():
 @pytest.mark.parametrize(
     "notable",
     [
-        statement("/* job 1 */ -- merge\ndelete FROM t WHERE a = '--'"),
+        statement("delete FROM t WHERE a = '--'"),
         statement("ALTER TABLE t REPLACE PARTITION 1 FROM s"),
         statement("EXCHANGE TABLES a AND t"),
         statement("INSERT INTO t SELECT * FROM s"),
