@@ -1,8 +1,8 @@
 """Find values that come from the current date, hour or minute.
 
 A run cannot wait for such a value to change, and cannot know whether a retry would compute it again. The result is
-therefore a note and an assumption. It is a gap where the server computes a partition from the clock, as it certainly
-does that again.
+therefore a note and an assumption. It is a gap where the server may compute a partition from the clock, because it
+would do that again.
 """
 
 from __future__ import annotations
@@ -68,20 +68,18 @@ class Clock:
 
 
 def clock_partitions(clean: Observation, clock: Clock) -> Iterator[Cause]:
+    """The default also applies to a column that the INSERT lists, in a row that omits it or has NULL there."""
+    written = clean.tables_written(clean.attempts)
     for (table, column), values in _partition_values(clean).items():
         default = clean.tables.partition_columns[table][column]
-        if not (_CLOCK_FUNCTION.search(default) and clock.is_current(values)):
-            continue
-        inserts = (
-            clean.history.statement_of(each) for each in clean.attempts if table in clean.tables_written([each])
-        )
-        if any(column not in re.findall(r"\w+", insert.sql) for insert in inserts):
+        if table in written and _CLOCK_FUNCTION.search(default) and clock.is_current(values):
             why = (
-                f"The server computes `{column}` of {table} as {default}, and the partition from it. A retry in the "
-                "next partition's period is stored again, even with a token. No run can wait for that moment."
+                f"`{column}` of {table} has current times, which may come from its default {default}. A retry in the "
+                "next partition's period is then stored again, even with a token. No run can wait for that moment."
             )
             remedy = (
-                f"{_ONCE} in the program and list the column in the INSERT, or partition by a column of the input."
+                f"{_ONCE} in the program and send it in every row. Then remove the default, or verify with times "
+                "that are at least three days old. Alternatively, partition by a column of the input."
             )
             yield Cause("clock-partition", why, remedy)
 

@@ -80,7 +80,14 @@ def test_a_value_from_the_clock_is_noted_and_passes(verify, schema, program, ver
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("rest", "expected"), [(") VALUES (1)", ("inconclusive", "clock-partition")), (", at) VALUES (1, {at})", PASSED)]
+    ("rest", "expected"),
+    [
+        (") VALUES (1)", ("inconclusive", "clock-partition")),
+        (") SELECT id FROM (SELECT 1 AS id, 2 AS at)", ("inconclusive", "clock-partition")),
+        (", at) VALUES (1, NULL)", ("inconclusive", "clock-partition")),
+        (', at) FORMAT JSONEachRow {{"id": 1}}', ("inconclusive", "clock-partition")),
+        (", at) VALUES (1, {at} - 3 * 86400)", PASSED),
+    ],
 )
 def test_a_partition_that_the_server_computes_from_the_clock_is_a_gap(verify, rest, expected):
     program = f"{PIPELINE}at = int(time.time()); run(f'INSERT INTO events (id{rest}', {TOKEN}='a')"
