@@ -182,16 +182,18 @@ class Firing(ABC):
         found = self._cursor.follow(statement, attempt) if self._cursor else None
         place, is_repeated = found or ((0, 0), False)  # that of the faults in a recovery
         statement.usual_number = statement.usual_number or place[0]
-        if is_repeated and place in self._unique and not (self.hits or statement.is_read):
-            # The client has timed out by itself. Its retry must not get the fault of the next place.
+        if not (self.hits or place in self._uncountable):
+            # A client may resend a request by itself, so a place that is certain overrules the count.
+            previous = self._history.statements[statement.number - 2]
+            is_resent = is_repeated and previous.usual_number == place[0] and not statement.is_read
+            if not (is_resent or place in self._unique):
+                return
             self._armed.pop(attempt or statement, None)
             if attempt:
-                self._inserts -= 1
-            else:
+                self._inserts = self._inserts - 1 if is_repeated else place[1]
+            elif is_repeated and not statement.is_read:
                 self._shapes[statement.shape] -= 1
-        if not (self.hits or place in self._uncountable):
-            return
-        if is_repeated and not statement.is_read:
+        elif is_repeated and not statement.is_read:
             self._history.repeated.append((len(self.hits), place))
         if due := next((injection for injection in self._pending if injection.place == place), None):
             self._armed.setdefault(attempt or statement, due)

@@ -35,8 +35,8 @@ class Injection:
     """A fault at an insert or a statement, by their numbers in the run without faults. Lag has neither.
 
     The first fault of a run fires at the insert `position`, or else at the `occurrence`-th statement of the `shape`,
-    so that additional polls do not displace it. `Cursor` finds the places of later ones. Two injections at one place
-    hit a statement and its retry. With `is_by_chance`, the place does not exist in every run.
+    so that additional polls do not displace it. `Cursor` finds unique places, and those of later faults. Two
+    injections at one place hit a statement and its retry. With `is_by_chance`, the place does not exist in every run.
     """
 
     fault: Fault

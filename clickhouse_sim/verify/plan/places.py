@@ -21,7 +21,7 @@ class Places:
 
     def __init__(self, first: History, second: History) -> None:
         ours, theirs = _features(first), _features(second)
-        self._stable = {key for key, values in ours.items() if values == theirs.get(key)}
+        self._stable = {key for key, values in ours.items() if _is_stable(values, theirs[key])}
         self.order: list[Place] = []
         self.indexes: dict[Hashable, list[int]] = defaultdict(list)
         self.polls: set[int] = set()
@@ -55,6 +55,11 @@ class Places:
         if attempt is None:
             return text
         return text, *(values for name, values in attempt.heads.items() if (statement.shape, name) in self._stable)
+
+
+def _is_stable(first: Counter[Hashable], second: Counter[Hashable]) -> bool:
+    """One run may have more of the same values, because its client has resent a request."""
+    return first.keys() == second.keys() and (first <= second or second <= first)
 
 
 def _features(history: History) -> dict[tuple[str, str], Counter[Hashable]]:
