@@ -35,5 +35,18 @@ def column_roles(mode: str, arguments: Sequence[str], keys: str, types: Mapping[
     )
 
 
+def key_sources(key: str, defaults: Mapping[str, str]) -> dict[str, str]:
+    """Return the columns that a key depends on, also through other columns, with their default expressions."""
+    sources: dict[str, str] = {}
+    expressions = [key]
+    while expressions:
+        expression = expressions.pop()
+        for column, default in defaults.items():
+            if column not in sources and mentions(expression, column):
+                sources[column] = default
+                expressions.append(default)
+    return sources
+
+
 def mentions(expression: str, column: str) -> bool:
     return bool(re.search(rf"(?<!\w){re.escape(column)}(?![\w(])", expression))

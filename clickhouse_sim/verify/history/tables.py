@@ -67,7 +67,7 @@ class Tables:
     """`contents` is by table name. An inner table has the name of its view, since its own differs between runs.
 
     `distributed` names the Distributed tables, which `shown` maps to their local ones.
-    `partition_columns` are the columns in each table's partition key, with the expressions of their defaults.
+    `partition_columns` are the columns that each table's partition key depends on, with their defaults.
     `without_effect` describes what was declared but does nothing here, and `keeper_maps` are not compared.
     """
 

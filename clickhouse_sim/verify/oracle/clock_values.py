@@ -19,7 +19,11 @@ _DAY = 86400
 _ZONE_OFFSET = 14 * 3600  # the largest distance from UTC
 _TIME_OF_DAY = r"(?:[T _/-]?\d\d(?:[:-]?\d\d(?:[:-]?(?P<seconds>\d\d(?:\.\d+)?))?)?)?"
 _NUMBER = re.compile(r"(?<![\d.])(\d{5,19})(\.\d+)?(?!\d)")
-_CLOCK_FUNCTION = re.compile(r"\b(now|now64|today|yesterday|nowInBlock|UTCTimestamp|current_\w+)\(", re.IGNORECASE)
+_CLOCK_FUNCTION = re.compile(
+    r"\b(now(?:InBlock)?(?:64)?|today|yesterday|curdate|current_date|(?:current_|local|UTC_?)timestamp)\b"
+    r"(\([^()]*\))?",  # some need no parentheses
+    re.IGNORECASE,
+)
 _COARSE_UNITS = (60, 3600, _DAY)
 _FRACTIONS = (1, 10**3, 10**6, 10**9)
 _ONCE = "Compute it once for each batch"
@@ -69,18 +73,25 @@ class Clock:
 
 def clock_partitions(clean: Observation, clock: Clock) -> Iterator[Cause]:
     """The default also applies to a column that the INSERT lists, in a row that omits it or has NULL there."""
-    written = clean.tables_written(clean.attempts)
-    for (table, column), values in _partition_values(clean).items():
-        default = clean.tables.partition_columns[table][column]
-        if table in written and _CLOCK_FUNCTION.search(default) and clock.is_current(values):
+    values = _partition_values(clean)
+    staged = clean.staging_tables()
+    for table in sorted(clean.tables_written(clean.attempts) & (clean.tables.contents.keys() | staged)):
+        defaults = clean.tables.partition_columns.get(table, {})
+        for column, default in defaults.items():
+            if not any(arguments or name not in defaults for name, arguments in _CLOCK_FUNCTION.findall(default)):
+                continue
+            # Old values prove that the default was not used, unless it derives another value from the time.
+            times = values.get((table, column)) or _inserted(clean, table, column)
+            is_recognizable = _CLOCK_FUNCTION.fullmatch(default) and times
+            if is_recognizable and not clock.is_current(times):
+                continue
             why = (
-                f"`{column}` of {table} has current times, which may come from its default {default}. A retry in the "
-                "next partition's period is then stored again, even with a token. No run can wait for that moment."
+                f"The server may compute `{column}` of {table} as {default}, and the partition from it. A retry in "
+                "the next partition's period is then stored again, even with a token. No run can wait that long."
             )
-            remedy = (
-                f"{_ONCE} in the program and send it in every row. Then remove the default, or verify with times "
-                "that are at least three days old. Alternatively, partition by a column of the input."
-            )
+            remedy = f"{_ONCE} in the program, send it in every row, and remove the default."
+            if is_recognizable:
+                remedy += " To keep the default, verify with times that are at least three days old."
             yield Cause("clock-partition", why, remedy)
 
 
@@ -116,10 +127,18 @@ def clock_notes(first: Observation, again: Observation, clock: Clock, *, hashes_
 
 def _partition_values(seen: Observation) -> _Values:
     return {
-        (table, column): seen.tables.contents[table].distinct(column)
-        for table, columns in seen.tables.partition_columns.items()
-        for column in columns
+        (table, column): contents.distinct(column)
+        for table, contents in seen.tables.contents.items()
+        for column in seen.tables.partition_columns.get(table, ())
+        if column in contents.columns
     }
+
+
+def _inserted(seen: Observation, table: str, column: str) -> set[str]:
+    """Return the values of a column in the inserts into a table, or none if an insert lacks them."""
+    inserts = (attempt for attempt in seen.attempts if seen.tables.shown(attempt.table) == table)
+    values = [attempt.distinct.get(column, set()) for attempt in inserts if attempt.block.num_rows]
+    return set().union(*values) if all(values) else set()
 
 
 def _hashed_values(seen: Observation, hashes_defaults: bool) -> _Values:

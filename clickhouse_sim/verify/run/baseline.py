@@ -34,7 +34,7 @@ from clickhouse_sim.verify.run.experiment import Experiment, Patience
 from clickhouse_sim.verify.run.observe import observe
 from clickhouse_sim.verify.run.time_limit import TimeLimit
 
-_CURRENT_TIME = re.compile(r"\b(?:(?:now|now64|nowInBlock|UTC_?Timestamp)\s*\(|current_timestamp\b)", re.IGNORECASE)
+_CURRENT_TIME = re.compile(r"\b(?:now(?:InBlock)?(?:64)?|(?:current_|local|UTC_?)timestamp)\b", re.IGNORECASE)
 
 
 class Baseline:

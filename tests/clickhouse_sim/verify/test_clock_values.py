@@ -92,3 +92,43 @@ def test_a_value_from_the_clock_is_noted_and_passes(verify, schema, program, ver
 def test_a_partition_that_the_server_computes_from_the_clock_is_a_gap(verify, rest, expected):
     program = f"{PIPELINE}at = int(time.time()); run(f'INSERT INTO events (id{rest}', {TOKEN}='a')"
     assert finding(verify("--key events=id --faults lost-request", program, NOW)) == expected
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("columns", "is_gap"),
+    [
+        ("at DateTime DEFAULT now(), period Date MATERIALIZED toStartOfYear(at)", True),
+        ("at DateTime EPHEMERAL now(), day Date DEFAULT toDate(at), period Date DEFAULT day", True),
+        ("period Date DEFAULT CURRENT_TIMESTAMP", True),
+        ("period UInt32 DEFAULT toYYYYMM(now())", True),
+        ("at DateTime DEFAULT now(), today Date, period Date DEFAULT today + 1", False),
+    ],
+)
+def test_the_partition_can_depend_on_the_clock_through_any_default(verify, columns, is_gap):
+    schema = events("MergeTree", columns) + " PARTITION BY period"
+    program = f"{PIPELINE}run('INSERT INTO events (id) VALUES (1)')"
+    result = verify("--key events=id --faults lost-request", program, schema)
+    assert finding(result) == (("inconclusive", "clock-partition") if is_gap else PASSED)
+
+
+@pytest.mark.slow
+def test_the_partition_of_a_table_that_is_not_compared_does_not_matter(verify):
+    program = f"{PIPELINE}for table in 'events', 'log': run(f'INSERT INTO {{table}} (id) VALUES (1)')"
+    schema = f"{DAY}; {NOW.replace('events', 'log')}"
+    assert finding(verify("--tables events --faults lost-request", program, schema)) == PASSED
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("rows", "expected"),
+    [("(id) VALUES (1)", ("inconclusive", "clock-partition")), ("(id, at) VALUES (1, '2020-01-01')", PASSED)],
+)
+def test_the_partition_of_a_staging_table_matters(verify, rows, expected):
+    program = f"""{PIPELINE}
+run("INSERT INTO stage {rows}")
+run("INSERT INTO events (id) SELECT id FROM stage")
+run("TRUNCATE TABLE stage")
+"""
+    schema = f"{DAY}; {NOW.replace('events', 'stage')}"
+    assert finding(verify("--faults lost-request --position 1 --replicas 1", program, schema)) == expected

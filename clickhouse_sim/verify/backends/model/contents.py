@@ -11,7 +11,7 @@ import pyarrow as pa
 from clickhouse_sim.sql.query.sources import ClusterSource, GivenSource, Source, Storage
 from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.testing.cluster import ThrowawayCluster
-from clickhouse_sim.verify.backends.column_roles import column_roles, mentions
+from clickhouse_sim.verify.backends.column_roles import column_roles, key_sources
 from clickhouse_sim.verify.backends.model.shards import (
     Gathered,
     Groups,
@@ -73,9 +73,8 @@ def read_tables(cluster: ThrowawayCluster, unused: Unused | None = None) -> Tabl
                 roles = column_roles(created.merging_mode, created.merging_columns, keys, types_of(schema))
                 unmerged = Contents(schema.names, {}, roles)
             table = contents.setdefault(shown, Contents(schema.names, {}, roles, unmerged))
-            partition_columns[shown] = {
-                c.name: c.default or "" for c in schema.columns if mentions(partition_key, c.name)
-            }
+            defaults = {column.name: column.default or "" for column in storage.schema.columns}
+            partition_columns[shown] = key_sources(partition_key, defaults)
             copy = replica if engine.startswith("Replicated") else ""
             rows, total = reader.rows(source, name, storage, roles, final=final), table.copies.get(copy, Counter())
             is_keyed = engine in ("Join", "Set") and _keeps_one_row(cluster, replica, name)

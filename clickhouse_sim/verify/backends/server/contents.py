@@ -13,7 +13,7 @@ from clickhouse_sim.formats.insert_data import read_insert_data
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.query.sources import GivenSource
 from clickhouse_sim.sql.references import TableName
-from clickhouse_sim.verify.backends.column_roles import column_roles, mentions
+from clickhouse_sim.verify.backends.column_roles import column_roles, key_sources
 from clickhouse_sim.verify.backends.rows import read_rows, rows_in, select_values
 from clickhouse_sim.verify.backends.server.catalog import Table
 from clickhouse_sim.verify.backends.server.connection import Server
@@ -46,8 +46,8 @@ def read_tables(ledgers: Sequence[Ledger]) -> Tables:
             if part:
                 rows = rows_in(table.server.query(select_values(table.name, types) + suffix), roles)
                 part.copies.setdefault(table.server.name if table.path else "", Counter()).update(rows)
-        in_key = (column for column in table.columns if mentions(table.partition_key, column.name))
-        partition_columns[shown] = {column.name: column.default or "" for column in in_key if column.name in types}
+        defaults = {column.name: column.default or "" for column in table.columns}
+        partition_columns[shown] = key_sources(table.partition_key, defaults)
     return Tables(contents, views, tuple(sorted(forwarding)), partition_columns)
 
 
