@@ -72,27 +72,47 @@ class Clock:
 
 
 def clock_partitions(clean: Observation, clock: Clock) -> Iterator[Cause]:
-    """The default also applies to a column that the INSERT lists, in a row that omits it or has NULL there."""
-    values = _partition_values(clean)
-    staged = clean.staging_tables()
-    for table in sorted(clean.tables_written(clean.attempts) & (clean.tables.contents.keys() | staged)):
-        defaults = clean.tables.partition_columns.get(table, {})
-        for column, default in defaults.items():
-            if not any(arguments or name not in defaults for name, arguments in _CLOCK_FUNCTION.findall(default)):
+    stored = _partition_values(clean)
+    relevant = clean.tables.contents.keys() | clean.staging_tables()
+    for table in sorted(clean.tables_written(clean.attempts) & relevant):
+        causes = [*_clock_defaults(clean, clock, table, stored), *_unsent_times(clean, clock, table, stored)]
+        yield from causes[:1]
+
+
+def _clock_defaults(clean: Observation, clock: Clock, table: str, stored: _Values) -> Iterator[Cause]:
+    """A default also applies to a column that the INSERT lists, in a row that omits it or has NULL there."""
+    defaults = clean.tables.partition_columns.get(table, {})
+    for column, default in defaults.items():
+        if not any(arguments or name not in defaults for name, arguments in _CLOCK_FUNCTION.findall(default)):
+            continue
+        remedy = f"{_ONCE} in the program, send it in every row, and remove the default."
+        times = stored.get((table, column)) or _inserted(clean, table, column)
+        # Old values prove that the default was not used, unless it derives another value from the time.
+        if times and _CLOCK_FUNCTION.fullmatch(default):
+            if not clock.is_current(times):
                 continue
-            # Old values prove that the default was not used, unless it derives another value from the time.
-            times = values.get((table, column)) or _inserted(clean, table, column)
-            is_recognizable = _CLOCK_FUNCTION.fullmatch(default) and times
-            if is_recognizable and not clock.is_current(times):
-                continue
-            why = (
-                f"The server may compute `{column}` of {table} as {default}, and the partition from it. A retry in "
-                "the next partition's period is then stored again, even with a token. No run can wait that long."
-            )
-            remedy = f"{_ONCE} in the program, send it in every row, and remove the default."
-            if is_recognizable:
-                remedy += " To keep the default, verify with times that are at least three days old."
-            yield Cause("clock-partition", why, remedy)
+            remedy += " To keep the default, verify with times that are at least three days old."
+        yield _gap(f"`{column}` of {table} as {default}", remedy)
+
+
+def _unsent_times(clean: Observation, clock: Clock, table: str, stored: _Values) -> Iterator[Cause]:
+    """A current time that no insert contains comes from a view or from a table on the way."""
+    for column in clean.tables.partition_columns.get(table, ()):
+        times = stored.get((table, column))
+        if not (times and all(clock.is_current([value]) for value in times)):
+            continue
+        inserts = (attempt for attempt in clean.attempts if table in clean.tables_written([attempt]))
+        if not any(insert.is_opaque or any(map(clock.is_current, insert.distinct.values())) for insert in inserts):
+            remedy = f"{_ONCE} in the program, and send it in every row."
+            yield _gap(f"`{column}` of {table} from the clock in a view or another table's default", remedy)
+
+
+def _gap(value: str, remedy: str) -> Cause:
+    why = (
+        f"The server may compute {value}, and the partition from it. A retry in the next partition's period is then "
+        "stored again, even with a token. No run can wait that long."
+    )
+    return Cause("clock-partition", why, remedy)
 
 
 def clock_notes(first: Observation, again: Observation, clock: Clock, *, hashes_defaults: bool) -> Iterator[str]:

@@ -132,3 +132,20 @@ run("TRUNCATE TABLE stage")
 """
     schema = f"{DAY}; {NOW.replace('events', 'stage')}"
     assert finding(verify("--faults lost-request --position 1 --replicas 1", program, schema)) == expected
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("source", "rows", "is_gap"),
+    [
+        ("Null; CREATE MATERIALIZED VIEW v TO events AS SELECT * FROM source", "(id) VALUES (1)", True),
+        ("Distributed(default, default, events)", "(id) VALUES (1)", True),
+        ("Distributed(default, default, events)", "VALUES (1, '{today}')", False),
+    ],
+)
+def test_a_table_on_the_way_can_compute_the_partition(verify, source, rows, is_gap):
+    schema = f"{DAY} PARTITION BY day; CREATE TABLE source (id UInt64, day Date DEFAULT today()) ENGINE = {source}"
+    result = verify(
+        "--key events=id --faults lost-request", f'{PIPELINE}{TODAY}run(f"INSERT INTO source {rows}")', schema
+    )
+    assert finding(result) == (("inconclusive", "clock-partition") if is_gap else PASSED)
