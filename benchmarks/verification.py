@@ -30,9 +30,10 @@ _BATCHES = """
 import os, sys, urllib.request
 url = os.environ["CLICKHOUSE_URL"] + "/?async_insert=0"
 for number in range(int(sys.argv[1])):
+    insert = f"INSERT INTO events VALUES ({number}, 'event', '2025-01-01 10:00:00')"
     while True:
         try:
-            urllib.request.urlopen(url, f"INSERT INTO events VALUES ({number}, 'event', 0)".encode()).close()
+            urllib.request.urlopen(url, insert.encode()).close()
             break
         except OSError:
             pass
