@@ -103,7 +103,10 @@ def _unsent_times(clean: Observation, clock: Clock, table: str, stored: _Values)
             continue
         inserts = (attempt for attempt in clean.attempts if table in clean.tables_written([attempt]))
         if not any(insert.is_opaque or any(map(clock.is_current, insert.distinct.values())) for insert in inserts):
-            remedy = f"{_ONCE} in the program, and send it in every row."
+            remedy = (
+                f"Replace now() or the like in that view or default with a column of the input. {_ONCE} in the "
+                "program. If the view only parses a time from the input, accept this gap."
+            )
             yield _gap(f"`{column}` of {table} from the clock in a view or another table's default", remedy)
 
 

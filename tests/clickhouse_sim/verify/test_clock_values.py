@@ -149,3 +149,4 @@ def test_a_table_on_the_way_can_compute_the_partition(verify, source, rows, is_g
         "--key events=id --faults lost-request", f'{PIPELINE}{TODAY}run(f"INSERT INTO source {rows}")', schema
     )
     assert finding(result) == (("inconclusive", "clock-partition") if is_gap else PASSED)
+    assert ("Replace now() or the like in that view or default" in result.stdout) == is_gap
