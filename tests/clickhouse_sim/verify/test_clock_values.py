@@ -124,14 +124,15 @@ def test_the_partition_of_a_table_that_is_not_compared_does_not_matter(verify):
     ("rows", "expected"),
     [("(id) VALUES (1)", ("inconclusive", "clock-partition")), ("(id, at) VALUES (1, '2020-01-01')", PASSED)],
 )
-def test_the_partition_of_a_staging_table_matters(verify, rows, expected):
+@pytest.mark.parametrize("tables", ["", "--tables events"])
+def test_the_partition_of_a_staging_table_matters(verify, tables, rows, expected):
     program = f"""{PIPELINE}
 run("INSERT INTO stage {rows}")
 run("INSERT INTO events (id) SELECT id FROM stage")
 run("TRUNCATE TABLE stage")
 """
     schema = f"{DAY}; {NOW.replace('events', 'stage')}"
-    assert finding(verify("--faults lost-request --position 1 --replicas 1", program, schema)) == expected
+    assert finding(verify(f"--faults lost-request --position 1 --replicas 1 {tables}", program, schema)) == expected
 
 
 @pytest.mark.slow

@@ -23,7 +23,9 @@ READ = "SELECT count() FROM events WHERE id = {}"
 )
 def test_a_retry_does_not_take_the_fault_of_a_later_request(verify, tmp_path, request_text, busy_runs, place):
     program = f"""{PIPELINE}
-with open({str(tmp_path / "runs")!r}, "a") as runs: runs.write("."); is_busy = runs.tell() {busy_runs}
+with open({str(tmp_path / "runs")!r}, "a") as runs:
+    runs.write(".")
+    is_busy = runs.tell() {busy_runs}
 put("events", 1, 2, 3)
 for _ in range(1 + is_busy): run({request_text.format(1)!r}, insert_deduplication_token="resent")
 put("events", 4)
