@@ -56,6 +56,9 @@ class StatementObserver:
     client = Client()
     """The endpoint sets this first."""
 
+    head = ""
+    """The statement and its data, up to `max_query_size`. It is set before `received`."""
+
     def received(self, sql: str) -> None:
         """`sql` has no data."""
 
@@ -118,7 +121,7 @@ def run_request(
 ) -> Response:
     """Run a statement to its end, or prepare a query. Raises ClickHouseError."""
     known = ContextChange(request.database, request.settings).applied_to(session.context)
-    sql, rest = _read_statement(request.source, known.settings)
+    sql, request.observer.head, rest = _read_statement(request.source, known.settings)
     data = request.client_blocks if request.client_blocks and _is_blank(rest) else rest
     request.progress.received(sql, replace(known, user=request.user, query_id=request.query_id))
     request.observer.received(sql)
@@ -174,7 +177,8 @@ def result_failure(response: Response, observer: StatementObserver) -> ClickHous
     return None
 
 
-def _read_statement(source: BinaryIO, settings: Mapping[str, str]) -> tuple[str, BinaryIO]:
+def _read_statement(source: BinaryIO, settings: Mapping[str, str]) -> tuple[str, str, BinaryIO]:
+    """Return the statement, all text that was read, and the data."""
     wanted = amount(settings.get("max_query_size", "262144"))
     limit = int(wanted) if 0 < wanted < _LARGEST_QUERY_BYTES else _LARGEST_QUERY_BYTES
     head = source.read(limit + 1)
@@ -192,7 +196,7 @@ def _read_statement(source: BinaryIO, settings: Mapping[str, str]) -> tuple[str,
     if not data_format and any(token[0] != ";" for token in tokens(text, end)):
         raise SqlSyntaxError("Multi-statements are not allowed: send one statement in each request")
     rest = head[len(text[:end].encode("utf-8", "surrogateescape")) :]
-    return sql, io.BytesIO(rest) if len(head) <= limit else prepended(rest, source)
+    return sql, text, io.BytesIO(rest) if len(head) <= limit else prepended(rest, source)
 
 
 def _is_blank(data: BinaryIO) -> bool:

@@ -32,7 +32,7 @@ from clickhouse_sim.verify.history.schedule import Conditions, Injection, parse_
 from clickhouse_sim.verify.options import BadOptions, Options, without_password
 from clickhouse_sim.verify.oracle import limits
 from clickhouse_sim.verify.oracle.clean_runs import judge_clean, judge_repetition, judge_rows
-from clickhouse_sim.verify.oracle.clock_values import Clock, clock_notes
+from clickhouse_sim.verify.oracle.clock.values import Clock, clock_notes
 from clickhouse_sim.verify.oracle.judgement import Judgement, inconclusive
 from clickhouse_sim.verify.plan.sweeps import Decision
 from clickhouse_sim.verify.plan.table import Plan, tabulated

@@ -35,15 +35,15 @@ def column_roles(mode: str, arguments: Sequence[str], keys: str, types: Mapping[
     )
 
 
-def key_sources(key: str, defaults: Mapping[str, str]) -> dict[str, str]:
-    """Return the columns that a key depends on, also through other columns, with their default expressions."""
-    sources: dict[str, str] = {}
+def key_sources(key: str, defaults: Mapping[str, str]) -> list[str]:
+    """Return the columns that a key depends on, also through the default expressions of others."""
+    sources: list[str] = []
     expressions = [key]
     while expressions:
         expression = expressions.pop()
         for column, default in defaults.items():
             if column not in sources and mentions(expression, column):
-                sources[column] = default
+                sources.append(column)
                 expressions.append(default)
     return sources
 

@@ -120,6 +120,10 @@ class Attempt:
         """The distinct values of each column as text, except for empty ones such as 0, NULL and 1970-01-01."""
         return {name: set(filterfalse(_EMPTY.fullmatch, set(texts))) for name, texts in _texts(self.block).items()}
 
+    def fills(self, column: str) -> bool:
+        """Return True if no row has an empty value in that column."""
+        return column in self.distinct and self.distinct[column] >= set(_texts(self.block.select([column]))[column])
+
     def sample(self, count: int) -> tuple[str, ...]:
         return tuple(map("\t".join, zip(*_texts(self.block.slice(0, count)).values(), strict=True)))
 

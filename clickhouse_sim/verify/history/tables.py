@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
 from clickhouse_sim.verify.report import Difference
@@ -67,14 +67,14 @@ class Tables:
     """`contents` is by table name. An inner table has the name of its view, since its own differs between runs.
 
     `distributed` names the Distributed tables, which `shown` maps to their local ones.
-    `partition_columns` are the columns that each table's partition key depends on, with their defaults.
+    `partition_columns` are the columns that each table's partition key depends on.
     `without_effect` describes what was declared but does nothing here, and `keeper_maps` are not compared.
     """
 
     contents: Mapping[str, Contents]
     views: Mapping[str, str]
     distributed: tuple[str, ...] = ()
-    partition_columns: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
+    partition_columns: Mapping[str, Sequence[str]] = field(default_factory=dict)
     without_effect: tuple[str, ...] = ()
     keeper_maps: tuple[str, ...] = ()
 

@@ -10,7 +10,8 @@ from clickhouse_sim.verify.history.schedule import MOST_FILE_CHANGES, MOST_MUTAT
 from clickhouse_sim.verify.history.statements import MOST_ISOLATED, MOST_LATE_WRITES
 from clickhouse_sim.verify.history.tables import Tables
 from clickhouse_sim.verify.options import Options
-from clickhouse_sim.verify.oracle.clock_values import Clock, clock_partitions
+from clickhouse_sim.verify.oracle.clock.partitions import clock_partitions
+from clickhouse_sim.verify.oracle.clock.values import Clock
 from clickhouse_sim.verify.oracle.comparison import Keys
 from clickhouse_sim.verify.oracle.shards import scattered_versions, skipping_read, untested_key
 from clickhouse_sim.verify.report import Cause

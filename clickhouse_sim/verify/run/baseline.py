@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import threading
 from collections.abc import Callable
 from concurrent.futures import CancelledError
@@ -11,6 +10,7 @@ from dataclasses import replace
 from clickhouse_sim.verify.backends import Backend
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.schedule import Conditions
+from clickhouse_sim.verify.history.scope import CURRENT_TIME
 from clickhouse_sim.verify.history.tables import Tables
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.oracle.clean_runs import (
@@ -34,8 +34,6 @@ from clickhouse_sim.verify.run.experiment import Experiment, Patience
 from clickhouse_sim.verify.run.observe import observe
 from clickhouse_sim.verify.run.time_limit import TimeLimit
 
-_CURRENT_TIME = re.compile(r"\b(?:now(?:InBlock)?(?:64)?|(?:current_|local|UTC_?)timestamp)\b", re.IGNORECASE)
-
 
 class Baseline:
     """`clean` and `again` are two finished runs, with only the tables to compare. Raises BadOptions."""
@@ -55,7 +53,7 @@ class Baseline:
         self.keys = {**automatic, **with_repeatable_columns(self._given, *tables)}
         # A time that the server computes may not show in the final rows, as in a staging table.
         texts = (schema, *first.history.definitions, *(statement.sql for statement in first.history.statements))
-        may_hide_time = not self.evidence.only_appends and any(map(_CURRENT_TIME.search, texts))
+        may_hide_time = not self.evidence.only_appends and any(map(CURRENT_TIME.search, texts))
         self._conditions = Conditions(
             routing=options.routing,
             next_second=may_hide_time or _depends_on_time(self.clean, self.again),

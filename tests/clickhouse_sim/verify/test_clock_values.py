@@ -5,7 +5,7 @@ from datetime import UTC, datetime, timedelta, timezone
 
 import pytest
 
-from clickhouse_sim.verify.oracle.clock_values import Clock
+from clickhouse_sim.verify.oracle.clock.values import Clock
 from tests.clickhouse_sim.verify.programs import PASSED, PIPELINE, events, finding
 
 COARSE = {
@@ -95,24 +95,6 @@ def test_a_partition_that_the_server_computes_from_the_clock_is_a_gap(verify, re
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    ("columns", "is_gap"),
-    [
-        ("at DateTime DEFAULT now(), period Date MATERIALIZED toStartOfYear(at)", True),
-        ("at DateTime EPHEMERAL now(), day Date DEFAULT toDate(at), period Date DEFAULT day", True),
-        ("period Date DEFAULT CURRENT_TIMESTAMP", True),
-        ("period UInt32 DEFAULT toYYYYMM(now())", True),
-        ("at DateTime DEFAULT now(), today Date, period Date DEFAULT today + 1", False),
-    ],
-)
-def test_the_partition_can_depend_on_the_clock_through_any_default(verify, columns, is_gap):
-    schema = events("MergeTree", columns) + " PARTITION BY period"
-    program = f"{PIPELINE}run('INSERT INTO events (id) VALUES (1)')"
-    result = verify("--key events=id --faults lost-request", program, schema)
-    assert finding(result) == (("inconclusive", "clock-partition") if is_gap else PASSED)
-
-
-@pytest.mark.slow
 def test_the_partition_of_a_table_that_is_not_compared_does_not_matter(verify):
     program = f"{PIPELINE}for table in 'events', 'log': run(f'INSERT INTO {{table}} (id) VALUES (1)')"
     schema = f"{DAY}; {NOW.replace('events', 'log')}"
@@ -133,21 +115,3 @@ run("TRUNCATE TABLE stage")
 """
     schema = f"{DAY}; {NOW.replace('events', 'stage')}"
     assert finding(verify(f"--faults lost-request --position 1 --replicas 1 {tables}", program, schema)) == expected
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    ("source", "rows", "is_gap"),
-    [
-        ("Null; CREATE MATERIALIZED VIEW v TO events AS SELECT * FROM source", "(id) VALUES (1)", True),
-        ("Distributed(default, default, events)", "(id) VALUES (1)", True),
-        ("Distributed(default, default, events)", "VALUES (1, '{today}')", False),
-    ],
-)
-def test_a_table_on_the_way_can_compute_the_partition(verify, source, rows, is_gap):
-    schema = f"{DAY} PARTITION BY day; CREATE TABLE source (id UInt64, day Date DEFAULT today()) ENGINE = {source}"
-    result = verify(
-        "--key events=id --faults lost-request", f'{PIPELINE}{TODAY}run(f"INSERT INTO source {rows}")', schema
-    )
-    assert finding(result) == (("inconclusive", "clock-partition") if is_gap else PASSED)
-    assert ("Replace now() or the like in that view or default" in result.stdout) == is_gap

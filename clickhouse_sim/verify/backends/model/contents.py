@@ -30,7 +30,7 @@ from replica.state.replicated import TableState
 _INNER = ".inner_id."
 
 
-Unused = dict[tuple[str, ...], tuple[Contents, dict[str, str]]]
+Unused = dict[tuple[str, ...], tuple[Contents, list[str]]]
 """The contents and partition columns of tables that no request has needed, by their UUIDs on all servers."""
 
 
@@ -42,7 +42,7 @@ def read_tables(cluster: ThrowawayCluster, unused: Unused | None = None) -> Tabl
     contents: dict[str, Contents] = {}
     views: dict[str, str] = {}
     distributed: set[str] = set()
-    partition_columns: dict[str, dict[str, str]] = {}
+    partition_columns: dict[str, list[str]] = {}
     held: dict[str, dict[str, _Held]] = defaultdict(dict)
     targets: dict[str, str] = {}
     reader, without_effect, keeper_maps = _Reader(), set[str](), set[str]()
@@ -96,9 +96,9 @@ def read_tables(cluster: ThrowawayCluster, unused: Unused | None = None) -> Tabl
     return Tables(contents, views, tuple(sorted(distributed)), partition_columns, *others)
 
 
-def read_definitions(cluster: ThrowawayCluster) -> Iterator[str]:
-    """Yield the CREATE statements of all tables, views and functions."""
-    for replica in cluster.urls:
+def read_definitions(cluster: ThrowawayCluster, first: str = "") -> Iterator[str]:
+    """Yield the CREATE statements of all tables, views and functions, beginning on the replica `first`."""
+    for replica in sorted(cluster.replicas.running, key=lambda name: name != first):
         servers = cluster.servers(replica)
         with servers.connect(servers.local()) as server:
             for table, column in (("tables", "create_table_query"), ("user_defined_functions", "create_query")):

@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterator, Sequence
 from concurrent.futures import CancelledError
 from contextlib import contextmanager, suppress
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 import pyarrow as pa
@@ -42,6 +43,7 @@ from clickhouse_sim.verify.backends.model.attribution import (
     current_origins,
     current_statement,
 )
+from clickhouse_sim.verify.backends.model.contents import read_definitions
 from clickhouse_sim.verify.backends.model.effects import without_wait
 from clickhouse_sim.verify.backends.model.placement import routes
 from clickhouse_sim.verify.backends.model.results import view_queries
@@ -79,7 +81,7 @@ _UNREADABLE = "(refused before it was read)"
 @contextmanager
 def observed(cluster: ThrowawayCluster, trial: Trial, host: ReplicaHost) -> Iterator[StatementObserver]:
     """Record the statement that a client's thread runs inside the block."""
-    observer, error = _Observer(trial, host, cluster.replicas), None
+    observer, error = _Observer(trial, host, cluster), None
     try:
         yield observer
     except ClickHouseError as raised:
@@ -112,9 +114,9 @@ async def load_dictionaries(trial: Trial, replicas: ReplicaSet) -> None:
 
 
 class _Observer(StatementObserver):
-    def __init__(self, trial: Trial, host: ReplicaHost, replicas: ReplicaSet) -> None:
+    def __init__(self, trial: Trial, host: ReplicaHost, cluster: ThrowawayCluster) -> None:
         self._trial = trial
-        self._replicas = replicas
+        self._cluster = cluster
         self._host = host
         self.statement: Statement | None = None
 
@@ -149,7 +151,10 @@ class _Observer(StatementObserver):
         self.statement.kills = bool(kills)
         self.statement.kills_without_waiting = any(not kill.sync for kill in kills)
         self.statement.changes_session = _changes_session(statement)
-        self._host.on_loop(load_dictionaries(self._trial, self._replicas), _HOOK_SECONDS)
+        if not (self._trial.conditions.schedule or self.statement.is_read):
+            read = partial(read_definitions, self._cluster, self._host.name)
+            self._trial.history.add_scope(self.statement, self.head, statement.context, read)
+        self._host.on_loop(load_dictionaries(self._trial, self._cluster.replicas), _HOOK_SECONDS)
         self._host.on_loop(self._trial.starting(self.statement, statement), _HOOK_SECONDS)
         return StatementServers(servers, self.statement)
 

@@ -17,7 +17,7 @@ from clickhouse_sim.sql.script import StatementText, next_statement
 from clickhouse_sim.sql.statements import parse_statement
 from clickhouse_sim.verify.backends.rows import quoted
 from clickhouse_sim.verify.backends.server.catalog import PASSING_ENGINES, Catalog
-from clickhouse_sim.verify.backends.server.contents import copied_rows
+from clickhouse_sim.verify.backends.server.contents import copied_rows, read_definitions
 from clickhouse_sim.verify.backends.server.description import Refusal, context_after, describe, has_nested_comment
 from clickhouse_sim.verify.backends.server.inserts import Insert, switch_off_deduplication
 from clickhouse_sim.verify.backends.server.ownership.ledger import Ledger, table_claim
@@ -32,6 +32,7 @@ from replica.api.fault_points import ConnectionDropped, Point
 from replica.protocol.quoting import string_literal
 from replica.sql_engine.syntax import to_sql
 
+_VALUES_BYTES = 2**18  # as on the model, with the default max_query_size
 _WATCH_SECONDS = 0.1
 _BLOCKED_SECONDS = 10.0  # a statement that runs so long may be waiting for a stopped queue
 _STAY_INSIDE = (
@@ -65,6 +66,7 @@ class _Execution:
             try:
                 self._admit()
                 error = self._with_faults() if self._has_faults else self._without_faults()
+                self._read_values()
             finally:
                 self._cleanup.close()
                 self._confirm(error)
@@ -101,6 +103,9 @@ class _Execution:
             trial.guard.running_ids.append(request.query_id)
             self._cleanup.callback(trial.guard.running_ids.remove, request.query_id)
             self._classify()
+            if self._is_recorded and not (trial.conditions.schedule or statement.is_read):
+                ledgers = sorted(trial.ledgers.values(), key=lambda ledger: ledger is not self._ledger)
+                trial.history.add_scope(statement, request.text, described.context, lambda: read_definitions(ledgers))
         if self._is_recorded and statement.kind & Kind.WRITE:
             trial.listener.on_write(statement)
 
@@ -129,6 +134,12 @@ class _Execution:
         if self._is_recorded and (not statement.is_insert or "select" in tree):
             with suppress(ClickHouseError):  # the model need not know the statement
                 self._translate()
+
+    def _read_values(self) -> None:
+        """The text of an HTTP request ends before most of its data."""
+        scope, is_values = self._statement.scope, self._described.tree.get("format", "").lower() == "values"
+        if scope and is_values and self._request.is_http and (data := self._request.sample.data()):
+            scope.read_values(f"{self._statement.sql} {data[:_VALUES_BYTES].decode(errors='replace')}")
 
     def _translate(self) -> None:
         """Describe the statement in the terms of the plan and the explanations."""

@@ -1,0 +1,193 @@
+"""Find the columns of a query that depend on the clock.
+
+The *origin* of a value names a clock function that it depends on, and where that is called. It is empty for any other
+value. Where a name or position is ambiguous, a value depends on all candidates.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from itertools import takewhile
+from typing import NamedTuple
+
+from clickhouse_sim.sql.references import TableName, references
+from clickhouse_sim.verify.history.scope import CLOCK_FUNCTION
+from clickhouse_sim.verify.oracle.clock.definitions import Definitions
+from replica.sql_engine.syntax import Node, children, name_parts, subtrees, walk
+
+UNKNOWN = "*"  # the name for any number of columns whose names are not known
+_QUERIES = ("Subquery", "SelectWithUnionQuery", "SelectIntersectExceptQuery", "SelectQuery")
+
+
+class Column(NamedTuple):
+    """`table` is the name or alias that can qualify it. `*` omits a hidden column."""
+
+    name: str
+    origin: str
+    table: str = ""
+    is_hidden: bool = False
+
+
+def first(origins: Iterable[str]) -> str:
+    return next(filter(None, origins), "")
+
+
+def by_position(names: Sequence[str], columns: Sequence[Column]) -> list[Column]:
+    """Rename columns as INSERT and UNION do. Around unknown ones, positions count from the nearer end."""
+    pairs = (zip(names, columns, strict=False), zip(reversed(names), reversed(columns), strict=False))
+    head, tail = (
+        [column.origin for _, column in takewhile(lambda pair: UNKNOWN not in (pair[0], pair[1].name), end)]
+        for end in pairs
+    )
+    if len(head) == len(names) == len(columns):
+        return list(map(Column, names, head))
+    if len(head) + len(tail) > min(len(names), len(columns)):  # the counts differ, so no position is certain
+        head, tail = [], []
+    middle = first(column.origin for column in columns[len(head) : len(columns) - len(tail)])
+    return list(map(Column, names, [*head, *[middle] * (len(names) - len(head) - len(tail)), *reversed(tail)]))
+
+
+@dataclass(frozen=True, slots=True)
+class Lineage:
+    """The names that an expression can use. `place` describes where it stands.
+
+    `stored` has the origins of what was written to each table, and `common` the results of WITH clauses.
+    """
+
+    definitions: Definitions
+    stored: Mapping[TableName, Mapping[str, str]]
+    database: str
+    place: str
+    columns: Sequence[Column] = ()
+    aliases: Mapping[str, Node] = field(default_factory=dict)
+    common: Mapping[str, Sequence[Column]] = field(default_factory=dict)
+
+    def origin(self, expression: Node) -> str:
+        kind = expression.get("type", "")
+        if kind == "Identifier":
+            return self._named(name_parts(expression))
+        if kind in _QUERIES:
+            return first(column.origin for column in self.result(expression))
+        if kind == "Function" and (called := self.called(expression["name"])):
+            return called
+        return first(map(self.origin, subtrees(expression)))
+
+    def called(self, function: str) -> str:
+        if CLOCK_FUNCTION.fullmatch(function):
+            return f"{function}() in {self.place}"
+        if self.aliases.get(function, {}).get("name") == "lambda":
+            return self._named([function])
+        if not (body := self.definitions.functions.get(function)):
+            return ""
+        parameters = [Column(node["name"], "") for node in walk(children(body, "arguments")[0]) if "name" in node]
+        return replace(self, place=f"{function}() in {self.place}", columns=parameters, aliases={}).origin(body)
+
+    def result(self, query: Node) -> list[Column]:
+        if query["type"] == "SelectQuery":
+            inner = self._after_with(query)
+            columns = list(inner._sources(query))
+            names = {column.name for column in columns}
+            outer = {alias: node for alias, node in self.aliases.items() if alias not in names}
+            inner = replace(inner, columns=columns, aliases=outer | dict(_aliases(query)))
+            return inner.selected(children(query, "select"))
+        leading, *branches = children(query, "list_of_selects") or query["children"]
+        result = self.result(leading)
+        for branch in branches:  # they see the WITH clause of the first one
+            other = self._after_with(leading).result(branch)
+            pairs = zip(result, by_position([column.name for column in result], other), strict=True)
+            result = [Column(ours.name, ours.origin or theirs.origin) for ours, theirs in pairs]
+        return result
+
+    def selected(self, expressions: Iterable[Node]) -> list[Column]:
+        result = []
+        for node in expressions:
+            if node["type"].endswith(("Asterisk", "Matcher")):
+                result += self._matched(node)
+            elif node["type"] == "Function" and node["name"] == "untuple":
+                result.append(Column(UNKNOWN, self.origin(node)))
+            else:
+                parts = self._unqualified(name_parts(node))[1] if node["type"] == "Identifier" else []
+                result.append(Column(node.get("alias") or ".".join(parts), self.origin(node)))
+        return result
+
+    def table(self, name: TableName) -> list[Column]:
+        if not (table := self.definitions.tables.get(name)):
+            return [Column(UNKNOWN, first(self.stored.get(name, {}).values()))]
+        stored = self.stored.get(table.name, {})
+        outer = Lineage(self.definitions, self.stored, name.database, f"the view {name}")
+        if table.is_view:
+            return outer.result(table.select)
+        known = [Column(column, stored.get(column) or stored.get(UNKNOWN, "")) for column in table.kinds]
+        known += [column for target in self.definitions.targets(table) for column in self.table(target.name)]
+        aliases = {column: table.defaults[column] for column, kind in table.kinds.items() if kind == "ALIAS"}
+        outer = replace(outer, place=f"an ALIAS column of {name}", columns=known, aliases=aliases)
+        return [Column(column, outer._named([column]), "", kind != "DEFAULT") for column, kind in table.kinds.items()]
+
+    def _named(self, parts: list[str]) -> str:
+        if parts[0] in self.aliases:
+            others = {alias: node for alias, node in self.aliases.items() if alias != parts[0]}
+            return replace(self, aliases=others).origin(self.aliases[parts[0]])
+        table, parts = self._unqualified(parts)
+        columns = [column for column in self.columns if table in ("", column.table)]
+        if named := [column for column in columns if column.name in (parts[0], ".".join(parts))]:
+            return first(column.origin for column in named)
+        # CURRENT_DATE and some others need no parentheses.
+        return first(column.origin for column in columns if column.name == UNKNOWN) or self.called(parts[0])
+
+    def _unqualified(self, parts: list[str]) -> tuple[str, list[str]]:
+        for position, part in enumerate(parts[:-1]):
+            if any(column.table == part for column in self.columns):
+                return part, parts[position + 1 :]
+        return "", parts
+
+    def _after_with(self, select: Node) -> Lineage:
+        inner = replace(self, aliases={**self.aliases, **dict(_aliases(select.get("with", {})))})
+        for node in children(select, "with"):
+            if node["type"] == "WithElement":
+                inner = replace(inner, common={**inner.common, node["name"]: inner.result(node["subquery"])})
+        return inner
+
+    def _sources(self, select: Node) -> Iterator[Column]:
+        for element in children(select, "tables"):
+            if not (source := element.get("table_expression")):
+                continue
+            node = source.get("subquery") or source.get("table_function") or source["database_and_table_name"]
+            if "subquery" in source:
+                columns = self.result(node)
+            elif node["name"] in self.common:
+                columns = list(self.common[node["name"]])
+            elif (found := next(references(source, self.database), None)) and found.node is node:
+                passed = self.origin(node) if found.is_view_call else ""
+                columns = [column._replace(origin=column.origin or passed) for column in self.table(found.name)]
+            else:
+                columns = [Column(UNKNOWN, self.origin(node))]
+            table = node.get("alias") or node.get("name", "").rpartition(".")[2]
+            shared = {key.get("name") for key in children(element.get("table_join", {}), "using_expression_list")}
+            for column in columns:
+                yield Column(column.name, column.origin, table, column.is_hidden or column.name in shared)
+
+    def _matched(self, matcher: Node) -> list[Column]:
+        table = name_parts(matcher["qualifier"])[-1] if "qualifier" in matcher else ""
+        columns = [column for column in self.columns if column.table == table] if table else list(self.columns)
+        if not (columns and matcher["type"].endswith("Asterisk")):
+            return [Column(UNKNOWN, self.origin(matcher) or first(column.origin for column in self.columns))]
+        columns = [column for column in columns if not column.is_hidden]
+        for transformer in children(matcher, "transformers"):
+            named = {node["name"]: node for node in transformer.get("children", ()) if "name" in node}
+            if transformer["type"] == "ColumnsExceptTransformer" and named:
+                columns = [column for column in columns if column.name not in named]
+            elif transformer["type"] == "ColumnsReplaceTransformer" and named.keys() <= {c.name for c in columns}:
+                columns = [Column(c.name, self.origin(named[c.name])) if c.name in named else c for c in columns]
+            else:
+                columns = [Column(UNKNOWN, self.origin(transformer) or first(column.origin for column in columns))]
+        return columns
+
+
+def _aliases(tree: Node) -> Iterator[tuple[str, Node]]:
+    """Yield the aliases of expressions, except those within subqueries."""
+    for node in subtrees(tree):
+        if "alias" in node:
+            yield node["alias"], node
+        if node.get("type") not in (*_QUERIES, "TableExpression"):
+            yield from _aliases(node)
