@@ -11,10 +11,10 @@ from dataclasses import dataclass, field, replace
 from itertools import takewhile
 from typing import NamedTuple
 
-from clickhouse_sim.sql.references import TableName, references
+from clickhouse_sim.sql.references import TableName, lookups, references
 from clickhouse_sim.verify.history.scope import CLOCK_FUNCTION
 from clickhouse_sim.verify.oracle.clock.definitions import Definitions
-from replica.sql_engine.syntax import Node, children, name_parts, subtrees, walk
+from replica.sql_engine.syntax import Node, children, name_parts, string_of, subtrees, walk
 
 UNKNOWN = "*"  # the name for any number of columns whose names are not known
 _QUERIES = ("Subquery", "SelectWithUnionQuery", "SelectIntersectExceptQuery", "SelectQuery")
@@ -69,8 +69,8 @@ class Lineage:
             return self._named(name_parts(expression))
         if kind in _QUERIES:
             return first(column.origin for column in self.result(expression))
-        if kind == "Function" and (called := self.called(expression["name"])):
-            return called
+        if kind == "Function":
+            return self.called(expression["name"]) or self._from_arguments(expression)
         return first(map(self.origin, subtrees(expression)))
 
     def called(self, function: str) -> str:
@@ -80,8 +80,7 @@ class Lineage:
             return self._named([function])
         if not (body := self.definitions.functions.get(function)):
             return ""
-        parameters = [Column(node["name"], "") for node in walk(children(body, "arguments")[0]) if "name" in node]
-        return replace(self, place=f"{function}() in {self.place}", columns=parameters, aliases={}).origin(body)
+        return replace(self, place=f"{function}() in {self.place}", columns=(), aliases={}).origin(body)
 
     def result(self, query: Node) -> list[Column]:
         if query["type"] == "SelectQuery":
@@ -124,6 +123,19 @@ class Lineage:
         outer = replace(outer, place=f"an ALIAS column of {name}", columns=known, aliases=aliases)
         return [Column(column, outer._named([column]), "", kind != "DEFAULT") for column, kind in table.kinds.items()]
 
+    def _from_arguments(self, call: Node) -> str:
+        """What only chooses among rows, such as a window or the second argument of argMax, does not count."""
+        function, arguments = call["name"], children(call, "arguments")
+        if function == "lambda":
+            parameters: dict[str, Node] = {node["name"]: {} for node in walk(arguments[0]) if "name" in node}
+            return replace(self, aliases={**self.aliases, **parameters}).origin(arguments[1])
+        if function.startswith(("argMax", "argMin")):
+            return self.origin(arguments[0])
+        if function.startswith("joinGet"):
+            columns = (column for _, name in lookups(call, self.database, string_of) for column in self.table(name))
+            return first(column.origin for column in columns if string_of(arguments[1]) in (None, column.name))
+        return first(map(self.origin, arguments))
+
     def _named(self, parts: list[str]) -> str:
         if parts[0] in self.aliases:
             others = {alias: node for alias, node in self.aliases.items() if alias != parts[0]}
@@ -131,7 +143,8 @@ class Lineage:
         table, parts = self._unqualified(parts)
         columns = [column for column in self.columns if table in ("", column.table)]
         if named := [column for column in columns if column.name in (parts[0], ".".join(parts))]:
-            return first(column.origin for column in named)
+            # In a join, the name means the left table's column. One that USING hides can replace it.
+            return first(column.origin for column in named if column.table == named[0].table or column.is_hidden)
         # CURRENT_DATE and some others need no parentheses.
         return first(column.origin for column in columns if column.name == UNKNOWN) or self.called(parts[0])
 

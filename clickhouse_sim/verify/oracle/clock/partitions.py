@@ -14,7 +14,7 @@ from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.sql.script import substitute
 from clickhouse_sim.verify.history.observation import Observation
-from clickhouse_sim.verify.history.scope import CLOCK_FUNCTION, Scope
+from clickhouse_sim.verify.history.scope import CLOCK_FUNCTION, TIME_OR_DATE, Scope
 from clickhouse_sim.verify.history.statements import Statement
 from clickhouse_sim.verify.oracle.clock.definitions import Definition, Definitions
 from clickhouse_sim.verify.oracle.clock.lineage import UNKNOWN, Column, Lineage, by_position, first
@@ -25,9 +25,9 @@ from replica.sql_engine.syntax import Node, children, parse
 
 _GAP = "clock-partition"
 _REMEDY = (
-    "Remove that call, and use a time from the input, or one that the program computes once for each batch and sends "
-    "in every row. To keep a default that is just that call, send the column, and verify with times that are at "
-    "least three days old."
+    "Remove that call. Use a value from the input, or one that the program computes once for each batch, keeps "
+    "across restarts, and sends in every row. To keep a default that is just the current time or date, send the "
+    "column, and verify with times that are at least three days old."
 )
 
 
@@ -136,7 +136,7 @@ class _Flow:
 
     def _avoids_default(self, write: Statement, table: Definition, column: str) -> bool:
         """Old values prove that the default was not used, unless it derives another value from the time."""
-        if not CLOCK_FUNCTION.fullmatch(table.defaults.get(column, {}).get("name", "")):
+        if not TIME_OR_DATE.fullmatch(table.defaults.get(column, {}).get("name", "")):
             return False
         times: set[str] = set()
         contents = self._tables.contents.get(self._tables.shown(str(table.name)))

@@ -19,7 +19,7 @@ _TIME_OF_DAY = r"(?:[T _/-]?\d\d(?:[:-]?\d\d(?:[:-]?(?P<seconds>\d\d(?:\.\d+)?))
 _NUMBER = re.compile(r"(?<![\d.])(\d{5,19})(\.\d+)?(?!\d)")
 _COARSE_UNITS = (60, 3600, _DAY)
 _FRACTIONS = (1, 10**3, 10**6, 10**9)
-_ONCE = "Compute it once for each batch"
+_ONCE = "Let the program compute it once for each batch and keep it across restarts"
 _NOT_TESTED = "seems to come from the current date or time. A retry in a later minute, hour or day was not tested:"
 
 _Values = dict[tuple[str, str], set[str]]  # by table and column
@@ -75,7 +75,7 @@ def clock_notes(first: Observation, again: Observation, clock: Clock, *, hashes_
     for table, column in partitions:
         yield (
             f"`{column}` of {table} {_NOT_TESTED} a new value can select another partition, where even a token does "
-            f"not deduplicate it. {_ONCE} in the program, or partition by a column of the input."
+            f"not deduplicate it. {_ONCE}, or partition by a column of the input."
         )
     one, other = _hashed_values(first, hashes_defaults), _hashed_values(again, hashes_defaults)
     for (table, column), values in one.items():
@@ -84,8 +84,8 @@ def clock_notes(first: Observation, again: Observation, clock: Clock, *, hashes_
             continue
         if column:
             yield (
-                f"`{column}` of {table} {_NOT_TESTED} with a new value, it has another block id. {_ONCE} in the "
-                "program, or set insert_deduplication_token."
+                f"`{column}` of {table} {_NOT_TESTED} with a new value, it has another block id. {_ONCE}, or "
+                "set insert_deduplication_token."
             )
         else:
             yield (

@@ -104,6 +104,17 @@ ON_THE_MODEL = {
     "with": (query("WITH today() AS t, c AS (SELECT t AS d) SELECT 1, x.d, 0 FROM c AS x"), "today()"),
     "join": (query("SELECT 1, s.day, n.day FROM source AS s, (SELECT today() AS day) AS n"), ""),
     "using": (query("SELECT * FROM source JOIN (SELECT 1 AS id, today() AS t) AS n USING id"), ""),
+    "left table": (query("SELECT id, day, 0 FROM source JOIN (SELECT 1 AS id, today() AS day) AS n USING id"), ""),
+    "latest row": (query("SELECT 1, argMax(day, t), 0 FROM (SELECT *, now() AS t FROM source)"), ""),
+    "lambda": (query("SELECT 1, arrayMap(t -> t, [day])[1], today() AS t FROM source"), ""),
+    "id with a time": (
+        default("u UUID DEFAULT generateUUIDv7(), day Date MATERIALIZED UUIDv7ToDateTime(u)", "VALUES (1, NULL)"),
+        "generateUUIDv7() in the default of `u`",
+    ),
+    "lookup": (
+        STAGED.replace(PLAIN, "Join(ANY, LEFT, id)") + query("SELECT 1, joinGet('stage', 'day', id), 0 FROM source"),
+        "in default.stage",
+    ),
     "scalar": (query("SELECT 1, (SELECT today()), 0"), "today()"),
     "union": (query("SELECT *, day FROM source UNION ALL SELECT id, today(), day FROM source"), "today()"),
     "replace": (query("SELECT * REPLACE (today() AS day), 0 FROM source"), "today()"),
