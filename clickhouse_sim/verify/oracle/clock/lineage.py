@@ -71,7 +71,8 @@ class Lineage:
             return first(column.origin for column in self.result(expression))
         if kind == "Function":
             return self.called(expression["name"]) or self._from_arguments(expression)
-        return first(map(self.origin, subtrees(expression)))
+        # APPLY names its function in a field.
+        return self.called(expression.get("func_name", "")) or first(map(self.origin, subtrees(expression)))
 
     def called(self, function: str) -> str:
         if CLOCK_FUNCTION.fullmatch(function):
@@ -106,8 +107,12 @@ class Lineage:
             elif node["type"] == "Function" and node["name"] == "untuple":
                 result.append(Column(UNKNOWN, self.origin(node)))
             else:
-                parts = self._unqualified(name_parts(node))[1] if node["type"] == "Identifier" else []
-                result.append(Column(node.get("alias") or ".".join(parts), self.origin(node)))
+                table, parts = self._unqualified(name_parts(node)) if node["type"] == "Identifier" else ("", [])
+                result.append(Column(node.get("alias") or ".".join(parts), self.origin(node), table))
+        names = [column.name for column in result]
+        for position, column in enumerate(result):  # a repeated name keeps its qualifier
+            if column.table and column.name != UNKNOWN and names.index(column.name) < position:
+                result[position] = Column(f"{column.table}.{column.name}", column.origin)
         return result
 
     def table(self, name: TableName) -> list[Column]:
@@ -132,8 +137,11 @@ class Lineage:
         if function.startswith(("argMax", "argMin")):
             return self.origin(arguments[0])
         if function.startswith("joinGet"):
-            columns = (column for _, name in lookups(call, self.database, string_of) for column in self.table(name))
+            named = [name for _, name in lookups(call, self.database, string_of)]
+            columns = (column for name in named or self.stored for column in self.table(name))
             return first(column.origin for column in columns if string_of(arguments[1]) in (None, column.name))
+        if function.endswith("If") and function not in ("multiIf", "nullIf"):  # an aggregate with a condition
+            arguments = arguments[:-1]
         return first(map(self.origin, arguments))
 
     def _named(self, parts: list[str]) -> str:
@@ -145,8 +153,9 @@ class Lineage:
         if named := [column for column in columns if column.name in (parts[0], ".".join(parts))]:
             # In a join, the name means the left table's column. One that USING hides can replace it.
             return first(column.origin for column in named if column.table == named[0].table or column.is_hidden)
+        nested = [column for column in columns if column.name.startswith(f"{parts[0]}.") or column.name == UNKNOWN]
         # CURRENT_DATE and some others need no parentheses.
-        return first(column.origin for column in columns if column.name == UNKNOWN) or self.called(parts[0])
+        return self.called(parts[0]) or first(column.origin for column in nested or columns)
 
     def _unqualified(self, parts: list[str]) -> tuple[str, list[str]]:
         for position, part in enumerate(parts[:-1]):

@@ -19,6 +19,7 @@ PLAIN = "MergeTree ORDER BY id"
 BY_DAY = f"{PLAIN} PARTITION BY day"
 FORWARDS = "Distributed(default, default, events)"
 JSON = 'FORMAT JSONEachRow {"id": 1} {"id": 2, "day": "2020-01-01"}'
+JOINED = "SELECT * FROM source JOIN (SELECT 1 AS id, today() AS day) AS n USING id"
 COPY = "INSERT INTO events SELECT * FROM source"
 
 
@@ -113,6 +114,18 @@ ON_THE_MODEL = {
     ),
     "lookup": (
         STAGED.replace(PLAIN, "Join(ANY, LEFT, id)") + query("SELECT 1, joinGet('stage', 'day', id), 0 FROM source"),
+        "in default.stage",
+    ),
+    "left table in a subquery": (query(f"SELECT id, day, 0 FROM ({JOINED})"), ""),
+    "right table in a subquery": (query(f"SELECT id, n.day, 0 FROM ({JOINED})"), "today()"),
+    "condition": (query("SELECT 1, maxIf(day, day < today()), 0 FROM source"), ""),
+    "apply": (
+        "CREATE FUNCTION f AS d -> greatest(d, today());" + query("SELECT 1, COLUMNS('day') APPLY f, 0 FROM source"),
+        "today()",
+    ),
+    "lookup by a computed name": (
+        STAGED.replace(PLAIN, "Join(ANY, LEFT, id)")
+        + query("SELECT 1, joinGet('st' || 'age', 'day', id), 0 FROM source"),
         "in default.stage",
     ),
     "scalar": (query("SELECT 1, (SELECT today()), 0"), "today()"),
