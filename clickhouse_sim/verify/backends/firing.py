@@ -232,6 +232,9 @@ class Firing(ABC):
             self._begin_lag()
         if fault.is_held:  # before any wait, during which the client may time out and retry
             self.requests.add(statement, self.clients[statement], injection)
+        if is_error and self._has_timed_out(hit):
+            self._history.unseen = hit
+            return None  # a failover now would come between two statements that succeed
         await self._await_next_second(hit)
         if fault.changes_result:
             return None  # see `Results`
@@ -257,6 +260,14 @@ class Firing(ABC):
             lasting = fault if fault.is_before else replace(fault, point=Point.INSERT_RECEIVED)
             self._outages[lasting, table] = Outage(self._options.outage_attempts, self._options.outage_seconds, 1)
         return await self._fire(fault, server, table)
+
+    def _has_timed_out(self, hit: Hit) -> bool:
+        """Return True if the error comes too late. A program with threads also leaves when another request fails."""
+        fault, client = hit.injection.fault, self.clients.get(hit.statement)
+        if fault.outlasts_client or fault.is_silent or fault.ends_program or fault.changes_result:
+            return False
+        is_acknowledged = hit.attempt and (hit.attempt.is_unconfirmed or hit.attempt.is_queued)
+        return bool(client and not is_acknowledged and not self._conditions.is_concurrent and client.has_left())
 
     async def _await_next_second(self, hit: Hit) -> None:
         """Let the program's reaction to a fault meet another timestamp than all its writes."""

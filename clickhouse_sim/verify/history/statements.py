@@ -251,6 +251,7 @@ class History:
         self.definitions: list[str] = []  # of the tables and functions after --setup, in a run without faults
         self.has_skipped_wait = False  # a fault without effect did not wait for the next second
         self.has_left_early = False  # the program gave up on a request while its fault waited for the next second
+        self.unseen: Hit | None = None  # a fault whose client had already timed out
         self.could_fail_over = False  # at a request that outlasted its client
         self.vocabulary = vocabulary
         self._changes: list[Statement] = []  # those that `_definitions` may not reflect

@@ -315,11 +315,16 @@ class Experiment:
         self.is_resent = False
         return max((replace(hurried, conditions=seen.conditions), at_once), (seen, judgement), key=_rank)
 
-    def _run(self, conditions: Conditions) -> Outcome:
+    def _run(self, conditions: Conditions, repeats: int = 2) -> Outcome:
         seen = self.observe(conditions, None if self.under_examination else self.limit)
         self.no_failover = self.no_failover or seen.history.no_failover
         self.ended_lag = self.ended_lag or ended_lag(seen)
         judgement = judge_fault(seen, self.clean, self._compared_columns(seen))
+        if seen.history.unseen and judgement.verdict.exit_code != 1:
+            if repeats:  # the machine may have been busy
+                return self._run(conditions, repeats - 1)
+            why = f"The program timed out before the fault at {seen.history.unseen.place} could reach it."
+            judgement = inconclusive("short-timeout", why, "Raise the client's timeout, or use a less busy machine.")
         self.under_examination |= judgement.verdict.exit_code == 1
         self.is_resent = self.is_resent and judgement.passed and self.evidence.is_resent(seen)
         return seen, judgement
