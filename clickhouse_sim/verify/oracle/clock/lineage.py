@@ -106,14 +106,17 @@ class Lineage:
                 result += self._matched(node)
             elif node["type"] == "Function" and node["name"] == "untuple":
                 result.append(Column(UNKNOWN, self.origin(node)))
+            elif node["type"] == "Identifier" and "alias" not in node:
+                table, parts = self._unqualified(name_parts(node))
+                result.append(Column(".".join(parts), self.origin(node), table))
             else:
-                table, parts = self._unqualified(name_parts(node)) if node["type"] == "Identifier" else ("", [])
-                result.append(Column(node.get("alias") or ".".join(parts), self.origin(node), table))
-        names = [column.name for column in result]
-        for position, column in enumerate(result):  # a repeated name keeps its qualifier
-            if column.table and column.name != UNKNOWN and names.index(column.name) < position:
-                result[position] = Column(f"{column.table}.{column.name}", column.origin)
-        return result
+                result.append(Column(node.get("alias", ""), self.origin(node)))
+        # A column keeps its qualifier if a table further left has that name.
+        leftmost = {column.name: column.table for column in reversed(self.columns) if column.name != UNKNOWN}
+        return [
+            Column(name if table in ("", leftmost.get(name, table)) else f"{table}.{name}", origin)
+            for name, origin, table, _ in result
+        ]
 
     def table(self, name: TableName) -> list[Column]:
         if not (table := self.definitions.tables.get(name)):

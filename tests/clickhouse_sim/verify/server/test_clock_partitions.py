@@ -128,6 +128,8 @@ ON_THE_MODEL = {
         + query("SELECT 1, joinGet('st' || 'age', 'day', id), 0 FROM source"),
         "in default.stage",
     ),
+    "left table listed last": (query(f"SELECT 1, day, 0 FROM ({JOINED.replace('*', 'n.day, source.day')})"), ""),
+    "right table listed first": (query(f"SELECT 1, n.day, 0 FROM ({JOINED.replace('*', 'n.*, source.*')})"), "today"),
     "scalar": (query("SELECT 1, (SELECT today()), 0"), "today()"),
     "union": (query("SELECT *, day FROM source UNION ALL SELECT id, today(), day FROM source"), "today()"),
     "replace": (query("SELECT * REPLACE (today() AS day), 0 FROM source"), "today()"),
