@@ -86,7 +86,7 @@ class Lineage:
     def result(self, query: Node) -> list[Column]:
         if query["type"] == "SelectQuery":
             inner = self._after_with(query)
-            columns = list(inner._sources(query))
+            columns = inner._sources(query)
             names = {column.name for column in columns}
             outer = {alias: node for alias, node in self.aliases.items() if alias not in names}
             inner = replace(inner, columns=columns, aliases=outer | dict(_aliases(query)))
@@ -151,11 +151,12 @@ class Lineage:
         if parts[0] in self.aliases:
             others = {alias: node for alias, node in self.aliases.items() if alias != parts[0]}
             return replace(self, aliases=others).origin(self.aliases[parts[0]])
-        table, parts = self._unqualified(parts)
+        is_whole = any(column.name == ".".join(parts) for column in self.columns)
+        table, parts = ("", [".".join(parts)]) if is_whole else self._unqualified(parts)
         columns = [column for column in self.columns if table in ("", column.table)]
         if named := [column for column in columns if column.name in (parts[0], ".".join(parts))]:
-            # In a join, the name means the left table's column. One that USING hides can replace it.
-            return first(column.origin for column in named if column.table == named[0].table or column.is_hidden)
+            # In a join, the name means the left table's column.
+            return first(column.origin for column in named if column.table == named[0].table)
         nested = [column for column in columns if column.name.startswith(f"{parts[0]}.") or column.name == UNKNOWN]
         # CURRENT_DATE and some others need no parentheses.
         return self.called(parts[0]) or first(column.origin for column in nested or columns)
@@ -173,7 +174,8 @@ class Lineage:
                 inner = replace(inner, common={**inner.common, node["name"]: inner.result(node["subquery"])})
         return inner
 
-    def _sources(self, select: Node) -> Iterator[Column]:
+    def _sources(self, select: Node) -> list[Column]:
+        joined: list[Column] = []
         for element in children(select, "tables"):
             if not (source := element.get("table_expression")):
                 continue
@@ -189,8 +191,12 @@ class Lineage:
                 columns = [Column(UNKNOWN, self.origin(node))]
             table = node.get("alias") or node.get("name", "").rpartition(".")[2]
             shared = {key.get("name") for key in children(element.get("table_join", {}), "using_expression_list")}
-            for column in columns:
-                yield Column(column.name, column.origin, table, column.is_hidden or column.name in shared)
+            keys = {column.name: column.origin for column in columns if column.name in shared}
+            joined = [left._replace(origin=left.origin or keys.get(left.name, "")) for left in joined]
+            joined += [
+                right._replace(table=table, is_hidden=right.is_hidden or right.name in keys) for right in columns
+            ]
+        return joined
 
     def _matched(self, matcher: Node) -> list[Column]:
         table = name_parts(matcher["qualifier"])[-1] if "qualifier" in matcher else ""

@@ -130,6 +130,8 @@ ON_THE_MODEL = {
     ),
     "left table listed last": (query(f"SELECT 1, day, 0 FROM ({JOINED.replace('*', 'n.day, source.day')})"), ""),
     "right table listed first": (query(f"SELECT 1, n.day, 0 FROM ({JOINED.replace('*', 'n.*, source.*')})"), "today"),
+    "alias used twice": (query(f"SELECT 1, n.day, 0 FROM ({JOINED}) AS n"), "today()"),
+    "key of a right join": (query("SELECT *, 0 FROM source RIGHT JOIN (SELECT today() AS day) n USING day"), "today"),
     "scalar": (query("SELECT 1, (SELECT today()), 0"), "today()"),
     "union": (query("SELECT *, day FROM source UNION ALL SELECT id, today(), day FROM source"), "today()"),
     "replace": (query("SELECT * REPLACE (today() AS day), 0 FROM source"), "today()"),
