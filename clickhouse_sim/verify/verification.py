@@ -13,6 +13,7 @@ from clickhouse_sim import __version__
 from clickhouse_sim.access.redaction import redacted, redacted_command
 from clickhouse_sim.faults.catalog import FAULTS
 from clickhouse_sim.verify.backends import Backend
+from clickhouse_sim.verify.backends.clock.partitions import clock_partitions
 from clickhouse_sim.verify.backends.model.backend import ModelBackend
 from clickhouse_sim.verify.backends.server.backend import ServerBackend
 from clickhouse_sim.verify.coverage import (
@@ -32,7 +33,7 @@ from clickhouse_sim.verify.history.schedule import Conditions, Injection, parse_
 from clickhouse_sim.verify.options import BadOptions, Options, without_password
 from clickhouse_sim.verify.oracle import limits
 from clickhouse_sim.verify.oracle.clean_runs import judge_clean, judge_repetition, judge_rows
-from clickhouse_sim.verify.oracle.clock.values import Clock, clock_notes
+from clickhouse_sim.verify.oracle.clock_values import Clock, clock_notes
 from clickhouse_sim.verify.oracle.judgement import Judgement, inconclusive
 from clickhouse_sim.verify.plan.sweeps import Decision
 from clickhouse_sim.verify.plan.table import Plan, tabulated
@@ -157,7 +158,7 @@ class _Verification:
         report.notes += () if options.against else limits.deployment_advice(clean)
         report.assumed += limits.assumptions(clean, options, report.clickhouse_version)
         report.assumed += daemon_assumptions(options)
-        self.fixed += map(self._gap, limits.gaps(clean, second.tables, options, clock))
+        self.fixed += map(self._gap, (*limits.gaps(clean, second.tables, options), *clock_partitions(clean, clock)))
         return baseline
 
     def _gap(self, cause: Cause) -> Run:

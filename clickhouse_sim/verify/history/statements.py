@@ -4,17 +4,15 @@ from __future__ import annotations
 
 import re
 import sys
-import threading
 import time
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Set
+from collections.abc import Iterator, Set
 from dataclasses import dataclass, field
 from functools import lru_cache
 from itertools import pairwise
 
 from clickhouse_sim.access.redaction import redacted
 from clickhouse_sim.faults.catalog import Kind
-from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.script import tokens
 from clickhouse_sim.verify.history.attempts import Attempt
 from clickhouse_sim.verify.history.schedule import FileChange, Injection, Place
@@ -46,7 +44,6 @@ MOST_ISOLATED = 16  # connections, each of which costs a run
 MOST_LATE_WRITES = 16  # likewise
 
 _ABOUT_EXISTENCE = {"UNKNOWN_TABLE", "UNKNOWN_DATABASE", "TABLE_ALREADY_EXISTS", "DATABASE_ALREADY_EXISTS"}
-_SCOPE_LOCK = threading.Lock()
 _SQL_LENGTH = 400
 _WORD = re.compile(r"[^\W_]+")
 _LITERALS = re.compile(r"\?(?: , \?)+")
@@ -254,30 +251,12 @@ class History:
         self.unseen: Hit | None = None  # a fault whose client had already timed out
         self.could_fail_over = False  # at a request that outlasted its client
         self.vocabulary = vocabulary
-        self._changes: list[Statement] = []  # those that `_definitions` may not reflect
-        self._definitions: dict[str, tuple[str, ...]] = {}  # by server
 
     def add(self, replica: str, sql: str) -> Statement:
         statement = Statement(len(self.statements) + 1, replica, _without_comments(sql))
         statement.shape = self._shape(statement)
         self.statements.append(statement)
         return statement
-
-    def add_scope(self, write: Statement, head: str, context: Context, read: Callable[[], Iterable[str]]) -> None:
-        """Call before the write runs. `read` returns the definitions, those of its own server first."""
-        with _SCOPE_LOCK:
-            definitions: tuple[str, ...] = ()
-            if write.is_insert or "SELECT" in write.sql.upper():
-                if self._changes:
-                    self._changes = [change for change in self._changes if change.ended is None]
-                    self._definitions.clear()
-                if write.replica not in self._definitions:
-                    self._definitions[write.replica] = tuple(map(sys.intern, dict.fromkeys(read())))
-                definitions = self._definitions[write.replica]
-            if not write.is_insert:
-                self._changes.append(write)
-        write.scope = Scope(context.database, context.parameters, definitions)
-        write.scope.read_values(head)
 
     def add_step(
         self,

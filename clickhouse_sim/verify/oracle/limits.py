@@ -10,8 +10,6 @@ from clickhouse_sim.verify.history.schedule import MOST_FILE_CHANGES, MOST_MUTAT
 from clickhouse_sim.verify.history.statements import MOST_ISOLATED, MOST_LATE_WRITES
 from clickhouse_sim.verify.history.tables import Tables
 from clickhouse_sim.verify.options import Options
-from clickhouse_sim.verify.oracle.clock.partitions import clock_partitions
-from clickhouse_sim.verify.oracle.clock.values import Clock
 from clickhouse_sim.verify.oracle.comparison import Keys
 from clickhouse_sim.verify.oracle.shards import scattered_versions, skipping_read, untested_key
 from clickhouse_sim.verify.report import Cause
@@ -27,10 +25,9 @@ _WAIT_FOR_ALL = (
 _ORDER_DEPENDENT = re.compile(r"\b(?:any|argM|groupArray|\w+_value|\w+InFrame|rowNumber|running|neighbor)\w*(?= \()")
 
 
-def gaps(clean: Observation, again: Tables, options: Options, clock: Clock) -> list[Cause]:
+def gaps(clean: Observation, again: Tables, options: Options) -> list[Cause]:
     key = None if options.shards or options.clickhouse_config else untested_key(clean, again)
-    causes = [key, skipping_read(clean), *scattered_versions(clean), *clock_partitions(clean, clock)]
-    causes += clean.blind_spots
+    causes = [key, skipping_read(clean), *scattered_versions(clean), *clean.blind_spots]
     if clean.exit.has_used_state and clean.exit.is_unwatched and options.restart is not False and not options.faults:
         why = "The program could not be killed between two changes of its files, because inotify cannot follow them."
         causes.append(Cause("not-fired", why, "Use Linux, and raise the limits under fs.inotify."))

@@ -5,7 +5,7 @@ from datetime import UTC, datetime, timedelta, timezone
 
 import pytest
 
-from clickhouse_sim.verify.oracle.clock.values import Clock
+from clickhouse_sim.verify.oracle.clock_values import Clock
 from tests.clickhouse_sim.verify.programs import PASSED, PIPELINE, events, finding
 
 COARSE = {

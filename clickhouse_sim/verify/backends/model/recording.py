@@ -153,7 +153,7 @@ class _Observer(StatementObserver):
         self.statement.changes_session = _changes_session(statement)
         if not (self._trial.conditions.schedule or self.statement.is_read):
             read = partial(read_definitions, self._cluster, self._host.name)
-            self._trial.history.add_scope(self.statement, self.head, statement.context, read)
+            self._trial.scopes.record(self.statement, self.head, statement.context, read)
         self._host.on_loop(load_dictionaries(self._trial, self._cluster.replicas), _HOOK_SECONDS)
         self._host.on_loop(self._trial.starting(self.statement, statement), _HOOK_SECONDS)
         return StatementServers(servers, self.statement)

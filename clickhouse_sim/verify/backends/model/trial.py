@@ -21,6 +21,7 @@ from clickhouse_sim.sql.statements import Parsed
 from clickhouse_sim.testing.replica_set import ReplicaSet
 from clickhouse_sim.verify.backends import Listener
 from clickhouse_sim.verify.backends.balancer import move_on
+from clickhouse_sim.verify.backends.clock.recorder import ScopeRecorder
 from clickhouse_sim.verify.backends.model.effects import effects_of, tables_named
 from clickhouse_sim.verify.backends.model.firing import Faults
 from clickhouse_sim.verify.backends.model.lag import Copy, Lag, identity
@@ -72,6 +73,7 @@ class Trial:
         self.conditions = conditions
         self._has_lag = any(injection.is_lag for injection in conditions.schedule)
         self.history = History(conditions.vocabulary)
+        self.scopes = ScopeRecorder()
         self.is_recording = False
         self.refreshable_views: list[str] = []
         self.dictionaries: dict[str, list[tuple[str, str]]] = {}  # by server, when the program started

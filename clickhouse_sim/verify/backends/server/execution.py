@@ -105,7 +105,7 @@ class _Execution:
             self._classify()
             if self._is_recorded and not (trial.conditions.schedule or statement.is_read):
                 ledgers = sorted(trial.ledgers.values(), key=lambda ledger: ledger is not self._ledger)
-                trial.history.add_scope(statement, request.text, described.context, lambda: read_definitions(ledgers))
+                trial.scopes.record(statement, request.text, described.context, lambda: read_definitions(ledgers))
         if self._is_recorded and statement.kind & Kind.WRITE:
             trial.listener.on_write(statement)
 

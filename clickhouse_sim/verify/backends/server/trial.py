@@ -15,6 +15,7 @@ from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.sql.script import next_statement
 from clickhouse_sim.verify.backends import Listener
 from clickhouse_sim.verify.backends.balancer import move_on
+from clickhouse_sim.verify.backends.clock.recorder import ScopeRecorder
 from clickhouse_sim.verify.backends.server.connection import QUERY_SECONDS, Server
 from clickhouse_sim.verify.backends.server.description import Refusal
 from clickhouse_sim.verify.backends.server.firing import ProxyFaults, Replicas
@@ -65,6 +66,7 @@ class Trial:
         self.ledgers = {ledger.server.name: ledger for ledger in ledgers}
         self.replicas = Replicas(self.ledgers, ledgers[0].server.name, Topology.one_shard(list(self.ledgers)))
         self.history = History(conditions.vocabulary)
+        self.scopes = ScopeRecorder()
         self.lag = Lag(ledgers, options)
         self.faults = ProxyFaults(options, conditions, self.history, self.replicas, self.lag, places, listener)
         self.is_recording = self.is_closed = self.has_abandoned_insert = False

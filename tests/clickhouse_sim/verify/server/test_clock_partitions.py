@@ -6,10 +6,10 @@ from contextlib import closing
 import pytest
 
 from clickhouse_sim.sql.script import split_script
+from clickhouse_sim.verify.backends.clock.partitions import clock_partitions
 from clickhouse_sim.verify.backends.model.backend import ModelBackend
 from clickhouse_sim.verify.options import Options
-from clickhouse_sim.verify.oracle.clock.partitions import clock_partitions
-from clickhouse_sim.verify.oracle.clock.values import Clock
+from clickhouse_sim.verify.oracle.clock_values import Clock
 from tests.clickhouse_sim.verify.server.support import Run, started
 
 pytestmark = pytest.mark.slow

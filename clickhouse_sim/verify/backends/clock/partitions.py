@@ -13,12 +13,12 @@ from functools import lru_cache
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.sql.script import substitute
+from clickhouse_sim.verify.backends.clock.definitions import Definition, Definitions
+from clickhouse_sim.verify.backends.clock.lineage import UNKNOWN, Column, Lineage, by_position, first
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.scope import CLOCK_FUNCTION, TIME_OR_DATE, Scope
 from clickhouse_sim.verify.history.statements import Statement
-from clickhouse_sim.verify.oracle.clock.definitions import Definition, Definitions
-from clickhouse_sim.verify.oracle.clock.lineage import UNKNOWN, Column, Lineage, by_position, first
-from clickhouse_sim.verify.oracle.clock.values import Clock
+from clickhouse_sim.verify.oracle.clock_values import Clock
 from clickhouse_sim.verify.report import Cause
 from replica.api.errors import ClickHouseError
 from replica.sql_engine.syntax import Node, children, parse

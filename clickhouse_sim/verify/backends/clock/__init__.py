@@ -1,0 +1,1 @@
+"""Find the partitions that a server computes from its clock, with the parser of the embedded engine."""

@@ -1,1 +1,0 @@
-"""Values that come from the clock and change too rarely for a run to wait."""
