@@ -245,7 +245,14 @@ def test_an_overridden_insert_deduplicate_is_named(verify, setting):
 
 
 def test_tables_that_could_not_be_read_are_not_called_empty(verify, monkeypatch):
-    monkeypatch.setattr(backend, "_SETTLE_SECONDS", 0.1)
+    finish = backend.ModelBackend.finish
+
+    def impatient_finish(*arguments):
+        with monkeypatch.context() as patch:  # the schema needs the usual time
+            patch.setattr(backend, "_SETTLE_SECONDS", 0.1)
+            return finish(*arguments)
+
+    monkeypatch.setattr(backend.ModelBackend, "finish", impatient_finish)
     program = "retry(EVENTS); sql('SYSTEM STOP MERGES events'); sql('ALTER TABLE events DELETE WHERE id = 1')"
     lines = verify("--faults read-only --format pretty", program).stdout.splitlines()
     assert lines[0].endswith("Without faults: 3 statements, 1 insert.")
