@@ -9,7 +9,6 @@ import socket
 import subprocess
 import sys
 import threading
-import time
 from collections.abc import Callable, Iterator
 from itertools import count
 from pathlib import Path
@@ -20,9 +19,10 @@ import pytest
 from clickhouse_sim.cli.actions import status as cluster_status
 from clickhouse_sim.cli.actions import writable
 from clickhouse_sim.cli.actions.system_tables import system_rows
+from clickhouse_sim.cluster import runtime
 from clickhouse_sim.cluster.cluster import Cluster
 from clickhouse_sim.cluster.errors import ClusterError, ClusterUnreachable
-from clickhouse_sim.cluster.processes import spawn
+from clickhouse_sim.cluster.processes import ProcessId, spawn
 from clickhouse_sim.cluster.settings import COORDINATOR
 from tests.support.paths import ROOT
 
@@ -71,16 +71,23 @@ def test_only_members_that_run_are_paused(served_cluster: Any) -> None:
     assert served_cluster.chsim("resume", "r2").exit_code == 1
 
 
-def test_a_paused_process_goes_down_by_its_own(sleeper: Any) -> None:
-    """SIGTERM reaches it only once it goes on."""
+def test_a_paused_process_stops_without_sigkill(sleeper: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    """It receives SIGTERM only after SIGCONT."""
     sleeper.bury("r1")
     process = sleeper.folder.process("r2")
     process.send(signal.SIGSTOP)
-    while not process.is_paused:
-        time.sleep(0.01)
-    begun = time.monotonic()
+    assert process.wait_paused(True, 60)
+    sent, send = [], ProcessId.send
+
+    def record(target: ProcessId, number: signal.Signals) -> None:
+        sent.append(number)
+        send(target, number)
+
+    monkeypatch.setattr(ProcessId, "send", record)
+    monkeypatch.setattr(runtime, "STOP_SECONDS", 60)
     assert Cluster(sleeper.folder).down() == ["r2"]
-    assert time.monotonic() - begun < 10, "it was not waited for and killed"
+    assert not process.is_alive
+    assert signal.SIGKILL not in sent
 
 
 # --- status --------------------------------------------------------------------------------------------------

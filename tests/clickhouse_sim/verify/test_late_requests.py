@@ -2,6 +2,7 @@
 
 import pytest
 
+from clickhouse_sim.verify.backends.firing import Firing
 from tests.clickhouse_sim.verify.programs import PASSED, PIPELINE, STAGING, finding
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("no_clock_tick")]
@@ -151,14 +152,22 @@ except OSError:
     assert "The late request failed or was killed" in result.stdout
 
 
-def test_a_deadline_that_skips_batches_is_not_blamed_on_a_missing_retry(verify):
+def test_a_deadline_that_skips_batches_is_not_blamed_on_a_missing_retry(verify, monkeypatch, tmp_path):
+    """A file replaces the program's clock: only the fault's delay takes it past the deadline."""
+    overdue, delay = tmp_path / "overdue", Firing._delay
+
+    async def delay_past_deadline(firing, statement):
+        overdue.touch()
+        return await delay(firing, statement)
+
+    monkeypatch.setattr(Firing, "_delay", delay_past_deadline)
     program = f"""{PIPELINE}
 put("events", 1)
-began = time.monotonic()
 put("events", 2)
-if time.monotonic() < began + 3: put("events", 3)
+if os.path.exists("{overdue}"): os.remove("{overdue}")
+else: put("events", 3)
 """
-    assert finding(verify("--faults slow-response --delay 3 --position 2", program)) == ("lost", "skipped-insert")
+    assert finding(verify("--faults slow-response --delay 0.01 --position 2", program)) == ("lost", "skipped-insert")
 
 
 @pytest.mark.parametrize(

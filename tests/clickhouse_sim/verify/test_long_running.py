@@ -1,11 +1,13 @@
 """`chsim verify` on programs that are restarted, need a setup or never exit."""
 
 import sys
+from contextlib import closing
 
 import pytest
 
 from clickhouse_sim.testing import verify
 from clickhouse_sim.verify.run import daemon
+from tests.clickhouse_sim.verify.daemon_clock import SLEEP_ON_CLOCK, DaemonClock
 from tests.clickhouse_sim.verify.programs import EXAMPLES, PRELUDE
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("no_clock_tick")]
@@ -14,8 +16,18 @@ SERVE = "\ntime.sleep(600)"
 ALL_ROWS = "SELECT uniqExact(id) = 6 FROM events"
 
 
+@pytest.fixture(autouse=True)
+def daemon_clock(monkeypatch):
+    with closing(DaemonClock(monkeypatch)):
+        yield
+
+
+def report_of(program, **options):
+    return verify([sys.executable, "-c", SLEEP_ON_CLOCK + PRELUDE + program], EXAMPLES / "schema.sql", **options)
+
+
 def outcome(program, **options):
-    report = verify([sys.executable, "-c", PRELUDE + program], EXAMPLES / "schema.sql", **options)
+    report = report_of(program, **options)
     return report.verdict, report.runs[-1].restarts, report.statements
 
 
@@ -57,7 +69,7 @@ def test_a_daemon_that_backs_off_is_not_taken_for_one_that_never_retries(monkeyp
 
 
 def cause(program, **options):
-    report = verify([sys.executable, "-c", PRELUDE + program + SERVE], EXAMPLES / "schema.sql", **options)
+    report = report_of(program + SERVE, **options)
     return report.verdict, next((run.cause.kind for run in report.runs if run.cause), None)
 
 
@@ -92,7 +104,7 @@ def test_a_poll_after_the_last_write_gets_a_warning_or_faults(monkeypatch):
     monkeypatch.setattr(daemon, "_LINGER_SECONDS", 2.5)
     program = f"retry(EVENTS); time.sleep(1.5)\ntry: sql('SELECT 7')\nexcept OSError: sql('SELECT 7'); {RESEND}"
     options = {"until_idle": 0.2, "faults": "lost-request"}
-    report = verify([sys.executable, "-c", PRELUDE + program + SERVE], EXAMPLES / "schema.sql", **options)
+    report = report_of(program + SERVE, **options)
     assert "such as SELECT 7" in report.warnings[0]
     monkeypatch.setattr(daemon, "_LINGER_SECONDS", 0)
     assert cause(program, linger=2.5, statement=2, **options)[0] == "duplicated"
