@@ -87,7 +87,7 @@ class ServerBackend:
                 ledger.clear(options.database)
                 if options.database:  # the program may have dropped it
                     ledger.server.query(f"CREATE DATABASE IF NOT EXISTS {backquote(options.database)}")
-        self._guard.replication.free_paths.clear()
+        self._guard.reset()
         trial = Trial(options, conditions, places, listener, self._ledgers, self._guard, self._native_port, execute)
         self._trial = self._run.enter_context(closing(trial))
         self._proxy.use(trial)
@@ -166,10 +166,9 @@ class ServerBackend:
             if any(insert.is_queued for insert in self._trial.inserts):
                 ledger.server.query("SYSTEM FLUSH ASYNC INSERT QUEUE")
         actions = {"Buffer": "OPTIMIZE TABLE", "Distributed": "SYSTEM FLUSH DISTRIBUTED"}
-        waiting = [
-            (ledger.tables, t) for ledger in self._ledgers for t in ledger.tables.values() if t.engine in actions
-        ]
-        for _, table in sorted(waiting, key=lambda pair: -len(pair[0].written_through([pair[1].name]))):
+        waiting = [(ledger, t) for ledger in self._ledgers for t in ledger.tables.values() if t.engine in actions]
+        for ledger, table in sorted(waiting, key=lambda pair: -len(pair[0].tables.written_through([pair[1].name]))):
+            self._guard.admit_flush(table, ledger)
             with suppress(SqlSyntaxError):  # an old release cannot flush a send queue
                 table.server.query(f"{actions[table.engine]} {quoted(table.name)}")
 

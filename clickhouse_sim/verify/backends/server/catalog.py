@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import cached_property
 from hashlib import sha256
 
@@ -30,7 +30,10 @@ _RETRIES = 10
 
 @dataclass(frozen=True)
 class Table:
-    """`modified` is the Unix time of its definition, and `path` its ZooKeeper path if it is replicated."""
+    """`modified` is the Unix time of its definition. A replicated table has a ZooKeeper `path` and a `replica` name.
+
+    `dependents` are the views, in any database, to which the server passes its inserts.
+    """
 
     server: Server
     name: TableName
@@ -41,6 +44,8 @@ class Table:
     partition_key: str
     sorting_key: str
     path: str
+    replica: str = ""
+    dependents: Sequence[TableName] = field(default=(), compare=False)
 
     @cached_property
     def identity(self) -> str:
@@ -116,17 +121,22 @@ class Catalog(dict[TableName, Table]):
         where, uuid = f"database IN {literals(databases)}", "''" if server.is_legacy else "uuid"
         rows = server.rows(
             f"SELECT database, name, engine, create_table_query, {uuid}, toUInt32(metadata_modification_time), "
-            f"partition_key, sorting_key FROM system.tables WHERE {where} AND NOT is_temporary"
+            "partition_key, sorting_key, arrayStringConcat(arrayConcat(dependencies_database, dependencies_table), "
+            rf"'\0') FROM system.tables WHERE {where} AND NOT is_temporary"
         )
-        paths = {}
+        replicas = {}
         if any(row[2].startswith("Replicated") for row in rows):
-            replicas = server.rows(f"SELECT database, table, zookeeper_path FROM system.replicas WHERE {where}")
-            paths = {TableName(database, table): path for database, table, path in replicas}
+            sql = f"SELECT database, table, zookeeper_path, replica_name FROM system.replicas WHERE {where}"
+            replicas = {TableName(*row[:2]): (row[2], row[3]) for row in server.rows(sql)}
         catalog = cls()
-        for database, table, engine, definition, uuid, modified, partition_key, sorting_key in sorted(rows):
+        for database, table, engine, definition, uuid, modified, partition_key, sorting_key, views in sorted(rows):
             name, uuid = TableName(database, table), uuid if uuid.strip("0-") else ""
-            keys = (partition_key, sorting_key)
-            catalog[name] = Table(server, name, engine, definition, uuid, int(modified), *keys, paths.get(name, ""))
+            keys, (path, replica) = (partition_key, sorting_key), replicas.get(name, ("", ""))
+            parts = views.split("\0") if views else []  # all databases, then all names
+            dependents = list(map(TableName, parts, parts[len(parts) // 2 :]))
+            catalog[name] = Table(
+                server, name, engine, definition, uuid, int(modified), *keys, path, replica, dependents
+            )
         return catalog
 
     def only(self, is_kept: Callable[[Table], bool]) -> Catalog:

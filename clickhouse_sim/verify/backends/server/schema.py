@@ -10,12 +10,15 @@ from dataclasses import replace
 from clickhouse_sim.cluster.settings import LOOPBACK
 from clickhouse_sim.faults.catalog import Kind
 from clickhouse_sim.sql.context import Context
+from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.sql.script import split_script, tokens
+from clickhouse_sim.verify.backends.server.connection import Server
 from clickhouse_sim.verify.backends.server.description import Description, context_after, describe, engines_in
 from clickhouse_sim.verify.backends.server.ownership.ledger import PREFIX, Ledger
 from clickhouse_sim.verify.backends.server.ownership.replication import has_path
 from clickhouse_sim.verify.backends.server.proxy.listener import Proxy
 from replica.api.errors import ClickHouseError
+from replica.protocol.quoting import backquote
 
 
 def apply_schema(script: str, ledgers: Sequence[Ledger], proxy: Proxy, database: str) -> None:
@@ -26,13 +29,26 @@ def apply_schema(script: str, ledgers: Sequence[Ledger], proxy: Proxy, database:
             statement, table_id = describe(text.sql, context), str(uuid.uuid4())
             parameters = {f"param_{name}": value for name, value in context.parameters.items()}
             parameters |= {} if context.database == database else {"database": context.database}
+            if _creates_unused(database, statement, ledgers):
+                for ledger in ledgers:  # the schema may choose another engine
+                    _entrance(ledger.server, proxy).query(f"DROP DATABASE IF EXISTS {backquote(database)}")
             for server in (ledger.server for ledger in _recipients(statement, ledgers)):
                 sql = _with_path(statement, table_id, server.name) + (f"\n{text.data}" if text.data else "")
-                entrance = replace(server, host=LOOPBACK, port=proxy.ports[server.name], is_secure=False)
-                entrance.query(sql, **{**context.settings, **parameters})
+                _entrance(server, proxy).query(sql, **{**context.settings, **parameters})
             context = context_after(statement, context)
         except ClickHouseError as error:
             raise type(error)(f"statement {number} ({text.beginning}): {error.message}") from None
+
+
+def _entrance(server: Server, proxy: Proxy) -> Server:
+    return replace(server, host=LOOPBACK, port=proxy.ports[server.name], is_secure=False)
+
+
+def _creates_unused(database: str, statement: Description, ledgers: Sequence[Ledger]) -> bool:
+    """Return True for a CREATE DATABASE that would fail only because verify has created that of `--database`."""
+    if statement.type != "Create" or statement.targets != [TableName(database, "")]:
+        return False
+    return not (statement.tree.get("if_not_exists") or any(ledger.tables for ledger in ledgers))
 
 
 def _recipients(statement: Description, ledgers: Sequence[Ledger]) -> Sequence[Ledger]:

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from clickhouse_sim.verify.backends.server.connection import Server
+from replica.api.errors import AccessDenied, ClickHouseError
 from tests.clickhouse_sim.verify.programs import PASSED, finding
 from tests.clickhouse_sim.verify.server.support import CLIENTS, started
 
@@ -68,3 +69,33 @@ def test_the_parts_of_a_merging_engine_are_counted(server):
         for _ in range(2):
             run.proxy.query("INSERT INTO events VALUES (1, 'a')")
         assert [(len(each.stored()), len(each.deduplicated())) for each in run.finish().attempts] == [(1, 0), (0, 1)]
+
+
+def test_only_a_foreign_materialized_view_stops_a_write(server):
+    with started([server.url], "CREATE DATABASE own;" + TABLE, "own") as run:
+        server.query("CREATE VIEW plain AS SELECT id FROM own.events")
+        run.proxy.query("INSERT INTO events VALUES (1, 'a')")
+        server.query("CREATE MATERIALIZED VIEW copy ENGINE = Memory AS SELECT id FROM own.events")
+        with pytest.raises(AccessDenied, match=r"passes its rows to main\.copy"):
+            run.proxy.query("TRUNCATE TABLE events")
+    with started([server.url], "", "own") as run, pytest.raises(AccessDenied, match=r"passes its rows to main\.copy"):
+        run.proxy.query("CREATE TABLE events ENGINE = Log AS SELECT 1 AS id")
+    server.query("DROP VIEW plain SYNC")
+    server.query("DROP VIEW copy SYNC")
+
+
+@pytest.mark.parametrize(("is_legacy", "reason"), [(False, "already exists"), (True, "has a detached table")])
+def test_the_server_or_else_the_guard_protects_a_detached_table(server, monkeypatch, is_legacy, reason):
+    server.query("CREATE TABLE kept ENGINE = Log AS SELECT 1 AS id")
+    server.query("DETACH TABLE kept")
+    with started([server.url], TABLE) as run, monkeypatch.context() as patch:
+        patch.setattr(Server, "is_legacy", is_legacy)
+        for sql in (
+            "CREATE TABLE kept (id UInt8) ENGINE = Log",
+            "CREATE OR REPLACE TABLE kept (id UInt8) ENGINE = Log",
+        ):
+            with pytest.raises(ClickHouseError, match=reason):
+                run.proxy.query(sql)
+    server.query("ATTACH TABLE kept")
+    assert server.column("SELECT id FROM kept") == ["1"]
+    server.query("DROP TABLE kept SYNC")

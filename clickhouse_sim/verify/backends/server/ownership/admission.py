@@ -17,7 +17,8 @@ from clickhouse_sim.access.redaction import hide
 from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.verify.backends.rows import quoted
 from clickhouse_sim.verify.backends.server.connection import CATALOGS, Server, literals
-from clickhouse_sim.verify.backends.server.ownership.ledger import PREFIX, Claim, Ledger, Object, table_claim
+from clickhouse_sim.verify.backends.server.description import Refusal
+from clickhouse_sim.verify.backends.server.ownership.ledger import PREFIX, Ledger, Object, table_claim
 from clickhouse_sim.verify.backends.server.ownership.replication import is_in_use
 from clickhouse_sim.verify.options import BadOptions, Options, without_password
 from replica.api.errors import AccessDenied, ClickHouseError, NetworkError, SqlSyntaxError
@@ -125,12 +126,10 @@ def _rehearse(ledger: Ledger, database: str) -> None:
     """Create the database, and send each kind of statement that a run needs."""
     server, name = ledger.server, TableName(database or ledger.server.database, f"{PREFIX}_{ledger.table.table}")
     if database:
-        ledger.claim(claims := [Claim(Object.DATABASE, database)])
         try:
-            server.query(f"CREATE DATABASE {backquote(database)}")
-        except ClickHouseError as error:
-            ledger.release(() if isinstance(error, NetworkError) else claims)
-            raise
+            ledger.create_database(database)
+        except Refusal as refusal:
+            raise BadOptions(f"--database {database} cannot be used on {server.url}: {refusal.message}") from None
     ledger.claim([table_claim(name)])
     server.query(f"CREATE TABLE {quoted(name)} (x UInt8) ENGINE = MergeTree ORDER BY x")
     ledger.confirm([name])

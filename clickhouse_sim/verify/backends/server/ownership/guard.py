@@ -1,15 +1,27 @@
-"""Admit only the statements whose effects stay within what the verification owns, and claim what they create."""
+"""Admit only the statements whose effects stay within what the verification owns, and claim what they create.
+
+Before a write, the guard asks the servers what it can reach: the views of its tables, the destinations of views,
+Buffer and Distributed tables, and the replicas of each. All of these must be owned.
+"""
 
 from __future__ import annotations
 
 import re
 import time
 from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager
 
 from clickhouse_sim.faults.catalog import Kind
 from clickhouse_sim.sql.context import name_at
 from clickhouse_sim.sql.references import TableName
-from clickhouse_sim.verify.backends.server.catalog import EXTERNAL_ENGINES, PASSING_ENGINES, STORING_ENGINES, Catalog
+from clickhouse_sim.verify.backends.rows import quoted
+from clickhouse_sim.verify.backends.server.catalog import (
+    EXTERNAL_ENGINES,
+    PASSING_ENGINES,
+    STORING_ENGINES,
+    Catalog,
+    Table,
+)
 from clickhouse_sim.verify.backends.server.connection import CATALOGS, literals
 from clickhouse_sim.verify.backends.server.description import (
     Description,
@@ -22,11 +34,13 @@ from clickhouse_sim.verify.backends.server.description import (
 )
 from clickhouse_sim.verify.backends.server.ownership.ledger import PREFIX, Claim, Ledger, Object, table_claim
 from clickhouse_sim.verify.backends.server.ownership.replication import Replication
-from replica.protocol.quoting import string_literal
+from replica.api.errors import CannotGetCreateTableQuery, UnknownDatabase, UnknownTable
+from replica.protocol.quoting import backquote, string_literal
 from replica.sql_engine.syntax import Node, children, settings_of, string_of, walk
 
-_TRUSTED_SECONDS = 0.5  # to list the tables before every insert would slow a loader down
+_TRUSTED_SECONDS = 0.5  # to ask before every insert of a series would slow a loader down
 _LOCAL_DATABASES = ("Atomic", "Ordinary", "Memory")
+_VIEW_DATABASES = (*_LOCAL_DATABASES, "Replicated")  # to list the others, the server would connect to them
 _HARMLESS_SYSTEM = re.compile(r"FLUSH_LOGS|FLUSH_ASYNC_INSERT_QUEUE|(CLEAR|DROP)_QUERY_CACHE")
 _TABLE_SYSTEM = re.compile(r"(START|STOP|SYNC|FLUSH|WAIT|REFRESH)_\w+|RESTART_REPLICA|RELOAD_DICTIONARY")
 _WRITING_FUNCTIONS = ("executable", "generateserialid")
@@ -42,6 +56,14 @@ class Guard:
         self._database = database
         self.replication = Replication(ledgers)
         self.running_ids: list[str] = []  # of the program's admitted statements that have not ended
+        self._trusted_until = 0.0  # so long, inserts rely on the two sets below
+        self._refreshed: set[Ledger] = set()
+        self._checked: set[tuple[Ledger, TableName]] = set()
+
+    def reset(self) -> None:
+        """Call before each run."""
+        self.replication.free_paths.clear()
+        self._trusted_until = 0.0
 
     def admit(self, statement: Description, own: Ledger, query_id: str) -> dict[Ledger, list[TableName]]:
         """Return the servers whose tables it may redefine, with the claimed names. Raises ClickHouseError."""
@@ -51,10 +73,8 @@ class Guard:
         if statement.kind in (Kind.READ, Kind.SESSION):
             return {}
         ledgers = self.replication.members(statement.cluster, own) if statement.cluster else [own]
-        for ledger in ledgers:  # another client may have replaced a table
-            if statement.kind is not Kind.INSERT or time.monotonic() > ledger.refreshed_at + _TRUSTED_SECONDS:
-                ledger.refresh()
-        claims = {ledger: list(self._claims(statement, ledger)) for ledger in ledgers}
+        with self._asking(is_insert=statement.kind is Kind.INSERT):
+            claims = {ledger: list(self._claims(statement, ledger)) for ledger in ledgers}
         for ledger, claimed in claims.items():
             ledger.claim(claimed)
         if statement.kind is not Kind.DDL and statement.type != "Alter":
@@ -62,6 +82,29 @@ class Guard:
         return {
             ledger: [name for name in statement.targets if table_claim(name) in claims[ledger]] for ledger in claims
         }
+
+    def admit_flush(self, table: Table, ledger: Ledger) -> None:
+        """Call before verify itself makes a table pass its rows on. Raises ClickHouseError."""
+        with self._asking(is_insert=False):
+            self._check_tables([table.name], [ledger])
+
+    @contextmanager
+    def _asking(self, *, is_insert: bool) -> Iterator[None]:
+        """Only an insert that closely follows another admitted insert reuses the responses of the servers."""
+        trusted_until, self._trusted_until = self._trusted_until, 0.0
+        is_trusted = is_insert and time.monotonic() < trusted_until
+        if not is_trusted:
+            self._refreshed.clear()
+            self._checked.clear()
+        yield
+        if is_insert:
+            self._trusted_until = trusted_until if is_trusted else time.monotonic() + _TRUSTED_SECONDS
+
+    def _owned(self, ledger: Ledger) -> Catalog:
+        if ledger not in self._refreshed:  # another client may have replaced a table, or added a view
+            ledger.refresh()
+            self._refreshed.add(ledger)
+        return ledger.tables
 
     def _claims(self, statement: Description, ledger: Ledger) -> Iterator[Claim]:
         tree, targets = statement.tree, statement.targets
@@ -85,6 +128,8 @@ class Guard:
             self._check_tables([] if is_temporary else [name], [ledger])
             if statement.type == "Create":
                 self._check_definition(tree, name, statement, ledger)
+            if statement.fills_table and not is_temporary:
+                self._check_waiting_views(name, ledger)
             is_altered = statement.type in ("Alter", "CreateIndex", "DropIndex") and name in ledger.tables
             if (statement.type in ("Create", "Rename") and not is_temporary) or is_altered:
                 yield table_claim(name)
@@ -105,20 +150,50 @@ class Guard:
                 raise Refusal(f"with the setting {name}, verify cannot know what it changes")
 
     def _check_tables(self, names: Iterable[TableName], ledgers: Iterable[Ledger]) -> None:
-        """Each table must be owned, or absent from a database in which it could be."""
+        """Each table must be owned with all that it reaches, or absent from a database in which it could be."""
         for name, ledger in ((name, ledger) for name in names for ledger in ledgers):
             self._check_scope(name.database, str(name))
-            if name not in ledger.tables and ledger.is_pending(name):
-                ledger.refresh()  # its CREATE may have ended late
-            if table := ledger.tables.get(name):
-                self.replication.check_table(table)
+            if table := self._find(name, ledger):
+                self._check_reach(table, ledger)
                 continue
             if "." in name.table:
                 raise Refusal(f"the dot in the name {name.table} is ambiguous")
-            where = f"database = {string_literal(name.database)} AND name = {string_literal(name.table)}"
-            if ledger.server.rows(f"SELECT name FROM system.tables WHERE {where}"):
+            if _exists(name, ledger):
                 raise Refusal(f"this verification did not create {name}")
+            if _is_detached(name, ledger):
+                raise Refusal(f"the server has a detached table {name}. Use another name, or a new --database")
             _check_database_engines(_database_engine(name.database, ledger))
+
+    def _find(self, name: TableName, ledger: Ledger) -> Table | None:
+        if name not in self._owned(ledger) and ledger.is_pending(name):
+            ledger.refresh()  # its CREATE may have ended late
+        return ledger.tables.get(name)
+
+    def _check_reach(self, table: Table, ledger: Ledger) -> None:
+        if (ledger, table.name) in self._checked:
+            return
+        self._checked.add((ledger, table.name))
+        self.replication.check_table(table)
+        following = [(name, ledger) for name in table.dependents]
+        for other in self._ledgers if table.engine == "Distributed" else [ledger]:
+            following += [(name, other) for name in table.destinations]
+        for name, other in following:
+            if reached := self._find(name, other):
+                self._check_reach(reached, other)
+            # The account may not see the tables of another database.
+            elif self._database not in ("", name.database) or _exists(name, other):
+                raise _reaches_foreign(table.name, name, other)
+
+    def _check_waiting_views(self, name: TableName, ledger: Ledger) -> None:
+        """A view outlives its source. The server lists it as a dependent only once the name has a table again."""
+        local = ledger.server.column(f"SELECT name FROM system.databases WHERE engine IN {literals(_VIEW_DATABASES)}")
+        where = f"database IN {literals(local)} AND engine = 'MaterializedView'"
+        databases = ledger.server.column(f"SELECT DISTINCT database FROM system.tables WHERE {where}")
+        for view in Catalog.read(ledger.server, databases).values():
+            if name.table in view.definition and view.trigger == name:
+                if not (own := self._find(view.name, ledger)):
+                    raise _reaches_foreign(name, view.name, ledger)
+                self._check_reach(own, ledger)
 
     def _check_scope(self, database: str, name: str) -> None:
         if self._database not in ("", database):
@@ -133,6 +208,9 @@ class Guard:
         self._check_scope(database, database)
         if statement.type == "Create":
             _check_database_engines(engine["name"] for engine in engines_in(statement.tree))
+            if ledger.server.is_legacy and database not in ledger.names(Object.DATABASE):
+                ledger.create_database(database)  # only this reveals a detached one
+                ledger.server.query(f"DROP DATABASE {backquote(database)}")
             yield Claim(Object.DATABASE, database)
         elif statement.type == "Rename":
             raise Refusal("verify cannot keep track of a renamed database")
@@ -191,6 +269,8 @@ class Guard:
             raise Refusal("it can affect more than one table")
 
     def _check_kill(self, statement: Description, ledger: Ledger) -> None:
+        if statement.tree["kill_type"] == "Mutation":  # it is removed for all replicas
+            self._check_tables([table.name for table in self._owned(ledger).values() if table.path], [ledger])
         if not self._database:
             return
         condition, current = statement.tree.get("where_expression", {}), statement.context.database
@@ -218,6 +298,28 @@ def _allowed_values(condition: Node, column: str, database: str) -> set[str]:
         case "equals", [{"type": "Identifier", "name": name}, value] if name == column:
             return set() if value["type"] == "Identifier" else set(filter(None, [constant(value, database)]))
     return set()
+
+
+def _exists(name: TableName, ledger: Ledger) -> bool:
+    where = f"database = {string_literal(name.database)} AND name = {string_literal(name.table)}"
+    return bool(ledger.server.rows(f"SELECT name FROM system.tables WHERE {where}"))
+
+
+def _is_detached(name: TableName, ledger: Ledger) -> bool:
+    """An old release cannot list detached tables, and overwrites one in CREATE or RENAME. Later ones refuse that."""
+    if not ledger.server.is_legacy:
+        return False
+    try:
+        return bool(ledger.server.query(f"SHOW CREATE TABLE {quoted(name)}"))
+    except (CannotGetCreateTableQuery, UnknownDatabase, UnknownTable):
+        return False
+
+
+def _reaches_foreign(source: TableName, reached: TableName, ledger: Ledger) -> Refusal:
+    return Refusal(
+        f"{source} passes its rows to {reached} on {ledger.server.name}, which this verification did not create. "
+        f"Detach {reached} there, or use another --database"
+    )
 
 
 def _database_engine(database: str, ledger: Ledger) -> list[str]:

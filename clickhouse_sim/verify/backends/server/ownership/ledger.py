@@ -6,7 +6,6 @@ The ledger is a table in a database of its own. Creating that database is also t
 from __future__ import annotations
 
 import secrets
-import time
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
 from enum import StrEnum
@@ -17,6 +16,7 @@ from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.verify.backends.rows import quoted
 from clickhouse_sim.verify.backends.server.catalog import Catalog, Table
 from clickhouse_sim.verify.backends.server.connection import Server, literals
+from clickhouse_sim.verify.backends.server.description import Refusal
 from replica.api.errors import ClickHouseError, NetworkError, UnknownDatabase, UnknownTable
 from replica.protocol.quoting import backquote, string_literal
 
@@ -68,7 +68,6 @@ class Ledger:
         self._identities: set[str] = set()  # also of the tables that the program has dropped
         self._claimed_at: dict[Claim, int] | None = None  # only after `load`
         self._rows = 0
-        self.refreshed_at = 0.0
 
     def lock(self) -> None:
         """Raises DatabaseAlreadyExists if another verification has the lock."""
@@ -103,6 +102,19 @@ class Ledger:
     def release(self, claims: Iterable[Claim]) -> None:
         self._write(dict.fromkeys(claims, _RELEASED))
 
+    def create_database(self, name: str) -> None:
+        """Claim and create a database. Raises Refusal if a detached one has that name."""
+        self.claim(claims := [Claim(Object.DATABASE, name)])
+        try:
+            self.server.query(f"CREATE DATABASE {backquote(name)}")
+            # An old release cannot list detached databases, and attaches one instead of failing.
+            if self.server.is_legacy and Catalog.read(self.server, [name]):
+                self.server.query(f"DETACH DATABASE {backquote(name)}")
+                raise Refusal(f"the server has a detached database {name}. Use another name")
+        except ClickHouseError as error:
+            self.release(() if isinstance(error, NetworkError) else claims)
+            raise
+
     def confirm(self, names: Collection[TableName], *, may_follow: bool = False) -> None:
         """Record which tables that statement has left. With `may_follow`, the DDL queue may still execute it."""
         self._apply(dict.fromkeys(map(table_claim, names), _PENDING))  # a concurrent statement may have ended first
@@ -117,7 +129,6 @@ class Ledger:
         everything = Catalog.read(self.server, databases) if databases else Catalog()
         self.tables = everything.only(partial(self._owns, everything))
         self.others = everything.keys() - self.tables.keys()
-        self.refreshed_at = time.monotonic()
 
     def _owns(self, catalog: Catalog, table: Table) -> bool:
         claim = table_claim(table.name)
@@ -149,9 +160,11 @@ class Ledger:
     def removals(self, kept_database: str = "") -> list[str]:
         """Return the statements that drop the owned objects. A database with a foreign table stays."""
         tables = [table for table in self.tables.values() if not table.name.table.startswith(".inner")]
+        # DROP flushes a Buffer. Without its destination, the rows cannot go on to a foreign view or replica.
+        tables.sort(key=lambda table: (table.engine == "Buffer", table.is_stored))
         statements = [
             self._drop("DICTIONARY" if "DICTIONARY" in table.definition.split()[:2] else "TABLE", quoted(table.name))
-            for table in sorted(tables, key=lambda table: table.is_stored)
+            for table in tables
         ]
         statements += [f"DROP FUNCTION IF EXISTS {backquote(name)}" for name in sorted(self.names(Object.FUNCTION))]
         databases = self.names(Object.DATABASE) - {kept_database, *(name.database for name in self.others)}

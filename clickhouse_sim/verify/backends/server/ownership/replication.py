@@ -12,7 +12,7 @@ from clickhouse_sim.verify.backends.server.catalog import Table
 from clickhouse_sim.verify.backends.server.connection import Server
 from clickhouse_sim.verify.backends.server.description import Refusal
 from clickhouse_sim.verify.backends.server.ownership.ledger import Claim, Ledger, Object
-from replica.api.errors import UnknownTable
+from replica.api.errors import KeeperException, UnknownTable
 from replica.protocol.quoting import string_literal
 from replica.sql_engine.syntax import Node, children, string_of
 
@@ -23,13 +23,17 @@ _OWN_PATH = "Put {database} or {uuid} into the path"
 
 
 class Replication:
-    """Methods raise Refusal. `free_paths` were unused when this run first needed them."""
+    """Methods raise Refusal.
+
+    `free_paths` were unused when this run first needed them. Each has the names of the run's replicas, including
+    those whose znodes exist without a table: during CREATE, and after DROP without SYNC.
+    """
 
     def __init__(self, ledgers: Sequence[Ledger]) -> None:
         self._ledgers = ledgers
         self._macros = {own: own.server.mapping("SELECT macro, substitution FROM system.macros") for own in ledgers}
         self._members: dict[tuple[str, Ledger], list[Ledger]] = {}
-        self.free_paths: set[PurePosixPath] = set()
+        self.free_paths: dict[PurePosixPath, set[str]] = {}
 
     def members(self, cluster: str, initiator: Ledger) -> list[Ledger]:
         """Return the servers of a cluster, all of which must be among those of `--against`."""
@@ -59,10 +63,16 @@ class Replication:
 
     def claim_path(self, engine: Node, table: TableName, ledger: Ledger) -> None:
         """A table with the path of an existing one would become its replica."""
-        text = self._expanded(_path_of(engine, ledger.server), ledger, database=table.database, table=table.table)
+        text, replica = (
+            self._expanded(argument, ledger, database=table.database, table=table.table)
+            for argument in _path_and_replica(engine, ledger.server)
+        )
         if not text.startswith("/") or "{" in text.replace("{uuid}", ""):
             raise Refusal(f"the ZooKeeper path {text} has a macro that the server lacks, or does not begin with /")
         if (path := PurePosixPath(text)) in self.free_paths:
+            if "{uuid}" not in text:
+                self._check_replicas(path, ledger.server)
+            self.free_paths[path].add(replica)
             return
         self._check_unreserved(path, ledger)
         if is_in_use(path, ledger.server):
@@ -70,12 +80,28 @@ class Replication:
         if "{uuid}" not in text and str(path) not in ledger.names(Object.PATH):
             ledger.claim([Claim(Object.PATH, str(path))])
             self._check_unreserved(path, ledger)  # in a race, at least one of the two now sees the other
-        self.free_paths.add(path)
+        self.free_paths[path] = {replica}
 
     def check_table(self, table: Table) -> None:
-        """The server's configuration may have given a table a path that `claim_path` could not foresee."""
-        if table.path and PurePosixPath(table.path) not in self.free_paths and not _UUID.search(table.path):
+        """A change to a replicated table reaches every replica of its path."""
+        if not table.path:
+            return
+        # The server's configuration may have given it a path that `claim_path` could not foresee.
+        if PurePosixPath(table.path) not in self.free_paths and not _UUID.search(table.path):
             raise Refusal(f"{table.name} may share the ZooKeeper path {table.path}. Give the path in its ENGINE")
+        self._check_replicas(PurePosixPath(table.path), table.server)
+
+    def _check_replicas(self, path: PurePosixPath, server: Server) -> None:
+        own = self.free_paths.setdefault(path, set())
+        for ledger in self._ledgers:
+            own.update(table.replica for table in ledger.tables.values() if PurePosixPath(table.path) == path)
+        if _UUID.search(str(path)):
+            own.update(*(names for pattern, names in self.free_paths.items() if "{uuid}" in str(pattern)))
+        if foreign := _replicas(path, server) - own:
+            raise Refusal(
+                f"the replica {min(foreign)}, which this verification did not create, has joined the ZooKeeper path "
+                f"{path}. {_OWN_PATH}"
+            )
 
     def _check_unreserved(self, path: PurePosixPath, ledger: Ledger) -> None:
         for other in map(PurePosixPath, ledger.paths_of_others()):
@@ -95,15 +121,25 @@ def has_path(engine: Node) -> bool:
     return bool(first) and first[0]["type"] != "Identifier" and first[0].get("name") != "tuple"
 
 
-def _path_of(engine: Node, server: Server) -> str:
+def _path_and_replica(engine: Node, server: Server) -> tuple[str, str]:
     if has_path(engine):
-        if (path := string_of(children(engine, "arguments")[0])) is None:
+        path, *others = map(string_of, children(engine, "arguments"))
+        if path is None:
             raise Refusal("its ZooKeeper path is not a string literal")
-        return path
+        return path, next(iter(others), None) or ""
+    defaults = {}
     with suppress(UnknownTable):
-        for path in server.column("SELECT value FROM system.server_settings WHERE name = 'default_replica_path'"):
-            return path
-    return "/{uuid}"
+        defaults = server.mapping("SELECT name, value FROM system.server_settings WHERE name LIKE 'default_replica%'")
+    return defaults.get("default_replica_path", "/{uuid}"), defaults.get("default_replica_name", "{replica}")
+
+
+def _replicas(path: PurePosixPath, server: Server) -> set[str]:
+    try:
+        return set(server.children(f"{path}/replicas"))
+    except KeeperException as error:
+        if "No node" in error.message:  # later releases return no rows
+            return set()
+        raise
 
 
 def is_in_use(path: PurePosixPath, server: Server) -> bool:
