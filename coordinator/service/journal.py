@@ -11,12 +11,14 @@ import fcntl
 import os
 import threading
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from pathlib import Path
 
 from coordinator.core.processor import State, Transaction
 from coordinator.primitives.durability import sync_directory
 from coordinator.primitives.durability import sync_file as sync
 from coordinator.service.journal_files import (
+    FILE_MODE,
     LOG_HEADER,
     MARK_FILE,
     SNAPSHOT_HEADER,
@@ -24,6 +26,7 @@ from coordinator.service.journal_files import (
     JournalDamaged,
     JournalInUse,
     files_of,
+    owner_only,
     write_durably,
 )
 from coordinator.service.journal_recovery import Recovered, recover
@@ -50,6 +53,9 @@ class Journal:
         self._on_durable = on_durable
         self._on_failure = on_failure
         self._lock = _exclusive_lock(folder)
+        for path in (*folder.glob("log-*"), *folder.glob("snapshot-*")):  # earlier releases let anyone read them
+            with suppress(OSError):  # another user's file, or a file system without permissions
+                path.chmod(FILE_MODE)
         self._staged: list[_Record | State] = []
         self._gathered: list[_Record | State] = []
         self._closing = False
@@ -143,7 +149,7 @@ class _Writer:
         self._snapshot: Iterator[None] | None = None
         self._first_log = mark.first_log
         sync(self._file)  # a killed process may have left unsynced records, which clients are about to see
-        self._mark_file = os.open(self._folder / MARK_FILE, os.O_WRONLY | os.O_CREAT, 0o644)
+        self._mark_file = os.open(self._folder / MARK_FILE, os.O_WRONLY | os.O_CREAT, FILE_MODE)
         self._mark(mark.zxid)
         sync(self._mark_file)
         sync_directory(self._folder)
@@ -203,7 +209,7 @@ def _written_in_portions(folder: Path, state: State) -> Iterator[None]:
     """Write a snapshot, pausing after every portion; when it is durable, remove what came before it."""
     path = folder / f"snapshot-{state.zxid:016x}"
     partial = path.with_name(path.name + _PARTIAL)
-    with partial.open("wb") as file:
+    with open(partial, "wb", opener=owner_only) as file:
         file.write(SNAPSHOT_HEADER)
         for payload in encode_state(state):
             file.write(record(payload))
@@ -233,7 +239,7 @@ def _write_all(file: int, data: bytes) -> None:
 
 
 def _exclusive_lock(folder: Path) -> int:
-    descriptor = os.open(folder / "lock", os.O_RDWR | os.O_CREAT, 0o644)
+    descriptor = os.open(folder / "lock", os.O_RDWR | os.O_CREAT, FILE_MODE)
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:

@@ -8,6 +8,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import struct
 from pathlib import Path
@@ -19,6 +20,7 @@ from coordinator.service.log_records import record, whole_records
 FORMAT_VERSION = 1
 LOG_HEADER = b"coordinator log %d\n" % FORMAT_VERSION
 SNAPSHOT_HEADER = b"coordinator snapshot %d\n" % FORMAT_VERSION
+FILE_MODE = 0o600
 MARK_FILE = "committed"
 
 _MARK = struct.Struct(">qq")
@@ -75,9 +77,14 @@ def check_version(path: Path) -> None:
         )
 
 
+def owner_only(path: str, flags: int) -> int:
+    """An `opener` for the files that hold znodes, whose ACLs would not stop a reader of the file."""
+    return os.open(path, flags, FILE_MODE)
+
+
 def write_durably(path: Path, data: bytes) -> None:
     """Create or overwrite a file, and sync it and its directory."""
-    with path.open("wb") as file:
+    with open(path, "wb", opener=owner_only) as file:
         file.write(data)
         file.flush()
         sync_file(file.fileno())

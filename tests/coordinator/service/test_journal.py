@@ -162,6 +162,21 @@ async def test_an_unfinished_snapshot_counts_for_nothing(tmp_path: Path) -> None
     assert len(recover(tmp_path).transactions) == 5
 
 
+async def test_only_the_owner_can_read_the_files(tmp_path: Path) -> None:
+    def modes() -> set[int]:
+        return {path.stat().st_mode & 0o777 for path in tmp_path.iterdir()}
+
+    journal = Journal(tmp_path, lambda: None, lambda error: None)
+    journal.start(4)
+    journal.snapshot(State(7, (), Tree().nodes()))
+    await journal.close()
+    assert modes() == {0o600}
+    for path in (log_file(tmp_path), tmp_path / f"snapshot-{7:016x}"):  # as an earlier release left them
+        path.chmod(0o644)
+    await written(tmp_path, [])
+    assert modes() == {0o600}
+
+
 async def test_a_folder_has_one_master(tmp_path: Path) -> None:
     first = Journal(tmp_path, lambda: None, lambda error: None)
     with pytest.raises(JournalInUse, match="another coordinator"):
