@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Protocol, TypeVar
 
-from clickhouse_sim.access.redaction import HIDDEN
+from clickhouse_sim.access.redaction import HIDDEN, is_secret, without_passwords
 from clickhouse_sim.sql.cancellation import Cancellation
 from clickhouse_sim.sql.context import Context, Profile
 from clickhouse_sim.sql.database.entries import compile_entry
@@ -21,7 +21,6 @@ from clickhouse_sim.sql.ddl.functions import stored_functions
 from clickhouse_sim.sql.dispatch import Dispatcher
 from clickhouse_sim.sql.implied import logged_table
 from clickhouse_sim.sql.optimize import Optimization
-from clickhouse_sim.sql.passwords import is_secret, without_passwords
 from clickhouse_sim.sql.progress import Summary
 from clickhouse_sim.sql.queued_statement import DATABASE_SETTING
 from clickhouse_sim.sql.request import run_insert

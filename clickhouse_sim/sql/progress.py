@@ -11,12 +11,11 @@ from dataclasses import dataclass, replace
 
 import pyarrow as pa
 
-from clickhouse_sim.access.redaction import HIDDEN
+from clickhouse_sim.access.redaction import HIDDEN, is_secret, without_passwords
 from clickhouse_sim.sql.cancellation import Cancellation
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.ddl.create import DerivedCreate
 from clickhouse_sim.sql.insert import InsertSelect, InsertStatement
-from clickhouse_sim.sql.passwords import is_secret, without_passwords
 from clickhouse_sim.sql.select import Query
 from clickhouse_sim.sql.servers import Servers
 from clickhouse_sim.sql.statements import Parsed

@@ -8,8 +8,8 @@ from clickhouse_sim.access.redaction import HIDDEN
 from clickhouse_sim.sql.columns import select_columns
 from clickhouse_sim.sql.context import Context, name_at
 from clickhouse_sim.sql.ddl.create import DerivedCreate
+from clickhouse_sim.sql.ddl.entities import without_values
 from clickhouse_sim.sql.ddl.tables import copy_structure, set_columns
-from clickhouse_sim.sql.passwords import without_passwords
 from clickhouse_sim.sql.references import identifier
 from clickhouse_sim.sql.script import tokens
 from clickhouse_sim.sql.servers import Replica
@@ -109,4 +109,4 @@ def _entity_text(text: str, cluster: str, user: str) -> str:
         pieces += [text[position : token.start()], word]
         position, previous = token.end(), [previous[1], token[0]]
     text = "".join(pieces) + text[position:]
-    return without_passwords(text) if text.split()[1:3] == ["NAMED", "COLLECTION"] else text
+    return without_values(text) if text.split()[1:3] == ["NAMED", "COLLECTION"] else text

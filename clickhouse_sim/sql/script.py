@@ -12,6 +12,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from itertools import accumulate, pairwise
 
+from clickhouse_sim.access.redaction import without_passwords
 from replica.api.errors import BadQueryParameter, SqlSyntaxError, UnknownQueryParameter
 from replica.protocol.quoting import backquote
 from replica.sql_engine.engine import connect
@@ -48,9 +49,10 @@ class StatementText:
     def beginning(self) -> str:
         """The first words, for messages."""
         text = f"{self.sql} {self.data or ''}" if self.sql.upper().endswith("VALUES") else self.sql
+        text = without_passwords(text[: 20 * _BEGINNING])
         if " " not in text[:_BEGINNING]:
             return text[:_BEGINNING]
-        return textwrap.shorten(text[: 20 * _BEGINNING], _BEGINNING, placeholder=" …")
+        return textwrap.shorten(text, _BEGINNING, placeholder=" …")
 
 
 def tokens(text: str, position: int = 0) -> Iterator[re.Match[str]]:

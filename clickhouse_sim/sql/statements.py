@@ -11,6 +11,7 @@ from clickhouse_sim.sql.alter_partition import with_partition_in_tuple
 from clickhouse_sim.sql.cloud import apply_cloud_rules
 from clickhouse_sim.sql.context import Context, name_at
 from clickhouse_sim.sql.ddl.create import DerivedCreate, parse_create
+from clickhouse_sim.sql.ddl.credentials import remove_credentials
 from clickhouse_sim.sql.ddl.drop import parse_drop
 from clickhouse_sim.sql.ddl.entities import entity_tree, parse_entity
 from clickhouse_sim.sql.ddl.functions import expand_functions, functions_after, parse_function
@@ -146,6 +147,8 @@ def parse_statement(text: StatementText, context: Context) -> Parsed:
     output_format = tree.pop("format_ast", {}).get("name", "")
     if context.is_cloud:
         apply_cloud_rules(tree)
+    if tree["type"] in ("CreateQuery", "AlterQuery"):
+        remove_credentials(tree)
     queued = copied(tree) if tree.get("cluster") or tree["type"] in _DDL_TYPES else {}
     apply_statement_settings(tree, context)
     cluster = tree.pop("cluster") if isinstance(tree.get("cluster"), str) else ""

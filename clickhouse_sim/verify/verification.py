@@ -10,7 +10,7 @@ from functools import partial
 from hashlib import sha256
 
 from clickhouse_sim import __version__
-from clickhouse_sim.access.redaction import redacted, redacted_command
+from clickhouse_sim.access.redaction import learn, redacted_command, without_passwords
 from clickhouse_sim.faults.catalog import FAULTS
 from clickhouse_sim.verify.backends import Backend
 from clickhouse_sim.verify.backends.clock.partitions import clock_partitions
@@ -78,6 +78,8 @@ def runs(
         raise BadOptions("--linger delays the stop of a daemon: add --until or --until-idle, or omit it")
     if options.split and options.schedule:
         raise BadOptions("--schedule is a single run, which cannot be divided: omit --split")
+    for sql in (schema, options.setup, options.until, *options.assertions):
+        learn(sql)
     backend_type: Callable[[Options, str], Backend] = ServerBackend if options.against else ModelBackend
     limit = TimeLimit(options)
     new_backend = partial(backend_type, options, schema)
@@ -166,6 +168,7 @@ class _Verification:
 
     def _describe(self, clean: Observation) -> None:
         report, statements = self.report, clean.history.statements
+        report.command = redacted_command(self.options.command)  # the run has shown its tables and passwords
         report.inserts, report.statements = len(clean.attempts), len(statements)
         report.shards = [list(shard.replicas) for shard in clean.topology.shards]
         report.rows = {table: contents.rows.total() for table, contents in clean.tables.contents.items()}
@@ -286,4 +289,4 @@ def _digest(options: Options, schema: str) -> str:
     )
     choice = (options.faults, options.positions, options.statements, options.max_positions, options.schedule)
     parts = (__version__, common.repeat_command("", 0), choice, options.explore, options.seed)
-    return sha256(repr((*parts, redacted(schema))).encode()).hexdigest()[:16]
+    return sha256(repr((*parts, without_passwords(schema))).encode()).hexdigest()[:16]

@@ -8,33 +8,17 @@ from __future__ import annotations
 
 import re
 
-from clickhouse_sim.access.redaction import HIDDEN, redacted
+from clickhouse_sim.access.redaction import HIDDEN, redacted, sought, without_passwords, without_strings
 from clickhouse_sim.inspector.sources.shapes import TASK
 from clickhouse_sim.inspector.sources.snapshot import Node, Snapshot, Structure, child_of
-from clickhouse_sim.sql.passwords import without_passwords
-from replica.api.errors import SqlSyntaxError
 from replica.protocol.quoting import escape
 
-_TOKEN = re.compile(
-    r"""(?P<string>(?<!\w)'(?>[^'\\]|\\.|'')*+(?:'|\\?\Z)|\$(?P<tag>\w*)\$.*?\$(?P=tag)\$)"""
-    r"""|(?P<word>\[HIDDEN\]|`(?>[^`\\]|\\.)*+`|"(?>[^"\\]|\\.)*+"|\w+)|[()]""",
-    re.DOTALL,
-)
-_HARMLESS_AFTER = frozenset(("cluster", "uuid", "partition", "part", "id"))
-_HARMLESS_CALL = re.compile(r"replicated|(replicated|shared)\w*mergetree|enum(8|16)?|datetime(64)?|distributed")
-# These also accept an identifier or a number for a string.
-_EXTERNAL_CALL = re.compile(
-    r"(materialized)?(mysql|postgresql)|mongodb|redis|remote(secure)?|[jo]dbc|externaldistributed"
-    r"|(s3|gcs|oss|cosn|azure\w*|iceberg\w*|deltalake|hudi)(queue|cluster)?"
-)
-_SECRET_NAME = re.compile(r"(\w+_)?(password|secret|token|key_id|access_key)")
 _ESCAPE = re.compile(r"\\(.)", re.DOTALL)
 _ESCAPED = {"n": "\n", "t": "\t", "r": "\r", "0": "\0", "b": "\b", "f": "\f"}
 _PLAIN_LINE = re.compile(r"(version|hosts|initiator): ")
 # Keeper can hold the tables of a Replicated database, named collections, users and functions.
 _DEFINITION = re.compile(rb"\s*(CREATE|ATTACH)\s", re.IGNORECASE)
 _HAS_EXPRESSIONS = re.compile(r".*/(mutations/[0-9]+|columns|metadata|(log|queue)-[0-9]+)")
-_SHORTEST_SOUGHT = 4  # a shorter value also occurs in the ordinary words of an error
 
 
 def hide_secrets(snapshot: Snapshot) -> None:
@@ -45,13 +29,13 @@ def hide_secrets(snapshot: Snapshot) -> None:
 
     for path, node in snapshot.nodes.items():
         if node.data and _DEFINITION.match(node.data):
-            _rewrite(node, without_secrets(node.text, set()))
+            _rewrite(node, without_strings(node.text))
         elif node.data and "/mutations/" in path:
             node.data = shown_znode(path, node.data, None)
     for path, structure in snapshot.structures.items():
         if structure is Structure.DATABASE:
             for table in children(child_of(path, "metadata")):
-                _rewrite(snapshot.nodes[table], without_secrets(snapshot.nodes[table].text, set()))
+                _rewrite(snapshot.nodes[table], without_strings(snapshot.nodes[table].text))
         elif structure is not Structure.DDL_QUEUE:
             continue
         for task in children(child_of(path, "log") if structure is Structure.DATABASE else path):
@@ -71,7 +55,7 @@ def shown_znode(path: str, data: bytes, task: bytes | None) -> bytes:
         code, newline, message = data.partition(b"\n")
         return code + newline + HIDDEN.encode() if message else data
     elif _DEFINITION.match(data):
-        _rewrite(node, without_secrets(node.text, set()))
+        _rewrite(node, without_strings(node.text))
     elif _HAS_EXPRESSIONS.fullmatch(path):
         lines = data.decode(errors="surrogateescape").split("\n")
         return "\n".join(map(_shown_expressions, lines)).encode(errors="surrogateescape")
@@ -89,38 +73,8 @@ def _shown_expressions(line: str) -> str:
     if "(" not in line:
         return line
     text = unescaped(line)
-    try:
-        hidden = without_passwords(text)
-    except SqlSyntaxError:
-        hidden = without_secrets(text, set())
+    hidden = without_passwords(text)
     return line if hidden == text else escape(hidden)
-
-
-def without_secrets(sql: str, found: set[str]) -> str:
-    """Return the text with `HIDDEN` for each possible credential, and add these to `found`."""
-    calls, previous = [""], ""
-
-    def rewritten(token: re.Match[str]) -> str:
-        nonlocal previous
-        text, before = token[0], previous
-        previous = text.lower()
-        if text == "(":
-            calls.append(before)
-        elif text == ")" and len(calls) > 1:
-            calls.pop()
-        is_external = bool(_EXTERNAL_CALL.fullmatch(calls[-1]))
-        if token["string"]:
-            is_assigned = sql[max(0, token.start() - 3) : token.start()].rstrip().endswith("=")
-            if not is_external and (
-                (before in _HARMLESS_AFTER and not is_assigned) or _HARMLESS_CALL.fullmatch(calls[-1])
-            ):
-                return text
-        elif not token["word"] or not (is_external or ("source" in calls and _SECRET_NAME.fullmatch(before))):
-            return text
-        found.add(unescaped(text.strip("'`\"")))
-        return f"'{HIDDEN}'"
-
-    return _TOKEN.sub(rewritten, sql)
 
 
 def unescaped(text: str) -> str:
@@ -135,22 +89,19 @@ def _hide_in_task(task: Node, statuses: list[Node]) -> None:
         if _PLAIN_LINE.match(line):
             lines.append(line)
         elif line.startswith("settings: "):
-            lines.append(without_secrets(line, set()))
+            lines.append(without_strings(line))
         else:
-            hidden = without_secrets(unescaped(line), found)
+            hidden = without_strings(unescaped(line), found)
             lines.append(line if hidden == unescaped(line) else escape(hidden))
     _rewrite(task, "\n".join(lines))
-    secrets = found - {HIDDEN, *re.findall(r"\w+", task.text)}  # a string may repeat a name that stays visible
-    sought = sorted((each for each in secrets if len(each) >= _SHORTEST_SOUGHT), key=len, reverse=True)
+    secrets = sought(found - {HIDDEN}, task.text)
     for status in statuses:
         code, newline, message = status.text.partition("\n")
         if message:
             message = unescaped(message)
-            for secret in sought:
-                message = message.replace(secret, HIDDEN)
             if found or task.data is None:  # an error can quote a fragment of the statement
-                message = without_secrets(message, set())
-            _rewrite(status, f"{code}{newline}{escape(redacted(message))}")
+                message = without_strings(message)
+            _rewrite(status, f"{code}{newline}{escape(redacted(message, secrets))}")
 
 
 def _rewrite(node: Node, text: str) -> None:

@@ -6,8 +6,7 @@ import re
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from clickhouse_sim.access.redaction import HIDDEN, redacted
-from clickhouse_sim.inspector.sources.secrets import without_secrets
+from clickhouse_sim.access.redaction import HIDDEN, redacted, without_strings
 from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport
 
 _NAME = {"database": str, "table": str}
@@ -86,9 +85,9 @@ def _typed(row: Mapping[str, Any], columns: dict[str, type]) -> Row:
     for name in ("data_path", "last_exception") if "data_path" in typed else ():
         typed[name] = _PASSWORD.sub(f":{HIDDEN}@", typed[name])
     for name in typed.keys() & {"create_table_query", "engine_full"}:
-        typed[name] = without_secrets(typed[name], set())
+        typed[name] = without_strings(typed[name])
     if "shard_name" in typed:  # the error of a DDL statement can quote it
-        typed["zookeeper_exception"] = redacted(without_secrets(typed["zookeeper_exception"], set()))
+        typed["zookeeper_exception"] = redacted(without_strings(typed["zookeeper_exception"]))
     if "total_rows" in typed and row.get("total_rows") is None:
         typed["total_rows"] = -1  # unknown is not empty
     return typed

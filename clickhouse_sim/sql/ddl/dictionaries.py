@@ -5,7 +5,6 @@ from __future__ import annotations
 import uuid
 
 from clickhouse_sim.sql.context import Context
-from clickhouse_sim.sql.ddl.special import HIDDEN, SECRET, hide_url_password
 from clickhouse_sim.sql.ddl.tables import fold_constant
 from clickhouse_sim.sql.query_settings import checked_settings
 from clickhouse_sim.sql.references import qualify, table_references
@@ -17,7 +16,7 @@ from replica.protocol.quoting import backquote
 from replica.sql_engine.engine import ENGINE
 from replica.sql_engine.guard import check_access
 from replica.sql_engine.rows import assignments
-from replica.sql_engine.syntax import Node, children, copied, parse, settings_of, string_node, string_of, to_sql, walk
+from replica.sql_engine.syntax import Node, children, copied, parse, settings_of, string_of, to_sql, walk
 
 _THIS_SERVER = ("localhost", "127.0.0.1", "::1")
 _NO_SOURCE = "CREATE DICTIONARY d (k UInt64) PRIMARY KEY k SOURCE(NULL()) LAYOUT(DIRECT())"
@@ -80,15 +79,11 @@ def _validate(tree: Node) -> None:
 def _source(
     source: Node, attributes: list[Node], database: str, context: Context
 ) -> tuple[dict[str, str], dict[str, str]]:
-    """Return what is known about the source, and its queries. Hides its secrets in place."""
+    """Return what is known about the source, and its queries."""
     kind, given = source["name"].lower(), {}
     for pair in (node for node in walk(source) if node["type"] == "Pair"):
         key, value = pair["first"].lower(), pair["second"]
-        if SECRET.search(key) or (kind == "http" and key == "value"):  # that of a header
-            pair.update(second=string_node(HIDDEN), second_with_brackets=False)
-        elif kind != "clickhouse" and value["type"] == "Literal":
-            hide_url_password(value)
-        elif kind == "clickhouse":
+        if kind == "clickhouse":
             fold_constant(value, context)
             given[key] = value["name"] if value["type"] == "Identifier" else string_of(value) or ""
     if kind == "null":

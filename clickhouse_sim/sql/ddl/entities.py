@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from itertools import groupby
 
-from clickhouse_sim.sql.ddl.special import HIDDEN
+from clickhouse_sim.access.redaction import HIDDEN
 from clickhouse_sim.sql.script import tokens
 from replica.api.commands.entities import (
     ROLE,
@@ -105,10 +105,15 @@ def _names(text: str | None) -> tuple[str, ...]:
     return tuple(map(plain, re.findall(_NAME, text or "")))
 
 
+def without_values(collection: str) -> str:
+    """Any value of a named collection may be a credential."""
+    return re.sub(rf" = (-?[\w.]+|{_NAME})", f" = '{HIDDEN}'", collection)
+
+
 def _clauses(kind: str, text: str) -> dict[str, str]:
     """Split the text at its keywords, and remove secrets."""
     if kind == "NAMED COLLECTION":
-        return {"": re.sub(rf" = (-?[\w.]+|{_NAME})", f" = '{HIDDEN}'", text)}
+        return {"": without_values(text)}
     clauses: dict[str, str] = {}
     key, start = "", 0
     for token in tokens(text):

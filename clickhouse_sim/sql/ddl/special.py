@@ -31,12 +31,6 @@ JOIN_SETTINGS = (
 )
 """Query settings that are also settings of a Join table."""
 
-HIDDEN = "[HIDDEN]"
-SECRET = re.compile(
-    r"password|token|secret|credential|(access|account|private)_key|connection_string|(^|_)uri$", re.I
-)
-"""The names of settings and parameters whose values are never stored."""
-
 
 def special_table(storage: Node, table: CreateMemoryTable, database: str) -> CreateSpecialTable:
     """Give validated columns their engine. `database` is the current one. Raises ClickHouse's errors."""
@@ -53,7 +47,7 @@ def special_table(storage: Node, table: CreateMemoryTable, database: str) -> Cre
     elif engine == "KeeperMap":
         facts = _keeper_map(storage, table)
     elif engine in QUEUE_ENGINES:
-        facts = _hide_secrets(storage)
+        facts = {}
     else:
         facts = _join_or_set(storage, table)
     return CreateSpecialTable(
@@ -144,20 +138,3 @@ def _join_or_set(storage: Node, table: CreateMemoryTable) -> dict[str, str]:
         elif is_on.get("join_any_take_last_row"):
             keeps = "last"
     return {"keeps": keeps, "persistent": f"{is_on.get('persistent', True):d}", **{f"key {k}": "" for k in keys}}
-
-
-def hide_url_password(literal: Node) -> None:
-    if isinstance(text := literal["value"].get("value"), str):
-        literal["value"]["value"] = re.sub(r"(://[^/:@]*:)[^/]*@", rf"\1{HIDDEN}@", text)
-
-
-def _hide_secrets(storage: Node) -> dict[str, str]:
-    for change in storage.get("settings", {}).get("changes", []):
-        if SECRET.search(change["name"]):
-            change["value"] = string_node(HIDDEN)["value"]
-        hide_url_password(change)
-    for argument in children(storage["engine"], "arguments"):
-        pair = children(argument, "arguments")  # `name = value`, after a named collection
-        if len(pair) == 2 and SECRET.search(pair[0].get("name", "")):
-            pair[1] = string_node(HIDDEN)
-    return {}

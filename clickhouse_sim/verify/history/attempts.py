@@ -11,7 +11,7 @@ from itertools import filterfalse
 
 import pyarrow as pa
 
-from clickhouse_sim.access.redaction import redacted
+from clickhouse_sim.access.redaction import without_passwords
 from replica.api.commands import BlockOutcome, InsertOptions, InsertStatus, PartOutcome
 from replica.api.fault_points import Point
 from replica.schema import readable
@@ -23,7 +23,7 @@ _EMPTY = re.compile(r"(?:1970-01-01)?[0 .:-]*|False|None|\[\]")
 
 def opaque_block(source: str) -> pa.Table:
     """Stand in for rows that a proxy has not decoded. `source` is their query, or a hash of their data."""
-    return pa.table({_OPAQUE: [redacted(source).encode(errors="replace").decode()]})
+    return pa.table({_OPAQUE: [without_passwords(source).encode(errors="replace").decode()]})
 
 
 @dataclass(frozen=True, slots=True)

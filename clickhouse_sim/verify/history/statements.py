@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from functools import lru_cache
 from itertools import pairwise
 
-from clickhouse_sim.access.redaction import redacted
+from clickhouse_sim.access.redaction import learn, redacted
 from clickhouse_sim.faults.catalog import Kind
 from clickhouse_sim.sql.script import tokens
 from clickhouse_sim.verify.history.attempts import Attempt
@@ -143,6 +143,9 @@ class Statement:
     local_reads: dict[tuple[str, str], str] = field(default_factory=dict)  # engines, by table and server
     reloads: set[tuple[str, str]] = field(default_factory=set)  # a dictionary, or "" for all, and a server
     file_changes: list[FileChange] = field(default_factory=list)  # until the next write, in a run without faults
+
+    def __post_init__(self) -> None:
+        learn(self.sql)
 
     @property
     def is_read(self) -> bool:

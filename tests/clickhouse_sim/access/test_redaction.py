@@ -4,12 +4,13 @@ import json
 import logging
 import shlex
 import sys
+from urllib.parse import quote_plus
 
 import pytest
 from click.testing import CliRunner
 
 from clickhouse_sim.access import redaction
-from clickhouse_sim.access.redaction import redacted, redacted_command
+from clickhouse_sim.access.redaction import redacted, redacted_command, without_passwords
 from clickhouse_sim.cli.main import main
 from clickhouse_sim.daemons.process_log import _SafeFormatter
 from clickhouse_sim.ingest.partition_log.client import BrokerClient
@@ -17,7 +18,17 @@ from clickhouse_sim.ingest.partition_log.errors import PartitionLogError
 from clickhouse_sim.ingest.partition_log.opening import open_storage
 from clickhouse_sim.inspector.errors import InvalidSource
 from clickhouse_sim.inspector.sources.http_server import HttpServer
+from clickhouse_sim.sql.statements import first_words
 from clickhouse_sim.testing import ThrowawayCluster
+from clickhouse_sim.verify.options import Options
+from replica.api.errors import ClickHouseError
+from replica.sql_engine.engine import connect
+
+
+@pytest.fixture(autouse=True)
+def own_passwords(monkeypatch):
+    monkeypatch.setattr(redaction, "_KNOWN", set())
+    monkeypatch.setattr(redaction, "_TABLES", set())
 
 
 @pytest.mark.parametrize(
@@ -142,6 +153,10 @@ def test_the_reports_of_verify_hide_the_password_of_the_program(tmp_path):
         ["--password="],
         ["-u", "ann:"],
         ["load --password ''"],
+        ["FROM s3('http://h:9000/k', 'CSV', 'k UInt8') JOIN s3Cluster('c', 'http://h/k', NOSIGN, 'Parquet')"],
+        ["FROM url('http://h:8123','CSV','a@b UInt8') JOIN remote('h', 'db', 't', 'ann')"],
+        ["FROM remote('h', currentDatabase(), 't', 'ann') WHERE batch_token = 'a' AND is_secret = 1"],
+        ["FROM remote('h', db.t, 'ann', '') JOIN mysql('h', 'db', 't', 'ann', '$MYSQL_PASSWORD')"],
     ],
 )
 def test_a_command_without_a_password_is_unchanged(words):
@@ -155,7 +170,100 @@ def test_a_command_without_a_password_is_unchanged(words):
         ("test", "test/a.csv latest test. \x1b[31mtest", "test/a.csv latest [HIDDEN]. \x1b[31m[HIDDEN]"),
     ],
 )
-def test_a_known_password_is_hidden_in_other_spellings(monkeypatch, password, text, expected):
-    monkeypatch.setattr(redaction, "_KNOWN", set())
+def test_a_known_password_is_hidden_in_other_spellings(password, text, expected):
     redaction.hide(password)
     assert redacted(text) == expected
+
+
+STATEMENTS = [
+    "CREATE TABLE m (id UInt64) ENGINE = MySQL('h', 'd', 't', 'u', {})",
+    "CREATE DATABASE d ENGINE = PostgreSQL('h', 'd', 'u', {}, 'public')",
+    "INSERT INTO FUNCTION s3('http://h/k', 'id', {}, 'CSV') SELECT 1",
+    "INSERT INTO FUNCTION remote('h', d.t, /* ann's */ 'u',\n{}) SELECT 1",
+    "SELECT * FROM s3(lake, format = 'CSV', session_token = {})",
+    "CREATE USER amy IDENTIFIED BY {}",
+    "CREATE DICTIONARY d (k UInt8) PRIMARY KEY k SOURCE(MYSQL(PASSWORD {} USER 'u'))",
+    "CREATE TABLE q (k UInt8) ENGINE = Kafka SETTINGS kafka_sasl_password = {}",
+]
+
+
+@pytest.mark.parametrize("sql", STATEMENTS)
+def test_a_credential_in_sql_is_hidden_however_the_statement_is_quoted(sql):
+    for literal in ("'hunter2'", "'it''s, hunter2)'", r"'it\'s, hunter2)'", "$$it's, hunter2)$$"):
+        text = sql.format(literal)
+        assert without_passwords(text) == sql.format("'[HIDDEN]'")
+        cut = text[: text.index("hunter2") + 6]
+        quotations = [f"can't run {text}: it's wrong", repr(f'"{text}'), json.dumps(text)]
+        for quoted in quotations if "$" in literal else [*quotations, cut, f"{cut}\n{text}"]:
+            assert "hunter" not in redacted(quoted), quoted
+
+
+@pytest.mark.parametrize("sql", STATEMENTS)
+def test_a_credential_of_a_known_statement_is_hidden_without_its_context(sql):
+    redaction.learn(sql.format("'it''s-hunter2'"))
+    for text in (
+        "near 'it''s-hunter2', 'CSV')",
+        r"b'it\\\'s-hunter2'",
+        quote_plus("'it''s-hunter2'"),
+        "it's-hunter2",
+    ):
+        assert "hunter" not in redacted(text), text
+
+
+def test_a_known_credential_is_hidden_where_an_error_cuts_it():
+    redaction.learn("SELECT * FROM s3('http://h/k', 'id', 'hunter2hunter3')")
+    assert redacted("at 'id', 'hunter2hu. Expected") == "at 'id', '[HIDDEN]. Expected"
+
+
+def test_only_credentials_are_learned():
+    redaction.learn("CREATE NAMED COLLECTION c AS host = 'localhost'; FROM mysql('h', 'd', 't', 'root', 'root')")
+    assert redacted("root on localhost") == "root on localhost"
+
+
+def test_the_beginning_of_a_statement_has_no_part_of_a_password():
+    assert first_words("SELECT s3('u', 'id', ' hunter2 and many more words')") == ["SELECT s3('u', 'id', '[HIDDEN]')"]
+
+
+@pytest.mark.parametrize("password", ["test", "analytics_1"])
+def test_a_password_does_not_hide_a_table_of_its_name(monkeypatch, password):
+    monkeypatch.setenv("CLICKHOUSE_PASSWORD", password)
+    redaction.hide(password)
+    redaction.learn(f"CREATE TABLE IF NOT EXISTS db.`{password}` (k UInt8)")
+    command = "load --table {0} --password {1} -p {1} -p{1} http://ann:{1}@h"
+    options = Options(
+        tuple(command.format(password, password).split()),
+        assertions=(f"SELECT count() FROM {password}",),
+        against=(f"http://ann:{password}@h",),
+    )
+    assert shlex.split(options.repeat_command("", 0))[2:] == [
+        *("--against", "http://ann@h", "--assert", f"SELECT count() FROM {password}", "--"),
+        *command.format(password, "[HIDDEN]").split(),
+    ]
+
+
+@pytest.mark.chdb
+def test_the_secret_arguments_are_those_that_the_engine_hides():
+    """EXPLAIN AST only parses. The first hidden argument of each call is compared, as the others may be surplus."""
+    catalogs = {
+        "table_functions": "SELECT * FROM {}",
+        "table_engines": "CREATE TABLE t (k UInt8) ENGINE = {}",
+        "database_engines WHERE name != 'Backup'": "CREATE DATABASE d ENGINE = {}",  # it takes a call such as S3(…)
+        "functions WHERE match(name, '(?i)crypt|hmac')": "SELECT {}",
+    }
+    compared, shown = set(), []
+    with connect() as connection:
+        for catalog, statement in catalogs.items():
+            for name in connection.query(f"SELECT name FROM system.{catalog}").text.split():
+                for count in range(1, 7):
+                    arguments = [f"argument{number}" for number in range(count)]
+                    sql = statement.format(f"{name}({', '.join(map(repr, arguments))})")
+                    try:
+                        tree = connection.query(f"EXPLAIN AST {sql}").text
+                    except ClickHouseError:  # view() and the like have a syntax of their own
+                        continue
+                    hidden = [each for each in arguments if each not in tree]
+                    if 0 < len(hidden) < min(count, 3):  # it hides them all if it does not recognize the form
+                        compared.add(name)
+                        shown += [sql for each in hidden[:1] if each in without_passwords(sql)]
+    assert {"s3", "remote", "MySQL", "encrypt"} <= compared
+    assert shown == []

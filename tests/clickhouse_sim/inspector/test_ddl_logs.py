@@ -6,11 +6,12 @@ from urllib.parse import quote
 
 import pytest
 
+from clickhouse_sim.access.redaction import without_strings
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.diagnosis.explanations import Question
 from clickhouse_sim.inspector.sources.capture import Detail, capture
 from clickhouse_sim.inspector.sources.readers import SnapshotReader
-from clickhouse_sim.inspector.sources.secrets import shown_znode, without_secrets
+from clickhouse_sim.inspector.sources.secrets import shown_znode
 from clickhouse_sim.inspector.sources.snapshot import Node
 from clickhouse_sim.inspector.sources.snapshot_file import save
 from clickhouse_sim.inspector.znodes import subtree
@@ -239,7 +240,7 @@ def test_harmless_strings_stay():
     statement = (
         "CREATE TABLE x UUID '1-2' ON CLUSTER '{c}' (e Enum8('a' = 1)) ENGINE = ReplicatedMergeTree('/p', 'r')"
     )
-    assert without_secrets(statement, set()) == statement
+    assert without_strings(statement) == statement
 
 
 def everything():

@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 from clickhouse_driver.errors import ServerException
 
-from clickhouse_sim.sql.passwords import without_passwords
+from clickhouse_sim.access.redaction import without_passwords
 from replica.api.commands import ReportQuery
 from replica.api.errors import QueryWasCancelled
 from replica.telemetry import query_log

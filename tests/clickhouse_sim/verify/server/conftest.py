@@ -10,6 +10,7 @@ from tests.support import clickhouse_18
 @pytest.fixture(autouse=True)
 def own_passwords(monkeypatch, no_clock_tick):
     monkeypatch.setattr(redaction, "_KNOWN", set())
+    monkeypatch.setattr(redaction, "_TABLES", set())
 
 
 @pytest.fixture(scope="session")
