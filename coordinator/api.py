@@ -7,6 +7,7 @@ Guarantees that are easy to overlook:
 
 * A session ends permanently at its first lost connection or when it expires. Its queued requests are never
   sent in a later session. `Coordinator.connect()` opens a new one.
+* It also ends at a response that leaves the outcome unknown, such as Keeper's operation timeout.
 * A request pending when its session dies raises `SessionLost`. It may have been applied, may still be
   applied until the service has expired the session, or may never be.
 * A watch fires at most once, with `WatchOutcome.CHANGED` or, when its session died first, `LOST`.
@@ -203,7 +204,10 @@ class Session(Protocol):
 
     @property
     def timeout_seconds(self) -> float:
-        """How long the service keeps the session and its ephemeral znodes without contact from the client."""
+        """How long the service keeps the session and its ephemeral znodes without contact from the client.
+
+        This is the timeout that the service granted, which may differ from the requested one.
+        """
         ...
 
     @property
@@ -248,7 +252,10 @@ class Session(Protocol):
         ...
 
     async def multi(self, operations: Sequence[Operation]) -> list[Result]:
-        """Apply the operations atomically and return one result for each. Raises MultiFailed."""
+        """Apply the operations atomically and return one result for each.
+
+        Raises MultiFailed, or RequestRefused if the service blames no operation, as when Keeper is out of memory.
+        """
         ...
 
     async def sync(self, path: str) -> None:

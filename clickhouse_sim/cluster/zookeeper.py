@@ -137,6 +137,23 @@ def prepare(address: str, seconds: float = 0.0) -> None:
             time.sleep(_RETRY_SECONDS)
 
 
+def granted_timeout(address: str, requested_seconds: float) -> float:
+    """Return the session timeout that the service grants, or the requested one if it does not respond."""
+    from coordinator.clients.kazoo_client import KazooCoordinator  # here, as most commands do without it
+
+    async def ask() -> float:
+        session = await KazooCoordinator(
+            address, session_timeout_seconds=requested_seconds, connect_timeout_seconds=ANSWER_SECONDS
+        ).connect()
+        await session.close()
+        return session.timeout_seconds
+
+    try:
+        return asyncio.run(ask())
+    except CoordinatorUnreachable:
+        return requested_seconds
+
+
 async def _visit(address: str, path_to_make: str = "") -> None:
     from coordinator.clients.kazoo_client import KazooCoordinator  # here, as most commands do without it
     from replica.keeper.session import ensure_path

@@ -1,9 +1,9 @@
 """The coordinator client over TCP, for the built-in server, ZooKeeper or Keeper: one `KazooClient` per session.
 
 Each client has one address, one socket and no retries, so kazoo never moves a session or its queued requests to
-another connection, not even to another server of an ensemble. The first sign of trouble (SUSPENDED, LOST, or the end
-of one of kazoo's threads) ends the session permanently. Requests and responses stay on the event loop
-(`kazoo_connection.py`), and a callback on one of kazoo's threads only passes its result there.
+another connection, not even to another server of an ensemble. The first sign of trouble (SUSPENDED, LOST, a hardware
+error, or the end of one of kazoo's threads) ends the session permanently. Requests and responses stay on the event
+loop (`kazoo_connection.py`), and a callback on one of kazoo's threads only passes its result there.
 
 If the service does not announce `CheckNotExists`, it is sent as a create and a delete in the same multi. These
 advance the parent's sequence counter and fire its child watches, and a missing parent gives NoNode. ClickHouse has
@@ -36,7 +36,7 @@ from coordinator.clients.kazoo_connection import LoopConnection
 from coordinator.clients.kazoo_handler import Handler
 from coordinator.clients.kazoo_multi import MultiFailure, MultiRecord, as_sent
 from coordinator.clients.kazoo_reads import MultiReadRecord, SharedReads
-from coordinator.core.requests import CreateFlag, client_error
+from coordinator.core.requests import CreateFlag, client_error, ends_session
 from coordinator.primitives.features import CHECK_NOT_EXISTS, FEATURE_FLAGS_PATH, announces
 from coordinator.primitives.paths import is_valid_new_path, is_valid_path
 from coordinator.primitives.shielded import shielded
@@ -44,7 +44,6 @@ from coordinator.wire.sizes import operation_size
 
 _IMPATIENT_SECONDS = 1.0
 _SILENT = logging.Logger("coordinator.kazoo", logging.CRITICAL + 1)
-_LOST_CODES = (-4, -112, -116, -118)  # connection loss, session expired, closing, session moved
 
 
 class KazooCoordinator:
@@ -173,7 +172,6 @@ class KazooSession:
         self.max_request_bytes = max_request_bytes
         self._address = address
         self._chroot = chroot
-        self._timeout_seconds = session_timeout_seconds
         self._loop = asyncio.get_running_loop()
         self._session_id = 0
         self._connected: asyncio.Future[None] = self._loop.create_future()
@@ -234,8 +232,7 @@ class KazooSession:
 
     @property
     def timeout_seconds(self) -> float:
-        """Return the requested value, because kazoo does not expose the granted one."""
-        return self._timeout_seconds
+        return self._connection.granted_timeout_seconds
 
     def encoded_size(self, operation: Operation) -> int:
         if not isinstance(operation, api.CheckNotExists):
@@ -322,7 +319,7 @@ class KazooSession:
             return
         if error is None:
             answer.set_result(value)
-        elif isinstance(error, ZookeeperError) and error.code not in _LOST_CODES:
+        elif isinstance(error, ZookeeperError) and not ends_session(error.code):
             answer.set_exception(client_error(error.code, path))
         else:
             answer.set_exception(SessionLost(f"session {self._session_id:#x}: {error!r}"))

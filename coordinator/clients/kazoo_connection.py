@@ -17,7 +17,10 @@ from contextlib import suppress
 from typing import Any
 
 from kazoo.client import KazooClient
+from kazoo.exceptions import EXCEPTIONS
 from kazoo.protocol.connection import ConnectionHandler
+
+from coordinator.core.requests import ErrorCode, ends_session
 
 _LENGTH_BYTES = 4
 _READ_BYTES = 2**16  # more than a TLS record, so that none of one stays behind
@@ -39,6 +42,7 @@ class LoopConnection(ConnectionHandler):  # type: ignore[misc]
         self._watched: int | None = None  # a duplicate of the descriptor, which kazoo's thread cannot close
         self._received, self._unsent = bytearray(), bytearray()
         self._sent_at = 0.0
+        self.granted_timeout_seconds = 0.0  # until the handshake
         self._select, self.handler.select = self.handler.select, self._select_unless_lent
 
     # --- on the loop --------------------------------------------------------------------------------------------
@@ -118,14 +122,22 @@ class LoopConnection(ConnectionHandler):  # type: ignore[misc]
         del self._received[:length]
         return data if len(data) == length else data + super()._read(length - len(data), timeout)
 
+    def _read_response(self, header: Any, buffer: bytes, offset: int) -> Any:
+        if header.err not in EXCEPTIONS:  # kazoo would fail on it, so it gets a code of the same kind
+            known = ErrorCode.CONNECTION_LOSS if ends_session(header.err) else ErrorCode.SYSTEM_ERROR
+            header = header._replace(err=known)
+        return super()._read_response(header, buffer, offset)
+
     # --- on kazoo's thread --------------------------------------------------------------------------------------
 
     def _connect(self, *address: object) -> Any:
-        timeouts = super()._connect(*address)
+        read_timeout_ms, connect_timeout_ms = super()._connect(*address)
+        # kazoo does not keep the granted timeout. It only returns each host's share of it.
+        self.granted_timeout_seconds = connect_timeout_ms * len(self.client.hosts) / 1000
         with self._lock:
             self._is_lent = not self._is_over
         self._on_ready()
-        return timeouts
+        return read_timeout_ms, connect_timeout_ms
 
     def _write(self, message: bytes, timeout: float) -> None:
         if not self._offer(message):

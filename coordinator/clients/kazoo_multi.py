@@ -9,7 +9,7 @@ from kazoo.exceptions import KazooException
 
 from coordinator import api
 from coordinator.api import ANY_VERSION, Operation, Result
-from coordinator.core.requests import CreateFlag, ErrorCode
+from coordinator.core.requests import CreateFlag, ErrorCode, ends_session
 from coordinator.primitives.acl import OPEN_TO_ALL
 from coordinator.wire.jute import MULTI_HEADER, Reader, Writer
 
@@ -38,21 +38,29 @@ class MultiRecord:
         return writer.raw(MULTI_HEADER.pack(-1, True, -1)).finish()
 
     def deserialize(self, data: bytes, offset: int) -> list[list[Result] | MultiFailure]:
-        """The outcome, in a list: kazoo goes through whatever a multi's answer is read as."""
+        """The outcome, in a list: kazoo goes through whatever a multi's answer is read as. Raises SessionLost."""
         reader = Reader(data, offset)
         results: list[Result] = []
         failure: MultiFailure | None = None
         while True:
-            kind, done, _ = reader.unpack(MULTI_HEADER)
+            kind, done, code = reader.unpack(MULTI_HEADER)
             if done:
                 return [results if failure is None else failure]
-            if kind != -1:
+            code = result_code(kind, code, reader)
+            if kind != -1 and code == ErrorCode.OK:
                 results.append(_read_result(kind, reader))
                 continue
-            code = reader.int32()
             if failure is None and code not in (ErrorCode.OK, ErrorCode.RUNTIME_INCONSISTENCY):
                 failure = MultiFailure(len(results), code)
             results.append(None)
+
+
+def result_code(kind: int, header_code: int, reader: Reader) -> int:
+    """Return the code of one result of a multi or a multi-read. Raises SessionLost if it ends the session."""
+    code = reader.int32() if kind == -1 else header_code  # only a result of the error type repeats it as its body
+    if ends_session(code):
+        raise api.SessionLost(f"an operation of a multi has the error code {code}")
+    return code
 
 
 def as_sent(operations: Sequence[Operation], knows_check_not_exists: bool) -> tuple[list[Operation], list[int]]:

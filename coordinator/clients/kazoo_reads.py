@@ -9,6 +9,7 @@ from typing import Any
 from kazoo.protocol.serialization import GetData
 
 from coordinator.api import CoordinationError, NoNode, RequestRefused, Stat
+from coordinator.clients.kazoo_multi import result_code
 from coordinator.core.requests import ErrorCode, client_error
 from coordinator.primitives.shielded import shielded
 from coordinator.wire.jute import MULTI_HEADER, Reader, Writer
@@ -41,8 +42,7 @@ class MultiReadRecord:
         outcomes: list[_Outcome] = []
         for path in self._paths:
             kind, _, code = reader.unpack(MULTI_HEADER)
-            if kind == -1:  # ZooKeeper repeats an error code as the body; Keeper does not
-                code = reader.int32()
+            code = result_code(kind, code, reader)
             if code == ErrorCode.OK:
                 outcomes.append((reader.buffer() or b"", reader.stat()))
             else:

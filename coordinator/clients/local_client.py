@@ -11,6 +11,7 @@ What the network does, as one TCP connection per session would:
 * After a lost message nothing more arrives in that direction. The client notices when an answer (to a request or
   to a heartbeat) stays out for the operation timeout, and is then dead for ever. The service keeps the session
   until its timeout, and a request that is still on its way may be applied meanwhile.
+* A reply that leaves the outcome unknown, such as an operation timeout, ends the session at once.
 * A living client sends a heartbeat every third of the session timeout.
 """
 
@@ -29,7 +30,7 @@ from coordinator.clients.delivery import Delivery, Lane, Message
 from coordinator.clients.local_service import LocalService
 from coordinator.core import requests as ask
 from coordinator.core.processor import Attached, Peer
-from coordinator.core.requests import CreateFlag, ErrorCode, Event, EventKind, Reply, client_error
+from coordinator.core.requests import CreateFlag, ErrorCode, Event, EventKind, Reply, client_error, ends_session
 from coordinator.primitives.paths import is_valid_new_path, is_valid_path
 from coordinator.primitives.shielded import shielded
 from coordinator.wire.sizes import operation_size
@@ -201,8 +202,9 @@ class _Connection:
                 self._child_watches.setdefault(path, []).append(watch)
 
     def _answered(self, xid: int, reply: Reply) -> None:
-        pending = self._pending.pop(xid, None)
-        if pending is not None:
+        if any(map(ends_session, _codes(reply))):
+            self.die()
+        elif (pending := self._pending.pop(xid, None)) is not None:
             _resolve(pending.answer, reply)
 
 
@@ -282,7 +284,7 @@ class LocalSession:
                 raise api.MultiFailed(index, client_error(code, operations[index].path))
             case ask.MultiResults(results):
                 return [_result(result) for result in results]
-        raise AssertionError("a multi is answered with results or a refusal")
+        raise client_error(reply.error, "")
 
     async def sync(self, path: str) -> None:
         await self._ask(ask.Sync(path), path)
@@ -377,6 +379,16 @@ def _result(result: ask.WriteResult) -> Result:
             return result
         case ask.Done():
             return None
+
+
+def _codes(reply: Reply) -> list[ErrorCode]:
+    """Return the reply's error code, and those of its operations."""
+    match reply.body:
+        case ask.MultiRefused(code=code):
+            return [reply.error, code]
+        case ask.ReadResults(results):
+            return [reply.error, *(result for result in results if isinstance(result, ErrorCode))]
+    return [reply.error]
 
 
 def _data(reply: Reply) -> tuple[bytes, Stat]:

@@ -15,7 +15,7 @@ from coordinator.api import MAX_REQUEST_BYTES
 from coordinator.clients.local_follower import Follower
 from coordinator.core import requests as ask
 from coordinator.core.processor import Attached, Ended, Peer, Processor, Transaction
-from coordinator.core.requests import Event, Reply
+from coordinator.core.requests import ErrorCode, Event, Reply
 from coordinator.core.watches import Notification
 from coordinator.wire.sizes import write_size
 
@@ -46,9 +46,10 @@ class Connection(Protocol):
 class Exchange(NamedTuple):
     """One thing that passed between a client and the service, as the service saw it.
 
-    `what` is `opened`, `expired`, `request`, `reply`, `event`, or `oversized` for a request that ended its
-    connection. Requests and replies have an `xid` and, as `message`, the request or the reply; an event has its
-    Event; `opened` has the session's timeout in milliseconds.
+    `what` is `opened`, `expired`, `request`, `reply`, `event`, `oversized` for a request that ended its
+    connection, or `timeout` for one whose client got an operation timeout instead of its reply. Requests and replies
+    have an `xid` and, as `message`, the request or the reply; an event has its Event; `opened` has the session's
+    timeout in milliseconds.
     """
 
     client: str
@@ -81,6 +82,11 @@ def _in_words(message: ask.Request | Reply | Event | int) -> str:
     return f"{type(message).__name__} {getattr(message, 'path', message)}"
 
 
+class _Timeout(NamedTuple):
+    matches: Callable[[ask.Request], bool]
+    is_applied: bool
+
+
 Observer = Callable[[Exchange], None]
 TransactionObserver = Callable[[Transaction], None]
 
@@ -105,6 +111,7 @@ class LocalService:
         self.processor = Processor(round(tick_seconds * 1000))
         self.max_request_bytes = MAX_REQUEST_BYTES
         self._followers: dict[str, Follower] = {}
+        self._timeouts: dict[str, _Timeout] = {}
         self._wall_clock = wall_clock
         self._observe = observer
         self._on_transaction = on_transaction
@@ -124,6 +131,18 @@ class LocalService:
             self._followers[client] = Follower(self.processor, self._send_events, self.context)
         self._followers[client].catch_up()
         self._followers[client].lag_seconds = seconds
+
+    def time_out_next(self, client: str, matches: Callable[[ask.Request], bool], *, is_applied: bool) -> None:
+        """Respond to the client's next matching request with an operation timeout, after applying it or not.
+
+        Keeper does so when Raft rejects a write or does not commit it in time (KeeperDispatcher.cpp). The session's
+        later requests are still served.
+        """
+        self._timeouts[client] = _Timeout(matches, is_applied)
+
+    def cancel_timeout(self, client: str) -> None:
+        """Undo `time_out_next`, unless it has fired."""
+        self._timeouts.pop(client, None)
 
     def restart(self) -> None:
         """Imitate a restart: close all connections and keep each session until its timeout."""
@@ -166,6 +185,16 @@ class LocalService:
         connection.send_replies(first_xid, replies)
 
     def _reply(self, connection: Connection, peer: Peer, xid: int, request: ask.Request) -> Reply:
+        timeout = self._timeouts.get(connection.client)
+        if timeout is None or not timeout.matches(request):
+            return self._execute(connection, peer, xid, request)
+        del self._timeouts[connection.client]
+        if timeout.is_applied:
+            self._execute(connection, peer, xid, request)
+        self._observe(Exchange(connection.client, peer.session_id, "timeout", xid))
+        return Reply(self.processor.zxid, ErrorCode.OPERATION_TIMEOUT)
+
+    def _execute(self, connection: Connection, peer: Peer, xid: int, request: ask.Request) -> Reply:
         self._observe(Exchange(connection.client, peer.session_id, "request", xid, request))
         follower = self._followers.get(connection.client)
         if follower is not None and isinstance(request, _SERVED_BY_FOLLOWERS):

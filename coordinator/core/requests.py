@@ -12,10 +12,16 @@ from coordinator.primitives.records import record
 
 class ErrorCode(IntEnum):
     OK = 0
+    SYSTEM_ERROR = -1
     RUNTIME_INCONSISTENCY = -2
+    DATA_INCONSISTENCY = -3
+    CONNECTION_LOSS = -4
     MARSHALLING = -5
     UNIMPLEMENTED = -6
+    OPERATION_TIMEOUT = -7
     BAD_ARGUMENTS = -8
+    INVALID_STATE = -9
+    OUT_OF_MEMORY = -10  # only Keeper
     NO_NODE = -101
     NO_AUTH = -102
     BAD_VERSION = -103
@@ -25,7 +31,30 @@ class ErrorCode(IntEnum):
     SESSION_EXPIRED = -112
     INVALID_ACL = -114
     AUTH_FAILED = -115
+    SESSION_MOVED = -118
+    NOT_READ_ONLY = -119
     NO_WATCHER = -121
+    QUOTA_EXCEEDED = -125
+
+
+_HARDWARE_ERRORS = {
+    ErrorCode.CONNECTION_LOSS,
+    ErrorCode.MARSHALLING,
+    ErrorCode.OPERATION_TIMEOUT,
+    ErrorCode.INVALID_STATE,
+    ErrorCode.SESSION_EXPIRED,
+    ErrorCode.SESSION_MOVED,
+    ErrorCode.NOT_READ_ONLY,
+}
+_DEFINITE_CODES = frozenset(ErrorCode) - _HARDWARE_ERRORS
+
+
+def ends_session(code: int) -> bool:
+    """Return True if a response with this code leaves the outcome unknown, so that the client ends its session.
+
+    ClickHouse: IKeeper.cpp, `isHardwareError`. An unknown code counts too, because it may follow an applied write.
+    """
+    return code not in _DEFINITE_CODES
 
 
 class Refused(Exception):
@@ -39,7 +68,6 @@ class Refused(Exception):
 
 _CLIENT_ERRORS: dict[int, type[api.RequestRefused]] = {
     ErrorCode.BAD_ARGUMENTS: api.BadArguments,
-    ErrorCode.MARSHALLING: api.BadArguments,
     ErrorCode.NO_NODE: api.NoNode,
     ErrorCode.NO_AUTH: api.NoAuth,
     ErrorCode.BAD_VERSION: api.BadVersion,
@@ -50,7 +78,7 @@ _CLIENT_ERRORS: dict[int, type[api.RequestRefused]] = {
 
 
 def client_error(code: int, path: str) -> api.RequestRefused:
-    """The port's exception for an error number."""
+    """The port's exception for an error number that does not end the session."""
     return _CLIENT_ERRORS.get(code, api.RequestRefused)(path)
 
 

@@ -20,6 +20,7 @@ from coordinator.api import (
     NodeExists,
     NoNode,
     Operation,
+    RequestRefused,
     RequestTooLarge,
     SessionLost,
 )
@@ -127,7 +128,7 @@ class PartCommit(PieceCommit):
         except MultiFailed as failure:
             self._temporary = await state.store.withdraw(part, piece.image, self._folder_again)
             return await self._refused(session, taken, failure, len(quorum))
-        except RequestTooLarge:
+        except (RequestTooLarge, RequestRefused):
             self._temporary = await state.store.withdraw(part, piece.image, self._folder_again)
             await taken.release()
             raise

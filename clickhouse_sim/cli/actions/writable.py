@@ -34,7 +34,7 @@ def wait_until_writable(cluster: Cluster, member: str) -> None:
     """
     if member not in cluster.folder.settings().replica_names:
         return
-    seconds = cluster.folder.settings().session_timeout + _SLACK_SECONDS
+    seconds = _session_timeout(cluster) + _SLACK_SECONDS
     deadline = time.monotonic() + seconds
     told = ""
     while reasons := _reasons(cluster.chosen_replica(member)[1]):
@@ -47,6 +47,14 @@ def wait_until_writable(cluster: Cluster, member: str) -> None:
         time.sleep(_POLL_SECONDS)
     if told:
         narrate(f"{member} is writable.")
+
+
+def _session_timeout(cluster: Cluster) -> float:
+    """The cluster's own servers grant what its replicas request. An external service has limits of its own."""
+    settings = cluster.folder.settings()
+    if settings.coordinator_names or not (address := cluster.coordinator_address()):
+        return settings.session_timeout
+    return zookeeper.granted_timeout(address, settings.session_timeout)
 
 
 @contextmanager

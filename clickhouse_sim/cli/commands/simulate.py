@@ -25,6 +25,7 @@ PLAN_NAMES = (
     "crowded",
     "merging",
     "restless",
+    "keeper-timeouts",
     "impatient",
     "views",
     "changing-views",

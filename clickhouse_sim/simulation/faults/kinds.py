@@ -12,11 +12,12 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 
 from clickhouse_sim.simulation.faults.destruction import Destruction
-from clickhouse_sim.simulation.model.names import Name, named
+from clickhouse_sim.simulation.model.names import Name, display, named
 from clickhouse_sim.simulation.world.ailments import Habits
 from clickhouse_sim.simulation.world.marks import NO_DETAIL, Detail, Label, Mark
 from clickhouse_sim.simulation.world.network import CALM, INSERT_COMMIT, PART_COMMIT, Weather
 from clickhouse_sim.simulation.world.world import COORDINATOR, World
+from coordinator.core import requests as ask
 from replica.runtime.environment import Chance, PartFiles
 from replica.service.server import Server
 
@@ -351,6 +352,32 @@ def _lose_one_reply(scene: Scene, name: str) -> End:
     return lambda: scene.world.network.deliver_multis(name)
 
 
+_ANY_WRITE = "write"
+
+
+def _time_out_write(scene: Scene, name: str) -> End:
+    """Keeper responds to a write with an operation timeout, which does not say whether it was applied."""
+    wanted = scene.chance.choose("write that times out", (_COMMIT, _ANY_WRITE, *_MULTIS))
+    is_applied = scene.chance.choose("timed-out write is applied", (False, True))
+
+    def matches(request: ask.Request) -> bool:
+        if wanted == _ANY_WRITE:
+            return isinstance(request, ask.Multi | ask.Create | ask.Delete | ask.SetData)
+        if not isinstance(request, ask.Multi):
+            return False
+        return ",".join(type(operation).__name__ for operation in request.operations).startswith(wanted)
+
+    scene.world.service.time_out_next(name, matches, is_applied=is_applied)
+    what = f"will time out the next {display(wanted)} of {name} {'after' if is_applied else 'without'} applying it"
+    scene.note(COORDINATOR, what, Mark.MUTED, Detail(Label.OPERATION_TIMEOUT))
+
+    def end() -> None:
+        scene.world.service.cancel_timeout(name)
+        scene.note(COORDINATOR, f"responds to the writes of {name} in time", Mark.HEALED)
+
+    return end
+
+
 # --- the network -----------------------------------------------------------------------------------------------
 
 
@@ -504,5 +531,6 @@ QUORUM_KINDS = (
 
 SESSION_KINDS = (
     FaultKind(named("left alone, a pull unanswered", "isolation and lost pull"), _leave_pull_unanswered, 60),
+    FaultKind(named("operation timeout"), _time_out_write, 60),
 )
 """What ends sessions at a bad moment: only plans that name it have it."""

@@ -100,6 +100,9 @@ RESTLESS = Plan(
     ),
 )
 
+# Keeper responds to writes with an operation timeout, whether it has applied them or not.
+KEEPER_TIMEOUTS = Plan(clients=3, pause_seconds=8, faults=25, partition_commands=5, always=("operation timeout",))
+
 # Clients hang up in the middle of whatever they have asked for.
 IMPATIENT = Plan(
     blocks_per_client=10,
@@ -276,6 +279,7 @@ PLANS: Mapping[str, Plan] = MappingProxyType(
         "crowded": CROWDED,
         "merging": MERGING,
         "restless": RESTLESS,
+        "keeper-timeouts": KEEPER_TIMEOUTS,
         "impatient": IMPATIENT,
         "views": VIEWS,
         "changing-views": CHANGING_VIEWS,

@@ -71,6 +71,7 @@ class Label(StrEnum):
     LOST_REPLY = "one lost reply"
     DELAYED_COMMIT = "delayed commit"
     DELAYED_MULTI = "delayed multi"
+    OPERATION_TIMEOUT = "operation timeout"
     EXPIRED_SESSION = "expired session"
     FULL_DISK = "full disk"
     DATABASE_CONNECTION_LOSS = "database connection loss"

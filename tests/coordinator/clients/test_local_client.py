@@ -21,6 +21,7 @@ from coordinator.api import (
 from coordinator.clients.delivery import Delivery, Message
 from coordinator.clients.local_client import LocalCoordinator
 from coordinator.clients.local_service import LocalService
+from coordinator.core.requests import ErrorCode, MultiRefused, ReadResults, Reply
 
 STARTED = 1_700_000_000.0
 
@@ -358,3 +359,29 @@ def test_a_restart_ends_every_connection_and_no_session() -> None:
         assert await gone(other, "/a") == pytest.approx(30, abs=3)
 
     run(scenario)
+
+
+@pytest.mark.parametrize("is_applied", [True, False])
+async def test_an_operation_timeout_ends_the_session_at_once(is_applied):
+    served = service()
+    session = await coordinator(served, Scripted()).connect()
+    other = await coordinator(served, Scripted(), "r2").connect()
+    served.time_out_next("r1", lambda request: True, is_applied=is_applied)
+    sent = now()
+    with pytest.raises(SessionLost):
+        await session.create("/a")
+    assert (session.alive, now() - sent) == (False, pytest.approx(0.2))
+    assert bool(await other.exists("/a")) == is_applied
+
+
+@pytest.mark.parametrize(
+    "body", [MultiRefused(2, 1, ErrorCode.SESSION_MOVED), ReadResults((ErrorCode.NO_NODE, ErrorCode.SESSION_MOVED))]
+)
+async def test_a_hardware_error_among_results_ends_the_session(body, monkeypatch):
+    served = service()
+    session = await coordinator(served, Scripted()).connect()
+    monkeypatch.setattr(served, "_execute", lambda *_: Reply(0, ErrorCode.OK, body))
+    is_read = isinstance(body, ReadResults)
+    with pytest.raises(SessionLost):
+        await (session.get_many(["/a", "/b"]) if is_read else session.multi([Create("/a"), Create("/b")]))
+    assert not session.alive

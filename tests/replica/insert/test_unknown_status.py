@@ -9,6 +9,7 @@ from itertools import product
 
 import pytest
 
+from coordinator.core.requests import ErrorCode, Multi, Reply
 from replica.api.commands import BlockOutcome, DeduplicateInsert, InsertStatus, OptimizeTable
 from replica.insert.retries import KeeperRetries
 from replica.metadata.settings import ServerSettings
@@ -181,3 +182,33 @@ async def test_a_clone_does_not_let_a_committed_part_be_inserted_again(
     await cluster.settled()
     for replica in (r1, r2):
         assert await replica.active_parts() == ["all_0_1_1"]
+
+
+def is_commit(request) -> bool:
+    return isinstance(request, Multi) and request.operations[0].path == f"{ROOT}/log/log-"
+
+
+@pytest.mark.parametrize("is_applied", [True, False])
+@pytest.mark.parametrize("settings", [PATIENT, IMPATIENT], ids=["patient", "impatient"])
+async def test_a_commit_that_times_out_in_keeper_has_not_failed(cluster, settings, is_applied):
+    replica = await replica_of(cluster, settings)
+    session = replica.table().state.writable_session()
+    cluster.service.time_out_next("r1", is_commit, is_applied=is_applied)
+    status = (await replica.insert(rows(2))).status
+    assert not session.alive
+    assert status is InsertStatus.STORED or (settings is IMPATIENT and status is InsertStatus.UNKNOWN)
+    await check_once_and_for_all(cluster, replica)
+
+
+async def test_a_commit_that_keeper_refuses_for_lack_of_memory_leaves_nothing(cluster, monkeypatch):
+    replica = await replica_of(cluster, PATIENT)
+    execute, session = cluster.service._execute, replica.table().state.writable_session()
+
+    def refuse_commits(connection, peer, xid, request):
+        return Reply(0, ErrorCode.OUT_OF_MEMORY) if is_commit(request) else execute(connection, peer, xid, request)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(cluster.service, "_execute", refuse_commits)
+        assert (await replica.insert(rows(2))).status is InsertStatus.NOT_STORED
+    assert await session.children(f"{ROOT}/block_numbers/0") == []
+    await check_once_and_for_all(cluster, replica)
