@@ -22,6 +22,7 @@ from clickhouse_sim.cluster.client_ports import listen
 from clickhouse_sim.cluster.layout import DEFAULT_REPLICAS, ConfigPaths, chosen_topology, deployed
 from clickhouse_sim.cluster.settings import LOOPBACK
 from clickhouse_sim.endpoints.http.application import serve
+from clickhouse_sim.endpoints.http.protocol import KEEP_ALIVE_SECONDS
 from clickhouse_sim.endpoints.native.server import serve as serve_native
 from clickhouse_sim.endpoints.running_queries import RunningQueries
 from clickhouse_sim.endpoints.service import Service
@@ -68,7 +69,7 @@ class ThrowawayCluster:
     `urls` and `native_ports` have those of each replica. `clusters`, `macros` and `config` are `--cluster`,
     `--macro` and `--config` of `chsim up`. `schema` names one or more files of SQL for the cluster to start with; a
     process executes their leading definitions only once. With the `deployment` "cloud", the load balancer chooses a
-    replica for each connection.
+    replica for each connection. An idle HTTP connection is closed after `keep_alive_timeout` seconds.
     Methods block, and raise `replica.api.errors.ClickHouseError`.
     """
 
@@ -87,7 +88,9 @@ class ThrowawayCluster:
         macros: Mapping[str, str] | None = None,
         schema: SchemaPaths = (),
         deployment: str = "default",
+        keep_alive_timeout: int = KEEP_ALIVE_SECONDS,
     ) -> None:
+        self._keep_alive_timeout = keep_alive_timeout
         self._schema = _read_schema(schema)
         self._names = ConfiguredNames(
             (clusters,) if isinstance(clusters, str) else tuple(clusters), {**(macros or {})}
@@ -279,7 +282,10 @@ class ThrowawayCluster:
         guard = HttpGuard(LOOPBACK, environment={"CHSIM_ALLOWED_HOSTS": "localhost"})
         limit = self._settings.max_concurrent_queries
         routes = [(listener, partial(self._service, name)) for name, listener in sockets]
-        return [asyncio.create_task(serve(listener, route, guard, limit, route)) for listener, route in routes]
+        return [
+            asyncio.create_task(serve(listener, route, guard, limit, route, self._keep_alive_timeout))
+            for listener, route in routes
+        ]
 
     async def _listen_native(self, sockets: Sequence[tuple[str | None, socket.socket]]) -> list[asyncio.Task[None]]:
         def route(name: str | None, client: object = None) -> Service:

@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from functools import partial
+from typing import cast
 from weakref import WeakKeyDictionary
 
 from aiohttp import web
@@ -17,7 +18,7 @@ from clickhouse_sim.access.http_guard import HttpGuard
 from clickhouse_sim.endpoints.http.connection import ClientConnection
 from clickhouse_sim.endpoints.http.errors import error_response, proxy_response
 from clickhouse_sim.endpoints.http.parameters import MAX_FORM_BYTES, Parameters
-from clickhouse_sim.endpoints.http.protocol import HttpProtocol
+from clickhouse_sim.endpoints.http.protocol import KEEP_ALIVE_SECONDS, HttpProtocol
 from clickhouse_sim.endpoints.http.query import HttpQuery
 from clickhouse_sim.endpoints.http.replicas_status import replicas_status
 from clickhouse_sim.endpoints.http.sessions import NamedSessions
@@ -29,6 +30,7 @@ from replica.protocol.configured import DEFAULT_USER
 _OK = "Ok.\n"
 _SPARE_THREADS = 16  # to refuse and cancel queries while the limit is reached
 _SHUTDOWN_SECONDS = 1.0
+_PROBE_SECONDS = 0.5  # a quicker response reaches a half-closed connection in one piece
 
 Balance = Callable[[object], Awaitable[Service]]
 
@@ -39,6 +41,7 @@ async def serve(
     guard: HttpGuard,
     max_queries: int,
     balance: Balance | None = None,
+    keep_alive_seconds: int = KEEP_ALIVE_SECONDS,
 ) -> None:
     """Serve on a listening socket until cancelled. `route` chooses the server for each request.
 
@@ -51,7 +54,7 @@ async def serve(
     await runner.setup()
     try:
         assert runner.server is not None
-        protocol, loop = partial(HttpProtocol, runner.server), asyncio.get_running_loop()
+        protocol, loop = partial(HttpProtocol, runner.server, keep_alive_seconds), asyncio.get_running_loop()
         with closing(await loop.create_server(protocol, sock=listener, backlog=socket.SOMAXCONN)):
             await asyncio.Event().wait()
     finally:
@@ -79,6 +82,7 @@ class _Routes:
         application = web.Application(middlewares=[self._checked], client_max_size=MAX_FORM_BYTES)
         application.add_routes([web.get("/ping", self._ping), web.get("/replicas_status", self._replicas_status)])
         application.add_routes(route(path, self._query) for path in ("/", "/query") for route in (web.get, web.post))
+        application.on_response_prepare.append(_announce_keep_alive)
         return application
 
     @web.middleware
@@ -135,6 +139,7 @@ class _Routes:
         query = HttpQuery(service, client, parameters)
 
         self._threads.submit(client.run, partial(query.run, sessions))
+        watcher = asyncio.create_task(_watch_client(request, query))
         try:
             if isinstance(response := await client.outcome, BaseException):
                 raise response
@@ -143,5 +148,24 @@ class _Routes:
             self._threads.submit(query.abandon)
             raise
         finally:
+            watcher.cancel()
+            if cast(HttpProtocol, request.protocol).input_ended.is_set():  # the watcher may not have run yet
+                query.note_end_of_input()
             if client.stream is not None and not query.is_complete and request.transport:
                 request.transport.close()  # without the last chunk, so that no client takes the result for complete
+
+
+async def _announce_keep_alive(request: web.Request, response: web.StreamResponse) -> None:
+    cast(HttpProtocol, request.protocol).announce_keep_alive(response)
+
+
+async def _watch_client(request: web.Request, query: HttpQuery) -> None:
+    """Notice a client that leaves during its query. A probe that fails cancels the request's handler."""
+    protocol = cast(HttpProtocol, request.protocol)
+    await protocol.input_ended.wait()
+    query.note_end_of_input()
+    while True:
+        was_reading = query.is_read_only  # no other statement would be cancelled
+        await asyncio.sleep(_PROBE_SECONDS)
+        if was_reading:
+            protocol.probe(request)

@@ -38,12 +38,13 @@ class ClientConnection(Client):
         self.stream: web.StreamResponse | None = None  # set once the status is sent
         self._on_loop = on_loop
         self._first, self._ended = b"", True
-        self.is_abandoned = False
+        self.is_abandoned = self.has_stopped_sending = False
         self.cancellation = Cancellation()
         self.outcome: asyncio.Future[_Outcome] = asyncio.get_running_loop().create_future()
 
     def has_left(self) -> bool:
-        return self.is_abandoned
+        """A half-closed connection counts, as in `checkPeerConnected` (HTTPServerRequest.cpp)."""
+        return self.is_abandoned or self.has_stopped_sending
 
     def is_cancelled(self) -> bool:
         return self.cancellation.is_cancelled

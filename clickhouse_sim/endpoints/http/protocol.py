@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import socket
 import threading
-from typing import Any
+from collections.abc import Iterable
+from typing import Any, cast
 
 from aiohttp import web, web_protocol
 from aiohttp.http_exceptions import LineTooLong
@@ -13,6 +15,10 @@ from aiohttp.http_parser import HttpRequestParserPy
 from clickhouse_sim.endpoints.http.errors import error_response
 from replica.api.errors import BadArguments, ClickHouseError
 
+KEEP_ALIVE_SECONDS = 30  # keep_alive_timeout
+
+_MAX_REQUESTS = 10_000  # max_keep_alive_requests
+_RESPONSE_START = b"HTTP/1."
 _MAX_URI_BYTES = 2**20  # http_max_uri_size
 _MAX_HEADER_BYTES = 2**18  # http_max_field_name_size and http_max_field_value_size
 _DISCARD_SECONDS = 3600.0
@@ -20,9 +26,15 @@ _PARSER_LOCK = threading.Lock()
 
 
 class HttpProtocol(web.RequestHandler):
-    """Accepts any bytes in a URL, and never repeats a URL or header, which may hold a password."""
+    """Accepts any bytes in a URL, and never repeats a URL or header, which may hold a password.
 
-    def __init__(self, server: web.Server) -> None:
+    `input_ended` is set once the client has closed the connection or only its sending side. Both look the same until
+    the server sends something, so complete requests still get their responses.
+    """
+
+    def __init__(self, server: web.Server, keep_alive_seconds: int = KEEP_ALIVE_SECONDS) -> None:
+        self.input_ended = asyncio.Event()
+        self._requests_left = _MAX_REQUESTS
         # The C parser rejects the unescaped UTF-8 that curl sends, and aiohttp has no option to choose a parser. The
         # change is undone because this process may be a user's test, with servers of its own.
         module: Any = web_protocol
@@ -34,6 +46,7 @@ class HttpProtocol(web.RequestHandler):
                     loop=asyncio.get_running_loop(),
                     access_log=None,  # type: ignore[arg-type]  # documented, but not annotated
                     auto_decompress=False,
+                    keepalive_timeout=keep_alive_seconds,
                     max_line_size=_MAX_URI_BYTES,
                     max_field_size=_MAX_HEADER_BYTES,
                     # Many clients read an error only after sending the whole body. Closing earlier would reset them.
@@ -45,17 +58,54 @@ class HttpProtocol(web.RequestHandler):
     def data_received(self, data: bytes) -> None:
         try:
             super().data_received(data)
-            # After a pause at the end of a chunk, aiohttp 3.14 holds back the next packet, which may be the last.
-            if getattr(self._parser, "_payload_has_more_data", False) and not self._reading_paused:
+            # After a pause at the end of a chunk, aiohttp holds back the next packet, which may be the last.
+            if self._parser is not None and self._parser._payload_has_more_data and not self._reading_paused:
                 super().data_received(b"")
         except ValueError:  # the parser lets it escape for a Content-Length of thousands of digits
             self.force_close()
+
+    def eof_received(self) -> bool:  # type: ignore[override]  # as in asyncio, True keeps the connection open
+        is_idle = not self._messages and self._waiter is not None
+        is_cut_short = self._parser is None or self._parser._payload_parser is not None
+        if is_idle or is_cut_short or not self._request_count:
+            return False
+        self.input_ended.set()
+        if not self._messages:
+            self.close()  # after the current response
+        return True
+
+    def probe(self, request: web.BaseRequest) -> None:
+        """Abort the connection if the client has closed it for good. Call it repeatedly after `input_ended`.
+
+        A closed socket responds to data with a reset. Each call therefore sends one more of the bytes with which
+        every response begins. One is not enough behind a relay, such as Docker's.
+        """
+        if self.transport is None:
+            return
+        if not request.writer.output_size:
+            if not isinstance(self.transport, _EarlyStart):
+                self.transport = cast(asyncio.Transport, _EarlyStart(self.transport))
+            cast(_EarlyStart, self.transport).send_next_byte()
+        if self.transport.get_extra_info("socket").getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
+            self.transport.abort()
+
+    def announce_keep_alive(self, response: web.StreamResponse) -> None:
+        """Add the headers of `setResponseDefaultHeaders` (HTTPCommon.cpp) to a response that is about to be sent."""
+        self._requests_left -= 1
+        if response.keep_alive and self._requests_left > 0:
+            response.headers["Connection"] = "Keep-Alive"
+            response.headers["Keep-Alive"] = f"timeout={self.keepalive_timeout}, max={self._requests_left}"
+        else:
+            response.headers["Connection"] = "Close"
+            response.force_close()
 
     async def finish_response(
         self, request: web.BaseRequest, resp: web.StreamResponse, start_time: float | None
     ) -> tuple[web.StreamResponse, bool]:
         if isinstance(resp, web.HTTPExpectationFailed):  # aiohttp raises it before any middleware runs
             resp.text = "The Expect header must be 100-continue.\n"
+        if self.input_ended.is_set() and not self._messages:
+            self.close()
         return await super().finish_response(request, resp, start_time)
 
     def handle_error(
@@ -70,6 +120,29 @@ class HttpProtocol(web.RequestHandler):
         response = error_response(_malformed(exc), {})
         response.force_close()
         return response
+
+
+class _EarlyStart:
+    """A transport that can send the first bytes of a response in advance, and then omits them from the response."""
+
+    def __init__(self, transport: asyncio.Transport) -> None:
+        self._transport = transport
+        self._sent = 0
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._transport, name)
+
+    def send_next_byte(self) -> None:
+        if self._sent < len(_RESPONSE_START):
+            self._transport.write(_RESPONSE_START[self._sent : self._sent + 1])
+            self._sent += 1
+
+    def write(self, data: bytes) -> None:
+        sent, self._sent = self._sent, 0
+        self._transport.write(data[sent:])
+
+    def writelines(self, chunks: Iterable[bytes]) -> None:
+        self.write(b"".join(chunks))
 
 
 def _malformed(problem: BaseException | None) -> ClickHouseError:

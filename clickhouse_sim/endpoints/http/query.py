@@ -59,7 +59,7 @@ class HttpQuery:
         self._tag = secrets.token_hex(8)
         self._cancellation = client.cancellation
         self._progress = Progress()
-        self._is_read_only = self._has_inserted = False
+        self.is_read_only = self._has_inserted = False
         self._headers = {
             "X-ClickHouse-Server-Display-Name": _printable(service.servers.local().name),
             "X-ClickHouse-Query-Id": self._id,
@@ -95,9 +95,11 @@ class HttpQuery:
                 if output.revision and result.rows and result.format.lower() == "native":
                     result = replace(result, chunks=_native_chunks(result.rows, output.revision, result.summary))
                 with closing(result.chunks):
-                    self._is_read_only, self._has_inserted = result.is_read_only, result.summary.written_rows > 0
+                    self.is_read_only, self._has_inserted = result.is_read_only, result.summary.written_rows > 0
                     if self._client.is_abandoned:
                         self.abandon()
+                    elif self._client.has_stopped_sending:
+                        self.note_end_of_input()
                     return self._respond(result, output, observer)
         except ConnectionDropped:
             raise
@@ -113,9 +115,15 @@ class HttpQuery:
     def abandon(self) -> None:
         """Report from any thread that the client has gone. A statement that changes data continues."""
         self._client.is_abandoned = True
-        if self._is_read_only:
+        if self.is_read_only:
             self._cancellation.cancel()
         elif self._has_inserted:
+            self._service.on_abandoned_insert()
+
+    def note_end_of_input(self) -> None:
+        """Report from any thread that the client has gone or half-closed its connection. The statement continues."""
+        self._client.has_stopped_sending = True
+        if self._has_inserted:
             self._service.on_abandoned_insert()
 
     def _request(self, observer: StatementObserver) -> Request:

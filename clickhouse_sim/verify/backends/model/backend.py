@@ -27,6 +27,7 @@ from clickhouse_sim.verify.plan.places import Places
 from replica.api import errors
 from replica.metadata.releases import CURRENT
 
+_KEEP_ALIVE_SECONDS = 86_400  # closing an idle connection would be a fault that no run has recorded
 _SETTLE_SECONDS = 60.0
 _STATEMENTS_PER_COLLECTION = 500
 _UNSUPPORTED = ("NOT_IMPLEMENTED", "UNKNOWN_STORAGE", "UNKNOWN_DATABASE_ENGINE", "ACCESS_DENIED")
@@ -59,6 +60,7 @@ class ModelBackend:
                 clusters=options.clusters,
                 macros=options.macros,
                 deployment=options.deployment,
+                keep_alive_timeout=_KEEP_ALIVE_SECONDS,
             )
         )
 

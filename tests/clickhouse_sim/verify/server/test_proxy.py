@@ -202,3 +202,14 @@ def test_a_read_ends_when_its_client_leaves(real):
         with Client("127.0.0.1", run.native_port) as native:
             assert next(native.execute_iter("SELECT * FROM system.numbers")) == (0,)
         assert inserted(run) == []
+
+
+def test_a_half_closed_request_gets_its_response(servers):
+    with started(servers.urls[:1]) as run:
+        for body, end in ((b"SELECT 42", b"42\n"), (INSERT + b"1,a\n", b"\r\n\r\n")):
+            with socket.create_connection(("127.0.0.1", run.proxy.port), 60) as connection:
+                connection.sendall(b"POST / HTTP/1.0\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body))
+                connection.shutdown(socket.SHUT_WR)
+                response = b"".join(iter(lambda: connection.recv(2**16), b""))
+            assert (response.split()[1], response.endswith(end)) == (b"200", True)
+        assert inserted(run) == [[1]]
