@@ -1,11 +1,13 @@
 """Data written by each release opens intact, and data of a later release is left alone."""
 
 import json
+import shutil
 import subprocess
 
 import pytest
 
 from clickhouse_sim.ingest.partition_log import open_log
+from clickhouse_sim.testing import ThrowawayCluster
 from tests.support.chsim import Chsim
 from tests.support.paths import DATA
 
@@ -82,6 +84,45 @@ def test_a_snapshot_with_a_ddl_queue_and_reports_of_verify(chsim, tmp_path):
     merged = chsim.run("merge-reports", str(tmp_path / "report-1.json"), str(tmp_path / "report-2.json"))
     assert merged.returncode == 1
     assert "1 duplicated, 3 exactly once" in merged.stdout
+
+
+@pytest.mark.parametrize("release", ["c567d96"])
+def test_a_replicated_database_with_a_replica_behind(chsim):
+    chsim.records("up")
+    queued_ddl = """
+        SYSTEM SYNC DATABASE REPLICA fleet; SYSTEM SYNC REPLICA fleet.port; SYSTEM SYNC REPLICA fleet.ship;
+        SELECT concat(any(name), ' ', (SELECT sum(tons) FROM fleet.ship)) AS x FROM fleet.port
+    """
+    assert values(chsim, "r2", queued_ddl) == ["x 35"]
+
+
+@pytest.mark.parametrize("release", ["c567d96"])
+def test_a_cloud_deployment_deduplicates_a_retry(chsim, tmp_path):
+    shutil.rmtree(tmp_path / "cluster")
+    (tmp_path / "cloud").rename(tmp_path / "cluster")
+    chsim.records("up")
+    retry = """
+        INSERT INTO t VALUES (4); SYSTEM SYNC REPLICA t;
+        SELECT concat(sum(id), ' ', toUInt8(getSetting('cloud_mode'))) AS x FROM t
+    """
+    assert values(chsim, "r2", retry) == ["4 1"]
+
+
+@pytest.mark.parametrize("release", ["c567d96"])
+def test_a_snapshot_with_a_replicated_database_and_reports_with_coverage(chsim, tmp_path):
+    checked = chsim.run("check", "--snapshot", str(tmp_path / "snapshot.jsonl.gz"), "--format", "jsonl")
+    assert "r2" in checked.stdout
+    merged = chsim.run("merge-reports", str(tmp_path / "report-1.json"), str(tmp_path / "report-2.json"))
+    assert merged.returncode == 1
+    assert "FAILED: 6 duplicated" in merged.stdout
+
+
+def test_the_ledger_of_a_killed_verification_is_cleaned_up(tmp_path):
+    with ThrowawayCluster(1) as server:
+        server.sql((DATA / "released" / "c567d96-ledger.sql").read_text())
+        cleaned = Chsim(tmp_path).run("verify-clean", "--against", server.url, "--database", "own")
+        assert cleaned.returncode == 0, cleaned.stderr
+        assert server.sql("SELECT name FROM system.databases WHERE name LIKE '%own'") == []
 
 
 def test_ledger(chsim, tmp_path):

@@ -30,6 +30,9 @@ RECORDS = {
     "9ab3d30-data.tar.gz": "48ffa6de6fe28157",
     "9ab3d30-modules.txt": "c4078dc7ac2d15d2",
     "9ab3d30-partition-log.sql": "fcfcb297397c9896",
+    "c567d96-api.txt": "49e1cff8109a46a8",
+    "c567d96-data.tar.gz": "0a893a51f1de2a63",
+    "c567d96-ledger.sql": "6e2d19dac2e761ae",
 }
 
 
