@@ -43,6 +43,7 @@ _FORMS = [
         (r"AccountKey=|SharedAccessSignature=", r"""[^\s;'"]+"""),
         (rf"(?<!\?)(?<!&)\b\w*{_NAME}=|--(?:\w+-)*{_NAME} +(?!-)", rf"{_QUOTED}|(?!\\'){_BARE}"),
         (rf"""{_NAME}['"]? *[:= ] *|\bIDENTIFIED(?: +WITH +\w+)? +BY +""", _QUOTED),
+        (rf"""--(?:\w+-)*{_NAME}['"], +(?!['"]--)""", _QUOTED),  # a command as a list
         (rf"(?m:^) *\w*{_NAME}: +|(?<!\S)(?:-u|--user) +['\"]?[a-z_][\w.-]*:", _BARE),  # YAML, and curl
         (r"""Authorization['"]?: *['"]?(?:Basic|Bearer) +|X-ClickHouse-Key['"]?: *['"]?""", _BARE),
     )
@@ -126,6 +127,16 @@ def learn(sql: str) -> None:
         _KNOWN.update(sought(values, without_passwords(sql)))
 
 
+def learn_command(words: Sequence[str]) -> None:
+    """Hide the credentials of a command line from now on, since the program can print them without their options."""
+    values = set()
+    for word, shown in zip(words, shlex.split(command := redacted_command(words)), strict=True):
+        before, hidden, after = shown.partition(HIDDEN)
+        if hidden and word.startswith(before) and word.endswith(after):
+            values.add(word.removeprefix(before).removesuffix(after))
+    _KNOWN.update(sought(values, command))
+
+
 def sought(values: Iterable[str], shown: str) -> set[str]:
     """Return the values that can be told from other words, such as those of the statement as it is shown."""
     return {value for value in values if len(value) >= _SHORTEST_LITERAL} - {"default", *re.findall(r"\w+", shown)}
@@ -137,7 +148,10 @@ def redacted(text: str, passwords: Iterable[str] = ()) -> str:
         is_credential = (name == _DIGEST_VARIABLE or _OPTION.fullmatch(name)) and value not in _TABLES
         # Hiding the word `password` would keep the forms from finding what follows it.
         if is_credential and len(value) >= _SHORTEST_VARIABLE and not re.fullmatch(_NAME, value, re.IGNORECASE):
-            text = text.replace(value, HIDDEN).replace(quote_plus(os.fsencode(value)), HIDDEN)
+            if value.isalpha():  # such as `clickhouse`, which is also part of paths
+                text = re.sub(_pattern(value), HIDDEN, text)
+            else:
+                text = text.replace(value, HIDDEN).replace(quote_plus(os.fsencode(value)), HIDDEN)
     text = without_passwords(text)
     for password in sorted(_KNOWN.union(passwords), key=len, reverse=True):
         text = re.sub(_pattern(password), HIDDEN, text)
@@ -193,7 +207,7 @@ def _tokens(text: str, start: int = 0) -> Iterator[re.Match[str]]:
 
 
 def _secrets(text: str) -> Iterator[_Secret]:
-    """Each search starts anew at its keyword, so that a stray quote before it does no harm."""
+    """Each search starts at its own keyword, so that a stray quote before it does no harm."""
     for assignment in _ASSIGNMENT.finditer(text):
         yield _Secret(*assignment.span(1))
     for clause in _CLAUSE.finditer(text):
@@ -286,7 +300,7 @@ def _pattern(password: str) -> str:
     if password in _TABLES:
         return rf"(?:(?<=(?<!\S)-p)|(?<=(?<!\S)-p )){pattern}\b"
     if password.isalpha() or password.isdigit():  # also after a color code or an escape
-        pattern = rf"(?:(?<![\w./-])|(?<=\dm)|(?<=\\[nrt])|(?<=%27)){pattern}(?![\w/-]|\.\w)"
+        pattern = rf"(?:(?<![\w./-])|(?<=\dm)|(?<=\\[nrt])|(?<=%27)){pattern}(?![\w/-]|\.\w|://)"
     # An error quotes only so many characters of a statement.
     cuts = (re.escape(password[:end]) for end in range(min(len(password) - 1, 200), _SHORTEST_CUT - 1, -1))
     return "|".join([pattern, *(rf"(?<='){cut}(?![\w'])" for cut in cuts)])

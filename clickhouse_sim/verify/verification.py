@@ -10,7 +10,7 @@ from functools import partial
 from hashlib import sha256
 
 from clickhouse_sim import __version__
-from clickhouse_sim.access.redaction import learn, redacted_command, without_passwords
+from clickhouse_sim.access.redaction import learn, learn_command, redacted_command, without_passwords
 from clickhouse_sim.faults.catalog import FAULTS
 from clickhouse_sim.verify.backends import Backend
 from clickhouse_sim.verify.backends.clock.partitions import clock_partitions
@@ -80,6 +80,7 @@ def runs(
         raise BadOptions("--schedule is a single run, which cannot be divided: omit --split")
     for sql in (schema, options.setup, options.until, *options.assertions):
         learn(sql)
+    learn_command(options.command)
     backend_type: Callable[[Options, str], Backend] = ServerBackend if options.against else ModelBackend
     limit = TimeLimit(options)
     new_backend = partial(backend_type, options, schema)

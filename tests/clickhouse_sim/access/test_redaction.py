@@ -44,6 +44,7 @@ def own_passwords(monkeypatch):
         "CLICKHOUSE_PASSWORD={} python load.py",
         "client --password {} --query x",
         "client --db-password={} --query x",
+        "Command '['client', '--password', '{}']' returned non-zero exit status 1.",
         "get_client(host='h', password='{}')",
         '{{"password": "{}", "user": "ann"}}',
         "CREATE USER ann IDENTIFIED WITH sha256_password BY '{}'",
@@ -77,6 +78,20 @@ def test_other_text_is_unchanged(text):
 def test_a_placeholder_in_the_environment_does_not_expose_another_password(monkeypatch):
     monkeypatch.setenv("POSTGRES_PASSWORD", "password")
     assert redacted("GET /?password=hunter2") == "GET /?password=[HIDDEN]"
+
+
+def test_a_password_in_the_environment_that_is_a_word_stays_within_paths(monkeypatch):
+    monkeypatch.setenv("CLICKHOUSE_PASSWORD", "clickhouse")
+    words = ["python", "clickhouse/load.py", "jdbc:clickhouse://h", "-p", "clickhouse"]
+    assert redacted_command(words) == "python clickhouse/load.py jdbc:clickhouse://h -p '[HIDDEN]'"
+
+
+@pytest.mark.parametrize(
+    "option", ["--password {}", "--secret-key={}", "--user ann:{}", "--url http://ann:{}@h/db", "DB_PASSWORD={}"]
+)
+def test_a_password_of_the_command_is_hidden_in_its_output(option):
+    redaction.learn_command(["load", "--table", "events", *option.format("Zebra51").split()])
+    assert redacted("connecting to events as ann/Zebra51") == "connecting to events as ann/[HIDDEN]"
 
 
 def test_a_command_keeps_its_other_words():

@@ -43,6 +43,14 @@ def test_no_report_has_the_passwords_of_statements(verify, request, tmp_path, ba
             assert "hunter" not in text
 
 
+def test_the_output_does_not_repeat_a_password_of_the_command(verify):
+    result = verify(
+        "--replicas 1", ["sh", "-c", 'echo "logging in with $2"; exit 1', "load", "--password", "Zebra51"]
+    )
+    assert "logging in with [HIDDEN]" in result.output
+    assert "Zebra51" not in result.output
+
+
 def test_the_repeat_command_works_if_a_table_has_the_name_of_the_password(verify, current, monkeypatch):
     monkeypatch.setenv("CLICKHOUSE_PASSWORD", "test")
     program = CLIENTS["http"] + "put('test', 1)"
