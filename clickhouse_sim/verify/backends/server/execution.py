@@ -36,8 +36,8 @@ _VALUES_BYTES = 2**18  # as on the model, with the default max_query_size
 _WATCH_SECONDS = 0.1
 _BLOCKED_SECONDS = 10.0  # a statement that runs so long may be waiting for a stopped queue
 _STAY_INSIDE = (
-    "The proxy passes on only what it can undo, so that other data on the server stays safe. Change or omit the "
-    "statement, or verify without --against."
+    "The proxy passes on only what it can undo, so that other data on the server stays safe. If the cause names no "
+    "other step, change or omit the statement, or verify without --against."
 )
 
 

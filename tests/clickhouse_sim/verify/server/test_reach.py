@@ -110,6 +110,16 @@ def test_a_replica_is_owned_before_verify_has_seen_its_table(current, monkeypatc
             run.proxy.query(create)
 
 
+def test_a_view_can_join_a_copy_of_a_foreign_table(servers):
+    servers.sql("CREATE DATABASE prod")
+    servers.sql(f"CREATE TABLE prod.t {FILLED}")
+    view = "CREATE MATERIALIZED VIEW v ENGINE = Log AS SELECT id FROM own.events ANY LEFT JOIN {} USING id"
+    with started(servers.urls[:1], PLAIN, "own") as run:
+        assert_refused(run, [view.format("prod.t")], r"reads prod\.t.*copy that table")
+        run.proxy.query("CREATE TABLE copied ENGINE = Log AS SELECT * FROM prod.t")
+        run.proxy.query(view.format("own.copied"))
+
+
 def test_a_detached_table_is_not_overwritten(servers):
     servers.sql("CREATE DATABASE prod")
     servers.sql(f"CREATE TABLE prod.t {FILLED}")

@@ -197,7 +197,10 @@ class Guard:
 
     def _check_scope(self, database: str, name: str) -> None:
         if self._database not in ("", database):
-            raise Refusal(f"{name} is outside the database {self._database}, which CLICKHOUSE_DATABASE names")
+            raise Refusal(
+                f"{name} is outside the database {self._database}. The schema and the program must use that of "
+                "--database, which CLICKHOUSE_DATABASE names"
+            )
         if database in CATALOGS or database.startswith(PREFIX):
             raise Refusal(f"the program did not create {name}")
 
@@ -240,12 +243,23 @@ class Guard:
                 self.replication.members(next(iter(arguments), None) or "", ledger)
         for database in {current, name.database}:  # releases differ in which one an unqualified name means
             self._check_tables(destinations(tree, database), self._ledgers)
-            if tree.get("is_materialized_view"):  # it would take part in the inserts into its source
-                self._check_tables(tables_in(tree["select"], database), [ledger])
+            if tree.get("is_materialized_view"):
+                self._check_view_sources(tables_in(tree["select"], database), ledger)
         for pair in walk(tree.get("dictionary", {})):
             is_query = pair.get("first", "").endswith("query")
             if is_query and describe(string_of(pair["second"]) or "?", statement.context).kind is not Kind.READ:
                 raise Refusal("the query of its source is not a SELECT")
+
+    def _check_view_sources(self, names: Sequence[TableName], ledger: Ledger) -> None:
+        """A view takes part in the inserts into its source. Releases differ in which of its tables that can be."""
+        for name in names:
+            is_outside = self._database not in ("", name.database)
+            if is_outside or (not self._find(name, ledger) and _exists(name, ledger)):
+                raise Refusal(
+                    f"the materialized view reads {name}, which this verification did not create. Let the schema "
+                    "copy that table with CREATE TABLE … AS SELECT, and read the copy"
+                )
+        self._check_tables(names, [ledger])
 
     def _check_external(self, what: str, name: str) -> None:
         if name in ("null", "numbers", "zeros", "values", "generateRandom", "merge", "view"):
@@ -318,7 +332,7 @@ def _is_detached(name: TableName, ledger: Ledger) -> bool:
 def _reaches_foreign(source: TableName, reached: TableName, ledger: Ledger) -> Refusal:
     return Refusal(
         f"{source} passes its rows to {reached} on {ledger.server.name}, which this verification did not create. "
-        f"Detach {reached} there, or use another --database"
+        f"Use another database name in --database and in your SQL, or detach {reached} there"
     )
 
 

@@ -58,7 +58,10 @@ class Replication:
                     members.append(ledger)
                     break
             else:
-                raise Refusal(f"the cluster {cluster} has the server {host}:{port}, which no --against names")
+                raise Refusal(
+                    f"the cluster {cluster} has the server {host}:{port}, which no --against names. Add --against "
+                    "with its HTTP URL"
+                )
         return members
 
     def claim_path(self, engine: Node, table: TableName, ledger: Ledger) -> None:
