@@ -72,15 +72,16 @@ class Process:
 
 
 def free_ports(count: int) -> list[int]:
-    """Ports on loopback that nobody listens on now, all different."""
-    listeners = [socket.socket() for _ in range(count)]
-    try:
-        for listener in listeners:
-            listener.bind((LOOPBACK, 0))
-        return [int(listener.getsockname()[1]) for listener in listeners]
-    finally:
-        for listener in listeners:
-            listener.close()
+    """Return different ports on loopback for servers that start later and set SO_REUSEADDR.
+
+    Each is left in TIME_WAIT, so that the system gives it to no other socket for a minute.
+    """
+    ports = []
+    for _ in range(count):
+        with socket.create_server((LOOPBACK, 0)) as listener, socket.create_connection(listener.getsockname()):
+            listener.accept()[0].close()
+            ports.append(int(listener.getsockname()[1]))
+    return ports
 
 
 def wait_until(holds: Callable[[], bool], what: str, seconds: float) -> None:

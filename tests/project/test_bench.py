@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 import sys
 from pathlib import Path
 
@@ -63,6 +64,13 @@ def test_a_stopped_process_is_gone(tmp_path: Path) -> None:
 
 def test_free_ports_differ() -> None:
     assert len(set(free_ports(20))) == 20
+
+
+def test_a_free_port_is_reserved_for_a_server() -> None:
+    address = ("127.0.0.1", *free_ports(1))
+    with socket.socket() as other, pytest.raises(OSError, match="in use"):
+        other.bind(address)
+    socket.create_server(address).close()
 
 
 def test_what_is_not_installed_is_said_with_the_way_to_install_it(
