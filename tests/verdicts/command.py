@@ -21,6 +21,7 @@ from tests.verdicts.reference import Judgement, Truth, judge
 @click.command()
 @click.argument("names", nargs=-1)
 @click.option("--loaders", "count", type=click.IntRange(1), default=300, show_default=True, help="How many.")
+@click.option("--skip", type=click.IntRange(0), default=0, help="Begin after this many generated loaders.")
 @click.option("--seed", type=int, default=0, show_default=True, help="Chooses the loaders.")
 @click.option("--jobs", type=click.IntRange(1), default=2, show_default=True, help="Verifications at once.")
 @click.option(
@@ -28,7 +29,7 @@ from tests.verdicts.reference import Judgement, Truth, judge
     type=click.Path(dir_okay=False, path_type=Path),
     help="Append each result to this file as JSON, and do not verify the loaders that it has.",
 )
-def main(names: tuple[str, ...], count: int, seed: int, jobs: int, results: Path | None) -> None:
+def main(names: tuple[str, ...], count: int, skip: int, seed: int, jobs: int, results: Path | None) -> None:
     """Count the false passes, false alarms and gaps of chsim verify on generated loaders.
 
     NAMES, as printed, select loaders in place of the generated ones. The exit code is 1 if a verdict is false or
@@ -39,7 +40,7 @@ def main(names: tuple[str, ...], count: int, seed: int, jobs: int, results: Path
     except ValueError as problem:
         raise click.UsageError(str(problem)) from None
     stored = _read(results) if results else {}
-    chosen = [(case, judge(case)) for case in named] or islice(generate(seed), count)
+    chosen = [(case, judge(case)) for case in named] or islice(generate(seed), skip, skip + count)
 
     measured: list[tuple[Case, Judgement, Result]] = []
     pending, missing = {}, 0

@@ -101,6 +101,14 @@ def test_a_crash_of_verify_is_not_an_alarm(replace_verify):
     assert "    1 without a verdict\n" in printed.output
 
 
+@pytest.mark.slow
+def test_a_range_of_the_loaders_can_run_alone(replace_verify):
+    replace_verify("""print('{"runs": []}'); raise SystemExit(3)""")
+    printed = CliRunner().invoke(command.main, ["--skip", "1", "--loaders", "2", "--jobs", "1"])
+    expected = [case.name for case, _ in islice(generate(0), 1, 3)]
+    assert sorted(re.findall(r"^gap.*: (\S+) \(0 runs", printed.output, re.MULTILINE)) == sorted(expected)
+
+
 @pytest.mark.parametrize("arguments", [["flow=none"], ["flow=direct,copy=unordered"], ["--results", "missing/file"]])
 def test_bad_input_is_a_usage_error(arguments):
     assert CliRunner().invoke(command.main, arguments).exit_code == 2
