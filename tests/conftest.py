@@ -17,6 +17,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 
+from benchmarks.processes import free_ports
 from clickhouse_sim.terminal.garbage import collect_less_often
 from replica.hashing.siphash import compile_kernel
 
@@ -26,9 +27,10 @@ pytest_plugins = [
     "tests.support.cluster_fixtures",
     "tests.support.coordinators",
     "tests.support.lag",
-    "tests.support.sampling",
     "tests.support.teardown_timeout",
     "tests.support.served_cluster",
+    "tests.tiers.selection",
+    "tests.tiers.durations",
 ]
 
 # No deadlines: the time that an example takes depends on the machine's load.
@@ -102,12 +104,6 @@ def _short_collections() -> Iterator[None]:
         yield
 
 
-def _free_port() -> int:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return int(probe.getsockname()[1])
-
-
 def _serves(port: int) -> bool:
     try:
         with socket.create_connection(("127.0.0.1", port), timeout=1) as connection:
@@ -128,7 +124,7 @@ def java_class_path() -> str:
 def real_zookeeper(tmp_path_factory: pytest.TempPathFactory, java_class_path: str) -> Iterator[str]:
     """The address of an Apache ZooKeeper 3.8 with a tick of 200 ms, started for this test run."""
     folder = tmp_path_factory.mktemp("zookeeper")
-    port = _free_port()
+    [port] = free_ports(1)
     config = folder / "zoo.cfg"
     config.write_text(_ZOOKEEPER_CONFIG.format(folder=folder / "data", port=port))
     main = "org.apache.zookeeper.server.quorum.QuorumPeerMain"

@@ -18,6 +18,8 @@ from clickhouse_sim.cluster.runtime import Condition
 from clickhouse_sim.cluster.settings import COORDINATOR, Backend, Settings
 from tests.support.paths import ROOT
 
+pytestmark = pytest.mark.slow
+
 _ROOT = str(ROOT)
 _IDLE_MEMBER = """
 import sys, pathlib, signal

@@ -21,6 +21,8 @@ import pytest
 from replica.api.errors import Aborted, KeeperException, NetworkError, TableIsReadOnly, TypeMismatch
 from tests.support.paths import ROOT
 
+pytestmark = pytest.mark.slow
+
 CREATE = (
     "CREATE TABLE t (id UInt64, name Nullable(String), day Date) "
     "ENGINE = ReplicatedMergeTree('/clickhouse/tables/{shard}/t', '{replica}') PARTITION BY toYYYYMM(day) ORDER BY id"
@@ -229,7 +231,6 @@ def test_a_block_that_the_server_refuses_is_not_unknown(cluster: Any, three_rows
     assert "may or may not have been stored" not in result.stderr
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("command", ["insert", "sql"])
 def test_ctrl_c_says_what_is_known_and_that_a_retry_is_safe(cluster: Any, three_rows: Path, command: str) -> None:
     hanging = threading.Event()
@@ -338,7 +339,6 @@ def test_rows_come_from_stdin_too_and_make_the_same_blocks(cluster: Any, three_r
     assert "stdin into t: The table has none of the columns 'idd'" in bad.stderr
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("setting", [{}, {"NO_COLOR": "1"}])
 def test_progress_is_shown_on_a_terminal_and_data_stay_clean(
     cluster: Any, three_rows: Path, setting: dict[str, str]

@@ -22,7 +22,7 @@ from replica.api.commands import ColumnDefinition
 from replica.api.errors import ClickHouseError
 from replica.schema import TableSchema
 
-pytestmark = pytest.mark.filterwarnings("ignore:Kept rows", "ignore:The file is not UTF-8")
+pytestmark = [pytest.mark.slow, pytest.mark.filterwarnings("ignore:Kept rows", "ignore:The file is not UTF-8")]
 
 
 def schema(*columns: str) -> TableSchema:

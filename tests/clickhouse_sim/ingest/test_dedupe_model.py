@@ -19,6 +19,8 @@ from clickhouse_sim.ingest.gateway import (
     DedupeIdentityLedgerStats,
 )
 
+pytestmark = pytest.mark.slow
+
 IDENTITIES = st.sampled_from(["a", "b", "c", "n::1", "n::2"])
 EVENTS: dict[str, dict[str, object]] = {
     "n::1": {"nodeId": "n", "sequence": 1},

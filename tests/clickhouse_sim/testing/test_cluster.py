@@ -12,6 +12,8 @@ from replica.api.errors import BadArguments, TimeoutExceeded
 from replica.api.fault_points import ConnectionDropped
 from tests.support.paths import ROOT
 
+pytestmark = pytest.mark.slow
+
 SCHEMA = """
 CREATE TABLE t (a UInt8) ENGINE = ReplicatedMergeTree PARTITION BY a ORDER BY a;
 CREATE MATERIALIZED VIEW v ENGINE = ReplicatedMergeTree ORDER BY a AS SELECT a FROM t
@@ -44,7 +46,6 @@ def counts(cluster):
 
 
 @pytest.mark.sample(5)
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("fault", "response", "stored", "after_retry"),
     [

@@ -13,6 +13,8 @@ from coordinator.clients.local_service import LocalService
 from replica.api.errors import ClickHouseError
 from replica.sql_engine.connection import ChildConnection
 
+pytestmark = pytest.mark.slow
+
 TABLE = "(id UInt64, at DateTime, user String) ENGINE = ReplicatedMergeTree PARTITION BY {} ORDER BY cityHash64(user)"
 NUMBERS = itertools.count()
 

@@ -7,6 +7,8 @@ from replica.api.errors import Unfinished
 from replica.protocol.log_entry import INSERT_TYPES, EntryType
 from tests.support.lag import slow_down
 
+pytestmark = pytest.mark.slow
+
 TABLE = "CREATE TABLE t (n UInt8) ENGINE = ReplicatedMergeTree ORDER BY n"
 ADD_COLUMN = "ALTER TABLE t ADD COLUMN m UInt8 DEFAULT 7 SETTINGS alter_sync = 0"
 

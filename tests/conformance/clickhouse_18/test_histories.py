@@ -30,6 +30,8 @@ from tests.conformance.clickhouse_18.version_differences import (
     reason_instead_of_failing,
 )
 
+pytestmark = pytest.mark.slow
+
 
 @dataclass(frozen=True)
 class ReplicaState:

@@ -21,7 +21,7 @@ from coordinator.clients import kazoo_client
 from coordinator.clients.kazoo_client import KazooCoordinator, KazooSession
 from coordinator.service.server import CoordinatorServer
 
-pytestmark = pytest.mark.real_time
+pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 
 
 @pytest.fixture
@@ -210,7 +210,6 @@ async def test_messages_that_exceed_the_socket_buffers_keep_their_order(server: 
     await session.close()
 
 
-@pytest.mark.slow
 async def test_a_blocked_event_loop_keeps_its_session(server: CoordinatorServer) -> None:
     async def client() -> None:
         session = await KazooCoordinator(server.address, session_timeout_seconds=3).connect()
@@ -222,7 +221,6 @@ async def test_a_blocked_event_loop_keeps_its_session(server: CoordinatorServer)
     await asyncio.to_thread(asyncio.run, client())
 
 
-@pytest.mark.slow
 async def test_a_server_that_stops_responding_ends_the_session(server: CoordinatorServer) -> None:
     loop, resume = asyncio.get_running_loop(), threading.Event()
 

@@ -5,6 +5,8 @@ import pytest
 from replica.api.errors import ClickHouseError
 from replica.protocol.log_entry import LogEntry
 
+pytestmark = pytest.mark.slow
+
 ENGINE = "ENGINE = ReplicatedMergeTree('/t', '{replica}') ORDER BY k"
 READ = "SYSTEM SYNC REPLICA t; SELECT * FROM t ORDER BY k"
 DEFINITION = "SELECT create_table_query FROM system.tables WHERE name = 't'"

@@ -20,6 +20,8 @@ from replica.protocol.part_name import PartName
 from tests.support.cluster import FOLDER, ROOT, SESSION_SECONDS, Cluster, keys_of, play
 from tests.support.idle import fetch_of, idle_replica
 
+pytestmark = pytest.mark.slow
+
 SHORT_LOG = {
     "min_replicated_logs_to_keep": "5",
     "max_replicated_logs_to_keep": "10",

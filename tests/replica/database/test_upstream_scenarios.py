@@ -14,6 +14,8 @@ from replica.api.errors import ClickHouseError, MemoryLimitExceeded, TimeoutExce
 from tests.support.cluster import let_run
 from tests.support.farm_database import NO_WAIT, Farm, differs, hives
 
+pytestmark = pytest.mark.slow
+
 both_engines = pytest.mark.parametrize("engine", ["MergeTree", "ReplicatedMergeTree"])
 ROWS = "SELECT * FROM hives ORDER BY ALL"
 DETACHED = "SELECT name FROM system.detached_parts"
@@ -194,7 +196,6 @@ async def test_a_shard_is_added_and_a_replica_is_replaced(cluster):
     assert await farm.agreed("SELECT * FROM all_hives ORDER BY hive") == ["1 14", "3 34"]
 
 
-@pytest.mark.slow
 async def test_a_lost_replica_keeps_renames_or_sets_aside_its_tables(cluster):
     """recover_staled_replica"""
     farm = await Farm.start(cluster, settings="logs_to_keep = 4")

@@ -37,6 +37,8 @@ from replica.dedup.tokens import SourceToken
 from replica.hashing.siphash import siphash128
 from tests.support.cluster import Cluster, Replica, definition, eventually, rows
 
+pytestmark = pytest.mark.slow
+
 STORED, DUPLICATE, NOT_STORED = InsertStatus.STORED, InsertStatus.DUPLICATE, InsertStatus.NOT_STORED
 
 

@@ -36,6 +36,8 @@ from replica.expression.syntax import parse, to_text
 from replica.schema import Column, DataType, TableSchema, conform, parse_type
 from tests.support.paths import DATA
 
+pytestmark = pytest.mark.slow
+
 RULES = json.loads((DATA / "clickhouse-26.9" / "function_types.json").read_text(encoding="utf-8"))
 TYPES: list[str] = RULES["types"]
 ALL = TableSchema(tuple(Column(text, parse_type(text)) for text in TYPES))
@@ -152,7 +154,6 @@ def without_added_parentheses(node: Node, inside_operator: bool = False) -> Node
     return node
 
 
-@pytest.mark.slow
 @given(st.recursive(names | literals, deeper, max_leaves=8))
 def test_the_stored_text_means_the_same(node: Node) -> None:
     text = to_text(node)

@@ -46,7 +46,7 @@ from replica.service.flight_endpoint import Endpoint
 from replica.transfer import flight_host
 from tests.support.paths import ROOT
 
-pytestmark = pytest.mark.real_time
+pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 
 T = TypeVar("T")
 

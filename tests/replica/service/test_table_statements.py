@@ -7,6 +7,8 @@ import pytest
 from replica.api.errors import ClickHouseError
 from tests.support.cluster import let_run
 
+pytestmark = pytest.mark.slow
+
 REPLICATED = "ReplicatedMergeTree('/tables/NAME', '{replica}') PARTITION BY n % 2 ORDER BY n"
 LOCAL = "MergeTree PARTITION BY n % 2 ORDER BY n"
 

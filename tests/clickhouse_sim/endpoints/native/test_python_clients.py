@@ -12,7 +12,7 @@ from clickhouse_driver.errors import ServerException
 
 from tests.support.http_cluster import FAILS_LATE, HttpReplica
 
-pytestmark = pytest.mark.real_time
+pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 
 VALUES = {
     "Int128": -(2**100),
@@ -34,7 +34,6 @@ COLUMNS = "k UInt64, " + ", ".join(f"c{at} {type_text}" for at, type_text in enu
 ROWS = [(key, *VALUES.values()) for key in range(5)]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "options",
     [{}, {"compression": "lz4"}, {"compression": "zstd"}]
