@@ -274,7 +274,8 @@ def test_durations_must_be_positive_and_finite(clock: Clock, option: str, wrong:
         ({"identity_ledger": object()}, "claim"),
     ],
 )
-def test_options_that_do_not_fit_are_refused(options: dict[str, Any], about: str) -> None:
+def test_options_that_do_not_fit_are_refused(options: dict[str, Any], about: str, tmp_path, monkeypatch) -> None:
+    monkeypatch.chdir(tmp_path)  # a gateway that accepts the path creates a file
     with pytest.raises(DedupeConfigError, match=about):
         DedupeGateway(**options)
 
