@@ -138,7 +138,7 @@ def learn_command(words: Sequence[str]) -> None:
 
 
 def sought(values: Iterable[str], shown: str) -> set[str]:
-    """Return the values that can be told from other words, such as those of the statement as it is shown."""
+    """Return the values that differ from ordinary words, such as those of the statement as it is shown."""
     return {value for value in values if len(value) >= _SHORTEST_LITERAL} - {"default", *re.findall(r"\w+", shown)}
 
 
