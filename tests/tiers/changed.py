@@ -25,6 +25,7 @@ ALSO_TESTED_BY = {
     "clickhouse_sim/inspector": ["e2e/test_inspector.py", "e2e/test_inspected_database.py", "e2e/pages"],
     "clickhouse_sim/simulation": ["mutants"],
     "clickhouse_sim/sql": ["conformance/chdb", "e2e"],
+    "clickhouse_sim/testing": ["clickhouse_sim/verify"],
     "clickhouse_sim/timeline": ["e2e/pages", "clickhouse_sim/simulation/reports"],
     "clickhouse_sim/verify": ["verdicts"],
     "compose": ["clickhouse_sim/cluster", "e2e"],
