@@ -96,7 +96,7 @@ def runs(
         if options.split:
             report.split = Split(*options.split, _digest(options, schema), bool(options.restart))
         verification = _Verification(options, report, backend, new_backend, limit, progress, watcher or Watcher())
-        if baseline := verification.run_without_faults(schema):
+        if baseline := verification.run_without_faults():
             yield from verification.run_faults(baseline)
     yield report
 
@@ -130,7 +130,7 @@ class _Verification:
     watcher: Watcher
     fixed: list[Run] = field(default_factory=list)  # the entries that no task makes, each of which is one cell
 
-    def run_without_faults(self, schema: str) -> Baseline | None:
+    def run_without_faults(self) -> Baseline | None:
         """Return None if there are no expected rows to rely on."""
         options, report = self.options, self.report
         self.progress("no fault", 0, 0)
@@ -147,7 +147,7 @@ class _Verification:
             if self._add_clean(first, judge_rows(first, is_limited=False)):
                 self._add_clean(second, judgement)
             return None
-        baseline = Baseline(options, schema, first, second)
+        baseline = Baseline(options, first, second)
         clean, again, clock = baseline.clean, baseline.again, Clock(started, time.time())
         self._describe(clean)
         hashes_defaults = bool(options.against) or options.clickhouse_version != "current"

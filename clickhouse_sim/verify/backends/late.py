@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import math
-import re
 from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
@@ -14,9 +13,6 @@ from clickhouse_sim.sql.request import Client
 from clickhouse_sim.verify.history.schedule import Conditions, Injection
 from clickhouse_sim.verify.history.statements import Statement
 from clickhouse_sim.verify.options import Options
-
-LOOKS_FOR_QUERIES = re.compile(r"\bprocess(es|list)\b", re.IGNORECASE)
-_FLUSHES_QUEUE = re.compile(r"SYSTEM\s+FLUSH\s+ASYNC\s+INSERT\s+QUEUE(\s+ON\s+CLUSTER\s+\S+)?", re.IGNORECASE)
 
 
 @dataclass(slots=True)
@@ -76,19 +72,19 @@ class LateRequests:
     async def complete_running(self, statement: Statement) -> None:
         """Execute the running requests on the servers that a statement reaches."""
         for sent, held in self._abandoned().items():
-            is_reached = sent.replica == statement.replica or "cluster" in statement.sql.lower()
+            is_reached = sent.replica == statement.replica or statement.facts.is_on_cluster
             held.is_released |= is_reached and not held.is_queued
         await self.execute_released()
 
     async def starting(self, statement: Statement) -> None:
         """Execute the queued inserts that SYSTEM FLUSH ASYNC INSERT QUEUE covers."""
-        if not (flush := _FLUSHES_QUEUE.match(statement.sql)):
+        facts = statement.facts
+        if "FLUSH_ASYNC_INSERT_QUEUE" not in facts.actions:
             return
-        names = re.sub(r'[`";]', "", statement.sql[flush.end() :]).replace(",", " ").split()
-        suffixes = tuple(f".{name}" for name in names) or ("",)
+        named = set(map(".".join, facts.tables))
         for sent, held in self._held.items():
-            if held.is_queued and (sent.replica == statement.replica or flush[1]):
-                held.is_released |= any(f".{attempt.table}".endswith(suffixes) for attempt in sent.attempts)
+            if held.is_queued and (sent.replica == statement.replica or facts.is_on_cluster):
+                held.is_released |= not named or any(attempt.table in named for attempt in sent.attempts)
         await self.execute_released()
 
     async def survives(self, kill: Statement, server: str, query_id: str) -> bool:
@@ -96,7 +92,7 @@ class LateRequests:
         for statement in self.on_server(server):
             if statement.query_id != query_id:
                 continue
-            if kill.kills_without_waiting:
+            if kill.facts.kills_without_waiting:
                 return True
             if self._conditions.kills_requests:
                 self._held[statement].is_released = True
@@ -114,9 +110,9 @@ class LateRequests:
             self._forget(statement)
             return
         for held in self._abandoned().values():
-            first, is_look = held.statement, LOOKS_FOR_QUERIES.search(statement.sql)
+            first, is_look = held.statement, statement.facts.lists_queries
             first.is_noticed |= any(
-                (is_look, statement.refusal, statement.kills_without_waiting, statement.read_logs)
+                (is_look, statement.refusal, statement.facts.kills_without_waiting, statement.read_logs)
             )
             is_probe = first.has_rows and not (statement.has_rows or statement.error)
             if statement.shape == first.shape and not (statement.refusal or is_probe):

@@ -51,6 +51,6 @@ def refilled_temporary_table(seen: Observation, clean: Observation) -> Cause | N
             if fills[change.replica, change.sql] > usual[change.sql] > 0:
                 why = f"The program filled a temporary table again in {change.label}."
                 return Cause("surviving-session", f"{why} In the same session, it keeps its earlier rows.", _RECREATE)
-        elif not (change.is_read or "IF NOT EXISTS" in change.text.upper()):
+        elif not (change.is_read or change.facts.if_not_exists):
             fills.clear()
     return None

@@ -361,7 +361,7 @@ def abandoned_statement(seen: Observation, hit: Hit) -> Cause | None:
     if hit.attempt:
         return None
     why = f"The program got {statement.error} for {hit.place} and continued without its result."
-    if statement.text.split(maxsplit=1)[0].upper() in ("EXCHANGE", "RENAME"):
+    if statement.is_swap:
         return Cause(
             "ignored-error", why, f"Do not retry a swap by itself: it may have been executed. {start_over(seen)}"
         )

@@ -15,6 +15,7 @@ from clickhouse_sim.access.redaction import learn, redacted
 from clickhouse_sim.faults.catalog import Kind
 from clickhouse_sim.sql.script import tokens
 from clickhouse_sim.verify.history.attempts import Attempt
+from clickhouse_sim.verify.history.facts import Facts
 from clickhouse_sim.verify.history.schedule import FileChange, Injection, Place
 from clickhouse_sim.verify.history.scope import Scope
 from clickhouse_sim.verify.report import Difference, StatementSummary, Step
@@ -28,7 +29,6 @@ from replica.api.commands import (
     InsertStatus,
     KillMutation,
     Mutate,
-    RenameTable,
     RowSource,
 )
 from replica.api.errors import ClickHouseError
@@ -94,13 +94,14 @@ class Statement:
     started: float = field(default_factory=time.monotonic)
     ended: float | None = None
     kind: Kind = Kind.NONE  # until it is parsed
+    facts: Facts = field(default_factory=Facts)
     usual_number: int = 0  # its number in the run without faults, if it is recognized
     write_numbers: dict[str, int] = field(default_factory=dict)  # on the model, one for each table that it changes
     overtakers: list[str] = field(default_factory=list)  # the other shapes that ended while it was late
     is_noticed: bool = False  # the program may have learned that it was still running after its error
     is_dropped: bool = False  # it was held, and has not been executed
-    query_id: str = ""  # only the model records this and the next
-    read_logs: tuple[str, ...] = ()  # system tables such as query_log
+    query_id: str = ""
+    read_logs: tuple[str, ...] = ()  # system tables such as query_log; only the model records them
     is_http: bool = False
     sends_status_early: bool = False  # it asked for progress in HTTP headers
     has_result: bool = False
@@ -126,8 +127,6 @@ class Statement:
     is_interrupted: bool = False  # a fault ended it before the replicas had executed its change
     copied_rows: Difference | None = None  # on real servers, each replica has stored the rows of its SELECT
     mutated_parts: int = 0  # how many parts its mutation covers, in a run with `mutated_part`
-    kills: bool = False  # it is KILL QUERY
-    kills_without_waiting: bool = False
     changes_session: bool = False  # SET, USE or a write to a temporary table
     inspects: set[str] = field(default_factory=set)  # the system tables about replication that it read
     commands: list[Command] = field(default_factory=list)
@@ -161,7 +160,7 @@ class Statement:
 
     @property
     def is_swap(self) -> bool:
-        return any(isinstance(command, RenameTable) for command in self.commands)
+        return "Rename" in self.facts.actions  # also EXCHANGE
 
     @property
     def without_literals(self) -> str:
@@ -248,7 +247,7 @@ class History:
         self.has_remote_change = False  # a replica that lags was chosen to execute a change with ON CLUSTER
         self.no_failover = ""  # why the load balancer stayed on its replica after a fault
         self.started = 0.0  # the time.monotonic() of the program's first start
-        self.definitions: list[str] = []  # of the tables and functions after --setup, in a run without faults
+        self.definitions: list[Facts] = []  # of the tables and functions at the start of a run without faults
         self.has_skipped_wait = False  # a fault without effect did not wait for the next second
         self.has_left_early = False  # the program gave up on a request while its fault waited for the next second
         self.unseen: Hit | None = None  # a fault whose client had already timed out
@@ -333,7 +332,7 @@ class History:
     def reordered(self) -> Statement | None:
         """Return the first read with reversed ties, preferably one without any ORDER BY."""
         reads = (statement for statement in self.statements if statement.is_reordered)
-        return min(reads, key=lambda read: "ORDER BY" in read.without_literals.upper(), default=None)
+        return min(reads, key=lambda read: read.facts.has_order_by, default=None)
 
     def refused_rewrite(self) -> Statement | None:
         """Return the first rewritten query that failed by itself. With throwIf, the program asks for that."""
@@ -386,13 +385,10 @@ class History:
     def only_created(self) -> set[str]:
         """Return the tables and views that no statement needs by name, such as a materialized view and its target."""
         names = {command.table for command in self.commands() if isinstance(command, Definition)}
-        for each in self.statements:
-            if (
-                each.attempts
-                or each.reads
-                or not all(isinstance(one, Definition | DropTable) for one in each.commands)
-            ):
-                names -= {token[0].strip('`"') for token in tokens(each.sql)}
+        for statement in self.statements:
+            only_defines = all(isinstance(command, Definition | DropTable) for command in statement.commands)
+            if statement.attempts or statement.reads or not only_defines:
+                names -= statement.facts.table_names
         return names
 
     def statement_of(self, attempt: Attempt) -> Statement:

@@ -164,11 +164,9 @@ def _verdict_of_changed_values(seen: Observation, clean: Observation) -> Verdict
 def _applied(seen: Observation, ignored: set[str]) -> Counter[str]:
     stored = (stored for attempt in seen.attempts for stored in attempt.stored())
     applied = Counter(rows=total_rows(part for table, part in stored if seen.tables.shown(table) not in ignored))
-    for command in seen.history.commands():
-        if isinstance(command, Mutate) and command.commands.lstrip("( ").startswith("UPDATE"):
-            applied["others" if "_row_exists" in command.commands else "updates"] += 1
-        elif isinstance(command, Mutate | PartitionCommand | RenameTable):
-            applied["others"] += 1
+    for statement in seen.history.statements:
+        changes = sum(isinstance(command, Mutate | PartitionCommand | RenameTable) for command in statement.commands)
+        applied["updates" if statement.facts.actions & {"Update", "UPDATE"} else "others"] += changes
     return applied
 
 

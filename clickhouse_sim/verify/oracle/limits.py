@@ -22,7 +22,7 @@ _WAIT_FOR_ALL = (
     "Before that read, wait for earlier mutations with mutations_sync = 2, and for other writes with SYSTEM SYNC "
     "REPLICA on the server that reads. If a statement is slow, verify with less data."
 )
-_ORDER_DEPENDENT = re.compile(r"\b(?:any|argM|groupArray|\w+_value|\w+InFrame|rowNumber|running|neighbor)\w*(?= \()")
+_ORDER_DEPENDENT = re.compile(r"any|argM|groupArray|\w+_value|\w+InFrame|rowNumber|running|neighbor")
 
 
 def gaps(clean: Observation, again: Tables, options: Options) -> list[Cause]:
@@ -115,14 +115,14 @@ def assumptions(clean: Observation, options: Options, version: str) -> Iterator[
             yield "no mutation is seen half done, or continues after the wait for it has failed"
         else:
             yield f"a mutation seen half done is on a replicated table, with at most {MOST_MUTATED_PARTS} parts"
-    reads = " ".join({statement.shape for statement in clean.history.statements if statement.reads})
+    reads = [statement.facts for statement in clean.history.statements if statement.reads]
     if reads and any(len(shard.replicas) > 1 for shard in shards):
         if options.against:
             yield "a stale replica lacks the latest writes of every table"
         else:
             yield "a stale replica lacks the latest writes of every table or, under the fault lag, one whole write"
             yield f"only inserts overtake such a write; above {MOST_LATE_WRITES} writes, a sample stands for all"
-    if functions := sorted(set(_ORDER_DEPENDENT.findall(reads))):
+    if functions := sorted({name for read in reads for name in read.functions if _ORDER_DEPENDENT.match(name)}):
         yield f"the order in which rows are read does not matter to {listed(functions)}"
     if not is_sequential(clean):
         yield "concurrent statements and flushes interleave as they did in these runs"

@@ -6,7 +6,6 @@ No fault cuts the power, so no run depends on the model's default of `fsync_afte
 from __future__ import annotations
 
 import math
-import re
 
 from clickhouse_sim.faults.catalog import Effect, Kind
 from clickhouse_sim.verify.history.statements import History, Hit, Statement
@@ -21,8 +20,6 @@ from replica.api.commands import (
     ReplacePartition,
 )
 from replica.api.fault_points import Point
-
-_FLUSHES_LOGS = re.compile(r"SYSTEM\s+FLUSH\s+LOGS\b", re.IGNORECASE)
 
 
 def reliance_on_logs(history: History, run: str) -> Cause | None:
@@ -50,7 +47,7 @@ def _unflushed_read(history: History, log: str) -> Statement | None:
         elif statement.error:
             continue
         elif _flushes(statement, log):
-            is_everywhere = " ON CLUSTER " in statement.text.upper()
+            is_everywhere = statement.facts.is_on_cluster
             flushed = {write for write in unflushed if is_everywhere or write.replica == statement.replica}
             unflushed -= flushed
             running |= {write for write in flushed if (write.ended or math.inf) > statement.started}
@@ -62,8 +59,8 @@ def _unflushed_read(history: History, log: str) -> Statement | None:
 
 
 def _flushes(statement: Statement, log: str) -> bool:
-    names = re.findall(r"\w+_log\b", statement.sql)
-    return bool(_FLUSHES_LOGS.match(statement.sql)) and (not names or log in names)
+    names = statement.facts.table_names
+    return "FLUSH_LOGS" in statement.facts.actions and (not names or log in names)
 
 
 def reliance(history: History, hit: Hit) -> Cause | None:

@@ -38,7 +38,7 @@ from clickhouse_sim.verify.run.time_limit import TimeLimit
 class Baseline:
     """`clean` and `again` are two finished runs, with only the tables to compare. Raises BadOptions."""
 
-    def __init__(self, options: Options, schema: str, first: Observation, second: Observation) -> None:
+    def __init__(self, options: Options, first: Observation, second: Observation) -> None:
         self._options = options
         self.warnings: list[str] = []  # from `judgements`
         self._raw = (first.tables, second.tables)
@@ -52,8 +52,9 @@ class Baseline:
         automatic, self.notes = automatic_keys(self._given, *tables)
         self.keys = {**automatic, **with_repeatable_columns(self._given, *tables)}
         # A time that the server computes may not show in the final rows, as in a staging table.
-        texts = (schema, *first.history.definitions, *(statement.sql for statement in first.history.statements))
-        may_hide_time = not self.evidence.only_appends and any(map(CURRENT_TIME.search, texts))
+        described = (*first.history.definitions, *(statement.facts for statement in first.history.statements))
+        has_clock = any(CURRENT_TIME.fullmatch(function) for facts in described for function in facts.functions)
+        may_hide_time = has_clock and not self.evidence.only_appends
         self._conditions = Conditions(
             routing=options.routing,
             next_second=may_hide_time or _depends_on_time(self.clean, self.again),

@@ -179,7 +179,9 @@ class Experiment:
             conditions = replace(conditions, leaves_requests=True)
             seen, _ = moved = self._with_lag(conditions)
             worst = max(worst, moved, key=_rank)
-        conditions = replace(conditions, kills_requests=any(statement.kills for statement in seen.history.statements))
+        conditions = replace(
+            conditions, kills_requests=any(statement.facts.kills for statement in seen.history.statements)
+        )
         for varied in [replace(conditions, ends_after=ends) for ends in _earlier_ends(seen)] + other_ends:
             if worst[1].verdict.exit_code != 1:
                 worst = max(worst, self._with_lag(varied), key=_rank)
@@ -357,7 +359,7 @@ def _ends_worse(outcome: Outcome, right: Observation) -> bool:
 def _other_ends(seen: Observation, conditions: Conditions) -> Iterator[Conditions]:
     """Let a late request commit although the program kills it, and fail although the program saw it running."""
     late = [hit.statement for hit in seen.hits if hit.injection.fault.is_late]
-    if late and any(sent.kills and not sent.kills_without_waiting for sent in seen.history.statements):
+    if late and any(sent.facts.kills and not sent.facts.kills_without_waiting for sent in seen.history.statements):
         yield replace(conditions, kills_requests=True)
     if any(statement.is_noticed for statement in late):
         yield replace(conditions, drops_requests=True)

@@ -10,7 +10,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("no_clock_tick")]
 
 @pytest.fixture(autouse=True)
 def every_statement_is_slow(monkeypatch):
-    monkeypatch.setattr(trial, "_BLOCKED_SECONDS", 0)
+    monkeypatch.setattr(trial, "BLOCKED_SECONDS", 0)
 
 
 def program(sql, then):

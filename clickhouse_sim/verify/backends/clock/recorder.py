@@ -23,7 +23,7 @@ class ScopeRecorder:
         """Call before the write runs. `read` returns the definitions, those of its own server first."""
         definitions: tuple[str, ...] = ()
         with self._lock:
-            if write.is_insert or "SELECT" in write.sql.upper():
+            if write.is_insert or "Create" in write.facts.actions:
                 if self._changes:
                     self._changes = [change for change in self._changes if change.ended is None]
                     self._definitions.clear()

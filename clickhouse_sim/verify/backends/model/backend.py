@@ -13,6 +13,7 @@ from clickhouse_sim.sql.statements import parse_statements
 from clickhouse_sim.testing.cluster import ThrowawayCluster
 from clickhouse_sim.verify.backends import Listener
 from clickhouse_sim.verify.backends.balancer import address_variables
+from clickhouse_sim.verify.backends.description import facts_of
 from clickhouse_sim.verify.backends.model.contents import Unused, read_definitions, read_tables
 from clickhouse_sim.verify.backends.model.expectations import check_options, check_stated
 from clickhouse_sim.verify.backends.model.recording import RecordingServer, load_dictionaries, observed
@@ -98,8 +99,8 @@ class ModelBackend:
         if self._options.schema or self._options.setup:
             with as_usage_error("The replicas do not finish --schema and --setup"):
                 cluster.wait_until_synced(_SETTLE_SECONDS)
-        if self._options.setup and not trial.conditions.schedule:
-            trial.history.definitions += read_definitions(cluster)
+        if not trial.conditions.schedule:
+            trial.history.definitions += map(facts_of, set(read_definitions(cluster)))
         cluster.call(load_dictionaries(trial, cluster.replicas), _SETTLE_SECONDS)
         cluster.failed_inserts.clear()
         cluster.has_abandoned_insert = False

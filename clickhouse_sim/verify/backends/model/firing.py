@@ -84,7 +84,7 @@ class Faults(Firing):
         await self.executed(statement)
 
     def _begin_lag(self) -> None:
-        self._lag.begin()
+        self._lag.policy.begin()
 
     async def _fire(self, fault: Fault, server: str, table: str) -> None:
         if fault.effect is Effect.LOSE_POWER:

@@ -7,18 +7,17 @@ ClickHouse allows: nothing bounds replication lag, or the time until a mutation 
 from __future__ import annotations
 
 import asyncio
-import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
-from dataclasses import dataclass
 from itertools import count
 
 from clickhouse_sim.testing.replica_set import ReplicaSet
+from clickhouse_sim.verify.backends.lag import LagPolicy, Poll
 from clickhouse_sim.verify.backends.model.ddl_tasks import DdlTasks, log_of
 from clickhouse_sim.verify.backends.model.partial_mutation import PartialMutation
 from clickhouse_sim.verify.backends.model.sends import Sends
-from clickhouse_sim.verify.history.schedule import Outage, Staleness
+from clickhouse_sim.verify.history.schedule import Staleness
 from clickhouse_sim.verify.history.statements import Statement
 from coordinator.api import CoordinationError
 from replica.api.commands import Action, AlterSettings, AlterTable, Mutate, OptimizeTable, SyncMode, SyncReplica
@@ -32,19 +31,11 @@ from replica.state.stored_table import StoredTable
 _CATCH_UP_SECONDS = 30.0
 _POLL_SECONDS = 0.002
 _DDL_SECONDS = 10.0
-_MOST_WRITES = 200  # a table that waits executes no merges, and must not reach parts_to_delay_insert
 _RANGE_TYPES = (EntryType.DROP_RANGE, EntryType.DROP_PART, EntryType.REPLACE_RANGE)
 STOP_REPLICATION = (Action.FETCHES, Action.REPLICATION_QUEUES, Action.PULLING_REPLICATION_LOG)
 
 Copy = tuple[str, str]
 """A server, and the `identity` of a table."""
-
-
-@dataclass(slots=True)
-class _Polls:
-    last: Statement
-    patience: Outage
-    rounds: int = 0  # how often replicas have caught up for it since the last write
 
 
 def identity(table: StoredTable) -> str:
@@ -53,13 +44,9 @@ def identity(table: StoredTable) -> str:
 
 
 class Lag:
-    """Until `begin`, and always with Staleness.NONE, a replica catches up before a statement uses it."""
-
-    def __init__(self, replicas: ReplicaSet, staleness: Staleness, attempts: int, seconds: float) -> None:
+    def __init__(self, replicas: ReplicaSet, policy: LagPolicy) -> None:
         self._replicas = replicas
-        self._staleness = staleness
-        self._limits = (attempts, seconds)
-        self.is_visible = False
+        self.policy = policy
         self._missing: dict[Copy, list[Statement]] = defaultdict(list)
         self._subqueries: dict[str, tuple[Statement, dict[str, str]]] = {}  # by the table that is mutated
         self._unassigned: dict[str, list[Statement]] = {}  # mutations that nothing has waited for, by table
@@ -69,13 +56,9 @@ class Lag:
         self._late_ddl: dict[tuple[str, str], str] = {}  # the last held task, by server and log
         self._refreshing: set[tuple[Statement, Copy]] = set()  # on Cloud, these wait for the current parts
         self._waiters: list[tuple[object, Copy | None]] = []  # None stands for all copies
-        self._polls: dict[str, _Polls] = {}
         self._writers: set[Statement] = set()
         self._write_numbers = count(1)
         self._changed = asyncio.Event()
-
-    def begin(self) -> None:
-        self.is_visible = self._staleness is not Staleness.NONE
 
     async def hold_queue(self, copy: Copy) -> None:
         """Return when the table may execute its queue on that server."""
@@ -136,34 +119,24 @@ class Lag:
 
     async def starting(self, statement: Statement) -> None:
         """Let replicas catch up if the statement must see fresh data, or repeats one that the program waits on."""
-        if not self.is_visible:
+        if not self.policy.is_visible:
             await self.catch_up([statement.replica])
             return
-        polls = self._polls.setdefault(statement.shape, _Polls(statement, Outage(*self._limits)))
-        last, polls.last = polls.last, statement
-        if last.fault or (polls.patience.fails_attempt() and not (last.inspects and polls.patience.failed > 1)):
-            return
-        polls.patience, polls.rounds = Outage(*self._limits), polls.rounds + 1
-        if last.error or (last.is_read and polls.rounds > (self._limits[0] if last.inspects else 1)):
-            await self.catch_up()  # it waits for something other than what it reads
-        elif last.is_read or any(each.deduplicated() for each in last.attempts):
-            servers = {statement.replica, *last.servers}
+        poll = self.policy.due_poll(statement)
+        if poll and poll.is_in_vain:
+            await self.catch_up()
+        elif poll:
+            servers = {statement.replica, *poll.last.servers}
             await self.execute_late_ddl(servers)
-            if "distribution_queue" in last.inspects or any(map(self.sends.waiting_for, last.reads)):
+            if "distribution_queue" in poll.last.inspects or any(map(self.sends.waiting_for, poll.last.reads)):
                 await self.sends.flush()
-            await asyncio.gather(*map(self._catch_up, self._asked_about(last, servers)))
+            await asyncio.gather(*map(self._catch_up, self._awaited(poll, servers)))
 
-    def _asked_about(self, poll: Statement, servers: Iterable[str]) -> Iterator[Copy]:
-        """Yield the copies of the tables that a statement reads or names, or all if there are none."""
-        words = set(re.findall(r"\w+", poll.sql))
+    def _awaited(self, poll: Poll, servers: Iterable[str]) -> Iterator[Copy]:
         for server in filter(self._replicas.running.__contains__, servers):
-            tables = self._replicas.host(server).server.stored_tables()
-            named = [each for each in tables if each.name in words or each.full_name in poll.reads]
-            for table in named or tables:
-                if poll.inspects == {"distribution_queue"}:
-                    continue
-                if poll.inspects != {"mutations"} or table.mutations.unfinished():
-                    yield server, identity(table)
+            tables = {table.full_name: table for table in self._replicas.host(server).server.stored_tables()}
+            mutating = [name for name, table in tables.items() if table.mutations.unfinished()]
+            yield from ((server, identity(tables[name])) for name in poll.awaited(tables, mutating))
 
     async def reading(self, statement: Statement, copy: Copy, name: str, *, reaches_program: bool = True) -> None:
         """Before the first fault, a copy catches up only if the program would otherwise notice its lag."""
@@ -171,7 +144,7 @@ class Lag:
         statement.read_on |= {copy[0]}
         if (statement, copy) in self._refreshing:
             self._note_refresh(statement, copy)
-        if not self.is_visible and (reaches_program or self._staleness is Staleness.NONE):
+        if not self.policy.is_visible and (reaches_program or self.policy.staleness is Staleness.NONE):
             await self._catch_up(copy)
         elif missing := [each for each in self._missing.get(copy, ()) if each is not statement]:
             statement.stale[name] = missing
@@ -211,7 +184,7 @@ class Lag:
             missing = self._missing[copy]
             if missing and missing[-1] is statement:
                 continue
-            if len(missing) >= _MOST_WRITES or (self._staleness is Staleness.LAST_WRITE and not self.is_visible):
+            if self.policy.must_catch_up(len(missing)):
                 await self._catch_up(copy)
             self._missing[copy].append(statement)
         self._writers.add(statement)
@@ -223,9 +196,9 @@ class Lag:
 
         Each replica evaluates the subquery on its own copies, and the first result that is committed wins.
         """
-        for each in (table, *(() if self.is_visible else sources.values())):
+        for each in (table, *(() if self.policy.is_visible else sources.values())):
             await asyncio.gather(*(self._catch_up((server, each)) for server in self._replicas.names))
-        if self.is_visible:
+        if self.policy.is_visible:
             self._subqueries[table] = (statement, sources)
 
     def mutating(self, statement: Statement, table: str) -> None:
@@ -271,8 +244,7 @@ class Lag:
     async def ended(self, statement: Statement) -> None:
         has_written = statement in self._writers or any(each.is_unconfirmed for each in statement.attempts)
         if has_written and not statement.refusal:
-            for polls in self._polls.values():  # a program that makes progress is not waiting
-                polls.patience.failed = polls.rounds = 0
+            self.policy.note_progress()
         if not statement.error:
             awaited = {copy for waiter, copy in self._waiters if waiter is statement and copy}
             await asyncio.gather(*(self._finish_wait(statement, each) for each in sorted(awaited)))

@@ -7,10 +7,9 @@ from contextlib import suppress
 from itertools import takewhile
 
 from clickhouse_sim.testing.replica_set import ReplicaSet
+from clickhouse_sim.verify.backends.lag import LagPolicy
 from clickhouse_sim.verify.backends.model.lag import STOP_REPLICATION, Copy, Lag
-from clickhouse_sim.verify.history.schedule import Conditions
 from clickhouse_sim.verify.history.statements import Statement
-from clickhouse_sim.verify.options import Options
 from coordinator.api import CoordinationError
 from replica.api.errors import ClickHouseError
 from replica.protocol.log_entry import LogEntry
@@ -23,9 +22,9 @@ _POLL_SECONDS = 0.002
 class LateWrite(Lag):
     """Inserts overtake the late write. Any other change of its table waits behind it."""
 
-    def __init__(self, replicas: ReplicaSet, conditions: Conditions, options: Options) -> None:
-        super().__init__(replicas, conditions.staleness, options.outage_attempts, options.outage_seconds)
-        self._number = conditions.late_write
+    def __init__(self, replicas: ReplicaSet, policy: LagPolicy, number: int) -> None:
+        super().__init__(replicas, policy)
+        self._number = number
         self._running: set[Statement] = set()
         self._overtaking: dict[Copy, list[LogEntry]] = {}
         self._delivery = asyncio.Lock()
@@ -36,7 +35,7 @@ class LateWrite(Lag):
         return super().holds_entry(copy, entry)
 
     async def starting(self, statement: Statement) -> None:
-        if self.is_visible:
+        if self.policy.is_visible:
             async with self._delivery:
                 await asyncio.gather(*map(self._deliver, list(self._missing)))
                 if not statement.is_read:

@@ -17,7 +17,6 @@ from clickhouse_sim.sql.database.routing import logging_database
 from clickhouse_sim.sql.ddl.create import DerivedCreate
 from clickhouse_sim.sql.dispatch import is_read_only
 from clickhouse_sim.sql.insert import InsertSelect
-from clickhouse_sim.sql.kill_query import KillQueries
 from clickhouse_sim.sql.request import StatementObserver
 from clickhouse_sim.sql.select import Query
 from clickhouse_sim.sql.servers import Servers
@@ -28,6 +27,7 @@ from clickhouse_sim.sql.temporary.routing import is_temporary
 from clickhouse_sim.testing.cluster import ThrowawayCluster
 from clickhouse_sim.testing.replica_host import ReplicaHost
 from clickhouse_sim.testing.replica_set import ReplicaSet
+from clickhouse_sim.verify.backends.description import facts_of
 from clickhouse_sim.verify.backends.model.adapters import (
     ObservedDdlQueue,
     ObservedPeers,
@@ -127,6 +127,7 @@ class _Observer(StatementObserver):
         assert self.statement is not None
         self._parsed = statement
         self.statement.kind, self.statement.query_id = kind_of(statement), statement.context.query_id
+        self.statement.facts = facts_of(self.statement.sql, statement.context)
         self._trial.faults.clients[self.statement] = self.client
         self.statement.is_http, self.statement.sends_status_early = (
             self.client.is_http,
@@ -147,9 +148,6 @@ class _Observer(StatementObserver):
         self.statement.skips_shards = any(each.is_on("skip_unavailable_shards") for each in contexts)
         self.statement.has_limit = has_limit(statement, view_queries(self._host.server.views))
         self.statement.may_break = may_break(statement)
-        kills = [step for step in statement.steps if isinstance(step, KillQueries)]
-        self.statement.kills = bool(kills)
-        self.statement.kills_without_waiting = any(not kill.sync for kill in kills)
         self.statement.changes_session = _changes_session(statement)
         if not (self._trial.conditions.schedule or self.statement.is_read):
             read = partial(read_definitions, self._cluster, self._host.name)

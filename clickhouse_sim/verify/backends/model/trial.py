@@ -22,6 +22,7 @@ from clickhouse_sim.testing.replica_set import ReplicaSet
 from clickhouse_sim.verify.backends import Listener
 from clickhouse_sim.verify.backends.balancer import move_on
 from clickhouse_sim.verify.backends.clock.recorder import ScopeRecorder
+from clickhouse_sim.verify.backends.lag import BLOCKED_SECONDS, LagPolicy
 from clickhouse_sim.verify.backends.model.effects import effects_of, tables_named
 from clickhouse_sim.verify.backends.model.firing import Faults
 from clickhouse_sim.verify.backends.model.lag import Copy, Lag, identity
@@ -59,7 +60,6 @@ from replica.quorum.size import quorum_size
 from replica.runtime.fault_points import Sharding
 from replica.state.replicated import TableState
 
-_BLOCKED_SECONDS = 10.0  # a statement that runs so long may be waiting for a lagging replica
 _COORDINATOR_STEPS = {Point.BLOCK_NUMBER_ALLOCATED: "allocate a block number", Point.AFTER_COMMIT: "commit a part"}
 
 
@@ -90,13 +90,11 @@ class Trial:
         options = self._options
         if self.conditions.routing == "round-robin":
             replicas.connections = None
-        if self.conditions.late_write:
-            self.lag: Lag = LateWrite(replicas, self.conditions, options)
-        else:
-            self.lag = Lag(replicas, self.conditions.staleness, options.outage_attempts, options.outage_seconds)
+        policy, late_write = LagPolicy(self.conditions.staleness, options), self.conditions.late_write
+        self.lag = LateWrite(replicas, policy, late_write) if late_write else Lag(replicas, policy)
         self.faults = Faults(options, self.conditions, self.history, replicas, self.lag, self._places, self._listener)
         if self._has_lag:
-            self.lag.begin()
+            policy.begin()
         replicas.restarts = self.is_recording = True
 
     async def release_requests(self) -> None:
@@ -155,7 +153,7 @@ class Trial:
             and self._has_lag
             and (not statement.is_logged_ddl or len(self._replicas.topology.shards) > 1)
             and not self.conditions.initiator_executes
-            and self.lag.is_visible
+            and self.lag.policy.is_visible
             and statement not in self.faults.late
         ):
             prompt.reverse()
@@ -168,7 +166,7 @@ class Trial:
                 self.lag.defer(name, task)
         try:
             for name in prompt:
-                await self.lag.ddl.execute(name, task, _BLOCKED_SECONDS)
+                await self.lag.ddl.execute(name, task, BLOCKED_SECONDS)
         finally:  # the initiator may have crashed
             for name in prompt:
                 self.lag.ddl.release(name, task)
@@ -210,7 +208,7 @@ class Trial:
             )
             if is_replicated and isinstance(command, Mutate):
                 self.lag.mutating(statement, table)
-        if effects.subquery_reads and not self.lag.is_visible:
+        if effects.subquery_reads and not self.lag.policy.is_visible:
             for table, is_replicated in effects.writes.items():  # before the next statement changes the sources
                 for name in self.lag.replicas_of(server, table) if is_replicated else [server]:
                     await self.lag.awaiting(statement, (name, table))
@@ -231,7 +229,7 @@ class Trial:
             statement.read_logs += (system_table,)
         counts_rows = system_table == "parts" or (system_table == "tables" and "total_rows" in columns)
         statement.reads_catalog |= counts_rows or system_table == "columns"
-        if not self.lag.is_visible:
+        if not self.lag.policy.is_visible:
             await self.lag.catch_up([server])
             return
         for table in self._replicas.host(server).server.stored_tables():
@@ -258,11 +256,11 @@ class Trial:
             statement.refusal = "" if isinstance(error, ConnectionDropped) or is_injected else error.message
         self.faults.ended(statement)
         await self.lag.ended(statement)
-        if self.conditions.mutated_part and self.lag.is_visible:
+        if self.conditions.mutated_part and self.lag.policy.is_visible:
             await self.lag.mutate_partly(statement, self.conditions.mutated_part)
         statement.ended = time.monotonic()
         self.history.add_step(statement, statement.replica, PROGRAM, statement.outcome, "response")
-        if not self.lag.is_visible:
+        if not self.lag.policy.is_visible:
             await self.lag.sends.flush()
 
     def _watch(self, statement: Statement) -> None:
@@ -271,7 +269,7 @@ class Trial:
             self._watches[statement] = asyncio.create_task(self._release_if_blocked(statement))
 
     async def _release_if_blocked(self, statement: Statement) -> None:
-        await asyncio.sleep(_BLOCKED_SECONDS)
+        await asyncio.sleep(BLOCKED_SECONDS)
         if not self.faults.delays_response(statement):
             await self.lag.unblock(statement)
 

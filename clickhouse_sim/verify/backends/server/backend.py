@@ -10,6 +10,7 @@ from functools import partial
 from clickhouse_sim.cluster.settings import LOOPBACK
 from clickhouse_sim.verify.backends import Listener
 from clickhouse_sim.verify.backends.balancer import address_variables
+from clickhouse_sim.verify.backends.description import facts_of
 from clickhouse_sim.verify.backends.rows import quoted
 from clickhouse_sim.verify.backends.server.blind_spots import blind_spots, row_counts
 from clickhouse_sim.verify.backends.server.connection import Server
@@ -103,7 +104,7 @@ class ServerBackend:
             self._initial = {} if trial.conditions.schedule else row_counts(trial)
             self._duplicates = trial.duplicates()
             if not trial.conditions.schedule:
-                trial.history.definitions += read_definitions(self._ledgers)
+                trial.history.definitions += map(facts_of, set(read_definitions(self._ledgers)))
         trial.start()
 
     def catch_up(self) -> None:

@@ -49,7 +49,7 @@ def _unexplained_rows(trial: Trial, initial: Mapping[TableName, int]) -> Iterato
                 expected[table.name] += sum(part.rows - part.removed_rows for part in insert.attempt.outcome.parts)
             else:
                 unknown.add(table.name)
-    kept = {t.name for t in _tables(trial) if t.has_parts and not (t.merging_mode or " TTL " in t.definition)}
+    kept = {t.name for t in _tables(trial) if t.has_parts and not (t.merging_mode or "ttl_table" in t.storage)}
     for name, count in row_counts(trial).items():
         if name not in unknown and (count > expected[name] or (count < expected[name] and name in kept)):
             why = f"{name} has {counted(count, 'row')}, but the recorded statements explain {expected[name]:,}."

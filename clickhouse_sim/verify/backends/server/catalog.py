@@ -10,13 +10,13 @@ from functools import cached_property
 from hashlib import sha256
 
 from clickhouse_sim.sql.references import TableName, references
+from clickhouse_sim.verify.backends.description import destinations, tables_in
 from clickhouse_sim.verify.backends.rows import quoted
 from clickhouse_sim.verify.backends.server.connection import Server, literals
-from clickhouse_sim.verify.backends.server.description import destinations, tables_in
 from replica.api.commands import ColumnDefinition
 from replica.api.errors import TableIsDropped, UnknownTable
 from replica.protocol.quoting import string_literal
-from replica.sql_engine.syntax import Node, parse
+from replica.sql_engine.syntax import Node, parse, walk
 
 STORING_ENGINES = re.compile(r"(?!Shared)\w*MergeTree|Memory|(Tiny|Stripe)?Log|Join|EmbeddedRocksDB")
 PASSING_ENGINES = re.compile(r"(Materialized)?View|Buffer|Distributed|Null|Merge|Set|Dictionary|GenerateRandom")
@@ -82,6 +82,11 @@ class Table:
     @cached_property
     def tree(self) -> Node:
         return parse(self.definition)
+
+    @cached_property
+    def storage(self) -> Node:
+        """Its ENGINE, with the clauses that follow."""
+        return next((node for node in walk(self.tree) if node["type"] == "Storage"), {})
 
     @cached_property
     def columns(self) -> list[ColumnDefinition]:

@@ -14,10 +14,10 @@ from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.query.sources import GivenSource
 from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.verify.backends.column_roles import column_roles, key_sources
+from clickhouse_sim.verify.backends.description import describe, engines_in
 from clickhouse_sim.verify.backends.rows import read_rows, rows_in, select_values
 from clickhouse_sim.verify.backends.server.catalog import Table
 from clickhouse_sim.verify.backends.server.connection import Server
-from clickhouse_sim.verify.backends.server.description import describe, engines_in
 from clickhouse_sim.verify.backends.server.ownership.ledger import Ledger
 from clickhouse_sim.verify.backends.stated import ONE_SELECT
 from clickhouse_sim.verify.history.tables import Contents, Roles, Rows, Tables

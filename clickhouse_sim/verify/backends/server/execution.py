@@ -15,10 +15,11 @@ from clickhouse_sim.sql.query_settings import setting_type
 from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.sql.script import StatementText, next_statement
 from clickhouse_sim.sql.statements import parse_statement
+from clickhouse_sim.verify.backends.description import Refusal, context_after, describe, has_nested_comment
+from clickhouse_sim.verify.backends.lag import BLOCKED_SECONDS
 from clickhouse_sim.verify.backends.rows import quoted
 from clickhouse_sim.verify.backends.server.catalog import PASSING_ENGINES, Catalog
 from clickhouse_sim.verify.backends.server.contents import copied_rows, read_definitions
-from clickhouse_sim.verify.backends.server.description import Refusal, context_after, describe, has_nested_comment
 from clickhouse_sim.verify.backends.server.inserts import Insert, switch_off_deduplication
 from clickhouse_sim.verify.backends.server.ownership.ledger import Ledger, table_claim
 from clickhouse_sim.verify.backends.server.proxy.request import Request
@@ -34,7 +35,6 @@ from replica.sql_engine.syntax import to_sql
 
 _VALUES_BYTES = 2**18  # as on the model, with the default max_query_size
 _WATCH_SECONDS = 0.1
-_BLOCKED_SECONDS = 10.0  # a statement that runs so long may be waiting for a stopped queue
 _STAY_INSIDE = (
     "The proxy passes on only what it can undo, so that other data on the server stays safe. If the cause names no "
     "other step, change or omit the statement, or verify without --against."
@@ -118,8 +118,7 @@ class _Execution:
         statement.kind, statement.changes_session = described.kind, is_temporary or described.kind is Kind.SESSION
         statement.is_http, statement.sends_status_early = request.is_http, request.sends_status_early
         statement.is_distributed_ddl = bool(described.cluster) and len(self._trial.ledgers) > 1
-        statement.kills = tree.get("kill_type") == "Query"
-        statement.kills_without_waiting = statement.kills and not tree.get("sync")
+        statement.facts, statement.query_id = described.facts, request.query_id
         statement.inspects = {name.table for name in sources if name.database == "system"} & REPLICATION_TABLES
         self._written = [] if is_temporary else list(filter(None, map(catalog.get, targets)))
         if targets and not is_temporary and (statement.is_insert or described.fills_table):
@@ -232,7 +231,7 @@ class _Execution:
         with trial.bookkeeping():
             if trial.is_closed:
                 raise ConnectionDropped("The run has ended")
-            if trial.lag.is_visible:
+            if trial.lag.policy.is_visible:
                 trial.snapshots.expire()
             trial.lag.reading(statement, described, self._read)
             trial.lag.writing(statement, described, self._written)
@@ -258,7 +257,7 @@ class _Execution:
     def _await_ddl_queue(self, error: ClickHouseError | None) -> None:
         """A statement must not outlive its run. The queue is executed in order, so wait for an empty one after it."""
         described, server = self._described, self._request.server
-        has_setting = any("distributed_ddl" in text for text in (described.sql, *described.context.settings))
+        has_setting = any(name.startswith("distributed_ddl") for name in described.context.settings)
         with suppress(ClickHouseError):
             if error or has_setting or server.settings.get("distributed_ddl_task_timeout") == "0":
                 absent = quoted(replace(self._ledger.table, table="absent"))
@@ -308,7 +307,7 @@ class _Execution:
                     if has_ended.is_set() or trial.is_closed:
                         return
                     trial.lag.waiting(self._statement)
-                    if time.monotonic() - started > _BLOCKED_SECONDS:
+                    if time.monotonic() - started > BLOCKED_SECONDS:
                         trial.lag.unblock(self._statement, self._written)
 
         if self._statement.kind is Kind.CHANGE or (trial.conditions.schedule and may_wait(self._described)):

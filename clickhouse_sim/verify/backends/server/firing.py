@@ -8,7 +8,6 @@ from dataclasses import dataclass
 from clickhouse_sim.faults.catalog import Effect, Fault
 from clickhouse_sim.verify.backends import Listener
 from clickhouse_sim.verify.backends.firing import Firing
-from clickhouse_sim.verify.backends.late import LOOKS_FOR_QUERIES
 from clickhouse_sim.verify.backends.server.lag import Lag
 from clickhouse_sim.verify.backends.server.ownership.ledger import Ledger
 from clickhouse_sim.verify.backends.server.proxy.request import Request
@@ -49,7 +48,8 @@ class ProxyFaults(Firing):
 
         Its query id and session are therefore refused here. It is executed before a statement that would find it.
         """
-        if LOOKS_FOR_QUERIES.search(statement.sql) or (statement.kills and not statement.kills_without_waiting):
+        facts = statement.facts
+        if facts.lists_queries or (facts.kills and not facts.kills_without_waiting):
             await self.requests.complete_running(statement)
         await self.requests.execute_released()
         for held in map(self.clients.__getitem__, self.requests.on_server(statement.replica)):
@@ -64,7 +64,7 @@ class ProxyFaults(Firing):
                 break
 
     def _begin_lag(self) -> None:
-        self._lag.begin()
+        self._lag.policy.begin()
 
     async def _fire(self, fault: Fault, server: str, table: str) -> None:
         if fault.effect is Effect.LOSE_SESSION:

@@ -19,9 +19,9 @@ from clickhouse_sim.formats.insert_data import read_insert_data
 from clickhouse_sim.sql.insert import row_source
 from clickhouse_sim.sql.query_settings import INSERT_SETTINGS, insert_options, setting_type
 from clickhouse_sim.sql.references import TableName
+from clickhouse_sim.verify.backends.description import Description, engines_in
 from clickhouse_sim.verify.backends.rows import quoted
 from clickhouse_sim.verify.backends.server.catalog import Catalog, Table
-from clickhouse_sim.verify.backends.server.description import Description, engines_in
 from clickhouse_sim.verify.backends.server.proxy.request import Sample
 from clickhouse_sim.verify.backends.server.snapshots import Snapshot
 from clickhouse_sim.verify.history.attempts import Attempt, Route, opaque_block
@@ -38,7 +38,7 @@ from replica.api.errors import ClickHouseError
 from replica.api.fault_points import Point
 from replica.dedup.mode import Deduplication, deduplication_of
 from replica.schema import TableSchema
-from replica.sql_engine.syntax import children, to_sql
+from replica.sql_engine.syntax import children, settings_of, to_sql
 
 # The behavior of a release that lacks these settings.
 _EARLIER = {
@@ -97,7 +97,8 @@ class Insert:
         table, options = self.chain[0], self.attempt.options
         if len(self.tables) > len(self.chain) and options.deduplicate_blocks_in_dependent_materialized_views:
             return True
-        keeps_ids = table.path and "window_for_async_inserts = 0" not in table.definition
+        window = settings_of(table.storage.get("settings")).get("replicated_deduplication_window_for_async_inserts")
+        keeps_ids = table.path and window != "0"
         return not (keeps_ids and options.async_insert_deduplicate and options.insert_deduplicate)
 
     def points(self, *, is_before: bool) -> Iterator[tuple[Point, str]]:
@@ -188,10 +189,10 @@ class Insert:
         if not table.has_parts:
             return Deduplication(False, f"its engine is {table.engine}")
         setting = "replicated_deduplication_window" if table.path else "non_replicated_deduplication_window"
-        given = re.search(rf"\b{setting} = '?(\d+)", table.definition)
+        given = settings_of(table.storage.get("settings")).get(setting)
         is_async = self.is_async and not self.attempt.is_flushed_as_one
         decision = deduplication_of(self.attempt.options, is_async=is_async)
-        decision = decision.in_table(int(given[1]) if given else bool(table.path), setting)
+        decision = decision.in_table(int(given) if given else bool(table.path), setting)
         return decision if table in self.chain else decision.in_view(self.attempt.options)
 
 

@@ -2,81 +2,64 @@
 
 from __future__ import annotations
 
-import re
 import time
-from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import wait
 from functools import partial
 
 from clickhouse_sim.faults.catalog import Kind
 from clickhouse_sim.sql.references import TableName
+from clickhouse_sim.verify.backends.description import Description
+from clickhouse_sim.verify.backends.lag import LagPolicy, Poll
 from clickhouse_sim.verify.backends.rows import quoted
 from clickhouse_sim.verify.backends.server.catalog import Table
 from clickhouse_sim.verify.backends.server.connection import QUERY_SECONDS, in_thread
-from clickhouse_sim.verify.backends.server.description import Description
 from clickhouse_sim.verify.backends.server.ownership.ledger import Ledger
 from clickhouse_sim.verify.backends.server.waits import has_one_leader, is_leader, mutates_rows, waits_of
-from clickhouse_sim.verify.history.schedule import Outage, Staleness
+from clickhouse_sim.verify.history.schedule import Staleness
 from clickhouse_sim.verify.history.statements import Statement
-from clickhouse_sim.verify.options import Options
 from replica.api.errors import TimeoutExceeded, Unfinished
 
 _POLL_SECONDS = 0.02
-_MOST_WRITES = 100  # a stopped table executes no merges, and must not reach parts_to_delay_insert
 
 _Copy = tuple[str, str]
 """A server, and a table's ZooKeeper path or name."""
 
 
 class Lag:
-    """Until it `is_visible`, a replica catches up before a statement uses it. One thread at a time may use this."""
+    """One thread at a time may use this."""
 
-    def __init__(self, ledgers: Sequence[Ledger], options: Options) -> None:
+    def __init__(self, ledgers: Sequence[Ledger], policy: LagPolicy) -> None:
         self._ledgers = {ledger.server.name: ledger for ledger in ledgers}
-        self._new_patience = partial(Outage, options.outage_attempts, options.outage_seconds)
-        self.staleness = Staleness.NONE
-        self.is_visible = False
+        self.policy = policy
         self._missing: dict[_Copy, list[Statement]] = {}
         self._stopped: set[_Copy] = set()
         self._needed: dict[Statement, list[Table]] = {}  # what each running statement waits for
         self._mutated: set[str] = set()
         self._mutations: set[Statement] = set()
         self._unassigned: set[Statement] = set()  # mutations that may not be in the log: nothing has waited for them
-        self._polls: dict[str, Outage] = {}  # by shape, since the last write
-        self._rounds: Counter[str] = Counter()
-
-    def begin(self) -> None:
-        self.is_visible = self.staleness is not Staleness.NONE
 
     def reading(self, statement: Statement, described: Description, tables: Sequence[Table]) -> None:
         """Mark a stale read, unless the replica must be current or the program has been polling it."""
-        if not self.is_visible:
+        if not self.policy.is_visible:
             self.catch_up(None if statement.inspects else self._copies_on(statement.replica))
             self.catch_up(self.replicas_of(tables) if statement.has_subquery or statement.is_distributed_ddl else ())
             return
-        patience = self._polls.setdefault(statement.shape, self._new_patience())
-        if not patience.fails_attempt() or (statement.inspects and patience.failed > 1):
-            self._polls[statement.shape] = self._new_patience()
-            self._rounds[statement.shape] += 1
-            is_in_vain = self._rounds[statement.shape] > (patience.attempts if statement.inspects else 1)
-            self.catch_up(None if is_in_vain else self._asked_about(statement, described, tables))
+        if poll := self.policy.due_poll(statement):
+            self.catch_up(None if poll.is_in_vain else self._awaited(poll, statement.replica))
         if TableName("system", "parts") in described.sources:
             tables = self._copies_on(statement.replica)
         for table in self.replicas_of(tables) if statement.has_subquery else tables:
             if missing := self._missing.get(_copy(table)):
                 statement.stale[str(table.name)] = list(missing)
 
-    def _asked_about(self, poll: Statement, described: Description, read: Sequence[Table]) -> list[Table]:
-        """Return the copies that a poll reads or names, or all on its server if there are none."""
-        words = set(re.findall(r"\w+", " ".join([poll.sql, *described.context.parameters.values()])))
-        own = self._copies_on(poll.replica)
-        tables = [table for table in own if table in read or table.name.table in words] or own
-        if "clusterAllReplicas" in words:
-            tables = self.replicas_of(tables)
-        if poll.inspects == {"mutations"}:
-            return [table for table in tables if self._mutations.intersection(self._missing.get(_copy(table), ()))]
-        return [] if poll.inspects == {"distribution_queue"} else tables
+    def _awaited(self, poll: Poll, server: str) -> Iterator[Table]:
+        for name in self._ledgers if poll.last.facts.is_on_cluster else [server]:
+            tables = {str(table.name): table for table in self._copies_on(name)}
+            mutating = [
+                key for key, table in tables.items() if self._mutations & {*self._missing.get(_copy(table), ())}
+            ]
+            yield from (tables[key] for key in poll.awaited(tables, mutating))
 
     def writing(self, statement: Statement, described: Description, tables: Sequence[Table]) -> None:
         """Call before any statement that changes these tables or waits for them."""
@@ -97,7 +80,7 @@ class Lag:
             if waits.is_optional:
                 self._release_for(statement, waits.awaited)
                 for replica in waits.awaited:  # so that every run merges the same parts
-                    self._sync(replica, with_mutations=not self.is_visible)
+                    self._sync(replica, with_mutations=not self.policy.is_visible)
             else:
                 self.catch_up(waits.awaited)
             for replica in waits.lagging:
@@ -132,9 +115,8 @@ class Lag:
 
     def ended(self, statement: Statement) -> None:
         self._needed.pop(statement, None)
-        if statement.kind & Kind.WRITE and not statement.error:  # a program that makes progress is not waiting
-            self._polls.clear()
-            self._rounds.clear()
+        if statement.kind & Kind.WRITE and not statement.error:
+            self.policy.note_progress()
         existing = set(map(_copy, self._tables()))
         self._missing = {copy: writes for copy, writes in self._missing.items() if copy in existing}
         self._stopped &= existing
@@ -178,10 +160,9 @@ class Lag:
 
     def _hold(self, table: Table, statement: Statement) -> None:
         copy = _copy(table)
-        is_due = self.staleness is Staleness.LAST_WRITE and not self.is_visible
-        if is_due or len(self._missing.get(copy, ())) >= _MOST_WRITES:
+        if self.policy.must_catch_up(len(self._missing.get(copy, ()))):
             self.catch_up([table])
-        if self.staleness is not Staleness.NONE and copy not in self._stopped:
+        if self.policy.staleness is not Staleness.NONE and copy not in self._stopped:
             self._stop(table)
         self._missing.setdefault(copy, []).append(statement)
 

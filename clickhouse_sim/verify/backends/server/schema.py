@@ -12,8 +12,8 @@ from clickhouse_sim.faults.catalog import Kind
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.sql.script import split_script, tokens
+from clickhouse_sim.verify.backends.description import Description, context_after, describe, engines_in
 from clickhouse_sim.verify.backends.server.connection import Server
-from clickhouse_sim.verify.backends.server.description import Description, context_after, describe, engines_in
 from clickhouse_sim.verify.backends.server.ownership.ledger import PREFIX, Ledger
 from clickhouse_sim.verify.backends.server.ownership.replication import has_path
 from clickhouse_sim.verify.backends.server.proxy.listener import Proxy

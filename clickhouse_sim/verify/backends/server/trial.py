@@ -16,8 +16,9 @@ from clickhouse_sim.sql.script import next_statement
 from clickhouse_sim.verify.backends import Listener
 from clickhouse_sim.verify.backends.balancer import move_on
 from clickhouse_sim.verify.backends.clock.recorder import ScopeRecorder
+from clickhouse_sim.verify.backends.description import Refusal
+from clickhouse_sim.verify.backends.lag import LagPolicy
 from clickhouse_sim.verify.backends.server.connection import QUERY_SECONDS, Server
-from clickhouse_sim.verify.backends.server.description import Refusal
 from clickhouse_sim.verify.backends.server.firing import ProxyFaults, Replicas
 from clickhouse_sim.verify.backends.server.inserts import Insert
 from clickhouse_sim.verify.backends.server.lag import Lag
@@ -25,7 +26,7 @@ from clickhouse_sim.verify.backends.server.ownership.guard import Guard
 from clickhouse_sim.verify.backends.server.ownership.ledger import Ledger
 from clickhouse_sim.verify.backends.server.proxy.request import Request, Session
 from clickhouse_sim.verify.backends.server.snapshots import Snapshots, count_duplicates
-from clickhouse_sim.verify.history.schedule import Conditions
+from clickhouse_sim.verify.history.schedule import Conditions, Staleness
 from clickhouse_sim.verify.history.statements import History
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.plan.places import Places
@@ -67,7 +68,7 @@ class Trial:
         self.replicas = Replicas(self.ledgers, ledgers[0].server.name, Topology.one_shard(list(self.ledgers)))
         self.history = History(conditions.vocabulary)
         self.scopes = ScopeRecorder()
-        self.lag = Lag(ledgers, options)
+        self.lag = Lag(ledgers, LagPolicy(Staleness.NONE, options))  # nothing lags under --schema and --setup
         self.faults = ProxyFaults(options, conditions, self.history, self.replicas, self.lag, places, listener)
         self.is_recording = self.is_closed = self.has_abandoned_insert = False
         self.inserts: list[Insert] = []
@@ -88,9 +89,9 @@ class Trial:
         self._thread.start()
 
     def start(self) -> None:
-        self.lag.staleness = self.conditions.staleness
+        self.lag.policy.staleness = self.conditions.staleness
         if any(injection.is_lag for injection in self.conditions.schedule):
-            self.lag.begin()
+            self.lag.policy.begin()
         self.changed.clear()
         self.external_writes.clear()
         self.is_recording = True

@@ -7,8 +7,8 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from clickhouse_sim.faults.catalog import Kind
+from clickhouse_sim.verify.backends.description import Description
 from clickhouse_sim.verify.backends.server.catalog import Table
-from clickhouse_sim.verify.backends.server.description import Description
 
 _MUTATIONS = ("DELETE", "UPDATE", "MATERIALIZE", "APPLY")
 _ON_EACH_HOST = frozenset(("MODIFY_SETTING", "RESET_SETTING", "COMMENT_COLUMN", "MODIFY_COMMENT"))  # DDLWorker.cpp

@@ -64,7 +64,7 @@ def slow_changes(monkeypatch):
 def test_the_leader_of_an_old_release_executes_changes(
     verify, real, slow_changes, monkeypatch, is_leader, sql, sync, expected
 ):
-    monkeypatch.setattr(execution, "_BLOCKED_SECONDS", math.inf)
+    monkeypatch.setattr(execution, "BLOCKED_SECONDS", math.inf)
     program = f"{PROGRAM}use_leader({is_leader}); run({sql!r}, replication_alter_partitions_sync={sync}); copy()"
     assert finding(verify(f"{real.both} --faults lag", program, STAGING)) == expected
 
@@ -78,14 +78,14 @@ def test_the_leader_of_an_old_release_executes_changes(
     ],
 )
 def test_lag_that_ends_for_a_slow_change_is_a_gap(verify, current, slow_changes, monkeypatch, then, expected):
-    monkeypatch.setattr(execution, "_BLOCKED_SECONDS", 0)
+    monkeypatch.setattr(execution, "BLOCKED_SECONDS", 0)
     program = f"{PROGRAM}use(0); run({DROP!r}); use(1); {then}"
     assert finding(verify(f"{current.both} --faults lag", program, STAGING)) == expected
 
 
 @pytest.mark.parametrize("sql", ["INSERT INTO events SELECT sleep(0.3), 'a'", "TRUNCATE TABLE events"])
 def test_a_slow_write_to_another_table_keeps_the_lag(verify, current, slow_changes, monkeypatch, sql):
-    monkeypatch.setattr(execution, "_BLOCKED_SECONDS", 0)
+    monkeypatch.setattr(execution, "BLOCKED_SECONDS", 0)
     program = f"{PROGRAM}use(0); put('stage', 3); run({sql!r}); use(1); copy()"
     assert finding(verify(f"{current.both} --faults lag", program, STAGING)) == ("lost", "stale-read")
 

@@ -3,7 +3,7 @@
 import pytest
 
 from clickhouse_sim.sql.context import Context
-from clickhouse_sim.verify.backends.server.description import describe
+from clickhouse_sim.verify.backends.description import describe
 from clickhouse_sim.verify.backends.server.waits import awaited_count
 
 INSERT = "INSERT INTO t SELECT 1"

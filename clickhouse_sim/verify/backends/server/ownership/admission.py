@@ -15,9 +15,9 @@ import psutil
 
 from clickhouse_sim.access.redaction import hide
 from clickhouse_sim.sql.references import TableName
+from clickhouse_sim.verify.backends.description import Refusal
 from clickhouse_sim.verify.backends.rows import quoted
 from clickhouse_sim.verify.backends.server.connection import CATALOGS, Server, literals
-from clickhouse_sim.verify.backends.server.description import Refusal
 from clickhouse_sim.verify.backends.server.ownership.ledger import PREFIX, Ledger, Object, table_claim
 from clickhouse_sim.verify.backends.server.ownership.replication import is_in_use
 from clickhouse_sim.verify.options import BadOptions, Options, without_password

@@ -14,6 +14,15 @@ from contextlib import contextmanager
 from clickhouse_sim.faults.catalog import Kind
 from clickhouse_sim.sql.context import name_at
 from clickhouse_sim.sql.references import TableName
+from clickhouse_sim.verify.backends.description import (
+    Description,
+    Refusal,
+    constant,
+    describe,
+    destinations,
+    engines_in,
+    tables_in,
+)
 from clickhouse_sim.verify.backends.rows import quoted
 from clickhouse_sim.verify.backends.server.catalog import (
     EXTERNAL_ENGINES,
@@ -23,15 +32,6 @@ from clickhouse_sim.verify.backends.server.catalog import (
     Table,
 )
 from clickhouse_sim.verify.backends.server.connection import CATALOGS, literals
-from clickhouse_sim.verify.backends.server.description import (
-    Description,
-    Refusal,
-    constant,
-    describe,
-    destinations,
-    engines_in,
-    tables_in,
-)
 from clickhouse_sim.verify.backends.server.ownership.ledger import PREFIX, Claim, Ledger, Object, table_claim
 from clickhouse_sim.verify.backends.server.ownership.replication import Replication
 from replica.api.errors import CannotGetCreateTableQuery, UnknownDatabase, UnknownTable

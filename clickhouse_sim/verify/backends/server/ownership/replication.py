@@ -8,9 +8,9 @@ from contextlib import suppress
 from pathlib import PurePosixPath
 
 from clickhouse_sim.sql.references import TableName
+from clickhouse_sim.verify.backends.description import Refusal
 from clickhouse_sim.verify.backends.server.catalog import Table
 from clickhouse_sim.verify.backends.server.connection import Server
-from clickhouse_sim.verify.backends.server.description import Refusal
 from clickhouse_sim.verify.backends.server.ownership.ledger import Claim, Ledger, Object
 from replica.api.errors import KeeperException, UnknownTable
 from replica.protocol.quoting import string_literal

@@ -18,8 +18,8 @@ from clickhouse_sim.endpoints.compressed_blocks import compress_blocks
 from clickhouse_sim.endpoints.http import errors
 from clickhouse_sim.endpoints.http.encodings import encoded
 from clickhouse_sim.formats.chunked_file import as_file
+from clickhouse_sim.verify.backends.description import Refusal
 from clickhouse_sim.verify.backends.server.connection import Server, error_in, server_error
-from clickhouse_sim.verify.backends.server.description import Refusal
 from clickhouse_sim.verify.backends.server.proxy.http_messages import (
     FIRST_READ,
     MAX_TEXT_BYTES,

@@ -15,8 +15,8 @@ from clickhouse_sim.formats.native.binary import Reader, strings, varints
 from clickhouse_sim.formats.native.block import Block, read_block
 from clickhouse_sim.formats.native.revisions import Since
 from clickhouse_sim.sql.script import next_statement
+from clickhouse_sim.verify.backends.description import Refusal
 from clickhouse_sim.verify.backends.server.connection import Server
-from clickhouse_sim.verify.backends.server.description import Refusal
 from clickhouse_sim.verify.backends.server.proxy import native_packets as packets
 from clickhouse_sim.verify.backends.server.proxy.native_packets import Tap
 from clickhouse_sim.verify.backends.server.proxy.request import (

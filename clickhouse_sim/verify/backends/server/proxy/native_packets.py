@@ -15,8 +15,8 @@ from clickhouse_sim.formats.native.block import Block, blocks_in, read_block, re
 from clickhouse_sim.formats.native.layouts import skip_column
 from clickhouse_sim.formats.native.revisions import OLDEST_REVISION, Since
 from clickhouse_sim.sql.references import TableName
+from clickhouse_sim.verify.backends.description import Refusal
 from clickhouse_sim.verify.backends.server.connection import Server, server_error
-from clickhouse_sim.verify.backends.server.description import Refusal
 from clickhouse_sim.verify.backends.server.proxy.request import Sink, Wire
 from replica.api.errors import ClickHouseError
 from replica.sql_engine.engine import connect

@@ -1,4 +1,4 @@
-"""What a statement reads, writes and creates, according to ClickHouse's own parser."""
+"""What a statement reads, writes and creates, according to ClickHouse's own parser. Both backends use this."""
 
 from __future__ import annotations
 
@@ -11,6 +11,8 @@ from clickhouse_sim.faults.catalog import Kind
 from clickhouse_sim.sql.context import Context, name_at
 from clickhouse_sim.sql.references import TableName, possible_tables
 from clickhouse_sim.sql.script import next_statement, substitute, tokens
+from clickhouse_sim.verify.history.facts import Facts
+from clickhouse_sim.verify.history.scope import CURRENT_TIME
 from replica.api.errors import AccessDenied, ClickHouseError
 from replica.sql_engine.syntax import Node, children, name_parts, parse, settings_of, string_of, walk
 
@@ -86,6 +88,28 @@ class Description:
         stays_empty = any(map(self.tree.get, ("is_ordinary_view", "is_materialized_view", "is_create_empty")))
         return bool(self.tree.get("is_populate")) or not stays_empty
 
+    @property
+    def facts(self) -> Facts:
+        tree, database = self.tree, self.context.database
+        if not tree:  # the words of DESCRIBE, EXISTS and SHOW are keywords or names
+            words = [token[0].strip('`"') for token in tokens(self.sql)]
+            is_process_list = [word.upper() for word in words[:2]] == ["SHOW", "PROCESSLIST"]
+            return Facts({"ShowProcesslist"} if is_process_list else set(), {(database, word) for word in words})
+        nodes, kills = list(walk(tree)), tree.get("kill_type") == "Query"
+        flushed = self._named(tree["tables"]) if self.type == "System" and "tables" in tree else ()
+        return Facts(
+            actions={tree.get("query_type", self.type), *(command["command_type"] for command in self.alterations)},
+            tables={(name.database, name.table) for name in (*self.targets, *tables_in(tree, database), *flushed)},
+            functions={node["name"] for node in nodes if _is_call(node)},
+            strings=set(re.findall(r"\w+", " ".join(filter(None, map(string_of, nodes))))),
+            settings=self.context.settings,
+            is_on_cluster=bool(self.cluster) or any(map(_remote_call, nodes)),
+            has_order_by=any("order_by" in node for node in nodes),
+            if_not_exists=bool(tree.get("if_not_exists")),
+            kills=kills,
+            kills_without_waiting=kills and not tree.get("sync"),
+        )
+
     def _named(self, nodes: list[Node], prefix: str = "") -> Iterator[TableName]:
         for node in nodes:
             is_named = node.get(f"{prefix}table") or node.get(f"{prefix}database")
@@ -109,6 +133,14 @@ def describe(text: str, context: Context) -> Description:
     kind = Kind.CHANGE if tree.get("kind") == "Truncate" else _KINDS[tree["type"]]
     settings = {**context.settings, **settings_of(tree.get("settings_ast"))}
     return Description(sql, kind, replace(context, settings=settings), tree)
+
+
+def facts_of(text: str, context: Context | None = None) -> Facts:
+    """Return no facts of a statement that cannot be described, such as GRANT."""
+    try:
+        return describe(text, context or Context()).facts
+    except ClickHouseError:
+        return Facts()
 
 
 def _parsed(sql: str, context: Context) -> Node:
@@ -152,11 +184,20 @@ def context_after(statement: Description, session: Context) -> Context:
 def tables_in(tree: Node, database: str) -> list[TableName]:
     """Return the names that stand where a table could, also in calls such as `cluster(c, db.table)`."""
     names = list(possible_tables(tree, database))
-    for node in walk(tree):
-        if (call := node.get("table_function", {})).get("name", "").lower().startswith(("cluster", "remote")):
-            parts = ".".join(constant(argument, database) or "" for argument in children(call, "arguments")[1:3])
-            names.append(TableName(*[database, *parts.split(".")[:2]][-2:]))
+    for call in filter(None, map(_remote_call, walk(tree))):
+        parts = ".".join(constant(argument, database) or "" for argument in children(call, "arguments")[1:3])
+        names.append(TableName(*[database, *parts.split(".")[:2]][-2:]))
     return names
+
+
+def _is_call(node: Node) -> bool:
+    """CURRENT_TIMESTAMP needs no parentheses."""
+    return node["type"] == "Function" or (node["type"] == "Identifier" and bool(CURRENT_TIME.fullmatch(node["name"])))
+
+
+def _remote_call(node: Node) -> Node | None:
+    call: Node = node.get("table_function", {})
+    return call if call.get("name", "").lower().startswith(("cluster", "remote")) else None
 
 
 def constant(argument: Node, database: str) -> str | None:
