@@ -62,7 +62,8 @@ class Cells:
     """The cells of one fault that ended alike, by the numbers of their inserts and statements.
 
     Without numbers, this is one cell that concerns a whole run. `fault` is empty for the runs without faults. A gap
-    has a name in `gap`. With `equivalent`, the cells are right without a run of their own.
+    has a name in `gap`. With `equivalent`, the cells are right without a run of their own. `alike` then
+    names the fault that ran in their place, if the reason is that the program reacts alike to both.
     """
 
     fault: str
@@ -71,6 +72,7 @@ class Cells:
     inserts: tuple[int, ...] = ()
     statements: tuple[int, ...] = ()
     equivalent: bool = False
+    alike: str = ""
 
     @property
     def count(self) -> int:

@@ -10,7 +10,7 @@ from typing import Any
 from clickhouse_sim.faults.catalog import FAULTS
 from clickhouse_sim.verify.coverage import NO_RESTART, OTHER_PART, Cells
 from clickhouse_sim.verify.options import BadOptions
-from clickhouse_sim.verify.report import EARLIER_VERSION, Report, Run, Split, StatementSummary
+from clickhouse_sim.verify.report import EARLIER_VERSION, Report, Run, Split, StatementSummary, VariantRuns
 from clickhouse_sim.verify.reports.text_report import report_lines
 from replica.api.commands.serialization import from_record
 
@@ -39,6 +39,7 @@ def _report(record: dict[str, Any]) -> Report:
         [from_record(StatementSummary, each) for each in record.get(key, ())] for key in ("refused", "sent")
     )
     report.coverage = [from_record(Cells, each) for each in record.get("coverage", ())]
+    report.variants = [from_record(VariantRuns, variant) for variant in record.get("variants", ())]
     if split := record.get("split"):
         report.split = from_record(Split, split)
         if not all(type(split[key]) is int for key in ("part", "parts", "promoted")):
@@ -79,6 +80,12 @@ def merged(parts: Mapping[str, Report]) -> Report:
     whole.set_runs(sorted(runs, key=lambda run: order.get(run.fault, len(order)) + len(order) * bool(run.schedule)))
     for name in ("notes", "assumed", "warnings"):
         setattr(whole, name, list(dict.fromkeys(text for report in reports for text in getattr(report, name))))
+    for name in ("executions", "starts", "executed_statements"):
+        setattr(whole, name, sum(getattr(report, name) for report in reports))
+    whole.variants = [
+        VariantRuns.of(same[0].name, same[0].description, sum(variant.executions for variant in same))
+        for same in zip(*(report.variants for report in reports), strict=False)
+    ]
     return whole
 
 

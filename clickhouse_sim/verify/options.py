@@ -23,6 +23,7 @@ _SELECTS_RUNS = (
     "split",
     "fail_fast",
     "budget",
+    "exhaustive",
 )
 _REPEATABLE = ("keys", "expect", "assertions", "tables", "clusters", "macros", "clickhouse_config", "accept")
 MODEL_ONLY = (
@@ -94,6 +95,12 @@ class Options:
     database: str = ""
     deployment: str = "default"
     budget: float | None = None  # in seconds
+    exhaustive: bool = False
+
+    @property
+    def runs_every_cell(self) -> bool:
+        """A fault or place that the user names always runs."""
+        return bool(self.exhaustive or self.faults or self.positions or self.statements or self.schedule)
 
     def on_servers(self, urls: tuple[str, ...]) -> Options:
         """Return these options with `--against`, and without those that describe the model."""

@@ -147,6 +147,20 @@ class Split:
     promoted: int = 0
 
 
+@dataclass(frozen=True, slots=True)
+class VariantRuns:
+    """One way of repeating a run. `status` is `run` or `not needed`."""
+
+    name: str
+    description: str
+    executions: int
+    status: str
+
+    @classmethod
+    def of(cls, name: str, description: str, executions: int) -> VariantRuns:
+        return cls(name, description, executions, "run" if executions else "not needed")
+
+
 @dataclass(slots=True)
 class Report:
     """The verdict follows from `coverage` and the `accepted` gaps alone. `unjudged` has the runs with such a gap.
@@ -154,6 +168,8 @@ class Report:
     `inserts`, `rows`, `statements`, `refused` and `sent` describe the run without faults. `stated` names the options
     that state the right result. `assumed` and `untested` are short phrases that limit a pass, and `warnings` and
     `notes` are sentences. `hint` says how to finish sooner, if the verification mostly waited.
+
+    An entry of `runs` can stand for several `executions` of the program, and each of those for several `starts`.
     """
 
     command: str
@@ -177,6 +193,10 @@ class Report:
     stated: list[str] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
     against: list[str] = field(default_factory=list)  # the real servers, without passwords
+    executions: int = 0
+    starts: int = 0
+    executed_statements: int = 0
+    variants: list[VariantRuns] = field(default_factory=list)
 
     @property
     def verdict(self) -> Verdict:

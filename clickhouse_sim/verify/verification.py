@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Generator, Mapping, Sequence
+from collections.abc import Callable, Generator, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -35,20 +35,24 @@ from clickhouse_sim.verify.oracle import limits
 from clickhouse_sim.verify.oracle.clean_runs import judge_clean, judge_repetition, judge_rows
 from clickhouse_sim.verify.oracle.clock_values import Clock, clock_notes
 from clickhouse_sim.verify.oracle.judgement import Judgement, inconclusive
+from clickhouse_sim.verify.plan.record import Record
+from clickhouse_sim.verify.plan.stages import Purpose, Stages
 from clickhouse_sim.verify.plan.sweeps import Decision
-from clickhouse_sim.verify.plan.table import Plan, tabulated
-from clickhouse_sim.verify.report import SEVERAL, Cause, Report, Run, Split
+from clickhouse_sim.verify.plan.table import Ending, Plan, tabulated
+from clickhouse_sim.verify.report import SEVERAL, Cause, Report, Run, Split, VariantRuns
 from clickhouse_sim.verify.run.baseline import Baseline
 from clickhouse_sim.verify.run.daemon import daemon_assumptions
-from clickhouse_sim.verify.run.observe import observe
+from clickhouse_sim.verify.run.observe import Work, observe
 from clickhouse_sim.verify.run.scheduler import Disturbed, Progress, Scheduler, Watcher
 from clickhouse_sim.verify.run.shared_files import SharedFiles
 from clickhouse_sim.verify.run.tasks import Result, Task, run_entry
 from clickhouse_sim.verify.run.time_limit import TimeLimit
+from clickhouse_sim.verify.run.variants import VARIANTS
 
 __all__ = ["Progress", "Watcher", "jobs_hint", "runs", "verify"]
 
 NO_SHARING = "the copies of the program share nothing outside the working directory (--jobs)"
+ALIKE = "errors that got the same reaction at one batch also do at the others, and later in a recovery (--exhaustive)"
 
 _CLOCK_TICK_SECONDS = 1.0
 _LONG_SECONDS = 10.0
@@ -98,6 +102,7 @@ def runs(
         verification = _Verification(options, report, backend, new_backend, limit, progress, watcher or Watcher())
         if baseline := verification.run_without_faults():
             yield from verification.run_faults(baseline)
+        verification.count_work()
     yield report
 
 
@@ -129,25 +134,26 @@ class _Verification:
     progress: Progress
     watcher: Watcher
     fixed: list[Run] = field(default_factory=list)  # the entries that no task makes, each of which is one cell
+    work: Work = field(default_factory=Work)
 
     def run_without_faults(self) -> Baseline | None:
         """Return None if there are no expected rows to rely on."""
         options, report = self.options, self.report
         self.progress("no fault", 0, 0)
         started = time.time()
-        first = observe(self.backend, options, Conditions())
+        first = self.work.counted(observe(self.backend, options, Conditions()))
         self._describe(first)
         if not (judgement := judge_clean(first)).passed:
             self._add_clean(first, judgement)
             return None
         tick = (first.settled_at // _CLOCK_TICK_SECONDS + 1) * _CLOCK_TICK_SECONDS  # timestamps must differ
         time.sleep(max(0, tick - time.time()))
-        second = observe(self.backend, options, Conditions(), first.stated)
+        second = self.work.counted(observe(self.backend, options, Conditions(), first.stated))
         if not (judgement := judge_clean(second)).passed:
             if self._add_clean(first, judge_rows(first, is_limited=False)):
                 self._add_clean(second, judgement)
             return None
-        baseline = Baseline(options, first, second)
+        baseline = Baseline(options, first, second, self.work)
         clean, again, clock = baseline.clean, baseline.again, Clock(started, time.time())
         self._describe(clean)
         hashes_defaults = bool(options.against) or options.clickhouse_version != "current"
@@ -163,6 +169,12 @@ class _Verification:
         report.assumed += daemon_assumptions(options)
         self.fixed += map(self._gap, (*limits.gaps(clean, second.tables, options), *clock_partitions(clean, clock)))
         return baseline
+
+    def count_work(self) -> None:
+        report, work = self.report, self.work
+        report.executions, report.starts = work.executions.total(), work.starts
+        report.executed_statements = work.statements
+        report.variants = [VariantRuns.of(v.name, v.description, work.executions[v.name]) for v in VARIANTS]
 
     def _gap(self, cause: Cause) -> Run:
         return run_entry(self.options, (), Judgement(Verdict.INCONCLUSIVE, gap=cause.kind), cause)
@@ -187,9 +199,6 @@ class _Verification:
     def run_faults(self, baseline: Baseline) -> Generator[Report]:
         options, report = self.options, self.report
         plan = Plan(options, baseline.clean, baseline.again, baseline.places)
-        groups = [(cells, False) for fault in plan.own for cells in plan.groups(fault)]
-        groups += [(cells, True) for cells in ([plan.given()] if options.schedule else plan.combinations())]
-        tasks = [Task(number, *group) for number, group in enumerate(groups)]
         for fault in (fault for fault, cells in plan.own.items() if options.faults and not cells):
             where = (
                 f"no insert reaches the point {fault.point}" if fault.point else "no statement can be affected by it"
@@ -202,7 +211,7 @@ class _Verification:
             options, baseline, self.backend, self.new_backend, self.limit, files, self.progress, self.watcher
         )
         try:
-            results = yield from self._collect(plan, tasks, scheduler.results(tasks, options.jobs))
+            results = yield from self._collect(plan, scheduler, options.jobs)
             report.assumed += [NO_SHARING] if options.jobs > 1 else []
         except Disturbed as event:
             report.notes.append(
@@ -210,51 +219,51 @@ class _Verification:
                 "the program may share a file, a port or a source, or it has a race that shows under load. Keep its "
                 "files in CHSIM_STATE_DIR, or omit --jobs."
             )
-            results = yield from self._collect(plan, tasks, scheduler.results(tasks, 1))
-        hint = jobs_hint(options, len(tasks), time.monotonic() - started, time.process_time() - cpu)
+            results = yield from self._collect(plan, scheduler, 1)
+        hint = jobs_hint(options, len(results), time.monotonic() - started, time.process_time() - cpu)
         report.hint = hint if hint and not files.changed() else ""
-        self._tabulate(plan, tasks, results)
-        self._add_notes([results[number] for number in sorted(results)])
+        self._add_notes(results)
         # A value such as the date may have changed since the start.
         if any(run.differences for run in report.runs) and (self.limit.has_finding or self.limit.seconds_left()):
             last = baseline.observe(self.backend, Conditions())
             if not (judgement := judge_repetition(baseline.clean, last, baseline.keys)).passed:
                 self._add_clean(last, judgement)
 
-    def _collect(
-        self, plan: Plan, tasks: Sequence[Task], finished: Generator[tuple[Task, Result]]
-    ) -> Generator[Report, None, dict[int, Result]]:
-        """Return the results by the numbers of their tasks."""
-        results = {}
-        with closing(finished):
+    def _collect(self, plan: Plan, scheduler: Scheduler, jobs: int) -> Generator[Report, None, list[Result]]:
+        """Return the results in the order of the plan."""
+        stages = Stages(plan, Record(scheduler.baseline.clean.history, restarts=bool(self.options.restart)))
+        results: dict[Task, Result] = {}
+        with closing(scheduler.results(stages, jobs)) as finished:
             for task, result in finished:
-                results[task.number] = result
+                results = dict(sorted([*results.items(), (task, result)], key=lambda pair: pair[0].number))
                 if result.decisions:
-                    self._tabulate(plan, tasks, results)
+                    self._tabulate(plan, stages, results)
                     yield self.report
-        return results
+        self._tabulate(plan, stages, results)
+        return list(results.values())
 
-    def _tabulate(self, plan: Plan, tasks: Sequence[Task], results: Mapping[int, Result]) -> None:
+    def _tabulate(self, plan: Plan, stages: Stages, results: dict[Task, Result]) -> None:
         """Where runs disagree about a cell, the worst one counts."""
-        table = plan.open_table()
-        decisions = [decision for number in sorted(results) for decision in results[number].decisions]
-        undecided, waiting = [], []
-        for task in tasks:
-            result = results.get(task.number)
-            gap = BUDGET if result and self.limit.is_budget else NOT_RUN
-            if task.is_combination and (result is None or result.is_cut):
+        decisions = [decision for result in results.values() for decision in result.decisions]
+        gap, undecided = BUDGET if self.limit.is_budget else NOT_RUN, []
+        waiting = [_NOT_RUN] * (len(stages.combinations) - sum(task.is_combination for task in results))
+        for task, result in results.items():
+            if result.is_cut and task.is_combination:
                 waiting.append(replace(_NOT_RUN, gap=gap))
-            elif result and result.is_cut:
+            elif result.is_cut and task.purpose is not Purpose.PROBES:
                 cells = set(task.cells).difference(*(decision.cells for decision in result.decisions))
                 undecided.append(Decision(tuple(cells), Verdict.INCONCLUSIVE, gap))
+        decided: dict[Injection, Ending] = {}
         for decision in sorted([*undecided, *decisions], key=lambda decision: decision.verdict.severity):
-            table |= dict.fromkeys(decision.cells, (decision.verdict, decision.gap, decision.is_equivalent))
+            decided |= dict.fromkeys(decision.cells, Ending(decision.verdict, decision.gap, decision.is_equivalent))
+        alike = {cell: decided[lead].following(lead) for cell, lead in stages.leaders.items() if lead in decided}
         fixed = list(self.fixed)
         if cause := next((result.ended_lag for result in results.values() if result.ended_lag), None):
             fixed.append(self._gap(cause))
         whole_runs = [*fixed, *(decision.run for decision in decisions if decision.run and not decision.cells)]
-        self.report.coverage = [*map(_cell_of, whole_runs), *tabulated(table), *waiting]
+        self.report.coverage = [*map(_cell_of, whole_runs), *tabulated(plan.open_table() | alike | decided), *waiting]
         self.report.set_runs([*fixed, *(decision.run for decision in decisions if decision.run)])
+        self.count_work()
 
     def _add_notes(self, results: Sequence[Result]) -> None:
         report = self.report
@@ -264,6 +273,8 @@ class _Verification:
             report.notes.append(f"Scratch tables were left behind and not compared: {names}.")
         if reason := next((result.no_failover for result in results if result.no_failover), ""):
             report.assumed.append(f"CLICKHOUSE_URL stays on one server after a fault, because {reason}")
+        if any(cells.alike for cells in report.coverage):
+            report.assumed.append(ALIKE)
         if any(result.has_outwaited for result in results):
             report.assumed.append(
                 f"no request takes over {self.options.delay:g} s (--delay), and statements of one shape have the "
@@ -289,5 +300,5 @@ def _digest(options: Options, schema: str) -> str:
         options, port=0, native_port=0, no_config=False, against=("",) * len(options.against), database=""
     )
     choice = (options.faults, options.positions, options.statements, options.max_positions, options.schedule)
-    parts = (__version__, common.repeat_command("", 0), choice, options.explore, options.seed)
+    parts = (__version__, common.repeat_command("", 0), choice, options.explore, options.seed, options.exhaustive)
     return sha256(repr((*parts, without_passwords(schema))).encode()).hexdigest()[:16]

@@ -33,8 +33,8 @@ _OPTION_GROUPS = {
     "The cluster": "--deployment --clickhouse-version --replicas --shards --routing --clickhouse-config --cluster "
     "--macro --port --native-port",
     "A real server": "--against --database",
-    "Faults": "--faults --position --statement --schedule --explore --max-positions --seed --split --delay "
-    "--outage-attempts --outage-seconds",
+    "Faults": "--exhaustive --faults --position --statement --schedule --explore --max-positions --seed --split "
+    "--delay --outage-attempts --outage-seconds",
     "Reports and stored options": "--format --junit --html --config",
 }
 _delay = click.option(
@@ -302,6 +302,11 @@ def _apply_stored(values: dict[str, Any], stored: set[str], folder: Path) -> Non
     help="Test only a sample of this many inserts, and as many other statements, for each fault. Default: all.",
 )
 @click.option("--seed", type=int, default=0, show_default=True, help="Seed of that sample and of --explore.")
+@click.option(
+    "--exhaustive",
+    is_flag=True,
+    help="Run every cell, also those of errors to which the program has reacted alike. This takes much longer.",
+)
 @click.option("--fail-fast", is_flag=True, help="Stop at the first wrong rows.")
 @click.option(
     "--budget",

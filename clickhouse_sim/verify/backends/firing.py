@@ -16,7 +16,7 @@ from clickhouse_sim.verify.backends import Listener
 from clickhouse_sim.verify.backends.balancer import Balancer, move_on
 from clickhouse_sim.verify.backends.late import LateRequests
 from clickhouse_sim.verify.history.attempts import Attempt
-from clickhouse_sim.verify.history.schedule import Conditions, Injection, Outage
+from clickhouse_sim.verify.history.schedule import Conditions, Injection, Outage, Place
 from clickhouse_sim.verify.history.statements import History, Hit, Statement, error_name
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.plan.places import Cursor, Places
@@ -54,6 +54,7 @@ class Firing(ABC):
         self._pending = [each for each in conditions.schedule if not each.is_lag]
         self._armed: dict[Statement | Attempt, Injection] = {}
         self._between: dict[Injection, list[Injection]] = {}  # skipped delays, by the last one of their shape
+        self._probed: set[tuple[Place, int]] = set()  # each with the start in which a fault hit it
         self._inserts = 0
         self._shapes: Counter[str] = Counter()
         self._outages: dict[tuple[Fault, str], Outage] = {}  # by fault and table
@@ -175,7 +176,8 @@ class Firing(ABC):
         for due in filter(is_due, self._pending):
             is_first = not (self.hits or due.place in self._uncountable)
             is_first |= due.fault.changes_result and due.kind is Kind.INSERT  # the cursor knows only its blocks
-            if not due.is_recovery and (is_first or (self.hits and self.hits[-1].injection.place == due.place)):
+            is_retry = self.hits and self.hits[-1].injection.place == due.place and not self._conditions.is_probe
+            if not due.is_recovery and (is_first or is_retry):
                 self._armed.setdefault(target, due)
 
     def _follow(self, statement: Statement, attempt: Attempt | None) -> None:
@@ -218,9 +220,12 @@ class Firing(ABC):
     ) -> None:
         fault, balancer, server = injection.fault, self._balancer, server or statement.replica
         del self._armed[attempt or statement]
+        if self._conditions.is_probe and (injection.place, statement.start) in self._probed:
+            self._pending = [due for due in self._pending if due.place != injection.place]
         if injection not in self._pending:
             return None
         self._pending.remove(injection)
+        self._probed.add((injection.place, statement.start))
         if self._cursor and not self.hits:
             self._cursor.move_to(injection.place, statement)
         inserts = attempt.number if attempt else len(self._history.attempts)
@@ -245,6 +250,7 @@ class Firing(ABC):
             self._history.could_fail_over = len(balancer.topology.servers) > 1 and await self._can_leave(statement)
         if is_error and not (stays or fault.is_silent):
             await self._fail_over(statement)
+        hit.next_server = balancer.primary
         if fault.ends_program and self._conditions.is_concurrent and len(self.hits) == 1:
             await self._let_others_overtake()
         self._listener.on_fault(injection)
@@ -275,8 +281,10 @@ class Firing(ABC):
         is_sent_later = hit.attempt and hit.attempt.is_queued and waiting.ended is not None
         if not conditions.next_second or is_sent_later or not (seconds := history.rest_of_second()):
             return
-        if not conditions.always_waits and hit.is_without_effect:
-            history.has_skipped_wait = True
+        if not conditions.always_waits and (
+            hit.is_without_effect or hit.injection.position in conditions.fixed_tokens
+        ):
+            history.skipped_waits.append(hit)
             return
         await asyncio.sleep(seconds)
         if client := self.clients.get(waiting):
@@ -322,9 +330,17 @@ class Firing(ABC):
     async def _continue_outage(self, statement: Statement, point: Point, table: str, server: str) -> None:
         for (fault, affected), outage in list(self._outages.items()):
             is_affected = fault.point is point and (bool(fault.statements) or affected == table)
-            if is_affected and outage.fails_attempt():
+            if is_affected and self._would_only_exit(statement, fault):
+                del self._outages[fault, affected]
+            elif is_affected and outage.fails_attempt():
                 self._mark(statement, fault, None, server)
                 await self._fire(fault, server, table)
+
+    def _would_only_exit(self, statement: Statement, fault: Fault) -> bool:
+        """Return True if this would be the first error of a restart, and has ended an earlier start."""
+        if not (self._conditions.shortens_outages and (fault.name, statement.shape) in self._history.fatal):
+            return False
+        return not any(other.fault for other in self._history.statements if other.start == statement.start)
 
     async def _delay(self, statement: Statement) -> bool:
         """Respond after `--delay`, or as soon as the program has retried or ended. Return True if it waited."""

@@ -91,7 +91,7 @@ class Reversal(Enum):
 class Conditions:
     """With `next_second`, a fault waits for the clock to advance, so that a timestamp in a retry has changed.
 
-    With `always_waits`, so does one that leaves its statement without effect.
+    With `always_waits`, so does one that leaves its statement without effect, or hits an insert of `fixed_tokens`.
     With `start_phase`, the program starts at that fraction of a second.
     Without `deduplicates`, every block is stored. A daemon gets at least `backoff` seconds for a retry.
     With `lingers`, it keeps running for a while after it counts as finished.
@@ -106,6 +106,9 @@ class Conditions:
     On Cloud, the connection that begins after statements of the shapes `isolated` gets a server of its own.
     With `isolates_later`, all later connections join it.
     With `late_write`, replicas lack only that one of all `Statement.write_numbers`.
+    With `is_probe`, a place gets its next fault only after an exit, and not at a retry.
+    With `shortens_outages`, an outage ends when a restart reaches one of `History.fatal`.
+    `variant` names the one that called for the run.
     See `History` for `vocabulary` and `only_created`, and `Placement` for `usual_keys`.
     """
 
@@ -120,6 +123,7 @@ class Conditions:
     initiator_executes: bool = False
     next_second: bool = False
     always_waits: bool = False
+    fixed_tokens: Set[int] = frozenset()
     start_phase: float | None = None
     flushes_at_once: bool = False
     deduplicates: bool = True
@@ -134,6 +138,13 @@ class Conditions:
     isolated: tuple[str, ...] | None = None
     isolates_later: bool = False
     late_write: int = 0
+    is_probe: bool = False
+    shortens_outages: bool = False
+    variant: str = ""
+
+    @property
+    def is_only_lag(self) -> bool:
+        return all(cell.is_lag for cell in self.schedule)
 
     @property
     def fails_over(self) -> bool:

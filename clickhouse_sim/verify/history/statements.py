@@ -44,6 +44,7 @@ MOST_ISOLATED = 16  # connections, each of which costs a run
 MOST_LATE_WRITES = 16  # likewise
 
 _ABOUT_EXISTENCE = {"UNKNOWN_TABLE", "UNKNOWN_DATABASE", "TABLE_ALREADY_EXISTS", "DATABASE_ALREADY_EXISTS"}
+_ABOUT_REQUESTS = {"SESSION_IS_LOCKED", "QUERY_WITH_SAME_ID_IS_ALREADY_RUNNING"}
 _SQL_LENGTH = 400
 _WORD = re.compile(r"[^\W_]+")
 _LITERALS = re.compile(r"\?(?: , \?)+")
@@ -91,6 +92,7 @@ class Statement:
     replica: str
     sql: str
     shape: str = ""
+    start: int = 0  # the number of restarts before it
     started: float = field(default_factory=time.monotonic)
     ended: float | None = None
     kind: Kind = Kind.NONE  # until it is parsed
@@ -159,6 +161,11 @@ class Statement:
         return any(attempt.block.num_rows for attempt in self.attempts)
 
     @property
+    def sees_data(self) -> bool:
+        """True if it has read rows, or the state of replication or of other queries."""
+        return bool(self.reads or self.local_reads or self.inspects or self.read_logs) or self.facts.lists_queries
+
+    @property
     def is_swap(self) -> bool:
         return "Rename" in self.facts.actions  # also EXCHANGE
 
@@ -209,7 +216,7 @@ class Statement:
         )
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Hit:
     """A fault that fired. `inserts` is the number of inserts until then, including its `attempt`.
 
@@ -222,6 +229,7 @@ class Hit:
     inserts: int
     table: str
     is_without_effect: bool = False
+    next_server: str = ""  # the one behind the load balancer afterwards
 
     @property
     def place(self) -> str:
@@ -241,6 +249,8 @@ class History:
         self.hits: list[Hit] = []
         self.repeated: list[tuple[int, Place]] = []  # each write that was sent again, after so many hits
         self.exits: list[int] = []  # the number of hits before each exit with an error
+        self.restarts = 0
+        self.fatal: set[tuple[str, str]] = set()  # each fault and shape at which alone a start failed, and exited
         self.outwaited: list[Injection] = []  # the delays that the program waited for, or would have
         self.missed: list[Injection] = []  # the hits whose pause or change of a file did not come
         self.trimmed: set[str] = set()  # the tables that got more ids than their window holds
@@ -248,17 +258,25 @@ class History:
         self.no_failover = ""  # why the load balancer stayed on its replica after a fault
         self.started = 0.0  # the time.monotonic() of the program's first start
         self.definitions: list[Facts] = []  # of the tables and functions at the start of a run without faults
-        self.has_skipped_wait = False  # a fault without effect did not wait for the next second
+        self.skipped_waits: list[Hit] = []  # those that did not wait for the next second
         self.has_left_early = False  # the program gave up on a request while its fault waited for the next second
         self.unseen: Hit | None = None  # a fault whose client had already timed out
         self.could_fail_over = False  # at a request that outlasted its client
         self.vocabulary = vocabulary
 
     def add(self, replica: str, sql: str) -> Statement:
-        statement = Statement(len(self.statements) + 1, replica, _without_comments(sql))
+        statement = Statement(len(self.statements) + 1, replica, _without_comments(sql), start=self.restarts)
         statement.shape = self._shape(statement)
         self.statements.append(statement)
         return statement
+
+    def add_exit(self) -> None:
+        """Call when the program has exited with an error."""
+        self.exits.append(len(self.hits))
+        sent = [statement for statement in self.statements if statement.start == self.restarts]
+        failures = {(statement.fault, statement.shape) for statement in sent if statement.error}
+        if len(failures) == 1 and sent[-1].error:
+            self.fatal |= failures
 
     def add_step(
         self,
@@ -309,7 +327,7 @@ class History:
         """Return True if lag may have changed what a statement did, so that a run without lag can end differently."""
         if any(failed.is_interrupted and then.sql != failed.sql for failed, then in pairwise(self.statements)):
             return True
-        refusals = {statement.error for statement in self.statements if statement.refusal}
+        refusals = {statement.error for statement in self.statements if statement.refusal} - _ABOUT_REQUESTS
         if not any(statement.is_distributed_ddl or statement.is_logged_ddl for statement in self.statements):
             refusals -= _ABOUT_EXISTENCE
         return bool(refusals) or any(statement.stale or statement.has_subquery for statement in self.statements)

@@ -39,6 +39,10 @@ class Judgement:
     def passed(self) -> bool:
         return self.verdict is Verdict.EXACTLY_ONCE
 
+    @property
+    def is_wrong(self) -> bool:
+        return self.verdict.exit_code == 1
+
 
 PASSED = Judgement(Verdict.EXACTLY_ONCE)
 

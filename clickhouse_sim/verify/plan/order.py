@@ -7,7 +7,7 @@ from clickhouse_sim.verify.history.schedule import Injection, Schedule
 from clickhouse_sim.verify.history.statements import History
 
 # One fault of each family. A program that survives one usually survives its relatives.
-_LIKELY = (
+LEADING = (
     "lost-response",
     "lag",
     "lost-request",
@@ -19,16 +19,13 @@ _LIKELY = (
     "kill-before-async-flush",
     "session-lost-before-commit",
     "late-request",
-    "memory-limit",
-    "outage",
-    "error-under-200",
-    "proxy-502",
 )
+_LIKELY = (*LEADING, "memory-limit", "outage", "error-under-200", "proxy-502")
 _SWAP, _CHANGE, _INSERT, _OTHER = range(4)
 
 
 def priority(cells: Schedule, clean: History) -> tuple[int, ...]:
-    """Return the sort key of a cell or a sweep. The runs that `Evidence` needs precede those that it spares."""
+    """Return the sort key of a cell or a sweep."""
     fault = cells[0].fault
     risk = min(_risk(cell, clean) for cell in cells)
     is_sweep = len(cells) > 1

@@ -67,6 +67,13 @@ def cover(cells: Schedule, run_cells: RunCells) -> Iterator[Decision]:
         cells = tuple(cell for cell in cells if cell not in decided)
 
 
+def culprit(probes: Tried, suspects: Schedule, run_cells: RunCells) -> Decision:
+    """Reduce a wrong run of probes to one of the suspects, or else to as few cells as possible."""
+    tried = next((alone for cell in suspects if (alone := run_cells((cell,))).verdict.exit_code == 1), probes)
+    *_, decision = _decisions(tried, run_cells, set())
+    return decision
+
+
 def _decisions(
     tried: Tried, run_cells: RunCells, known_gaps: set[str], *, is_whole: bool = False
 ) -> Iterator[Decision]:

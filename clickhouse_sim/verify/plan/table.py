@@ -4,13 +4,21 @@ from __future__ import annotations
 
 import random
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from dataclasses import replace
 from itertools import groupby
-from typing import TypeVar
+from typing import NamedTuple, TypeVar
 
 from clickhouse_sim.faults.catalog import FAULTS, Effect, Fault, Kind, can_fire
-from clickhouse_sim.verify.coverage import NOT_AVAILABLE, NOT_RUN, NOT_SELECTED, OTHER_PART, Cells, Verdict
+from clickhouse_sim.verify.coverage import (
+    BEHIND_FINDING,
+    NOT_AVAILABLE,
+    NOT_RUN,
+    NOT_SELECTED,
+    OTHER_PART,
+    Cells,
+    Verdict,
+)
 from clickhouse_sim.verify.history.attempts import Attempt
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.schedule import Injection, Schedule, parse_schedule
@@ -24,8 +32,21 @@ from replica.protocol.plurals import counted
 
 T = TypeVar("T")
 
-Ending = tuple[Verdict, str, bool]
-"""The verdict of a cell, the name of its gap, and whether it is only equivalent to a right cell."""
+
+class Ending(NamedTuple):
+    """How a cell ended. See `Cells`."""
+
+    verdict: Verdict
+    gap: str = ""
+    equivalent: bool = False
+    alike: str = ""
+
+    def following(self, leader: Injection) -> Ending:
+        """Take the ending of a cell that ran, and return that of one that is alike."""
+        if self.verdict is Verdict.EXACTLY_ONCE:
+            return Ending(self.verdict, equivalent=True, alike=leader.fault.name)
+        return self if self.gap else Ending(Verdict.INCONCLUSIVE, BEHIND_FINDING)
+
 
 _ALSO_ALONE = (
     "lost-request",
@@ -56,6 +77,7 @@ class Plan:
 
     def __init__(self, options: Options, clean: Observation, again: Observation, places: Places) -> None:
         self._options = options
+        self.is_exhaustive = options.runs_every_cell
         self._clean = clean.history
         self._polls = places.polls
         self._occurrences = dict(clean.history.occurrences())
@@ -83,7 +105,7 @@ class Plan:
             elif left_out == NOT_SELECTED and not self._is_available(fault):
                 gaps |= dict.fromkeys(cells, NOT_AVAILABLE)
         gaps |= {cell: NOT_RUN for cells in self.own.values() for cell in cells}
-        return {cell: (Verdict.INCONCLUSIVE, gap, False) for cell, gap in gaps.items()}
+        return {cell: Ending(Verdict.INCONCLUSIVE, gap) for cell, gap in gaps.items()}
 
     def _is_available(self, fault: Fault) -> bool:
         """On a single real server, only mutations can lag."""
@@ -96,17 +118,16 @@ class Plan:
             return False
         return not (self._options.against and fault.needs_model)
 
-    def groups(self, fault: Fault) -> Iterator[Schedule]:
-        """Yield the cells that run alone, and then the rest as one sweep."""
-        cells, options = self.own[fault], self._options
-        ends = _ends(cells)
+    def groups(self, cells: Sequence[Injection]) -> Iterator[Schedule]:
+        """Take cells of one fault. Yield those that run alone, and then the rest as one sweep."""
+        options, ends = self._options, _ends(cells)
         alone = [c for c in cells if options.positions or options.statements or self._runs_alone(c, c in ends)]
         yield from ((cell,) for cell in alone)
         rest = sorted(set(cells).difference(alone), key=lambda cell: (cell.skip, cell.place))
         yield from (tuple(sweep) for _, sweep in groupby(rest, lambda cell: cell.skip))
         # The program may choose the server of each attempt at random.
         direct = [cell for cell in cells if cell.position and not self._clean.attempts[cell.position - 1].routes]
-        if direct and self._has_shards and fault.name == "lost-response":
+        if direct and self._has_shards and direct[0].fault.name == "lost-response":
             yield from [(direct[0],)] * _SHARD_DRAWS
 
     def _runs_alone(self, cell: Injection, is_at_an_end: bool) -> bool:
@@ -117,7 +138,14 @@ class Plan:
         if fault.effect is Effect.DELAY or not is_at_an_end:
             return False
         repeats_a_change = statement.kind is Kind.CHANGE and (fault.is_late or not fault.is_before)
-        return repeats_a_change or fault.name in (*_ALSO_ALONE, *self._options.faults)
+        return repeats_a_change or (self.is_exhaustive and fault.name in (*_ALSO_ALONE, *self._options.faults))
+
+    def also_alone(self, swept: Set[Injection]) -> list[Injection]:
+        """Return those cells that must also be the first fault of a run, which finds replicas one write behind."""
+        changes = (sent.number for sent in self._clean.statements if sent.attempts or sent.kind is Kind.CHANGE)
+        first_change = next(changes, 0)
+        ends = (cell for name in _ALSO_ALONE for cell in _ends(self.own.get(FAULTS[name], ())))
+        return sorted((cell for cell in ends if cell in swept and cell.statement >= first_change), key=str)
 
     def _share(self, items: Sequence[T]) -> Sequence[T]:
         """Faults are divided as a whole, and not by place: a program's history may differ between machines."""
@@ -166,7 +194,7 @@ class Plan:
 
     # --- several faults in one run -------------------------------------------------------------------------------
 
-    def given(self) -> Schedule:
+    def _given(self) -> Schedule:
         """Return the schedule of `--schedule`."""
         schedule = []
         for entry in parse_schedule(self._options.schedule):
@@ -198,7 +226,9 @@ class Plan:
         raise BadOptions(f"--schedule: {entry} is not between two changes of files in CHSIM_STATE_DIR. {advice}")
 
     def combinations(self) -> list[Schedule]:
-        """Return the schedules of `--explore`, and failovers at SYSTEM FLUSH DISTRIBUTED while rows are queued."""
+        """Return `--schedule`, or else those of `--explore` and failovers at a flush of queued rows."""
+        if self._options.schedule:
+            return [self._given()]
         lag, flushes = self.selected.get(FAULTS["lag"]), []
         if lag and any(attempt.is_queued for attempt in self._clean.attempts):
             for cell in self.own.get(FAULTS["lost-request"], ()):
@@ -282,10 +312,10 @@ def tabulated(table: Mapping[Injection, Ending]) -> list[Cells]:
     for cell, ending in table.items():
         groups[cell.fault.name, ending].append(cell)
     rows = []
-    for (fault, (verdict, gap, is_equivalent)), cells in groups.items():
+    for (fault, ending), cells in groups.items():
         inserts = tuple(cell.position for cell in cells if cell.position)
         statements = tuple(cell.statement for cell in cells if cell.statement and not cell.position)
-        rows.append(Cells(fault, verdict, gap, inserts, statements, is_equivalent))
+        rows.append(Cells(fault, ending.verdict, ending.gap, inserts, statements, ending.equivalent, ending.alike))
     return rows
 
 

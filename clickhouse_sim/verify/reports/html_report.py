@@ -20,7 +20,7 @@ _DIAGRAM_STATEMENTS = 40
 _LISTED_STATEMENTS = 600
 _STEP_WIDTH = 300
 _LABEL_WIDTH = 40
-_LEGEND = "✓ right, = equivalent to a right cell, ✗ wrong, ? open gap, · accepted gap. A blank needs no run."
+_LEGEND = "✓ right, ≈ alike to a right cell, = equivalent, ✗ wrong, ? open gap, · accepted gap. A blank needs no run."
 
 
 def html_page(report: Report) -> str:
@@ -44,7 +44,7 @@ def html_page(report: Report) -> str:
 {_each("p", [headline(report)])}
 {_each("pre", [summary])}
 {_coverage(report, anchors)}
-{"".join(details)}
+{"".join(details)}{_variants(report)}
 </html>
 """)
 
@@ -79,10 +79,26 @@ def _coverage(report: Report, anchors: dict[int, str]) -> str:
 
 def _cell(report: Report, cells: Cells, anchor: str) -> str:
     style, mark = f"exit-{cells.verdict.exit_code}", "=" if cells.equivalent else "✓?✗"[cells.verdict.severity]
+    title = f"{cells.fault}: {ending(report, cells)}"
+    if cells.alike:
+        mark, title = "≈", f"{title} to {cells.alike}"
     if cells.gap in report.waived:
         style, mark = "accepted", "·"
     link = f'<a href="#{anchor}">{mark}</a>' if anchor else mark
-    return f'<td class="{style}" title="{escape(f"{cells.fault}: {ending(report, cells)}")}">{link}</td>'
+    return f'<td class="{style}" title="{escape(title)}">{link}</td>'
+
+
+def _variants(report: Report) -> str:
+    if not report.variants:
+        return ""
+    rows = "".join(
+        f"<tr>{_each('td', [variant.name, variant.description, variant.status, str(variant.executions)])}</tr>"
+        for variant in report.variants
+    )
+    runs, starts = counted(report.executions, "run"), counted(report.starts, "start")
+    heads = _each("th", ["Variant", "Condition", "Status", "Runs"])
+    summary = f"<summary>Variants among {runs} with {starts}</summary>"
+    return f"<details>{summary}<table><tr>{heads}</tr>{rows}</table></details>"
 
 
 def _details(run: Run, anchor: str, verdict: str, *, is_open: bool) -> str:

@@ -79,6 +79,8 @@ def ending(report: Report, cells: Cells) -> str:
         return f"{'accepted' if cells.gap in report.waived else 'open'} ({cells.gap})"
     if cells.verdict.severity or EARLIER_VERSION in report.stated:
         return cells.verdict
+    if cells.alike:
+        return "alike"
     return "equivalent" if cells.equivalent else "right"
 
 
@@ -131,7 +133,8 @@ def conclusion(report: Report) -> str:
     if "--assert" in report.stated:
         shown += ", and every --assert held,"
     total = sum(cells.count for cells in counted_cells)
-    return f"PASSED{part}: {shown} in {counted(total, 'cell')} ({counted(len(report.runs), 'run')}).{also}"
+    runs = counted(report.executions or len(report.runs), "run")  # earlier releases did not count executions
+    return f"PASSED{part}: {shown} in {counted(total, 'cell')} ({runs}).{also}"
 
 
 def refusals(report: Report) -> Iterator[str]:

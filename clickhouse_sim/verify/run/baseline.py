@@ -27,25 +27,27 @@ from clickhouse_sim.verify.oracle.judgement import Judgement, judge_stated
 from clickhouse_sim.verify.oracle.keys import automatic_keys, with_repeatable_columns
 from clickhouse_sim.verify.oracle.limits import is_sequential, later_statements
 from clickhouse_sim.verify.oracle.table_choice import selected, without_scratch
-from clickhouse_sim.verify.plan.equivalence import Evidence, Shortcuts
 from clickhouse_sim.verify.plan.places import Places
+from clickhouse_sim.verify.plan.traits import Traits
 from clickhouse_sim.verify.run.daemon import longest_backoff
-from clickhouse_sim.verify.run.experiment import Experiment, Patience
-from clickhouse_sim.verify.run.observe import observe
+from clickhouse_sim.verify.run.experiment import Experiment
+from clickhouse_sim.verify.run.observe import Work, observe
 from clickhouse_sim.verify.run.time_limit import TimeLimit
+from clickhouse_sim.verify.run.variants import Knowledge, Patience
 
 
 class Baseline:
     """`clean` and `again` are two finished runs, with only the tables to compare. Raises BadOptions."""
 
-    def __init__(self, options: Options, first: Observation, second: Observation) -> None:
+    def __init__(self, options: Options, first: Observation, second: Observation, work: Work) -> None:
+        self._work = work
         self._options = options
         self.warnings: list[str] = []  # from `judgements`
         self._raw = (first.tables, second.tables)
         first.history.keep_common_words(second.history)
         self.places = Places(first.history, second.history)
         self.clean, self.again = self._compared(first, strict=True), self._compared(second)
-        self.evidence = Evidence(first, second)
+        self.traits = traits = Traits(first, second)
         tables = (self.clean.tables, self.again.tables)
         given = resolved_keys(options.keys, without_scratch(first.tables, *self._raw)[0])
         self._given = {table: key for table, key in given.items() if table in self.clean.tables.contents}
@@ -54,12 +56,13 @@ class Baseline:
         # A time that the server computes may not show in the final rows, as in a staging table.
         described = (*first.history.definitions, *(statement.facts for statement in first.history.statements))
         has_clock = any(CURRENT_TIME.fullmatch(function) for facts in described for function in facts.functions)
-        may_hide_time = has_clock and not self.evidence.only_appends
+        may_hide_time = has_clock and not traits.only_appends
         self._conditions = Conditions(
             routing=options.routing,
-            next_second=may_hide_time or _depends_on_time(self.clean, self.again),
+            next_second=may_hide_time or traits.sends_vary or any(differences(*tables, {})),
+            fixed_tokens=traits.fixed_tokens,
             flushes_at_once=not (options.until or options.until_idle) and all(map(is_sequential, (first, second))),
-            is_concurrent=first.history.is_concurrent() or second.history.is_concurrent(),
+            is_concurrent=traits.is_concurrent,
             vocabulary=first.history.vocabulary,
             only_created=first.history.only_created(),
             usual_keys=first.sharding_keys & second.sharding_keys,
@@ -87,10 +90,11 @@ class Baseline:
     def observe(
         self, backend: Backend, conditions: Conditions, check: Callable[[], None] = lambda: None
     ) -> Observation:
-        return self._compared(observe(backend, self._options, conditions, self.clean.stated, self.places, check))
+        seen = observe(backend, self._options, conditions, self.clean.stated, self.places, check)
+        return self._compared(self._work.counted(seen))
 
     def experiment(
-        self, backend: Backend, cancelled: threading.Event, patience: Patience, shortcuts: Shortcuts
+        self, backend: Backend, cancelled: threading.Event, patience: Patience, *, shortens_outages: bool
     ) -> Experiment:
         def run(conditions: Conditions, limit: TimeLimit | None) -> Observation:
             def check() -> None:
@@ -104,10 +108,9 @@ class Baseline:
                 limit.check()
             return self.observe(backend, conditions, check)
 
-        backoff = longest_backoff(self._options)
-        return Experiment(
-            run, self._conditions, self.clean, self._given, self.keys, backoff, self.evidence, shortcuts, patience
-        )
+        known = Knowledge(self.clean, self.traits, longest_backoff(self._options), patience)
+        conditions = replace(self._conditions, shortens_outages=shortens_outages)
+        return Experiment(run, conditions, known, self._given, self.keys)
 
     def _compared(self, seen: Observation, *, strict: bool = False) -> Observation:
         """Keep the tables that exist after both runs without faults and that `--tables` names."""
@@ -115,17 +118,6 @@ class Baseline:
         tables, scratch = without_scratch(seen.tables, *self._raw)
         leftovers = Tables({name: seen.tables.contents[name] for name in scratch if not names}, {})
         return replace(seen, tables=selected(tables, names, strict=strict), leftovers=leftovers)
-
-
-def _depends_on_time(clean: Observation, again: Observation) -> bool:
-    """Return True if a retry may differ a second later, in what the program sends or in what the server computes."""
-    first, second = ({sent.sql for sent in seen.history.statements if not sent.is_read} for seen in (clean, again))
-    if first != second:
-        return True
-    return any(differences(clean.tables, again.tables, {})) or any(
-        one.token != other.token or not (one.token or one.has_rows_of(other))
-        for one, other in zip(clean.attempts, again.attempts, strict=False)
-    )
 
 
 def _reloaded_on_one_server(clean: Observation) -> set[str]:

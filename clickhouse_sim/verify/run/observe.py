@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import threading
 import time
+from collections import Counter
 from collections.abc import Callable
 
 from clickhouse_sim.faults.catalog import Effect
@@ -17,6 +19,22 @@ from clickhouse_sim.verify.run.daemon import stop_condition
 from clickhouse_sim.verify.run.program import Program
 
 _FUTILE_STARTS = 3
+
+
+class Work:
+    """Counts the executions of the program in all jobs. An execution is one run, with all its starts."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self.executions: Counter[str] = Counter()  # by variant, which is empty for a first run
+        self.starts = self.statements = 0
+
+    def counted(self, seen: Observation) -> Observation:
+        with self._lock:
+            self.executions[seen.conditions.variant] += 1
+            self.starts += 1 + seen.exit.restarts
+            self.statements += len(seen.history.statements)
+        return seen
 
 
 def observe(
@@ -65,7 +83,7 @@ class _Supervisor:
         )
 
     def run(self) -> Exit:
-        exit = self._program.run(self._start)
+        exit = self._program.run(self._start, self._count_restart)
         if self._last_write:
             self._last_write.file_changes = self._program.last_changes
         return exit
@@ -75,6 +93,9 @@ class _Supervisor:
         if self._start_phase is not None:
             time.sleep((self._start_phase - time.time()) % 1)
         self._history.started = time.monotonic()
+
+    def _count_restart(self) -> None:
+        self._history.restarts += 1
 
     def on_write(self, statement: Statement) -> None:
         if self._has_faults:
@@ -101,7 +122,7 @@ class _Supervisor:
     def _should_restart(self) -> bool:
         """A start is futile if it fails without meeting a fault. Before the last one, replicas catch up."""
         history = self._history
-        history.exits.append(len(history.hits))
+        history.add_exit()
         before, self._faulted = self._faulted, sum(bool(statement.fault) for statement in history.statements)
         self._futile = 0 if self._faulted > before else self._futile + 1
         if not self._restart:  # a person starts the program later than a supervisor would

@@ -84,7 +84,7 @@ class Program:
         self._was_killed = False
         self._killing = threading.RLock()  # a restarted program must not be found by the search for the killed one
 
-    def run(self, on_start: Callable[[], None] = lambda: None) -> Exit:
+    def run(self, on_start: Callable[[], None] = lambda: None, on_restart: Callable[[], None] = lambda: None) -> Exit:
         """Run the setup, `on_start` and the program. Raises BadOptions if the setup or the start fails."""
         with watchdog() as watcher, open(watcher.output, "a+b", opener=owner_only) as output, ExitStack() as stack:
             finder = ProcessFinder(watcher.state, watcher.output, psutil.pids())
@@ -106,6 +106,7 @@ class Program:
                 if not self._starts_again(start, exit):
                     break
                 restarts += 1
+                on_restart()
             with self._killing:
                 self.last_changes = self.file_changes()
                 exit = replace(exit, is_unwatched=self._watch is None or self._watch.is_incomplete)

@@ -5,23 +5,25 @@ from __future__ import annotations
 import os
 import threading
 import time
-from collections.abc import Callable, Generator, Sequence
+from collections.abc import Callable, Generator, Iterator
 from contextlib import closing
 from dataclasses import dataclass, field, replace
+from itertools import count
 
 from clickhouse_sim.faults.catalog import Effect
 from clickhouse_sim.verify.backends import Backend
 from clickhouse_sim.verify.options import BadOptions, Options
 from clickhouse_sim.verify.oracle.judgement import PASSED
 from clickhouse_sim.verify.plan.order import priority
+from clickhouse_sim.verify.plan.stages import Purpose, Stages
 from clickhouse_sim.verify.plan.sweeps import Decision
 from clickhouse_sim.verify.report import Run
 from clickhouse_sim.verify.run.baseline import Baseline
-from clickhouse_sim.verify.run.experiment import Patience
 from clickhouse_sim.verify.run.jobs import Jobs
 from clickhouse_sim.verify.run.shared_files import SharedFiles
 from clickhouse_sim.verify.run.tasks import Result, Task, Worker, run_entry
 from clickhouse_sim.verify.run.time_limit import Estimate, TimeLimit
+from clickhouse_sim.verify.run.variants import Patience
 
 Progress = Callable[[str, int, int], None]
 """Takes the name of the next task, the number of finished tasks and their total, which is 0 while it is unknown."""
@@ -54,46 +56,43 @@ class Scheduler:
     _announced: set[str] = field(default_factory=set)
     _confirmed: set[str] = field(default_factory=set)
 
-    def results(self, tasks: Sequence[Task], jobs: int) -> Generator[tuple[Task, Result]]:
+    def results(self, stages: Stages, jobs: int) -> Generator[tuple[Task, Result]]:
         """Yield the results in the same order, whichever job ends first. Raises Disturbed."""
-        options, clean, evidence = self.options, self.baseline.clean, self.baseline.evidence
-        waiting = [task for task in tasks if not task.is_combination]
-        waiting.sort(key=lambda task: priority(task.cells, clean.history))
-        waiting += [task for task in tasks if task.is_combination]
-        patience, known, expected = Patience(always_waits=not evidence.only_appends), frozenset[str](), None
-        estimate = Estimate(clean.exit.seconds, options.delay / jobs)
+        options, traits = self.options, self.baseline.traits
+        patience = Patience(always_waits=traits.sends_vary or not traits.only_appends)
+        known, expected, done = frozenset[str](), None, 0
+        estimate = Estimate(self.baseline.clean.exit.seconds, options.delay / jobs)
         hanging: dict[str, Decision] = {}  # by fault; each of its other tasks would also wait for the timeout
         self.limit.has_finding = False
 
         def work(backend: Backend, cancelled: threading.Event, task: Task) -> Result:
-            experiment = self.baseline.experiment(backend, cancelled, task.patience, task.shortcuts)
+            shortens = not options.runs_every_cell and task.purpose in (Purpose.PROBES, Purpose.CELLS)
+            experiment = self.baseline.experiment(backend, cancelled, task.patience, shortens_outages=shortens)
             experiment.limit = self.limit if task.is_limited else None
             return Worker(options, experiment, task).run(self._announce if jobs == 1 else lambda decision: None)
 
         with closing(Jobs(jobs, self.backend, self.new_backend, work)) as pool:
-            # After the budget, a task ends at once, unless a job has its result already.
-            while waiting and (self.limit.seconds_left() or self.limit.is_budget):
-                if expected != (patience, known):
-                    expected = patience, known
-                    waiting = [replace(task, patience=patience, known=known) for task in waiting]
+            for waiting in self._queues(stages):
+                if expected != (patience, known, waiting[-1].number):
+                    expected = patience, known, waiting[-1].number
+                    waiting[:] = [replace(task, patience=patience, known=known) for task in waiting]
                     pool.expect(sorted(waiting, key=lambda task: task.cells[0].fault.effect is not Effect.DELAY))
-                self.watcher.estimated(
-                    min(self.limit.seconds_left(), estimate.seconds(task.cells for task in waiting))
-                )
-                task, started = waiting.pop(0), time.monotonic()
+                left = [*(task.cells for task in waiting), *stages.expected()]
+                self.watcher.estimated(min(self.limit.seconds_left(), estimate.seconds(left)))
+                task, started = waiting[0], time.monotonic()
                 first = run_entry(options, task.cells, PASSED, None, is_combination=task.is_combination)
-                self.progress(first.name, len(tasks) - len(waiting) - 1, len(tasks))
-                if first.fault in hanging and not task.is_combination:
+                name = "probes" if task.purpose is Purpose.PROBES else first.name
+                self.progress(name, done, done + len(left))
+                if first.fault in hanging and task.purpose is Purpose.CELLS:
                     result = Result([replace(hanging[first.fault], cells=task.cells, run=None)], patience=patience)
                 elif jobs > 1:
-                    result, expected = self._checked(pool, task, first.name, len(waiting) + 1 == len(tasks)), None
-                elif task.is_combination:
-                    result = pool.alone(task)
+                    result, expected = self._checked(pool, task, name, done == 0), None
                 else:
-                    result = pool.alone(replace(task, shortcuts=evidence.shortcuts(task.cells)))
-                    evidence.add(result.resent, result.outwaited)
+                    result = pool.alone(task)
                 estimate.add(task.cells, time.monotonic() - started)
-                patience = result.patience
+                patience, done = result.patience, done + 1
+                stages.record.add(result.reactions)
+                stages.entangled |= result.entangled
                 for decision in result.decisions:
                     self._announce(decision)
                     if decision.run and decision.run.schedule and decision.run.cause:
@@ -103,6 +102,21 @@ class Scheduler:
                 yield task, result
         if jobs > 1:
             self._check_files()
+
+    def _queues(self, stages: Stages) -> Iterator[list[Task]]:
+        """Yield the waiting tasks of the current stage, each time without the first."""
+        numbers, history = count(), self.baseline.clean.history
+        for groups in stages:
+            waiting = [Task(next(numbers), *group) for group in groups]
+            waiting.sort(
+                key=lambda task: (task.purpose, () if task.is_combination else priority(task.cells, history))
+            )
+            while waiting:
+                # After the budget, a task ends at once, unless a job has its result already.
+                if not (self.limit.seconds_left() or self.limit.is_budget):
+                    return
+                yield waiting
+                del waiting[0]
 
     def _announce(self, decision: Decision) -> None:
         if decision.verdict.exit_code != 1:

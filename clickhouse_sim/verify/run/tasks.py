@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field, replace
 from itertools import combinations, pairwise
@@ -10,33 +11,38 @@ from clickhouse_sim.access.redaction import redacted
 from clickhouse_sim.verify.coverage import NO_RESTART, Verdict
 from clickhouse_sim.verify.explain.findings import cause_of
 from clickhouse_sim.verify.history.observation import Observation
+from clickhouse_sim.verify.history.reactions import Reaction, reactions
 from clickhouse_sim.verify.history.schedule import Injection, Schedule
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.oracle.judgement import NOT_FIRED, Judgement
-from clickhouse_sim.verify.plan.equivalence import Shortcuts
-from clickhouse_sim.verify.plan.sweeps import Decision, Tried, cover, unmasked
+from clickhouse_sim.verify.plan.stages import Purpose
+from clickhouse_sim.verify.plan.sweeps import Decision, Tried, cover, culprit, unmasked
 from clickhouse_sim.verify.report import SEVERAL, Cause, Run
 from clickhouse_sim.verify.run.confirmation import confirming_servers
-from clickhouse_sim.verify.run.experiment import Experiment, Patience
+from clickhouse_sim.verify.run.experiment import Experiment
 from clickhouse_sim.verify.run.time_limit import OutOfTime
+from clickhouse_sim.verify.run.variants import Patience
 
 _UNFINISHED = ("gave-up", "restart-failed", "timeout", "not-fired")
 
 
 @dataclass(frozen=True, slots=True)
 class Task:
-    """Cells of one fault, or with `is_combination` a schedule that is one cell. It can run on any backend.
+    """A `Group` of the plan, which can run on any backend.
 
     `known` are the causes to which a combination has already been reduced. The time limit needs `is_limited`.
     """
 
     number: int
     cells: Schedule
-    is_combination: bool = False
+    purpose: Purpose = Purpose.CELLS
     patience: Patience = field(default_factory=Patience)
     known: frozenset[str] = frozenset()
-    shortcuts: Shortcuts = field(default_factory=Shortcuts)
     is_limited: bool = True
+
+    @property
+    def is_combination(self) -> bool:
+        return self.purpose is Purpose.COMBINATION
 
 
 @dataclass(slots=True)
@@ -44,7 +50,7 @@ class Result:
     """`scratch` are tables that a run left behind. See `Experiment` for `no_failover`, `ended_lag` and `patience`.
 
     With `may_share_state`, the program was restarted and kept any checkpoint outside its own folder. With
-    `is_cut`, the time limit left cells undecided. `resent` and `outwaited` are for `Evidence.add`.
+    `is_cut`, the time limit left cells undecided. `reactions` and `entangled` are for `Stages`.
     """
 
     decisions: list[Decision] = field(default_factory=list)
@@ -53,8 +59,8 @@ class Result:
     may_share_state: bool = False
     has_outwaited: bool = False
     is_cut: bool = False
-    resent: list[Injection] = field(default_factory=list)
-    outwaited: list[Injection] = field(default_factory=list)
+    reactions: dict[Injection, Reaction] = field(default_factory=dict)
+    entangled: set[Injection] = field(default_factory=set)
     no_failover: str = ""
     ended_lag: Cause | None = None
     patience: Patience = field(default_factory=Patience)
@@ -77,20 +83,27 @@ class Worker:
 
     def run(self, on_decision: Callable[[Decision], None]) -> Result:
         task, result, experiment = self._task, self._result, self._experiment
-        if equivalent := set(task.shortcuts.equivalent):
-            result.decisions.append(Decision(task.shortcuts.equivalent, Verdict.EXACTLY_ONCE, is_equivalent=True))
-        cells = tuple(cell for cell in task.cells if cell not in equivalent)
         try:
-            for decision in self._combination(task) if task.is_combination else cover(cells, self._run_cells):
+            for decision in self._decisions(task):
                 experiment.under_examination = False
                 result.decisions.append(decision)
                 on_decision(decision)
         except OutOfTime:
             result.is_cut = True
-        result.notes += experiment.notes
-        return replace(
-            result, no_failover=experiment.no_failover, ended_lag=experiment.ended_lag, patience=experiment.patience
-        )
+        result.notes += experiment.known.notes
+        result.patience = experiment.known.patience
+        return replace(result, no_failover=experiment.no_failover, ended_lag=experiment.ended_lag)
+
+    def _decisions(self, task: Task) -> Iterator[Decision]:
+        if task.is_combination:
+            yield from self._combination(task)
+        elif task.purpose is not Purpose.PROBES:
+            yield from cover(task.cells, self._run_cells)
+        elif (tried := self._run_cells(task.cells, is_probe=True)).verdict.exit_code == 1:
+            counts = Counter(self._result.reactions.values())
+            examples = {reaction: cell for cell, reaction in self._result.reactions.items()}
+            rarest_first = tuple(examples[reaction] for reaction in sorted(examples, key=counts.__getitem__))
+            yield culprit(tried, rarest_first, self._run_cells)
 
     def _combination(self, task: Task) -> Iterator[Decision]:
         """Reduce the first random schedule with each cause of wrong rows to the fewest faults that still fail."""
@@ -107,9 +120,11 @@ class Worker:
                     break
         yield Decision((), run.verdict, run.gap, run)
 
-    def _run_cells(self, cells: Schedule) -> Tried:
-        seen, judgement = self._experiment.outcome(cells)
+    def _run_cells(self, cells: Schedule, *, is_probe: bool = False) -> Tried:
+        seen, judgement = self._experiment.outcome(cells, is_probe=is_probe)
         self._note(seen, judgement)
+        if not self._options.runs_every_cell:
+            self._record(seen, judgement)
         hit = tuple(hit.injection for hit in seen.hits)
         lag = tuple(cell for cell in cells if cell.is_lag)
         fired = (*lag, *hit)
@@ -117,7 +132,7 @@ class Worker:
         def entry(chosen: Schedule, verdict: Verdict, gap: str) -> Run:
             reason = NOT_FIRED.reason if gap == NOT_FIRED.gap else judgement.reason
             found = replace(judgement, verdict=verdict, gap=gap, reason=reason)
-            cause = cause_of(seen, self._experiment.clean, found)
+            cause = cause_of(seen, self._experiment.known.clean, found)
             return run_entry(self._options, chosen, found, cause, seen, is_combination=self._task.is_combination)
 
         if judgement.gap == NOT_FIRED.gap and all(cell.is_by_chance for cell in cells) and not self._is_exact:
@@ -128,14 +143,23 @@ class Worker:
             kept = {*unmasked(hit, seen.history.repeated), *applied[-1:]}.difference(doubtful)
             shown = (*lag, *filter(kept.__contains__, applied))
             outwaited = tuple(cell for cell in seen.history.outwaited if cell not in hit)
-            self._result.resent += shown if self._experiment.is_resent else ()
-            self._result.outwaited += () if seen.exit.restarts else seen.history.outwaited
             return Tried(cells, fired, judgement.verdict, "", entry, shown, outwaited, gave_up, doubtful)
         gap, is_finished = judgement.gap, judgement.gap not in _UNFINISHED
         is_left_unfinished = self._options.restart is False and not is_finished
         if is_left_unfinished and not self._must_finish((fired or cells)[-1], judgement):
             gap = NO_RESTART
         return Tried(cells, fired, judgement.verdict, gap, entry, is_finished=is_finished)
+
+    def _record(self, seen: Observation, judgement: Judgement) -> None:
+        """A gap may come from any signal of the run, so each must then get runs of its own."""
+        history, result = seen.history, self._result
+        if judgement.gap in ("", "gave-up"):
+            result.reactions = reactions(seen) | result.reactions
+        has_read_lag = history.may_be_stale() and not history.uses_one_server()
+        reads = any(statement.reads or statement.local_reads for statement in history.statements)
+        has_resumed = seen.exit.restarts and (reads or seen.exit.has_used_state)
+        if len(seen.hits) > 1 and not seen.conditions.is_probe and (has_read_lag or has_resumed):
+            result.entangled.update(hit.injection for hit in seen.hits[1:])
 
     def _exits(self, seen: Observation, judgement: Judgement, fired: Schedule) -> tuple[Schedule, Schedule]:
         """Return the cells at which the program gave up after one fault, and those at which it did after several."""
@@ -190,7 +214,8 @@ def run_entry(
     fault, position, statement = (cells[0].fault.name, cells[0].position, cells[0].statement) if cells else ("", 0, 0)
     schedule = ",".join(map(str, cells)) if is_combination or (cells[1:] and judgement.verdict.exit_code == 1) else ""
     if len(cells) > 1:
-        fault, position, statement = SEVERAL if is_combination else fault, 0, 0
+        is_mixed = is_combination or any(cell.fault.name != fault for cell in cells)
+        fault, position, statement = SEVERAL if is_mixed else fault, 0, 0
     repeat = options.repeat_command(fault, position, statement, schedule)
     run = Run(fault, position, judgement.verdict, repeat, cause, tuple(judgement.differences), statement=statement)
     run = replace(run, schedule=schedule, places=len(cells), gap=judgement.gap)

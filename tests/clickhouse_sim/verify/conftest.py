@@ -6,7 +6,7 @@ from click.testing import CliRunner
 
 from clickhouse_sim.cli.main import main
 from clickhouse_sim.verify import verification
-from clickhouse_sim.verify.run import daemon, experiment
+from clickhouse_sim.verify.run import daemon, variants
 from tests.clickhouse_sim.verify.programs import EXAMPLES, PRELUDE, TABLE
 from tests.support.paths import ROOT
 
@@ -24,7 +24,7 @@ def short_linger(monkeypatch):
 @pytest.fixture(autouse=True)
 def no_hidden_timestamps(monkeypatch):
     """Saves a second at each recovery. test_next_second.py has these runs, on its own clock."""
-    monkeypatch.setattr(experiment, "_RECOVERY_FAULTS", ())
+    monkeypatch.setattr(variants, "_RECOVERY_FAULTS", ())
 
 
 @pytest.fixture

@@ -1,0 +1,86 @@
+"""What a program did because of a fault, in a form that can be compared between faults and places."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from clickhouse_sim.verify.history.observation import Observation
+from clickhouse_sim.verify.history.schedule import Injection
+from clickhouse_sim.verify.history.statements import Statement
+
+
+class Step(NamedTuple):
+    """A statement that the run without faults does not have at that point.
+
+    `order` is 0 at the failed place, -1 at an earlier one, 1 at a later one, and None elsewhere. `changes` name what
+    differs from the last statement at its place, or else from the failed one.
+    """
+
+    shape: str
+    order: int | None = None
+    changes: frozenset[str] = frozenset()
+    has_failed: bool = False
+
+
+EXIT = Step("an exit")
+
+Reaction = tuple[Step, ...]
+"""Each step occurs once, so that the number of rounds in a loop does not matter. A restart follows `EXIT`."""
+
+
+def reactions(seen: Observation) -> dict[Injection, Reaction]:
+    """Return the reaction to each fault, unless that cannot be separated from the reaction to another."""
+    hits, is_concurrent = {hit.statement: hit for hit in seen.hits}, seen.conditions.is_concurrent
+    steps: dict[Statement, list[Step]] = {failed: [] for failed in hits}
+    sent: dict[int, Statement] = {}  # the latest statement at each place
+    unanswered: dict[int, Statement] = {}  # the failed ones that have not been repeated with success
+    mixed: set[Statement] = set()
+    latest, is_open = None, False
+    for statement in seen.history.statements:
+        place, owner = statement.usual_number, latest if is_open else None
+        is_new = bool(place) and (place not in sent or (latest is not None and place > latest.usual_number))
+        if latest and statement.start > latest.start:
+            steps[latest].append(EXIT)
+        waiting = unanswered.get(place)
+        if is_concurrent and waiting and waiting.start == statement.start:
+            owner, is_new = waiting, False
+        elif is_concurrent and not is_new and len(unanswered) > 1:
+            mixed.update(unanswered.values())
+        elif waiting and waiting is not latest and (waiting.start == statement.start or not waiting.is_read):
+            mixed.add(waiting)  # either fault may have caused this retry
+        if owner and not is_new:
+            has_failed = bool(statement.error) and statement not in hits and statement.start == owner.start
+            changes = _changes(sent.get(place, owner), statement, hits[owner].next_server)
+            steps[owner].append(Step(statement.shape, _order(owner, statement), changes, has_failed))
+        if not statement.error:
+            unanswered.pop(place, None)
+        if latest and latest.usual_number not in unanswered and (is_new or statement.start > latest.start):
+            is_open = False  # the program is back on its usual course
+        if statement in hits:
+            latest, is_open, unanswered[place] = statement, True, statement
+        if place:
+            sent[place] = statement
+    if latest and seen.exit.status:
+        steps[latest].append(EXIT)
+    return {hits[failed].injection: tuple(dict.fromkeys(steps[failed])) for failed in hits if failed not in mixed}
+
+
+def _order(failed: Statement, statement: Statement) -> int | None:
+    if not statement.usual_number:
+        return None
+    return (statement.usual_number > failed.usual_number) - (statement.usual_number < failed.usual_number)
+
+
+def _changes(earlier: Statement, statement: Statement, next_server: str) -> frozenset[str]:
+    """A token replaces the hash of the rows, so under one only their number is compared."""
+    before, after = earlier.facts.settings, statement.facts.settings
+    changes = {name for name in {*before, *after} if before.get(name) != after.get(name)}
+    pairs = zip(earlier.attempts, statement.attempts, strict=False)
+    is_same = {
+        "text": statement.sql == earlier.sql,
+        "tables": earlier.facts.tables == statement.facts.tables,
+        "rows": all(len(a.block) == len(b.block) if a.token else a.has_rows_of(b) for a, b in pairs),
+        "query id": bool(statement.query_id) and statement.query_id == earlier.query_id,
+        "server": statement.replica == next_server,
+    }
+    return frozenset(changes | {name for name, same in is_same.items() if not same})

@@ -1,0 +1,139 @@
+"""The reactions that runs have shown, and the cells that they make alike.
+
+A fault is a situation, which is what happens to the statement, and a signal, which is what the program receives. The
+tables depend only on the situation and on what the program does next. docs/concepts/verify-coverage.md has examples.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Hashable, Mapping
+from itertools import groupby
+from typing import NamedTuple
+
+from clickhouse_sim.faults.catalog import Effect, Kind
+from clickhouse_sim.verify.history.reactions import EXIT, Reaction
+from clickhouse_sim.verify.history.schedule import Injection, Place
+from clickhouse_sim.verify.history.statements import History
+from replica.api.fault_points import ConnectionDropped, Point
+
+_BEFORE, _AFTER = Point.INSERT_RECEIVED, Point.BEFORE_RESPONSE
+_CLOSED, _SILENCE = ConnectionDropped.__name__, "silence"
+
+
+class Signal(NamedTuple):
+    """With `lasts`, the program also receives it for its retries."""
+
+    name: str
+    lasts: bool = False
+
+
+class Situation(NamedTuple):
+    """With `ends_query`, the server stops waiting for a change, or keeps only the rows of a queued insert."""
+
+    point: Point
+    lasts: bool = False
+    is_late: bool = False
+    ends_query: bool = False
+
+
+class Record:
+    """`clean` is the run without faults. `restarts` is True if the user has said that the program is restarted."""
+
+    def __init__(self, clean: History, *, restarts: bool) -> None:
+        self._clean = clean
+        self._restarts = restarts
+        self._loops = _loops(clean)
+        self._reactions: dict[Signal, dict[Place, Reaction]] = defaultdict(dict)
+        self._probed: dict[tuple[Signal, Hashable], Place] = {}  # by site
+
+    def add(self, reactions: Mapping[Injection, Reaction]) -> None:
+        """Only statements without effect count, so that the signal alone explains a difference."""
+        for cell, reaction in reactions.items():
+            if self.is_probe(cell) or (cell.fault.effect is Effect.DELAY and cell.fault.is_before):
+                self._reactions[self.signal(cell)].setdefault(cell.place, reaction)
+                self._probed.setdefault((self.signal(cell), self.site(cell)), cell.place)
+
+    def is_probe(self, cell: Injection) -> bool:
+        return cell.fault.effect is Effect.FAIL and cell.fault.is_before and not cell.fault.is_late
+
+    def site(self, cell: Injection) -> Hashable:
+        """The same code probably handles the errors at all places of a site. A closed connection is tried at each."""
+        closed = self._reactions[Signal(_CLOSED)].get(cell.place)
+        return self._loops[cell.statement], cell.table, closed
+
+    def signal(self, cell: Injection) -> Signal:
+        fault, statement = cell.fault, self._clean.statements[cell.statement - 1]
+        if fault.effect is not Effect.DELAY:
+            return Signal(fault.error.__name__, fault.lasts)
+        is_silent = fault.is_before or (statement.is_http and not statement.sends_status_early)
+        return Signal(_SILENCE if is_silent else "progress without a result")
+
+    def reaction(self, cell: Injection, signal: Signal) -> tuple[Place, Reaction] | None:
+        """Return the reaction at the cell's place, or else at another of its site."""
+        known = self._reactions[signal]
+        place = cell.place if cell.place in known else self._probed.get((signal, self.site(cell)))
+        return (place, known[place]) if place else None
+
+    def only_exits(self, cell: Injection) -> bool:
+        """Return True if the signal ends the program at once, also where an outage meets its restart."""
+        signal = Signal(self.signal(cell).name)
+        match self.reaction(cell, signal):
+            case (_, (first, restart, *_)) if first == EXIT and restart.order is not None:
+                known = self._reactions[signal].items()
+                again = [found for (at, _), found in known if self._clean.statements[at - 1].shape == restart.shape]
+                is_only_table = not cell.fault.statements
+                return is_only_table or (bool(again) and all(found[:1] == (EXIT,) for found in again))
+        return False
+
+    def exits(self, cell: Injection) -> bool:
+        found = self.reaction(cell, self.signal(cell))
+        return self.only_exits(cell) or bool(found and EXIT in found[1])
+
+    def outcome_key(self, cell: Injection) -> Hashable | None:
+        """Return a value that cells share if they must end alike, or None if only a run can show that."""
+        fault = cell.fault
+        if fault.effect not in (Effect.FAIL, Effect.DELAY) or fault.is_in_result:
+            return None
+        situation, signal = self._situation(cell), self.signal(cell)
+        if signal.lasts and self.only_exits(cell):  # the outage is that exit, repeated
+            situation, signal = situation._replace(lasts=False), Signal(signal.name)
+        closed = Signal(_CLOSED, signal.lasts)
+        found = self.reaction(cell, signal)
+        if signal == closed or (found and self._reactions[closed].get(found[0]) == found[1]):
+            reaction = None
+        elif found:
+            reaction = found[1]
+        else:
+            return None
+        if fault.effect is Effect.DELAY and found and not found[1]:  # it waits, so the statement just succeeds
+            return cell.place, signal
+        gives_up = fault.needs_retry and bool(cell.position) and not self._restarts and self.exits(cell)
+        return cell.place, cell.skip, situation, reaction, gives_up
+
+    def _situation(self, cell: Injection) -> Situation:
+        fault = cell.fault
+        point = fault.point or _AFTER
+        attempt = self._clean.attempts[cell.position - 1] if cell.position else None
+        # By then, another shard may have its rows, or the program its response.
+        if point is Point.BEFORE_WRITE and not (attempt and (attempt.routes or attempt.is_unconfirmed)):
+            point = _BEFORE
+        continues = fault.is_late or (cell.kind is Kind.CHANGE and point is _AFTER)
+        return Situation(point, fault.lasts, fault.is_late, continues and fault.ends_query)
+
+
+def _loops(clean: History) -> dict[int, int]:
+    """Map each statement to the first one of its shape that follows or precedes the same other shape.
+
+    The batches of a loop thus belong together, and a TRUNCATE before the loop is apart from one after it.
+    """
+    series = [list(group) for _, group in groupby(clean.statements, lambda statement: statement.shape)]
+    shapes = ["", *(group[0].shape for group in series), ""]
+    following: dict[tuple[str, str], int] = {}  # by a shape and its neighbor
+    preceding: dict[tuple[str, str], int] = {}
+    loops: dict[int, int] = {}
+    for group, before, shape, after in zip(series, shapes, shapes[1:], shapes[2:], strict=False):
+        first = following.get((shape, before)) or preceding.get((shape, after)) or group[0].number
+        following[shape, before] = preceding[shape, after] = first
+        loops |= {statement.number: first for statement in group}
+    return loops

@@ -1,0 +1,121 @@
+"""Choose the runs of a plan in stages, each from what the earlier ones have shown."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Hashable, Iterator
+from enum import IntEnum, auto
+from itertools import zip_longest
+from typing import NamedTuple
+
+from clickhouse_sim.faults.catalog import Fault
+from clickhouse_sim.verify.history.schedule import Injection, Place, Schedule
+from clickhouse_sim.verify.plan.order import LEADING
+from clickhouse_sim.verify.plan.record import Record, Signal
+from clickhouse_sim.verify.plan.table import Plan
+
+_PLACES_PER_CHAIN = 12  # a wrong run is divided, which takes longer the more faults it has
+_LATER_DELAYS = ("stalled-request", "slow-response")  # each is usually alike to an earlier one
+
+
+class Purpose(IntEnum):
+    """In the order in which a stage runs them."""
+
+    PROBES = auto()  # to record reactions; a right run decides no cell
+    CELLS = auto()
+    WHOLE_OUTAGE = auto()  # a cell whose outage lasts across restarts
+    COMBINATION = auto()  # a schedule that is one cell
+
+
+class Group(NamedTuple):
+    """Except in probes and combinations, the cells are of one fault."""
+
+    cells: Schedule
+    purpose: Purpose = Purpose.CELLS
+
+
+class Stages:
+    """Iterate once, and update `record` and `entangled` with the results of a stage before taking the next.
+
+    `leaders` has the cell that runs in place of each alike one. `entangled` are the cells of sweeps in which an
+    earlier fault may have changed what a later one did.
+    """
+
+    def __init__(self, plan: Plan, record: Record) -> None:
+        self._plan = plan
+        self.record = record
+        self.leaders: dict[Injection, Injection] = {}
+        self.entangled: set[Injection] = set()
+        self._open = dict(plan.own)
+        self._planned: list[Injection] = []
+        self.combinations = [Group(cells, Purpose.COMBINATION) for cells in plan.combinations()]
+
+    def __iter__(self) -> Iterator[list[Group]]:
+        if self._plan.is_exhaustive:
+            yield [*self._cells(lambda fault: True), *self.combinations]
+            return
+        yield self._cells(lambda fault: fault.name in LEADING)
+        yield self._chains()
+        yield [*self._cells(lambda fault: fault.name == "outage"), *self._other_probes()]
+        yield [*self._whole_outages(), *self._cells(lambda fault: fault.name not in _LATER_DELAYS)]
+        yield self._cells(lambda fault: fault.name == _LATER_DELAYS[0])
+        yield [*self._cells(lambda fault: True), *self.combinations]
+
+    def expected(self) -> list[Schedule]:
+        """Estimate the groups of later stages: one for each point and effect."""
+        kinds = {(f.point, f.effect, f.lasts, f.is_late): tuple(cells) for f, cells in self._open.items() if cells}
+        return list(kinds.values())
+
+    def _cells(self, is_due: Callable[[Fault], bool]) -> list[Group]:
+        """Plan those cells of some faults that no earlier one predicts, and the single runs that sweeps call for."""
+        groups = [Group((cell,)) for cell in self._plan.also_alone(self.entangled)]
+        self.entangled.clear()
+        first = {self._key(cell): cell for cell in reversed(self._planned)}
+        for fault in list(filter(is_due, self._open)):
+            cells = []
+            for cell in self._open.pop(fault):
+                if (leader := first.setdefault(self._key(cell), cell)) is cell:
+                    cells.append(cell)
+                else:
+                    self.leaders[cell] = leader
+            self._planned += cells
+            groups += map(Group, self._plan.groups(cells))
+        return groups
+
+    def _key(self, cell: Injection) -> Hashable:
+        return cell if self._plan.is_exhaustive else self.record.outcome_key(cell) or cell
+
+    def _chains(self) -> list[Group]:
+        """A program that exits at a probe gets the next one at that place after its restart, in the same run."""
+        probes = list(self._probes(with_outages=False).values())
+        chunks = (probes[start : start + _PLACES_PER_CHAIN] for start in range(0, len(probes), _PLACES_PER_CHAIN))
+        return [Group(tuple(cell for cells in chunk for cell in cells), Purpose.PROBES) for chunk in chunks]
+
+    def _other_probes(self) -> list[Group]:
+        rounds = zip_longest(*self._probes(with_outages=True).values())
+        return [Group(tuple(filter(None, cells)), Purpose.PROBES) for cells in rounds]
+
+    def _probes(self, *, with_outages: bool) -> dict[Place, list[Injection]]:
+        """Spread the signals that a site has not received over its places."""
+        record = self.record
+        wanted: dict[tuple[Hashable, Signal], list[Injection]] = defaultdict(list)
+        for fault, cells in self._open.items():
+            for cell in cells if with_outages or not fault.lasts else ():
+                if record.is_probe(cell) and record.outcome_key(cell) is None:
+                    wanted[record.site(cell), record.signal(cell)].append(cell)
+        probes: dict[Place, list[Injection]] = defaultdict(list)
+        for (_, signal), cells in wanted.items():
+            # At the first batch, starting over looks like a retry. That place is left to the outages.
+            choices = cells if signal.lasts else cells[:0:-1] or cells
+            cell = min(choices, key=lambda cell: len(probes[cell.place]))
+            probes[cell.place].append(cell)
+        return {place: cells for place, cells in sorted(probes.items()) if cells}
+
+    def _whole_outages(self) -> list[Group]:
+        """Outages end early if the program only exits. One for each shape of insert shows that it keeps no count."""
+        cells = [cell for cells in self._plan.own.values() for cell in cells if cell.fault.lasts and cell.position]
+        samples: dict[Hashable, Injection] = {}
+        for cell in sorted(cells, key=lambda cell: -cell.position):
+            if self.record.is_probe(cell) and self.record.exits(cell):
+                samples.setdefault((cell.shape, cell.table), cell)
+        return [Group((cell,), Purpose.WHOLE_OUTAGE) for cell in samples.values()]

@@ -1,0 +1,476 @@
+"""The ways in which a run is repeated. Each has a fact that calls for it, and a change of conditions."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass, field, replace
+
+from clickhouse_sim.faults.catalog import Effect
+from clickhouse_sim.verify.coverage import Verdict
+from clickhouse_sim.verify.history.observation import Observation
+from clickhouse_sim.verify.history.schedule import (
+    MOST_MUTATED_PARTS,
+    Conditions,
+    Injection,
+    Reversal,
+    Schedule,
+    Staleness,
+)
+from clickhouse_sim.verify.history.statements import NO_RESPONSE, Statement
+from clickhouse_sim.verify.oracle.judgement import Judgement, inconclusive
+from clickhouse_sim.verify.plan.traits import Traits
+from clickhouse_sim.verify.run.daemon import retries
+
+Outcome = tuple[Observation, Judgement]
+
+_FIRST_WRITE_PHASE = 0.2  # the timestamp is taken shortly before, and must be in the same second
+# One for each state that a recovery can find. To wait at all faults would add a second to every cell.
+_RECOVERY_FAULTS = (
+    "lost-request",
+    "lost-response",
+    "late-request",
+    "session-lost-after-commit",
+    "kill-program-before-insert",
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Patience:
+    """The waits that all later runs get, because an earlier one needed them. See `Conditions`.
+
+    `waited_in_vain` and `lingered` are the kinds of runs in which a daemon did not use more time.
+    """
+
+    always_waits: bool = False
+    backoff: float = 0.0
+    lingers: bool = False
+    waited_in_vain: frozenset[object] = frozenset()
+    lingered: frozenset[object] = frozenset()
+
+
+@dataclass(slots=True)
+class Knowledge:
+    """What is known of the program. Variants update `patience` and `notes`."""
+
+    clean: Observation
+    traits: Traits
+    longest_backoff: float
+    patience: Patience
+    notes: list[str] = field(default_factory=list)
+
+
+@dataclass(slots=True)
+class Search:
+    """The runs that began with `conditions`. Among them, `seen` and `judgement` are of the one that decides."""
+
+    known: Knowledge
+    conditions: Conditions
+    seen: Observation
+    judgement: Judgement
+    runs: list[Observation]
+
+    @property
+    def outcome(self) -> Outcome:
+        return self.seen, self.judgement
+
+    @property
+    def passed(self) -> bool:
+        return self.judgement.passed
+
+    @property
+    def is_resent(self) -> bool:
+        return self.known.traits.is_resent(self.seen)
+
+    @property
+    def basis(self) -> Conditions:
+        """Those of the deciding run. A further one needs a late request that is executed."""
+        return replace(self.seen.conditions, drops_requests=False) if self.passed else self.seen.conditions
+
+
+def _worse(search: Search, other: Outcome) -> Outcome:
+    """Of two right runs, that with more restarts and repetitions decides fewer cells."""
+
+    def rank(outcome: Outcome) -> tuple[int, int, int]:
+        seen, judgement = outcome
+        return judgement.verdict.severity, len(seen.history.exits), len(seen.history.repeated)
+
+    return max(search.outcome, other, key=rank)
+
+
+def _instead(search: Search, other: Outcome) -> Outcome:
+    return other
+
+
+@dataclass(frozen=True, slots=True)
+class Variant:
+    """`runs` yields the conditions that a search calls for, and sees the outcome of each before it yields the next.
+
+    Each run gets the variants up to the one named `within`. `decides` then chooses the outcome that counts. Once rows
+    are wrong, only a variant that `explains` them runs.
+    """
+
+    name: str
+    description: str
+    runs: Callable[[Search], Iterable[Conditions]]
+    within: str = ""
+    decides: Callable[[Search, Outcome], Outcome] = _worse
+    explains: bool = False
+
+
+# --- the clock -----------------------------------------------------------------------------------------------------
+
+
+def _busy_machine(search: Search) -> Iterator[Conditions]:
+    for _ in range(2):
+        if search.seen.history.unseen:
+            yield search.conditions
+
+
+def _all_waits(search: Search) -> Iterator[Conditions]:
+    traits, skipped = search.known.traits, search.seen.history.skipped_waits
+    if not (search.passed and skipped) or traits.has_fixed_ids(search.seen, skipped):
+        return
+    if not (traits.only_retries(search.seen) and all(hit.is_without_effect for hit in skipped)):
+        search.known.patience = replace(search.known.patience, always_waits=True)
+        yield search.conditions
+
+
+def _second_chance(search: Search) -> Iterator[Conditions]:
+    if search.passed and search.seen.history.has_left_early:  # a timeout of one second is rarely too short
+        yield search.conditions
+
+
+def _no_wait(search: Search) -> Iterator[Conditions]:
+    if search.seen.history.has_left_early:
+        yield replace(search.conditions, next_second=False)
+
+
+def _after_no_wait(search: Search, other: Outcome) -> Outcome:
+    """The retry may be equal only by chance."""
+    hurried, judgement = other
+    if judgement.passed and not search.known.traits.has_fixed_ids(hurried, hurried.history.hits):
+        judgement = inconclusive(
+            "short-timeout",
+            "The program's writes vary between runs, and it times out in less than a second. Its retry came too soon "
+            "to show whether it takes a new timestamp.",
+            "Raise the client's timeout to two seconds for the verification.",
+        )
+    if judgement.is_wrong or search.judgement.is_wrong:
+        search.known.notes.append(
+            "The program timed out while a fault waited for the next second. If a finding does not repeat, "
+            "raise the client's timeout to two seconds."
+        )
+    if judgement.verdict.severity < search.judgement.verdict.severity:
+        return search.outcome
+    return replace(hurried, conditions=search.seen.conditions), judgement
+
+
+def _same_second(search: Search) -> Iterator[Conditions]:
+    seen, traits = search.seen, search.known.traits
+    first_write = next((statement for statement in seen.history.statements if not statement.is_read), None)
+    if not (search.passed and search.conditions.next_second and first_write):
+        return
+    if all(hit.injection.fault.effect is Effect.DELAY for hit in seen.hits) or search.is_resent:
+        return
+    is_harmless = traits.only_appends or all(hit.is_without_effect for hit in seen.hits)
+    startup = first_write.started - seen.history.started
+    is_too_slow = startup > 1 and seen.exit.restarts >= len(seen.hits)
+    if not (is_too_slow or (is_harmless and traits.only_retries(seen))):
+        yield replace(search.basis, next_second=False, start_phase=(_FIRST_WRITE_PHASE - startup) % 1)
+
+
+def _next_second(search: Search) -> Iterator[Conditions]:
+    """A recovery can read the clock even if no write shows that."""
+    seen, schedule = search.seen, search.seen.conditions.schedule
+    has_waited = seen.conditions.next_second and not any(hit.is_without_effect for hit in seen.history.skipped_waits)
+    if has_waited or not search.passed or search.judgement.is_due_to_clock or search.is_resent:
+        return
+    if any(hit.injection.fault.name in _RECOVERY_FAULTS for hit in seen.hits):
+        if search.known.traits.only_retries(seen):
+            schedule = _first_and_last(schedule)
+        yield replace(search.basis, schedule=schedule, next_second=True, always_waits=True)
+
+
+def _after_other_second(search: Search, other: Outcome) -> Outcome:
+    seen, judgement = other
+    if seen.history.has_left_early and not judgement.is_wrong:
+        search.known.notes.append(
+            "The program times out in less than a second, so its retries may all have come within one. If they use "
+            "the time, as in a query id, raise the client's timeout to two seconds."
+        )
+    elif not judgement.passed or set(seen.history.exits) > set(search.seen.history.exits):
+        return seen, replace(judgement, is_due_to_clock=True)
+    return search.outcome
+
+
+def _first_and_last(schedule: Schedule) -> Schedule:
+    """Keep the first and the last cell of each fault and shape."""
+    ends: set[Injection] = set()
+    for cells in (schedule, schedule[::-1]):
+        ends.update({(cell.fault, cell.shape, cell.table): cell for cell in cells}.values())
+    return tuple(cell for cell in schedule if cell in ends)
+
+
+# --- daemons -------------------------------------------------------------------------------------------------------
+
+
+def _long_backoff(search: Search) -> Iterator[Conditions]:
+    known = search.known
+    kinds = {(search.passed, failed.shape) for failed in _not_retried(search.seen)}
+    if not (known.patience.backoff or kinds <= known.patience.waited_in_vain):
+        known.patience = replace(known.patience, backoff=known.longest_backoff)
+        yield search.conditions
+
+
+def _after_long_backoff(search: Search, other: Outcome) -> Outcome:
+    known, abandoned = search.known, _not_retried(other[0])
+    if len(abandoned) >= len(_not_retried(search.seen)) and other[1].passed == search.passed:
+        known.notes.append(f"The daemon did not retry within {known.longest_backoff:.0f} s: {abandoned[0].text}")
+        in_vain = known.patience.waited_in_vain | {(search.passed, failed.shape) for failed in abandoned}
+        known.patience = replace(known.patience, backoff=0.0, waited_in_vain=in_vain)
+    return other
+
+
+def _not_retried(seen: Observation) -> list[Statement]:
+    """Return the failed statements for which a daemon may have been backing off when it was stopped."""
+    if seen.exit.timed_out_at or not seen.exit.stopped_at:
+        return []
+    unretried = (failed for failed, retry in retries(seen.history.statements) if retry is None)
+    return [failed for failed in unretried if failed.ended and failed.ended < seen.exit.stopped_at]
+
+
+def _later_stop(search: Search) -> Iterator[Conditions]:
+    """This is tried once for each shape and kind of failure."""
+    seen, patience = search.seen, search.known.patience
+    if patience.lingers or not seen.exit.stopped_at or seen.exit.timed_out_at or search.judgement.gap:
+        return
+    failures = ((hit.statement.error == NO_RESPONSE, hit.statement.shape) for hit in seen.hits)
+    kinds = {(search.passed, bool(seen.exit.restarts), *failure) for failure in failures}
+    if not kinds <= patience.lingered:
+        search.known.patience = replace(patience, lingered=patience.lingered | kinds)
+        yield replace(search.conditions, lingers=True)
+
+
+def _after_later_stop(search: Search, other: Outcome) -> Outcome:
+    if other[1].verdict is search.judgement.verdict and _data_inserts(other[0]) <= _data_inserts(search.seen):
+        return search.outcome
+    search.known.patience = replace(search.known.patience, lingers=True)
+    return other
+
+
+def _data_inserts(seen: Observation) -> int:
+    """Count the inserts into compared tables. One that was deduplicated here may not be after another fault."""
+    return sum(not seen.tables_written([attempt]).isdisjoint(seen.tables.contents) for attempt in seen.attempts)
+
+
+# --- lag -----------------------------------------------------------------------------------------------------------
+
+
+def _more_lag(search: Search) -> Iterator[Conditions]:
+    seen, statements = search.seen, search.seen.history.statements
+    if not (search.passed and seen.hits) or search.conditions.staleness is Staleness.ALL_WRITES:
+        return
+    loses_disk = any(hit.injection.fault.effect is Effect.LOSE_DISK for hit in seen.hits)
+    first = seen.hits[0].statement.number
+    has_older_writes = sum(not statement.is_read for statement in statements[:first]) > 1
+    is_read_later = any(statement.reads for statement in statements[first:])
+    if has_older_writes and is_read_later and (loses_disk or not seen.history.uses_one_server()):
+        yield replace(search.conditions, staleness=Staleness.ALL_WRITES)
+
+
+def _half_done_mutation(search: Search) -> Iterator[Conditions]:
+    """Let each part be the first that the unfinished mutations change, and the last."""
+    conditions = search.seen.conditions
+    if not (search.passed and search.seen.history.meets_unfinished_mutation()):
+        return
+    yield replace(conditions, mutated_part=1)
+    parts = max((write.mutated_parts for write in search.runs[-1].history.statements), default=0)
+    parts = min(parts, MOST_MUTATED_PARTS)
+    lasts = range(-parts, 0) if parts > 2 else ()
+    for number in (*range(2, parts + 1), *lasts):
+        if search.passed:
+            yield replace(conditions, mutated_part=number)
+
+
+def _no_lag(search: Search) -> Iterator[Conditions]:
+    """Lag can cause a failure, but it can also hide one."""
+    seen = search.seen
+    if seen.history.may_be_stale() and (seen.hits or seen.history.exits or not search.passed):
+        yield replace(search.conditions, staleness=Staleness.NONE)
+
+
+def _after_no_lag(search: Search, other: Outcome) -> Outcome:
+    (fresh, without_lag), judgement = other, search.judgement
+    if without_lag.verdict.severity >= max(1, judgement.verdict.severity):
+        return other
+    if judgement.gap == "added-rows":  # a record of the fault would also be there without lag
+        judgement = replace(judgement, verdict=Verdict.WRONG, gap="")
+    return search.seen, replace(judgement, is_due_to_lag=not (judgement.passed and fresh.history.exits))
+
+
+def _initiator_executes(search: Search) -> Iterator[Conditions]:
+    if search.passed and search.seen.history.has_remote_change:  # executing it may have ended that replica's lag
+        yield replace(search.conditions, initiator_executes=True)
+
+
+def _if_not_right(search: Search, other: Outcome) -> Outcome:
+    return search.outcome if other[1].passed else other
+
+
+def _isolated_reader(search: Search) -> Iterator[Conditions]:
+    """If it reads stale rows there, let later connections follow it: they may be what corrects its result."""
+    conditions, clean = search.conditions, search.known.clean.history
+    has_several = len({statement.connection for statement in clean.statements}) > 1
+    if not (conditions.is_only_lag and conditions.fails_over and has_several):
+        return
+    for connection in clean.reading_connections():
+        before = tuple(statement.shape for statement in clean.statements[: connection - 1])
+        yield replace(conditions, isolated=before)
+        statements = search.runs[-1].history.statements
+        if any(read.stale for read in statements) and any(later.connection > connection for later in statements):
+            yield replace(conditions, isolated=before, isolates_later=True)
+
+
+def _one_late_write(search: Search) -> Iterable[Conditions]:
+    """Placements in which the same reads miss a write share its run."""
+    found: dict[object, Conditions] = {}
+    for seen in search.runs if search.conditions.is_only_lag else ():
+        isolated, isolates_later = seen.conditions.isolated, seen.conditions.isolates_later
+        placed = replace(search.conditions, isolated=isolated, isolates_later=isolates_later)
+        for number in seen.history.late_writes():
+            found.setdefault((number, _reads_without(number, seen)), replace(placed, late_write=number))
+    return found.values()
+
+
+def _reads_without(write_number: int, seen: Observation) -> frozenset[tuple[str, bool]]:
+    """Return the shape of each read that missed a write, and whether it ran on that write's server."""
+    return frozenset(
+        (read.shape, read.replica == write.replica)
+        for read in seen.history.statements
+        for writes in read.stale.values()
+        for write in writes
+        if write_number in write.write_numbers.values()
+    )
+
+
+# --- requests that the program has given up on ---------------------------------------------------------------------
+
+
+def _failover(search: Search) -> Iterator[Conditions]:
+    """Only the first server has the request's query id and session."""
+    seen = search.seen
+    running = {hit.injection for hit in seen.hits if hit.injection.fault.outlasts_client}
+    is_abandoned = seen.history.could_fail_over and running.difference(seen.history.outwaited)
+    if is_abandoned and (seen.history.last_refusal() or not search.is_resent):
+        yield replace(search.conditions, leaves_requests=True)
+
+
+def _earlier_end(search: Search) -> Iterator[Conditions]:
+    """End each late request after its last overtaker and, if the program loops, after the first round."""
+    seen = search.runs[-1] if search.runs[-1].conditions.leaves_requests else search.seen
+    overtaken = {hit.injection.place: hit.statement.overtakers for hit in seen.hits if hit.statement.overtakers}
+    last = {place: len(shapes) for place, shapes in overtaken.items()}
+    first_round = {place: max(map(shapes.index, shapes)) + 1 for place, shapes in overtaken.items()}
+    kills = any(statement.facts.kills for statement in seen.history.statements)
+    conditions = replace(search.conditions, leaves_requests=seen.conditions.leaves_requests, kills_requests=kills)
+    if last and not search.is_resent:
+        yield replace(conditions, ends_after=last)
+        if first_round != last:
+            yield replace(conditions, ends_after=first_round)
+
+
+def _late_kill(search: Search) -> Iterator[Conditions]:
+    sent = (statement.facts for seen in search.runs for statement in seen.history.statements)
+    if _late_requests(search) and any(facts.kills and not facts.kills_without_waiting for facts in sent):
+        yield replace(search.conditions, kills_requests=True)
+
+
+def _failed_request(search: Search) -> Iterator[Conditions]:
+    noticed = [request for request in _late_requests(search) if request.is_noticed]
+    is_stored = any(attempt.stored() for request in noticed for attempt in request.attempts)
+    if noticed and (is_stored or not search.is_resent):
+        yield replace(search.conditions, drops_requests=True)
+
+
+def _late_requests(search: Search) -> list[Statement]:
+    return [hit.statement for seen in search.runs for hit in seen.hits if hit.injection.fault.is_late]
+
+
+# --- the order of rows ---------------------------------------------------------------------------------------------
+
+
+def _reversed_order(search: Search) -> Iterator[Conditions]:
+    """A restart may resume from a position in an earlier result."""
+    seen = search.seen
+    if search.passed and len(search.conditions.schedule) == 1 and seen.hits and seen.exit.restarts:
+        earlier = seen.history.statements[: seen.hits[0].statement.number - 1]
+        if any(statement.is_read and statement.reads for statement in earlier):
+            yield replace(search.basis, reversal=Reversal.BEFORE_FAULT)
+
+
+def _after_reversed_order(search: Search, other: Outcome) -> Outcome:
+    seen, judgement = other
+    if judgement.is_wrong or seen.history.refused_rewrite():
+        return seen, replace(judgement, is_due_to_order=True)
+    return search.outcome
+
+
+def _usual_order(search: Search) -> Iterator[Conditions]:
+    judgement = search.judgement
+    is_explained = judgement.is_due_to_lag or judgement.is_due_to_order
+    if judgement.is_wrong and not is_explained and search.seen.history.reordered():
+        yield replace(search.basis, reversal=Reversal.NONE)
+
+
+def _after_usual_order(search: Search, other: Outcome) -> Outcome:
+    return other if other[1].is_wrong else (search.seen, replace(search.judgement, is_due_to_order=True))
+
+
+def _as_written(search: Search) -> Iterator[Conditions]:
+    if search.seen.history.refused_rewrite():
+        others = tuple(cell for cell in search.conditions.schedule if not cell.fault.changes_result)
+        yield replace(search.basis, schedule=others, reversal=Reversal.NONE)
+
+
+def _after_as_written(search: Search, other: Outcome) -> Outcome:
+    """A query that fails only in the form that verify gave it is a gap, and not the program's mistake."""
+    refused = search.seen.history.refused_rewrite()
+    if not refused or any(statement.error == refused.error for statement in other[0].history.statements):
+        return search.outcome
+    if other[1].is_wrong:
+        return other
+    why = f"verify could not reorder or shorten the result of {refused.label}: that gave {refused.error}."
+    return search.seen, inconclusive("not-fired", why, "Simplify the query, or check it by hand and accept the gap.")
+
+
+# The last variant of each group, for `within`.
+BUSY, WAITS, DAEMON, LAG = "busy-machine", "no-wait", "later-stop", "initiator-executes"
+
+VARIANTS = (
+    Variant(BUSY, "The program timed out before its fault", _busy_machine, "", _instead),
+    Variant("all-waits", "Every fault waits for the next second", _all_waits, BUSY, _instead),
+    Variant("second-chance", "The program timed out during that wait", _second_chance, BUSY, _instead),
+    Variant(WAITS, "No fault waits for the next second", _no_wait, BUSY, _after_no_wait, explains=True),
+    Variant("long-backoff", "A daemon may retry later", _long_backoff, WAITS, _after_long_backoff, explains=True),
+    Variant(DAEMON, "A daemon is stopped later", _later_stop, WAITS, _after_later_stop, explains=True),
+    Variant("more-lag", "Other replicas lack all writes", _more_lag, DAEMON, _instead),
+    Variant("half-done-mutation", "A mutation has changed only some parts", _half_done_mutation, WAITS),
+    Variant("no-lag", "No replica lags", _no_lag, DAEMON, _after_no_lag, explains=True),
+    Variant(LAG, "The program's server executes ON CLUSTER", _initiator_executes, "no-lag", _if_not_right),
+    Variant("isolated-reader", "A connection gets a server of its own", _isolated_reader, LAG),
+    Variant("one-late-write", "Other replicas lack only one write", _one_late_write, LAG),
+    Variant("failover", "The program leaves the server of a running request", _failover, LAG),
+    Variant("earlier-end", "A late request ends before its retry", _earlier_end, LAG),
+    Variant("late-kill", "A late request commits despite KILL QUERY", _late_kill, LAG),
+    Variant("failed-request", "A request that was seen running fails", _failed_request, LAG),
+    Variant("reversed-order", "Rows change their order at a restart", _reversed_order, WAITS, _after_reversed_order),
+    Variant("usual-order", "Rows keep their order", _usual_order, WAITS, _after_usual_order, explains=True),
+    Variant("same-second", "Retries come within the same second", _same_second, BUSY, _after_other_second),
+    Variant("next-second", "A recovery meets the next second", _next_second, BUSY, _after_other_second),
+    Variant("as-written", "No query is rewritten", _as_written, WAITS, _after_as_written, explains=True),
+)
+
+
+def up_to(name: str) -> tuple[Variant, ...]:
+    """Return the variants up to and including this one, or none for an empty name."""
+    return VARIANTS[: ["", *(variant.name for variant in VARIANTS)].index(name)]
