@@ -338,7 +338,7 @@ class Firing(ABC):
 
     def _would_only_exit(self, statement: Statement, fault: Fault) -> bool:
         """Return True if this would be the first error of a restart, and has ended an earlier start."""
-        if not (self._conditions.shortens_outages and (fault.name, statement.shape) in self._history.fatal):
+        if not (self._conditions.trusts_record and (fault.name, statement.shape) in self._history.fatal):
             return False
         return not any(other.fault for other in self._history.statements if other.start == statement.start)
 

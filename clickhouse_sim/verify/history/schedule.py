@@ -107,7 +107,7 @@ class Conditions:
     With `isolates_later`, all later connections join it.
     With `late_write`, replicas lack only that one of all `Statement.write_numbers`.
     With `is_probe`, a place gets its next fault only after an exit, and not at a retry.
-    With `shortens_outages`, an outage ends when a restart reaches one of `History.fatal`.
+    With `trusts_record`, an outage ends when a restart reaches one of `History.fatal`.
     `variant` names the one that called for the run.
     See `History` for `vocabulary` and `only_created`, and `Placement` for `usual_keys`.
     """
@@ -139,7 +139,7 @@ class Conditions:
     isolates_later: bool = False
     late_write: int = 0
     is_probe: bool = False
-    shortens_outages: bool = False
+    trusts_record: bool = False
     variant: str = ""
 
     @property

@@ -341,6 +341,12 @@ class History:
             servers |= {statement.replica, *statement.servers, *statement.read_on}
         return len(servers) == 1 and not any(attempt.has_quorum or attempt.routes for attempt in self.attempts)
 
+    def has_resumed(self) -> bool:
+        """Return True if the last start has left out or changed a write of an earlier one."""
+        writes = [statement for statement in self.statements if not statement.is_read]
+        repeated = {write.usual_number for write in writes if write.start == self.restarts} - {0}
+        return any(write.usual_number not in repeated for write in writes if write.start < self.restarts)
+
     def meets_unfinished_mutation(self) -> bool:
         """Return True if the program has killed a mutation, or read a table that lacked one."""
         missing = (write for read in self.statements for writes in read.stale.values() for write in writes)

@@ -44,6 +44,7 @@ class Record:
         self._clean = clean
         self._restarts = restarts
         self._loops = _loops(clean)
+        self._idle_reads = _idle_reads(clean)
         self._reactions: dict[Signal, dict[Place, Reaction]] = defaultdict(dict)
         self._probed: dict[tuple[Signal, Hashable], Place] = {}  # by site
 
@@ -93,6 +94,11 @@ class Record:
     def outcome_key(self, cell: Injection) -> Hashable | None:
         """Return a value that cells share if they must end alike, or None if only a run can show that."""
         fault = cell.fault
+        # Nothing happens during idle reads, so it does not matter at which of them the program ends.
+        if fault.ends_program and fault.is_before and len(self._clean.statements[cell.statement - 1].attempts) < 2:
+            return fault.effect, self._idle_reads.get(cell.statement, cell.statement)
+        if fault.ends_program and cell.statement in self._idle_reads:
+            return fault, self._idle_reads[cell.statement]
         if fault.effect not in (Effect.FAIL, Effect.DELAY) or fault.is_in_result:
             return None
         situation, signal = self._situation(cell), self.signal(cell)
@@ -120,6 +126,17 @@ class Record:
             point = _BEFORE
         continues = fault.is_late or (cell.kind is Kind.CHANGE and point is _AFTER)
         return Situation(point, fault.lasts, fault.is_late, continues and fault.ends_query)
+
+
+def _idle_reads(clean: History) -> dict[int, int]:
+    """Map each read that sees no data, as in a handshake, to the next other statement."""
+    found, following = {}, 0
+    for statement in reversed(clean.statements):
+        if statement.is_read and not statement.sees_data:
+            found[statement.number] = following
+        else:
+            following = statement.number
+    return found
 
 
 def _loops(clean: History) -> dict[int, int]:

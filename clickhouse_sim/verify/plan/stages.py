@@ -21,7 +21,7 @@ _LATER_DELAYS = ("stalled-request", "slow-response")  # each is usually alike to
 class Purpose(IntEnum):
     """In the order in which a stage runs them."""
 
-    PROBES = auto()  # to record reactions; a right run decides no cell
+    PROBES = auto()  # to record reactions
     CELLS = auto()
     WHOLE_OUTAGE = auto()  # a cell whose outage lasts across restarts
     COMBINATION = auto()  # a schedule that is one cell
@@ -61,6 +61,12 @@ class Stages:
         yield self._cells(lambda fault: fault.name == _LATER_DELAYS[0])
         yield [*self._cells(lambda fault: True), *self.combinations]
 
+    def add_probed(self, cells: Schedule) -> None:
+        """Take cells that a run of probes has decided."""
+        self._planned += cells
+        for cell in cells:
+            self._open[cell.fault] = [other for other in self._open[cell.fault] if other != cell]
+
     def expected(self) -> list[Schedule]:
         """Estimate the groups of later stages: one for each point and effect."""
         kinds = {(f.point, f.effect, f.lasts, f.is_late): tuple(cells) for f, cells in self._open.items() if cells}
@@ -72,14 +78,14 @@ class Stages:
         self.entangled.clear()
         first = {self._key(cell): cell for cell in reversed(self._planned)}
         for fault in list(filter(is_due, self._open)):
-            cells = []
-            for cell in self._open.pop(fault):
+            cells: list[Injection] = []
+            for cell in reversed(self._open.pop(fault)):  # of alike places, the last has the most at stake
                 if (leader := first.setdefault(self._key(cell), cell)) is cell:
                     cells.append(cell)
                 else:
                     self.leaders[cell] = leader
             self._planned += cells
-            groups += map(Group, self._plan.groups(cells))
+            groups += map(Group, self._plan.groups(cells[::-1]))
         return groups
 
     def _key(self, cell: Injection) -> Hashable:

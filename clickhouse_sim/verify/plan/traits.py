@@ -47,7 +47,9 @@ class Traits:
         if not (seen.hits and self._shares_ids) or has_resumed or self.is_concurrent:
             return False
         for statement in seen.history.statements[seen.hits[0].statement.number - 1 :]:
-            if statement.sees_data or statement.shape not in self._shapes:
+            if statement.error == "SESSION_IS_LOCKED":  # by its own late request
+                continue
+            if statement.sees_data or statement.refusal or statement.shape not in self._shapes:
                 return False
             if not (statement.is_read or (statement.is_insert and all(map(_has_awaited_rows, statement.attempts)))):
                 return False

@@ -94,7 +94,7 @@ class Baseline:
         return self._compared(self._work.counted(seen))
 
     def experiment(
-        self, backend: Backend, cancelled: threading.Event, patience: Patience, *, shortens_outages: bool
+        self, backend: Backend, cancelled: threading.Event, patience: Patience, *, trusts_record: bool
     ) -> Experiment:
         def run(conditions: Conditions, limit: TimeLimit | None) -> Observation:
             def check() -> None:
@@ -109,7 +109,7 @@ class Baseline:
             return self.observe(backend, conditions, check)
 
         known = Knowledge(self.clean, self.traits, longest_backoff(self._options), patience)
-        conditions = replace(self._conditions, shortens_outages=shortens_outages)
+        conditions = replace(self._conditions, trusts_record=trusts_record)
         return Experiment(run, conditions, known, self._given, self.keys)
 
     def _compared(self, seen: Observation, *, strict: bool = False) -> Observation:

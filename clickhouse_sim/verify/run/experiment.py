@@ -35,7 +35,7 @@ class Experiment:
     ended_lag: Cause | None = None
 
     def outcome(self, schedule: Schedule, *, is_probe: bool = False) -> Outcome:
-        """A probe decides no cell, so it gets only the variants that let the program finish its reaction."""
+        """A probe gets only the variants that let the program finish its reaction."""
         staleness = Staleness.ALL_WRITES if any(cell.is_lag for cell in schedule) else Staleness.LAST_WRITE
         conditions = replace(self.conditions, schedule=schedule, staleness=staleness)
         # A lost response shows once what the clock does to a retry. A restart or a timeout is not a plain retry.

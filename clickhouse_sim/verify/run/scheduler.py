@@ -66,8 +66,8 @@ class Scheduler:
         self.limit.has_finding = False
 
         def work(backend: Backend, cancelled: threading.Event, task: Task) -> Result:
-            shortens = not options.runs_every_cell and task.purpose in (Purpose.PROBES, Purpose.CELLS)
-            experiment = self.baseline.experiment(backend, cancelled, task.patience, shortens_outages=shortens)
+            trusts = not options.runs_every_cell and task.purpose in (Purpose.PROBES, Purpose.CELLS)
+            experiment = self.baseline.experiment(backend, cancelled, task.patience, trusts_record=trusts)
             experiment.limit = self.limit if task.is_limited else None
             return Worker(options, experiment, task).run(self._announce if jobs == 1 else lambda decision: None)
 
@@ -95,6 +95,8 @@ class Scheduler:
                 stages.entangled |= result.entangled
                 for decision in result.decisions:
                     self._announce(decision)
+                    if task.purpose is Purpose.PROBES:
+                        stages.add_probed(decision.cells)
                     if decision.run and decision.run.schedule and decision.run.cause:
                         known |= {decision.run.cause.kind}
                     if decision.gap == "timeout" and decision.gap not in options.accept:

@@ -104,6 +104,8 @@ class Worker:
             examples = {reaction: cell for cell, reaction in self._result.reactions.items()}
             rarest_first = tuple(examples[reaction] for reaction in sorted(examples, key=counts.__getitem__))
             yield culprit(tried, rarest_first, self._run_cells)
+        elif shown := tuple(cell for cell in tried.shown if cell not in tried.gave_up):
+            yield Decision(shown, tried.verdict, run=tried.entry(shown, tried.verdict, ""))
 
     def _combination(self, task: Task) -> Iterator[Decision]:
         """Reduce the first random schedule with each cause of wrong rows to the fewest faults that still fail."""
@@ -139,8 +141,13 @@ class Worker:
             return Tried(cells, (), Verdict.EXACTLY_ONCE, "", entry, equivalent=cells)
         if judgement.passed:
             gave_up, doubtful = self._exits(seen, judgement, fired)
-            applied = [cell for cell in hit if cell not in seen.history.missed]
-            kept = {*unmasked(hit, seen.history.repeated), *applied[-1:]}.difference(doubtful)
+            applied, repeated = [cell for cell in hit if cell not in seen.history.missed], seen.history.repeated
+            is_resent = self._experiment.known.traits.is_resent(seen)
+            if is_resent and not self._options.runs_every_cell and all(cell.fault.is_late for cell in hit):
+                repeated = []  # each request was executed, so there was no loss to repair
+            elif is_probe and not is_resent:
+                applied = []  # its variants have not run
+            kept = {*unmasked(hit, repeated), *applied[-1:]}.difference(doubtful)
             shown = (*lag, *filter(kept.__contains__, applied))
             outwaited = tuple(cell for cell in seen.history.outwaited if cell not in hit)
             return Tried(cells, fired, judgement.verdict, "", entry, shown, outwaited, gave_up, doubtful)
@@ -156,9 +163,7 @@ class Worker:
         if judgement.gap in ("", "gave-up"):
             result.reactions = reactions(seen) | result.reactions
         has_read_lag = history.may_be_stale() and not history.uses_one_server()
-        reads = any(statement.reads or statement.local_reads for statement in history.statements)
-        has_resumed = seen.exit.restarts and (reads or seen.exit.has_used_state)
-        if len(seen.hits) > 1 and not seen.conditions.is_probe and (has_read_lag or has_resumed):
+        if not seen.conditions.is_probe and (has_read_lag or history.has_resumed()):
             result.entangled.update(hit.injection for hit in seen.hits[1:])
 
     def _exits(self, seen: Observation, judgement: Judgement, fired: Schedule) -> tuple[Schedule, Schedule]:

@@ -18,6 +18,7 @@ from clickhouse_sim.verify.history.schedule import (
 )
 from clickhouse_sim.verify.history.statements import NO_RESPONSE, Statement
 from clickhouse_sim.verify.oracle.judgement import Judgement, inconclusive
+from clickhouse_sim.verify.plan.order import LEADING
 from clickhouse_sim.verify.plan.traits import Traits
 from clickhouse_sim.verify.run.daemon import retries
 
@@ -172,6 +173,10 @@ def _same_second(search: Search) -> Iterator[Conditions]:
         return
     if all(hit.injection.fault.effect is Effect.DELAY for hit in seen.hits) or search.is_resent:
         return
+    faults = {hit.injection.fault for hit in seen.hits}
+    adds_recovery = any(f.name in LEADING or (f.effect is Effect.FAIL and not f.lasts) for f in faults)
+    if search.conditions.trusts_record and not (adds_recovery or traits.sends_vary):
+        return  # the other faults lead to the same recoveries, and only the server reads the clock
     is_harmless = traits.only_appends or all(hit.is_without_effect for hit in seen.hits)
     startup = first_write.started - seen.history.started
     is_too_slow = startup > 1 and seen.exit.restarts >= len(seen.hits)
@@ -402,7 +407,7 @@ def _late_requests(search: Search) -> list[Statement]:
 def _reversed_order(search: Search) -> Iterator[Conditions]:
     """A restart may resume from a position in an earlier result."""
     seen = search.seen
-    if search.passed and len(search.conditions.schedule) == 1 and seen.hits and seen.exit.restarts:
+    if search.passed and len(search.conditions.schedule) == 1 and seen.hits and seen.history.has_resumed():
         earlier = seen.history.statements[: seen.hits[0].statement.number - 1]
         if any(statement.is_read and statement.reads for statement in earlier):
             yield replace(search.basis, reversal=Reversal.BEFORE_FAULT)
