@@ -9,6 +9,7 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
 
 from clickhouse_sim.verify.backends import Backend
 from clickhouse_sim.verify.history.statements import Statement
@@ -71,44 +72,39 @@ class _Goal:
             self._backend.catch_up()
 
 
+@dataclass(eq=False)
 class _Finished:
-    def __init__(
-        self,
-        idle_seconds: float | None,
-        goal: _Goal | None,
-        statements: Sequence[Statement],
-        backoff: float,
-        linger: float,
-    ) -> None:
-        self._linger = linger
+    idle_seconds: float | None
+    goal: _Goal | None
+    statements: Sequence[Statement]
+    backoff: float
+    linger: float
+
+    def __post_init__(self) -> None:
+        self.has_goal = self.goal is not None
         self._met_at: dict[tuple[int, int], float] = {}  # by the daemon's progress
-        self._backoff = backoff
-        self.has_goal = goal is not None
-        self._idle_seconds = idle_seconds
-        self._goal = goal
-        self._statements = statements
         self._first_start = math.inf
 
     def __call__(self, started: float, /) -> bool:
         if not self._is_met(started):
             return False
-        now, statements = time.monotonic(), list(self._statements)
+        now, statements = time.monotonic(), list(self.statements)
         # Only a fault or an expected write starts the wait again, so that heartbeats cannot prolong it forever.
         faults = sum(bool(statement.fault) for statement in statements)
         expected = {statement.usual_number for statement in statements if not statement.is_read}
-        return now >= self._met_at.setdefault((faults, len(expected)), now) + self._linger
+        return now >= self._met_at.setdefault((faults, len(expected)), now) + self.linger
 
     def extended(self, deadline: float, /) -> float:
-        earlier = [statement for statement in list(self._statements) if (statement.ended or math.inf) < deadline]
+        earlier = [statement for statement in list(self.statements) if (statement.ended or math.inf) < deadline]
         last_write = max((write.ended or 0.0 for write in earlier if not write.is_read), default=-math.inf)
-        resumed = max(last_write + _BACKOFF_SECONDS, _retry_deadline(earlier, self._backoff))
-        return resumed + (self._idle_seconds or 0.0) + self._linger + _QUIET_SECONDS
+        resumed = max(last_write + _BACKOFF_SECONDS, _retry_deadline(earlier, self.backoff))
+        return resumed + (self.idle_seconds or 0.0) + self.linger + _QUIET_SECONDS
 
     def _is_met(self, started: float) -> bool:
-        now, statements = time.monotonic(), list(self._statements)
+        now, statements = time.monotonic(), list(self.statements)
         self._first_start = min(self._first_start, started)
         writes = [each for each in statements if not each.is_read]
-        if not writes or now < _retry_deadline(statements, self._backoff):
+        if not writes or now < _retry_deadline(statements, self.backoff):
             return False
         last_write = max(now if each.ended is None else each.ended for each in writes)
         inserts = [each for each in writes if each.is_insert] or writes
@@ -116,18 +112,18 @@ class _Finished:
             last_write = max(last_write, started + 2 * (inserts[0].started - self._first_start))
             if now < last_write + _QUIET_SECONDS:
                 return False
-        if self._idle_seconds is not None and now >= last_write + self._idle_seconds:
+        if self.idle_seconds is not None and now >= last_write + self.idle_seconds:
             return True
-        if self._goal is None:
+        if self.goal is None:
             return False
-        self._goal.check(now, last_write)
-        since = self._goal.holds_since
+        self.goal.check(now, last_write)
+        since = self.goal.holds_since
         # A write may have begun or failed during the query. Writes that always overlap must not prevent the stop.
-        now, statements = time.monotonic(), list(self._statements)
+        now, statements = time.monotonic(), list(self.statements)
         writes = [each for each in statements if not each.is_read]
         is_waiting = any(each.ended is None and each.started < since + _BACKOFF_SECONDS for each in writes)
         # A retry may be only the first statement of a step that is repeated.
-        return since <= now and not is_waiting and now >= _retry_deadline(statements, self._backoff, _QUIET_SECONDS)
+        return since <= now and not is_waiting and now >= _retry_deadline(statements, self.backoff, _QUIET_SECONDS)
 
 
 def retries(statements: Sequence[Statement]) -> Iterator[tuple[Statement, Statement | None]]:

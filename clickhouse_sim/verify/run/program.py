@@ -9,7 +9,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
-from dataclasses import dataclass, replace
+from dataclasses import KW_ONLY, dataclass, replace
 from pathlib import Path
 from typing import IO, Protocol
 
@@ -44,6 +44,7 @@ class StopCondition(Protocol):
         """Return the time at which the condition's own waits end, if they began before the deadline."""
 
 
+@dataclass(eq=False, repr=False)
 class Program:
     """One run of a command, which may include restarts. On success, it waits for its background processes.
 
@@ -53,33 +54,22 @@ class Program:
     kills the program.
     """
 
-    def __init__(
-        self,
-        command: Sequence[str],
-        environment: Mapping[str, str],
-        timeout: float,
-        *,
-        should_restart: Callable[[], bool] = lambda: False,
-        is_complete: Callable[[], bool] = lambda: False,
-        watches_files: bool = False,
-        setup: str = "",
-        should_stop: StopCondition | None = None,
-        folder: Path | None = None,
-        check: Callable[[], None] = lambda: None,
-    ) -> None:
-        self._command = command
-        self._environment = environment
-        self._timeout = timeout
-        self._should_restart = should_restart
-        self._is_complete = is_complete
-        self._watches_files = watches_files
+    command: Sequence[str]
+    environment: Mapping[str, str]
+    timeout: float
+    _: KW_ONLY
+    should_restart: Callable[[], bool] = lambda: False
+    is_complete: Callable[[], bool] = lambda: False
+    watches_files: bool = False
+    setup: str = ""
+    should_stop: StopCondition | None = None
+    folder: Path | None = None
+    check: Callable[[], None] = lambda: None
+
+    def __post_init__(self) -> None:
         self._watch: CheckpointWatch | None = None
         self._on_kill: Callable[[], None] = lambda: None
         self.last_changes: list[FileChange] = []  # those from the last call of `file_changes` to the exit
-        self._setup = setup
-        self._should_stop = should_stop
-        self._folder = folder
-        self._check = check
         self._current: _Start | None = None
         self._was_killed = False
         self._killing = threading.RLock()  # a restarted program must not be found by the search for the killed one
@@ -88,21 +78,21 @@ class Program:
         """Run the setup, `on_start` and the program. Raises BadOptions if the setup or the start fails."""
         with watchdog() as watcher, open(watcher.output, "a+b", opener=owner_only) as output, ExitStack() as stack:
             finder = ProcessFinder(watcher.state, watcher.output, psutil.pids())
-            if self._setup:
-                with self._started(["/bin/sh", "-c", self._setup], watcher, finder, output) as start:
+            if self.setup:
+                with self._started(["/bin/sh", "-c", self.setup], watcher, finder, output) as start:
                     exit = start.wait()
                 self._check_setup(exit, _tail(output))
                 output.truncate(0)
             on_start()
             with suppress(OSError):  # the setup may have removed it
                 os.utime(watcher.state, (0, 0))
-            if self._watches_files:
+            if self.watches_files:
                 with suppress(OSError):
                     self._watch = stack.enter_context(closing(CheckpointWatch(watcher.state)))
             started, restarts, state = time.monotonic(), 0, SharedFiles(watcher.state)
             while True:
-                with self._started(self._command, watcher, finder, output) as start:
-                    exit = start.wait() if self._should_stop is None else start.stop_when(self._should_stop)
+                with self._started(self.command, watcher, finder, output) as start:
+                    exit = start.wait() if self.should_stop is None else start.stop_when(self.should_stop)
                 if not self._starts_again(start, exit):
                     break
                 restarts += 1
@@ -116,13 +106,13 @@ class Program:
 
     def _starts_again(self, start: _Start, exit: Exit) -> bool:
         if start.is_interrupted:  # a job may ignore the signal and finish, but a daemon is always started again
-            return not (start.process.returncode == 0 and self._should_stop is None and self._is_complete())
-        return self._was_killed or bool(exit.status and self._should_restart())
+            return not (start.process.returncode == 0 and self.should_stop is None and self.is_complete())
+        return self._was_killed or bool(exit.status and self.should_restart())
 
     def extend(self) -> None:
         """Let the timeout begin again. Any thread may call this."""
         if start := self._current:
-            start.deadline = time.monotonic() + self._timeout
+            start.deadline = time.monotonic() + self.timeout
 
     def kill_and_restart(self) -> None:
         """Call from another thread while `run` waits. Does nothing if the program is not running."""
@@ -184,13 +174,13 @@ class Program:
                     stdin=subprocess.DEVNULL,
                     stdout=output,
                     stderr=output,
-                    cwd=self._folder,
-                    env={**os.environ, **self._environment, STATE_VARIABLE: str(watcher.state)},
+                    cwd=self.folder,
+                    env={**os.environ, **self.environment, STATE_VARIABLE: str(watcher.state)},
                     start_new_session=True,
                 )
             except OSError as problem:
                 raise BadOptions(f"Cannot run {command[0]}: {problem.strerror}. Check the command after --") from None
-            start = self._current = _Start(process, finder, self._timeout, self._check, self._follow_files)
+            start = self._current = _Start(process, finder, self.timeout, self.check, self._follow_files)
             self._was_killed = False
         try:
             watcher.follow(process.pid)
@@ -210,7 +200,7 @@ class Program:
         problem = f"--setup exited with status {exit.status}."
         if exit.status is None:
             problem = (
-                f"--setup or a process that it started was still running after {self._timeout:g} s. "
+                f"--setup or a process that it started was still running after {self.timeout:g} s. "
                 "Start servers before chsim verify, or raise --timeout."
             )
         lines = redacted(output).splitlines()[-_SETUP_LINES:]
