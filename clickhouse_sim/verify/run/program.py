@@ -71,7 +71,6 @@ class Program:
         self._on_kill: Callable[[], None] = lambda: None
         self.last_changes: list[FileChange] = []  # those from the last call of `file_changes` to the exit
         self._current: _Start | None = None
-        self._was_killed = False
         self._killing = threading.RLock()  # a restarted program must not be found by the search for the killed one
 
     def run(self, on_start: Callable[[], None] = lambda: None, on_restart: Callable[[], None] = lambda: None) -> Exit:
@@ -107,7 +106,7 @@ class Program:
     def _starts_again(self, start: _Start, exit: Exit) -> bool:
         if start.is_interrupted:  # a job may ignore the signal and finish, but a daemon is always started again
             return not (start.process.returncode == 0 and self.should_stop is None and self.is_complete())
-        return self._was_killed or bool(exit.status and self.should_restart())
+        return start.is_killed or bool(exit.status and self.should_restart())
 
     def extend(self) -> None:
         """Let the timeout begin again. Any thread may call this."""
@@ -118,7 +117,7 @@ class Program:
         """Call from another thread while `run` waits. Does nothing if the program is not running."""
         with self._killing:
             if self._current is not None:
-                self._was_killed = True
+                self._current.is_killed = True
                 self._current.kill()
 
     def stop_and_restart(self) -> None:
@@ -181,7 +180,6 @@ class Program:
             except OSError as problem:
                 raise BadOptions(f"Cannot run {command[0]}: {problem.strerror}. Check the command after --") from None
             start = self._current = _Start(process, finder, self.timeout, self.check, self._follow_files)
-            self._was_killed = False
         try:
             watcher.follow(process.pid)
             yield start
@@ -219,6 +217,7 @@ class _Start:
     deadline: float = 0.0
     is_terminated: bool = False
     is_interrupted: bool = False  # by a fault
+    is_killed: bool = False  # likewise
 
     def wait(self) -> Exit:
         self.deadline = time.monotonic() + self.timeout
