@@ -6,13 +6,7 @@ from dataclasses import fields, replace
 
 from clickhouse_sim.faults.catalog import Effect
 from clickhouse_sim.verify.explain.session_causes import lost_session
-from clickhouse_sim.verify.explain.shard_causes import (
-    lost_from_queue,
-    moved_retry,
-    queue_duplicates,
-    resent_block,
-    shared_flush,
-)
+from clickhouse_sim.verify.explain.shard_causes import lost_from_queue, moved_retry, queue_duplicates, shared_flush
 from clickhouse_sim.verify.explain.statement_causes import (
     RETRY_OR_EXIT,
     swapped_between,
@@ -130,8 +124,8 @@ def cause_of_duplicates(
     """`tables` are those that have duplicates. With `only_stored`, the retry of a failed write is no cause."""
     for hit in seen.hits:
         target = hit.attempt
-        if target and (resent := resent_block(seen, hit, tables)):
-            return _resent(seen, target, *resent, tables)
+        if target and (resent := _resent_block(seen, target, tables)):
+            return resent
         pairs = [each for each in repeated_inserts(seen, clean, hit.inserts, tables) if each[0] is not target]
         retry = retry_of(target, seen, clean) if target else None
         if target and retry and tables & seen.tables_written([target, retry]):
@@ -177,11 +171,22 @@ def cause_in_other_shard(seen: Observation, clean: Observation, tables: set[str]
     return None
 
 
-def _resent(seen: Observation, target: Attempt, first: Attempt, again: Attempt, tables: set[str]) -> Cause:
-    why = f"A send queue sent rows of insert {target.number} to {again.replica} again, and they were stored twice."
-    off = _deduplication_off(seen, first, again, tables)
-    remedy = off.remedy if off else "Use a replicated local table whose partition key the server does not compute."
-    return Cause("resent-block", f"{why} A queue repeats a block until it gets a response.", remedy)
+def _resent_block(seen: Observation, target: Attempt, tables: set[str]) -> Cause | None:
+    """Find a block that a send queue delivered again, if that stored its rows again."""
+    for at, again in enumerate(target.delivered):
+        if tables.isdisjoint(seen.tables.shown(name) for name, _ in again.stored()):
+            continue
+        if first := next(filter(again.has_rows_of, target.delivered[:at]), None):
+            off = _deduplication_off(seen, first, again, tables)
+            return Cause(
+                "resent-block",
+                f"A send queue sent rows of insert {target.number} to {again.replica} again, and they were stored "
+                "twice. A queue repeats a block until it gets a response.",
+                off.remedy
+                if off
+                else "Use a replicated local table whose partition key the server does not compute.",
+            )
+    return None
 
 
 def _cause_in_retry(

@@ -103,17 +103,6 @@ def queue_duplicates(seen: Observation, hit: Hit, tables: set[str]) -> Cause | N
     return None
 
 
-def resent_block(seen: Observation, hit: Hit, tables: set[str]) -> tuple[Attempt, Attempt] | None:
-    """Return a block that a send queue delivered, and its repetition, if that stored rows again."""
-    delivered = hit.attempt.delivered if hit.attempt else []
-    for at, again in enumerate(delivered):
-        stored = {seen.tables.shown(name) for name, _ in again.stored()}
-        for first in delivered[:at] if tables & stored else ():
-            if first.has_rows_of(again):
-                return first, again
-    return None
-
-
 def lost_from_queue(hit: Hit) -> Cause | None:
     effect = hit.injection.fault.effect
     if not (hit.attempt and hit.attempt.is_queued and effect in (Effect.LOSE_DISK, Effect.LOSE_POWER)):
