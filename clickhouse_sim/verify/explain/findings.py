@@ -21,11 +21,11 @@ from clickhouse_sim.verify.explain.session_causes import refilled_temporary_tabl
 from clickhouse_sim.verify.explain.shard_causes import scattered_rows, shared_flush
 from clickhouse_sim.verify.explain.statement_causes import (
     abandoned_statement,
+    changed_rows,
     deleted_before_retry,
     interrupted_create,
     left_behind,
     missed_local_write,
-    possible_local_state,
     repeated_statement,
     repeated_update,
     restamped_retry,
@@ -126,23 +126,10 @@ def _of_wrong_rows(seen: Observation, clean: Observation, found: Sequence[Differ
             local,
             started_over(seen, clean),
             restamped_retry(seen, clean, tables),
-            _changed(seen, found[0]),
+            changed_rows(seen, found[0].table),
         ]
     causes += [left_behind(seen), local, started_over(seen, clean), scattered_rows(seen, found)]
     return next(filter(None, causes), _UNEXPLAINED)
-
-
-def _changed(seen: Observation, found: Difference) -> Cause:
-    why = f"{found.table} has the right number of rows, but some have other values than without the fault."
-    if possible := possible_local_state(seen):
-        remedy = f"Check whether the values that differ come from it. If so: {possible.remedy}"
-        return Cause("changed-rows", f"{why} {possible.explanation}", remedy)
-    remedy = (
-        "Retry with the same values, and do not let a retry replace a later update of its rows: a version column "
-        "must increase with each update in the input. Only if the columns that differ do not matter, such as the "
-        "number of an attempt, name the others with --key."
-    )
-    return Cause("changed-rows", why, remedy)
 
 
 def _loss(seen: Observation, clean: Observation, found: Sequence[Difference]) -> Cause | None:

@@ -474,12 +474,19 @@ def missed_local_write(seen: Observation) -> Cause | None:
     return None
 
 
-def possible_local_state(seen: Observation) -> Cause | None:
-    """Name a read of server-local state, for wrong values whose cause is not established."""
+def changed_rows(seen: Observation, changed: str) -> Cause:
+    """Describe wrong values in a table whose cause is not established, and name a read of server-local state."""
+    why = f"{changed} has the right number of rows, but some have other values than without the fault."
     for reader, table, server, engine in _local_reads(seen):
-        why = f"{_first(reader)} read the {_kind(engine)} {table} on {server}, whose rows may differ between servers"
-        return Cause("local-state", f"{why} and after a restart.", _local_remedy(seen, table, engine))
-    return None
+        read = f"{_first(reader)} read the {_kind(engine)} {table} on {server}, whose rows may differ between servers"
+        remedy = f"Check whether the values that differ come from it. If so: {_local_remedy(seen, table, engine)}"
+        return Cause("changed-rows", f"{why} {read} and after a restart.", remedy)
+    remedy = (
+        "Retry with the same values, and do not let a retry replace a later update of its rows: a version column "
+        "must increase with each update in the input. Only if the columns that differ do not matter, such as the "
+        "number of an attempt, name the others with --key."
+    )
+    return Cause("changed-rows", why, remedy)
 
 
 def _local_reads(seen: Observation) -> Iterator[tuple[Statement, str, str, str]]:
