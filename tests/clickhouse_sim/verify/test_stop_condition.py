@@ -20,7 +20,7 @@ FAULT = {"error": "a closed connection", "fault": "lost-response"}
 
 
 def other(started, sql, ended=None, **fields):
-    return Statement(0, "r1", sql, sql, started, ended or started, **fields)
+    return Statement(0, "r1", sql, sql, started=started, ended=ended or started, **fields)
 
 
 def write(started, ended=None, *, rows=(1,), token="", table="t", **fields):
