@@ -7,6 +7,7 @@ from collections import Counter
 from collections.abc import Mapping
 
 from clickhouse_sim.sql.context import Context
+from clickhouse_sim.sql.query.definitions import quoted
 from clickhouse_sim.sql.query.result import QueryResult
 from clickhouse_sim.sql.query.sources import Source
 from clickhouse_sim.sql.references import TableName
@@ -19,10 +20,6 @@ _FRACTION = re.compile(r"\d+\.\d{7,}")
 
 def types_of(schema: TableSchema) -> dict[str, str]:
     return {column.name: column.type.text for column in schema.columns}
-
-
-def quoted(name: TableName) -> str:
-    return f"{backquote(name.database)}.{backquote(name.table)}"
 
 
 def select_values(name: TableName, types: Mapping[str, str]) -> str:

@@ -8,10 +8,10 @@ from dataclasses import replace
 from functools import partial
 
 from clickhouse_sim.cluster.settings import LOOPBACK
+from clickhouse_sim.sql.query.definitions import quoted
 from clickhouse_sim.verify.backends import Listener
 from clickhouse_sim.verify.backends.balancer import address_variables
 from clickhouse_sim.verify.backends.description import facts_of
-from clickhouse_sim.verify.backends.rows import quoted
 from clickhouse_sim.verify.backends.server.blind_spots import blind_spots, row_counts
 from clickhouse_sim.verify.backends.server.connection import Server
 from clickhouse_sim.verify.backends.server.contents import (

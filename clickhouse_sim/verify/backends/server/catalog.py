@@ -9,9 +9,9 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from hashlib import sha256
 
+from clickhouse_sim.sql.query.definitions import quoted
 from clickhouse_sim.sql.references import TableName, references
 from clickhouse_sim.verify.backends.description import destinations, tables_in
-from clickhouse_sim.verify.backends.rows import quoted
 from clickhouse_sim.verify.backends.server.connection import Server, literals
 from replica.api.commands import ColumnDefinition
 from replica.api.errors import TableIsDropped, UnknownTable

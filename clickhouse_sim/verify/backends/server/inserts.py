@@ -17,10 +17,10 @@ import pyarrow as pa
 
 from clickhouse_sim.formats.insert_data import read_insert_data
 from clickhouse_sim.sql.insert import row_source
+from clickhouse_sim.sql.query.definitions import quoted
 from clickhouse_sim.sql.query_settings import INSERT_SETTINGS, insert_options, setting_type
 from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.verify.backends.description import Description, engines_in
-from clickhouse_sim.verify.backends.rows import quoted
 from clickhouse_sim.verify.backends.server.catalog import Catalog, Table
 from clickhouse_sim.verify.backends.server.proxy.request import Sample
 from clickhouse_sim.verify.backends.server.snapshots import Snapshot

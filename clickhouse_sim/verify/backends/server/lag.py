@@ -8,10 +8,10 @@ from concurrent.futures import wait
 from functools import partial
 
 from clickhouse_sim.faults.catalog import Kind
+from clickhouse_sim.sql.query.definitions import quoted
 from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.verify.backends.description import Description
 from clickhouse_sim.verify.backends.lag import LagPolicy, Poll
-from clickhouse_sim.verify.backends.rows import quoted
 from clickhouse_sim.verify.backends.server.catalog import Table
 from clickhouse_sim.verify.backends.server.connection import QUERY_SECONDS, in_thread
 from clickhouse_sim.verify.backends.server.ownership.ledger import Ledger

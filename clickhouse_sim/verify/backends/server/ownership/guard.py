@@ -13,6 +13,7 @@ from contextlib import contextmanager
 
 from clickhouse_sim.faults.catalog import Kind
 from clickhouse_sim.sql.context import name_at
+from clickhouse_sim.sql.query.definitions import quoted
 from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.verify.backends.description import (
     Description,
@@ -23,7 +24,6 @@ from clickhouse_sim.verify.backends.description import (
     engines_in,
     tables_in,
 )
-from clickhouse_sim.verify.backends.rows import quoted
 from clickhouse_sim.verify.backends.server.catalog import (
     EXTERNAL_ENGINES,
     PASSING_ENGINES,

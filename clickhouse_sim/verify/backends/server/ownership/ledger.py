@@ -12,9 +12,9 @@ from enum import StrEnum
 from functools import partial
 from typing import NamedTuple
 
+from clickhouse_sim.sql.query.definitions import quoted
 from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.verify.backends.description import Refusal
-from clickhouse_sim.verify.backends.rows import quoted
 from clickhouse_sim.verify.backends.server.catalog import Catalog, Table
 from clickhouse_sim.verify.backends.server.connection import Server, literals
 from replica.api.errors import ClickHouseError, NetworkError, UnknownDatabase, UnknownTable
