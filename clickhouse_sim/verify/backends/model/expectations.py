@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 
 import pyarrow as pa
@@ -48,6 +48,7 @@ class _Reader:
     def __init__(self, cluster: ThrowawayCluster, tables: Tables) -> None:
         self._cluster = cluster
         self._tables = tables
+        self._first = next(iter(cluster.urls))
         self.read: set[str] = set()
         self._sources = {replica: _Settled(cluster, replica, self.read) for replica in cluster.urls}
 
@@ -58,15 +59,38 @@ class _Reader:
             yield from (TableName(row["database"], row["name"]) for row in rows if row["database"] != SYSTEM)
 
     def schema(self, name: TableName) -> TableSchema:
-        return _file_schema(next(iter(self._sources.values())), name)
+        replica, storage = next(self._sources[self._first].holders(name))
+        stored, servers = storage.schema.stored, self._cluster.servers(replica)
+        with servers.connect(servers.local()) as server:
+            results = select_columns(select_values(name, types_of(stored)), Context(), server)
+        states = {
+            name: Column(name, parse_type(result.type))
+            for name, result in zip(stored.names, results, strict=True)
+            if result.name != name
+        }
+        return TableSchema(tuple(states.get(each.name, each) for each in storage.schema.columns))
 
     def behind(self, name: TableName, columns: TableSchema) -> set[str]:
-        source = _Settled(self._cluster, next(iter(self._sources)), set())
+        source = _Settled(self._cluster, self._first, set())
         read_rows(source, name, columns, Roles(), final=False)
         return source.read
 
     def contents(self, name: TableName, wanted: Contents) -> Contents:
-        return _contents(self._sources, name, wanted, self._tables)
+        """The name may also be one that reads other tables."""
+        if str(name) in self._tables.contents:
+            return self._tables.contents[str(name)].projected(wanted.columns)
+        local = self._tables.contents.get(self._tables.shown(str(name)))
+        if local and len(self._cluster.topology.shards) > 1 and {*wanted.columns} <= {*local.columns}:
+            return local.projected(wanted.columns)  # behind a Distributed table
+        copies: dict[str, Rows] = {}
+        for replica, source in self._sources.items():
+            try:
+                schema = source.describe(name).schema
+                schema = TableSchema(tuple(map(schema.column, wanted.columns)))
+                copies[replica] = read_rows(source, name, schema, wanted.roles, final=True)
+            except (UnknownTable, UnknownDatabase):
+                copies[replica] = Counter()
+        return replace(wanted, copies=copies)
 
     def replicas_for(self, sql: str) -> list[str]:
         return list(self._sources)
@@ -137,42 +161,6 @@ class _Settled:
         servers = [first] if is_shared else one_of_each(self._groups(stored), first)
         sources = (ClusterSource(self.cluster.servers(each)) for each in servers if each in holders)
         return [each.scan(name, columns, (), None) for each in sources]
-
-
-def _file_schema(source: _Settled, name: TableName) -> TableSchema:
-    """Return the table's columns, with the type of its result in place of each aggregate state."""
-    replica, storage = next(source.holders(name))
-    stored, servers = storage.schema.stored, source.cluster.servers(replica)
-    with servers.connect(servers.local()) as server:
-        results = select_columns(select_values(name, types_of(stored)), Context(), server)
-    states = {
-        name: Column(name, parse_type(result.type))
-        for name, result in zip(stored.names, results, strict=True)
-        if result.name != name
-    }
-    return TableSchema(tuple(states.get(each.name, each) for each in storage.schema.columns))
-
-
-def _contents(sources: Mapping[str, _Settled], name: TableName, wanted: Contents, tables: Tables) -> Contents:
-    """Return the compared columns of a table, or of a name that reads other tables. A missing table is empty."""
-    if str(name) in tables.contents:
-        return tables.contents[str(name)].projected(wanted.columns)
-    local = tables.contents.get(tables.shown(str(name)))
-    if (
-        local
-        and len(next(iter(sources.values())).cluster.topology.shards) > 1
-        and {*wanted.columns} <= {*local.columns}
-    ):
-        return local.projected(wanted.columns)  # behind a Distributed table
-    copies: dict[str, Rows] = {}
-    for replica, source in sources.items():
-        try:
-            schema = source.describe(name).schema
-            schema = TableSchema(tuple(map(schema.column, wanted.columns)))
-            copies[replica] = read_rows(source, name, schema, wanted.roles, final=True)
-        except (UnknownTable, UnknownDatabase):
-            copies[replica] = Counter()
-    return replace(wanted, copies=copies)
 
 
 def _query(sql: str) -> Query:
