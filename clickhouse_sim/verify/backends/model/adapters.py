@@ -59,14 +59,16 @@ class ObservedPoints(FaultPoints):
                 sends = self._trial.lag.sends
                 await (sends.released.wait() if point is Point.BEFORE_QUEUE else sends.make_room(sender))
         elif point in (Point.BEFORE_QUEUE, Point.BEFORE_ASSIGNMENT):
-            await self._trial.hold(point, copy)
+            if self._trial.holds_queues:
+                lag = self._trial.lag
+                await (lag.hold_queue(copy) if point is Point.BEFORE_QUEUE else lag.hold_mutations(copy[1]))
         elif point is Point.BEFORE_READ:
             if statement := current_statement():
                 await self._trial.lag.reading(statement, copy, table)
                 if not statement.attempts or statement.attempts[0].options.row_source is not RowSource.DATA:
                     self._trial.overtaking(statement, table)
-        elif point is Point.BEFORE_OPTIMIZE_WAIT:
-            await self._trial.lag.syncing(copy)
+        elif point is Point.BEFORE_OPTIMIZE_WAIT:  # it waits for the whole queue, and not only for its own merges
+            await self._trial.lag.catch_up_copy(copy)
         elif point is Point.BEFORE_WAIT:
             if statement := current_statement():
                 await self._trial.awaiting(statement, copy)
@@ -179,7 +181,7 @@ class ObservedDdlQueue(DdlQueue):
         """The fault that holds a host reports the timeout itself, without the wait."""
         if not current_statement():
             return await super().statuses(command)
-        await self._trial.heal()
+        await self._trial.replicas.heal()
         task = f"{command.log}/log/{command.task}" if command.log else command.task
         servers = self.database_hosts.get(command.log, {})
         held = [host for host in command.hosts if self._trial.lag.ddl.is_held(servers.get(host, host), task)]

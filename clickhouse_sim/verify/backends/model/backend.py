@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import gc
 import time
-from contextlib import ExitStack
 from functools import partial
 
 from clickhouse_sim.sql.select import Query
@@ -49,24 +48,21 @@ class ModelBackend:
         self._schema = None if options.schema is None else schema
         self._unused: Unused = {}
         self._uncollected_statements = 0
-        self._stack = ExitStack()
-        self._cluster = self._stack.enter_context(
-            ThrowawayCluster(
-                options.replicas,
-                shards=options.shards or 1,
-                config=options.clickhouse_config,
-                port=options.port,
-                native_port=options.native_port,
-                clickhouse_version=options.clickhouse_version,
-                clusters=options.clusters,
-                macros=options.macros,
-                deployment=options.deployment,
-                keep_alive_timeout=_KEEP_ALIVE_SECONDS,
-            )
+        self._cluster = ThrowawayCluster(
+            options.replicas,
+            shards=options.shards or 1,
+            config=options.clickhouse_config,
+            port=options.port,
+            native_port=options.native_port,
+            clickhouse_version=options.clickhouse_version,
+            clusters=options.clusters,
+            macros=options.macros,
+            deployment=options.deployment,
+            keep_alive_timeout=_KEEP_ALIVE_SECONDS,
         )
 
     def close(self) -> None:
-        self._stack.close()
+        self._cluster.close()
 
     def version(self) -> str:
         if self._options.clickhouse_version != CURRENT:
@@ -142,7 +138,7 @@ class ModelBackend:
             problem=problem,
             has_late_inserts=is_late,
             has_abandoned_insert=cluster.has_abandoned_insert,
-            unsent=cluster.call(self._unsent()),
+            unsent=cluster.call(trial.lag.sends.unsent()),
             settled_at=settled_at,
             refreshable_views=trial.refreshable_views,
             sharding_keys=trial.placement.keys,
@@ -159,9 +155,6 @@ class ModelBackend:
         await replicas.heal()
         await replicas.drain()
         return writes
-
-    async def _unsent(self) -> str:
-        return next(self._trial.lag.sends.unsent(), "")
 
     def _writes(self) -> int:
         return sum(not statement.is_read for statement in self._trial.history.statements)

@@ -130,7 +130,7 @@ class Lag:
             await self.execute_late_ddl(servers)
             if "distribution_queue" in poll.last.inspects or any(map(self.sends.waiting_for, poll.last.reads)):
                 await self.sends.flush()
-            await asyncio.gather(*map(self._catch_up, self._awaited(poll, servers)))
+            await asyncio.gather(*map(self.catch_up_copy, self._awaited(poll, servers)))
 
     def _awaited(self, poll: Poll, servers: Iterable[str]) -> Iterator[Copy]:
         for server in filter(self._replicas.running.__contains__, servers):
@@ -145,7 +145,7 @@ class Lag:
         if (statement, copy) in self._refreshing:
             self._note_refresh(statement, copy)
         if not self.policy.is_visible and (reaches_program or self.policy.staleness is Staleness.NONE):
-            await self._catch_up(copy)
+            await self.catch_up_copy(copy)
         elif missing := [each for each in self._missing.get(copy, ()) if each is not statement]:
             statement.stale[name] = missing
             statement.stale_on.setdefault(name, set()).add(copy[0])
@@ -185,7 +185,7 @@ class Lag:
             if missing and missing[-1] is statement:
                 continue
             if self.policy.must_catch_up(len(missing)):
-                await self._catch_up(copy)
+                await self.catch_up_copy(copy)
             self._missing[copy].append(statement)
         self._writers.add(statement)
         if table not in statement.write_numbers:
@@ -197,7 +197,7 @@ class Lag:
         Each replica evaluates the subquery on its own copies, and the first result that is committed wins.
         """
         for each in (table, *(() if self.policy.is_visible else sources.values())):
-            await asyncio.gather(*(self._catch_up((server, each)) for server in self._replicas.names))
+            await asyncio.gather(*(self.catch_up_copy((server, each)) for server in self._replicas.names))
         if self.policy.is_visible:
             self._subqueries[table] = (statement, sources)
 
@@ -237,10 +237,6 @@ class Lag:
         await self._start_mutations(None)
         self._open(statement, None)
 
-    async def syncing(self, copy: Copy) -> None:
-        """Call when an OPTIMIZE waits for the copy's whole queue, and not only for its own merges."""
-        await self._catch_up(copy)
-
     async def ended(self, statement: Statement) -> None:
         has_written = statement in self._writers or any(each.is_unconfirmed for each in statement.attempts)
         if has_written and not statement.refusal:
@@ -260,7 +256,7 @@ class Lag:
             for table in self._replicated(copy)
             for each in table.queue
         ):
-            await self._catch_up(copy, starts_mutations=False)
+            await self.catch_up_copy(copy, starts_mutations=False)
         elif rest := [each for each in self._missing[copy] if each is not statement]:
             self._missing[copy] = rest
 
@@ -271,7 +267,7 @@ class Lag:
         names = list(self._replicas.names if servers is None else servers)
         await self.execute_late_ddl(names)
         await self.sends.flush()
-        await asyncio.gather(*(self._catch_up(copy) for copy in list(self._missing) if copy[0] in names))
+        await asyncio.gather(*(self.catch_up_copy(copy) for copy in list(self._missing) if copy[0] in names))
 
     async def end(self) -> None:
         await self.execute_late_ddl(self._replicas.names)
@@ -314,10 +310,10 @@ class Lag:
         if server := max(servers, key=lambda each: len(lacks(each)), default=None):
             statement.stale.update(stale := lacks(server))
             for source in () if stale else sources.values():
-                await self._catch_up((server, source))
-            await self._catch_up((server, table))
+                await self.catch_up_copy((server, source))
+            await self.catch_up_copy((server, table))
 
-    async def _catch_up(self, copy: Copy, *, starts_mutations: bool = True) -> None:
+    async def catch_up_copy(self, copy: Copy, *, starts_mutations: bool = True) -> None:
         held = [] if starts_mutations else self._unassigned.get(copy[1], [])
         if not (writes := [each for each in self._missing.get(copy, ()) if each not in held]):
             return

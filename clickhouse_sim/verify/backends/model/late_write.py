@@ -59,7 +59,7 @@ class LateWrite(Lag):
         missing = self._missing[copy]
         # Catching up opens the whole queue, which a late write that has yet to commit could pass too.
         if not (self._lacks_late_write(copy) or self._running):
-            await self._catch_up(copy)
+            await self.catch_up_copy(copy)
             return
         # An insert before another change may have to wait for that change.
         inserts = takewhile(lambda write: write.is_insert, reversed(missing))

@@ -7,7 +7,7 @@ statement. With lag, they wait until the program does.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 
 from clickhouse_sim.testing.replica_host import ReplicaHost
@@ -70,13 +70,14 @@ class Sends:
                 for queue in list(table.queues.values()):
                     await queue.folder.remove(list(queue.folder.pending))
 
-    def unsent(self) -> Iterator[str]:
-        """Describe each queue that still has files, including broken ones."""
+    async def unsent(self) -> str:
+        """Describe the first queue that still has files, including broken ones."""
         for host, table in self._tables():
             for queue in table.queues.values():
                 if queue.folder.pending or queue.folder.broken:
                     reason = queue.last_exception if table.sends_allowed.is_set() else "sends are stopped"
-                    yield f"{table.full_name} on {host.name}: {reason or 'a file is in broken/'}"
+                    return f"{table.full_name} on {host.name}: {reason or 'a file is in broken/'}"
+        return ""
 
     def _tables(self) -> list[tuple[ReplicaHost, DistributedTable]]:
         hosts = self._replicas.running.values()

@@ -64,7 +64,7 @@ _COORDINATOR_STEPS = {Point.BLOCK_NUMBER_ALLOCATED: "allocate a block number", P
 
 
 class Trial:
-    """It records nothing before `start`, which creates `lag` and `faults`."""
+    """It records nothing before `start`, which sets `replicas` and creates `lag` and `faults`."""
 
     def __init__(self, options: Options, conditions: Conditions, places: Places | None, listener: Listener) -> None:
         self._options = options
@@ -86,7 +86,7 @@ class Trial:
         self._watches: dict[Statement, asyncio.Task[None]] = {}
 
     async def start(self, replicas: ReplicaSet) -> None:
-        self._replicas = replicas
+        self.replicas = replicas
         options = self._options
         if self.conditions.routing == "round-robin":
             replicas.connections = None
@@ -103,16 +103,12 @@ class Trial:
     async def end(self) -> None:
         """End the lag, outages and delays."""
         self.faults.end()
-        await self._replicas.heal()
+        await self.replicas.heal()
         await self.lag.end()
 
     @property
     def holds_queues(self) -> bool:
         return self.is_recording and self.conditions.staleness is not Staleness.NONE
-
-    async def hold(self, point: Point, copy: Copy) -> None:
-        if self.holds_queues:
-            await (self.lag.hold_queue(copy) if point is Point.BEFORE_QUEUE else self.lag.hold_mutations(copy[1]))
 
     def statement_of(self, attempt: Attempt) -> Statement | None:
         return self.history.statement_of(attempt) if attempt.statement else None
@@ -122,10 +118,10 @@ class Trial:
     async def received(self, replica: str, sql: str) -> Statement:
         statement = self.history.add(replica, sql)
         self.history.add_step(statement, PROGRAM, replica, statement.text)
-        if (balancer := self._replicas.connections) and balancer.latest:
+        if (balancer := self.replicas.connections) and balancer.latest:
             statement.connection = self._connections.setdefault(balancer.latest, statement.number)
         if self.conditions.routing == "round-robin":
-            move_on(self._replicas, self.conditions.routing)
+            move_on(self.replicas, self.conditions.routing)
         self.faults.received(statement)
         return statement
 
@@ -135,7 +131,7 @@ class Trial:
         await self.faults.before(statement)
         is_ddl = parsed.on_cluster or statement.is_logged_ddl
         if is_ddl:  # a log of DDL is executed in order
-            await self.lag.execute_late_ddl(self._replicas.names)
+            await self.lag.execute_late_ddl(self.replicas.names)
         await self.lag.starting(statement)
         if is_ddl:
             await self.faults.distributing(statement, with_inner_settings(parsed))
@@ -151,7 +147,7 @@ class Trial:
         if (
             statement.kind is Kind.CHANGE
             and self._has_lag
-            and (not statement.is_logged_ddl or len(self._replicas.topology.shards) > 1)
+            and (not statement.is_logged_ddl or len(self.replicas.topology.shards) > 1)
             and not self.conditions.initiator_executes
             and self.lag.policy.is_visible
             and statement not in self.faults.late
@@ -171,13 +167,10 @@ class Trial:
             for name in prompt:
                 self.lag.ddl.release(name, task)
 
-    async def heal(self) -> None:
-        await self._replicas.heal()
-
     async def executing(self, statement: Statement, server: str, command: Command) -> None:
         if isinstance(command, DescribeTable | ShowCreateTable) and statement.is_read:
             with suppress(ClickHouseError):  # only a table with parts has a queue
-                described = self._replicas.host(server).server.table(command.database, command.table).state
+                described = self.replicas.host(server).server.table(command.database, command.table).state
                 statement.reads_catalog = True
                 self.lag.check_columns(statement, (server, identity(described)), described.full_name)
         if isinstance(command, Question):
@@ -192,7 +185,7 @@ class Trial:
         if server == statement.replica or (statement.kind is Kind.CHANGE and not statement.commands):
             statement.commands.append(command)
         statement.is_distributed_ddl |= server != statement.replica
-        effects = effects_of(command, self._replicas.host(server).server)
+        effects = effects_of(command, self.replicas.host(server).server)
         statement.uses_keeper |= isinstance(command, SyncReplica) or any(effects.writes.values())
         if not isinstance(command, FlushDistributed | SwitchDistributedSends):
             for name in tables_named(command):
@@ -232,7 +225,7 @@ class Trial:
         if not self.lag.policy.is_visible:
             await self.lag.catch_up([server])
             return
-        for table in self._replicas.host(server).server.stored_tables():
+        for table in self.replicas.host(server).server.stored_tables():
             if counts_rows:
                 await self.lag.reading(statement, (server, identity(table)), table.full_name)
             elif system_table == "columns":
@@ -241,7 +234,7 @@ class Trial:
     async def awaiting(self, statement: Statement, awaited: Copy) -> None:
         """`awaited` has the path of a replica in place of that of its table."""
         self._watch(statement)
-        for name, host in self._replicas.running.items():
+        for name, host in self.replicas.running.items():
             for table in host.server.stored_tables():
                 if isinstance(table, TableState) and table.znodes.root == awaited[1]:
                     return await self.lag.awaiting(statement, (name, table.znodes.table.root))
@@ -307,7 +300,7 @@ class Trial:
 
     async def _trim_windows(self, replica: str) -> None:
         """The cleanup thread can run at any time, so no retry may rely on an id beyond the window's size."""
-        host = self._replicas.running.get(replica)
+        host = self.replicas.running.get(replica)
         for table in host.server.stored_tables() if host else ():
             if isinstance(table, TableState):
                 sizes = [window_of(kind, table.structure.settings)[0] for kind in HashKind]
