@@ -6,6 +6,7 @@ from collections.abc import Coroutine, Iterator, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Any, TypeVar
 
 from clickhouse_sim.endpoints.servers import LocalReplica, OnLoop
@@ -51,22 +52,17 @@ class StatementServers:
         self.statement.servers.add(member.name)
         with self.servers.connect(member) as replica:
             assert isinstance(replica, LocalReplica)
-            yield replace(replica, on_loop=_OnLoopFor(self.statement, replica.on_loop))
+            yield replace(replica, on_loop=partial(_on_loop_for, self.statement, replica.on_loop))
 
 
-@dataclass(frozen=True, slots=True)
-class _OnLoopFor:
-    statement: Statement
-    on_loop: OnLoop
+def _on_loop_for(statement: Statement, on_loop: OnLoop, work: Coroutine[Any, Any, T], seconds: float) -> T:
+    async def within() -> T:
+        STATEMENT.set(statement)
+        return await work
 
-    def __call__(self, work: Coroutine[Any, Any, T], seconds: float) -> T:
-        async def within() -> T:
-            STATEMENT.set(self.statement)
-            return await work
-
-        try:
-            return self.on_loop(within(), seconds)
-        except ConnectionDropped:
-            if not getattr(work, "cr_suspended", False):
-                work.close()  # the replica was killed before it could start
-            raise
+    try:
+        return on_loop(within(), seconds)
+    except ConnectionDropped:
+        if not getattr(work, "cr_suspended", False):
+            work.close()  # the replica was killed before it could start
+        raise

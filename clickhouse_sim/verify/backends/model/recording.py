@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Coroutine, Iterator, Sequence
 from concurrent.futures import CancelledError
 from contextlib import contextmanager, suppress
 from dataclasses import replace
@@ -89,9 +89,9 @@ def observed(cluster: ThrowawayCluster, trial: Trial, host: ReplicaHost) -> Iter
         raise
     finally:
         with suppress(ConnectionDropped, CancelledError):  # the replica or the cluster has ended
-            if error and not observer.statement:
+            if error and not observer.is_received:
                 observer.received(_UNREADABLE)
-            if observer.statement:
+            if observer.is_received:
                 cluster.call(trial.ended(observer.statement, error))
 
 
@@ -114,17 +114,19 @@ async def load_dictionaries(trial: Trial, replicas: ReplicaSet) -> None:
 
 
 class _Observer(StatementObserver):
+    statement: Statement  # once `is_received`
+
     def __init__(self, trial: Trial, host: ReplicaHost, cluster: ThrowawayCluster) -> None:
         self._trial = trial
         self._cluster = cluster
         self._host = host
-        self.statement: Statement | None = None
+        self.is_received = False
 
     def received(self, sql: str) -> None:
         self.statement = self._host.on_loop(self._trial.received(self._host.name, sql), _HOOK_SECONDS)
+        self.is_received = True
 
     def parsed(self, statement: Parsed, servers: Servers) -> Servers:
-        assert self.statement is not None
         self._parsed = statement
         self.statement.kind, self.statement.query_id = kind_of(statement), statement.context.query_id
         self.statement.facts = facts_of(self.statement.sql, statement.context)
@@ -157,31 +159,26 @@ class _Observer(StatementObserver):
         return StatementServers(servers, self.statement)
 
     def started(self) -> None:
-        assert self.statement is not None
-        if self._trial.faults.is_armed_for(self.statement):
-            self._host.on_loop(self._trial.faults.started(self.statement), _HOOK_SECONDS)
+        self._if_armed(self._trial.faults.started)
 
     def rewritten(self, statement: Parsed) -> Parsed:
-        assert self.statement is not None
         return self._trial.results.altered(self.statement, statement, self._host.server.views)
 
     def executed(self) -> None:
-        assert self.statement is not None
         # Without a fault, the response leaves even if the replica has ended.
-        if self._trial.faults.is_armed_for(self.statement):
-            self._host.on_loop(self._trial.faults.executed_in(self.statement, self._parsed.context), _HOOK_SECONDS)
+        self._if_armed(partial(self._trial.faults.executed_in, context=self._parsed.context))
 
     def sending_result(self) -> None:
-        assert self.statement is not None
         self.statement.has_result = True
-        if self._trial.faults.is_armed_for(self.statement):
-            self._host.on_loop(self._trial.faults.sending_result(self.statement), _HOOK_SECONDS)
+        self._if_armed(self._trial.faults.sending_result)
 
     def streaming(self) -> None:
-        assert self.statement is not None
         self.statement.is_streamed = True
+        self._if_armed(self._trial.faults.streaming)
+
+    def _if_armed(self, reach: Callable[[Statement], Coroutine[Any, Any, None]]) -> None:
         if self._trial.faults.is_armed_for(self.statement):
-            self._host.on_loop(self._trial.faults.streaming(self.statement), _HOOK_SECONDS)
+            self._host.on_loop(reach(self.statement), _HOOK_SECONDS)
 
 
 def _changes_session(statement: Parsed) -> bool:
