@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from contextlib import ExitStack, closing, suppress
 from dataclasses import replace
-from functools import partial
+from functools import cache, partial
 
 from clickhouse_sim.cluster.settings import LOOPBACK
 from clickhouse_sim.sql.query.definitions import quoted
@@ -50,7 +50,7 @@ class ServerBackend:
                 check_query(options.until)
         self._options = options
         self._schema = schema
-        self._native_ports: dict[Server, int] = {}
+        self._native_port = cache(self._find_native_port)
         with ExitStack() as stack:
             self._ledgers = stack.enter_context(reserved(options))
             self._servers = [ledger.server for ledger in self._ledgers]
@@ -151,9 +151,7 @@ class ServerBackend:
         if (first or seen.exit.status == 0) and not trial.unfollowed:
             reader = SettledServers(self._ledgers, self._options.database, seen.tables)
             seen = replace(seen, stated=check_stated(reader, self._options, seen.tables, first))
-        views = [
-            table for ledger in self._ledgers for table in ledger.tables.values() if table.engine.endswith("View")
-        ]
+        views = [table for table in trial.lag.copies() if table.engine.endswith("View")]
         return replace(
             seen,
             refreshable_views=[str(view.name) for view in views if "refresh_strategy" in view.tree],
@@ -186,7 +184,5 @@ class ServerBackend:
             insert.conclude(attempts[:number])
         return met_duplicates or any(insert.is_async for insert in inserts)
 
-    def _native_port(self, server: Server) -> int:
-        if server not in self._native_ports:
-            self._native_ports[server] = find_native_port(server, self._ledgers[self._servers.index(server)].table)
-        return self._native_ports[server]
+    def _find_native_port(self, server: Server) -> int:
+        return find_native_port(server, self._ledgers[self._servers.index(server)].table)

@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Iterator, Mapping
 
 from clickhouse_sim.sql.references import TableName
-from clickhouse_sim.verify.backends.server.catalog import STREAM_ENGINES, Table
+from clickhouse_sim.verify.backends.server.catalog import STREAM_ENGINES
 from clickhouse_sim.verify.backends.server.trial import Trial
 from clickhouse_sim.verify.oracle.limits import listed
 from clickhouse_sim.verify.report import Cause
@@ -19,7 +19,7 @@ _USE_PROXY = "Let every connection of the program use CLICKHOUSE_URL or CLICKHOU
 def row_counts(trial: Trial) -> Counter[TableName]:
     """A replicated table counts once."""
     counts: Counter[TableName] = Counter()
-    for table in _tables(trial):
+    for table in trial.lag.copies():
         if table.is_stored and not (table.path and table.name in counts):
             counts[table.name] += table.count()
     return counts
@@ -30,7 +30,7 @@ def blind_spots(trial: Trial, initial: Mapping[TableName, int]) -> Iterator[Caus
     if trial.external_writes:
         why = f"The program writes to {listed(sorted(trial.external_writes))}, whose rows verify cannot compare."
         yield Cause(_GAP, why, "Check that a repeated write does no harm there.")
-    tables = _tables(trial)
+    tables = trial.lag.copies()
     sources = {table.trigger for table in tables}
     if streams := {str(t.name) for t in tables if STREAM_ENGINES.fullmatch(t.engine) and t.name in sources}:
         why = f"The server itself consumes {listed(sorted(streams))}, so no fault hits those inserts."
@@ -49,13 +49,9 @@ def _unexplained_rows(trial: Trial, initial: Mapping[TableName, int]) -> Iterato
                 expected[table.name] += sum(part.rows - part.removed_rows for part in insert.attempt.outcome.parts)
             else:
                 unknown.add(table.name)
-    kept = {t.name for t in _tables(trial) if t.has_parts and not (t.merging_mode or "ttl_table" in t.storage)}
+    kept = {t.name for t in trial.lag.copies() if t.has_parts and not (t.merging_mode or "ttl_table" in t.storage)}
     for name, count in row_counts(trial).items():
         if name not in unknown and (count > expected[name] or (count < expected[name] and name in kept)):
             why = f"{name} has {counted(count, 'row')}, but the recorded statements explain {expected[name]:,}."
             remedy = "Look for equal batches, which the server deduplicates, and for rows that it skips."
             yield Cause(_GAP, why, _USE_PROXY if count > expected[name] else remedy)
-
-
-def _tables(trial: Trial) -> list[Table]:
-    return [table for ledger in trial.ledgers.values() for table in ledger.tables.values()]

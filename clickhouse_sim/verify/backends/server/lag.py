@@ -99,13 +99,13 @@ class Lag:
     def waiting(self, statement: Statement) -> None:
         """Start the queues that a running statement needs, since a concurrent write may have stopped them."""
         needed = set(map(_copy, self._needed[statement]))
-        self.release(table for table in self._tables() if _copy(table) in needed)
+        self.release(table for table in self.copies() if _copy(table) in needed)
         self.wake_up()
 
     def unblock(self, statement: Statement, written: Sequence[Table]) -> None:
         """Start every queue that a slow statement could be waiting for."""
         is_known = written and all(table.has_parts for table in written) and not statement.is_distributed_ddl
-        tables = self.replicas_of(written) if is_known else self._tables()
+        tables = self.replicas_of(written) if is_known else self.copies()
         self._release_for(statement, [table for table in tables if _copy(table) in self._stopped])
 
     def _release_for(self, statement: Statement, tables: Sequence[Table]) -> None:
@@ -117,7 +117,7 @@ class Lag:
         self._needed.pop(statement, None)
         if statement.kind & Kind.WRITE and not statement.error:
             self.policy.note_progress()
-        existing = set(map(_copy, self._tables()))
+        existing = set(map(_copy, self.copies()))
         self._missing = {copy: writes for copy, writes in self._missing.items() if copy in existing}
         self._stopped &= existing
 
@@ -125,21 +125,21 @@ class Lag:
         """Each table comes before its other replicas, and the load balancer's next choice comes last."""
         found = []
         for table in tables:
-            others = [other for other in self._tables() if table.path and other.path == table.path] or [table]
+            others = [other for other in self.copies() if table.path and other.path == table.path] or [table]
             at = next((at for at, other in enumerate(others) if other.server is table.server), 0)
             found += [others[at - distance] for distance in range(len(others))]
         return found
 
     def release(self, tables: Iterable[Table] | None = None) -> None:
         """Let these copies, or all, execute their queues."""
-        for table in self._tables() if tables is None else tables:
+        for table in self.copies() if tables is None else tables:
             if _copy(table) in self._stopped:
                 _switch("START", table)
                 self._stopped.remove(_copy(table))
 
     def catch_up(self, tables: Iterable[Table] | None = None, *, with_mutations: bool = True) -> None:
         """Wait until these copies, or all, have executed the writes so far."""
-        behind = [table for table in (self._tables() if tables is None else tables) if _copy(table) in self._missing]
+        behind = [table for table in (self.copies() if tables is None else tables) if _copy(table) in self._missing]
         self.release(behind)
         for table in behind:
             self._sync(table, with_mutations=with_mutations)
@@ -153,7 +153,7 @@ class Lag:
     def settle(self) -> None:
         """Wait for everything, also for what no statement has announced. Raises ClickHouseError."""
         self.release()
-        for table in self._tables():
+        for table in self.copies():
             if failure := self._sync(table, with_mutations=True):
                 raise Unfinished(f"A mutation of {table.name} fails: {failure}")
         self._missing.clear()
@@ -210,7 +210,7 @@ class Lag:
     def _copies_on(self, server: str) -> list[Table]:
         return list(self._ledgers[server].tables.values())
 
-    def _tables(self) -> list[Table]:
+    def copies(self) -> list[Table]:
         return [table for server in self._ledgers for table in self._copies_on(server)]
 
 

@@ -62,7 +62,7 @@ class Trial:
         self.has_faults = any(not injection.is_lag for injection in conditions.schedule)
         self.listener = listener
         self.guard = guard
-        self._native_port = native_port
+        self.native_port = native_port
         self._execute = execute
         self.ledgers = {ledger.server.name: ledger for ledger in ledgers}
         self.replicas = Replicas(self.ledgers, ledgers[0].server.name, Topology.one_shard(list(self.ledgers)))
@@ -175,9 +175,6 @@ class Trial:
 
     def existing(self, server: Server, database: str) -> str:
         return "system" if database == self.database and self.lacks_database.get(server) else database
-
-    def native_port(self, server: Server) -> int:
-        return self._native_port(server)
 
     def session(self, server: Server, key: Hashable = None) -> Session:
         session = Session(Context(self.database or server.database, profile=self._profiles[server]))

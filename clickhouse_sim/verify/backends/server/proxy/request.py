@@ -184,7 +184,7 @@ class Handler(Protocol):
     def existing(self, server: Server, database: str) -> str:
         """Return the database to log in to: this one, or a read-only one while the program recreates it."""
 
-    def native_port(self, server: Server) -> int:
+    def native_port(self, server: Server, /) -> int:
         """Raises Refusal."""
 
     def session(self, server: Server, key: Hashable = None) -> Session:
