@@ -35,7 +35,6 @@ from clickhouse_sim.verify.oracle import limits
 from clickhouse_sim.verify.oracle.clean_runs import judge_clean, judge_repetition, judge_rows
 from clickhouse_sim.verify.oracle.clock_values import Clock, clock_notes
 from clickhouse_sim.verify.oracle.judgement import Judgement, inconclusive
-from clickhouse_sim.verify.plan.record import Record
 from clickhouse_sim.verify.plan.stages import Purpose, Stages
 from clickhouse_sim.verify.plan.sweeps import Decision
 from clickhouse_sim.verify.plan.table import Ending, Plan, tabulated
@@ -231,7 +230,7 @@ class _Verification:
 
     def _collect(self, plan: Plan, scheduler: Scheduler, jobs: int) -> Generator[Report, None, list[Result]]:
         """Return the results in the order of the plan."""
-        stages = Stages(plan, Record(scheduler.baseline.clean.history, restarts=bool(self.options.restart)))
+        stages = Stages(self.options, plan, scheduler.baseline.clean.history)
         results: dict[Task, Result] = {}
         with closing(scheduler.results(stages, jobs)) as finished:
             for task, result in finished:

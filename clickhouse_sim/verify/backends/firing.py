@@ -14,6 +14,7 @@ from clickhouse_sim.faults.catalog import Effect, Fault, Kind, can_fire
 from clickhouse_sim.sql.request import Client
 from clickhouse_sim.verify.backends import Listener
 from clickhouse_sim.verify.backends.balancer import Balancer, move_on
+from clickhouse_sim.verify.backends.lag import LagPolicy
 from clickhouse_sim.verify.backends.late import LateRequests
 from clickhouse_sim.verify.history.attempts import Attempt
 from clickhouse_sim.verify.history.schedule import Conditions, Injection, Outage, Place
@@ -35,6 +36,7 @@ class Firing(ABC):
         conditions: Conditions,
         history: History,
         balancer: Balancer,
+        policy: LagPolicy,
         places: Places | None,
         listener: Listener,
     ) -> None:
@@ -42,6 +44,7 @@ class Firing(ABC):
         self._conditions = conditions
         self._history = history
         self._balancer = balancer
+        self._policy = policy
         self._listener = listener
         self._cursor = Cursor(places) if places else None
         self._unique = places.unique if places else set()
@@ -59,9 +62,6 @@ class Firing(ABC):
         self._shapes: Counter[str] = Counter()
         self._outages: dict[tuple[Fault, str], Outage] = {}  # by fault and table
         self._delayed: dict[Statement, asyncio.Event] = {}
-
-    @abstractmethod
-    def _begin_lag(self) -> None: ...
 
     @abstractmethod
     async def _fire(self, fault: Fault, server: str, table: str) -> None:
@@ -234,7 +234,7 @@ class Firing(ABC):
         statement.usual_number = injection.statement
         self._mark(statement, fault, attempt, server)
         if not fault.changes_result:
-            self._begin_lag()
+            self._policy.begin()
         if fault.is_held:  # before any wait, during which the client may time out and retry
             self.requests.add(statement, self.clients[statement], injection)
         if is_error and self._has_timed_out(hit):

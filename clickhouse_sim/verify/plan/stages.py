@@ -10,6 +10,8 @@ from typing import NamedTuple
 
 from clickhouse_sim.faults.catalog import Fault
 from clickhouse_sim.verify.history.schedule import Injection, Place, Schedule
+from clickhouse_sim.verify.history.statements import History
+from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.plan.order import LEADING
 from clickhouse_sim.verify.plan.record import Record, Signal
 from clickhouse_sim.verify.plan.table import Plan
@@ -35,23 +37,25 @@ class Group(NamedTuple):
 
 
 class Stages:
-    """Iterate once, and update `record` and `entangled` with the results of a stage before taking the next.
+    """Iterate once, and update `record`, `entangled` and `wrong` with the results of a stage before taking the next.
 
     `leaders` has the cell that runs in place of each alike one. `entangled` are the cells of sweeps in which an
-    earlier fault may have changed what a later one did.
+    earlier fault may have changed what a later one did. At the `wrong` places, one fault has left wrong rows.
     """
 
-    def __init__(self, plan: Plan, record: Record) -> None:
+    def __init__(self, options: Options, plan: Plan, clean: History) -> None:
+        self._options = options
         self._plan = plan
-        self.record = record
+        self.record = Record(clean, restarts=bool(options.restart))
         self.leaders: dict[Injection, Injection] = {}
         self.entangled: set[Injection] = set()
+        self.wrong: set[Place] = set()
         self._open = dict(plan.own)
         self._planned: list[Injection] = []
         self.combinations = [Group(cells, Purpose.COMBINATION) for cells in plan.combinations()]
 
     def __iter__(self) -> Iterator[list[Group]]:
-        if self._plan.is_exhaustive:
+        if self._options.runs_every_cell:
             yield [*self._cells(lambda fault: True), *self.combinations]
             return
         yield self._cells(lambda fault: fault.name in LEADING)
@@ -85,15 +89,18 @@ class Stages:
                 else:
                     self.leaders[cell] = leader
             self._planned += cells
-            groups += map(Group, self._plan.groups(cells[::-1]))
+            groups += map(Group, self._plan.groups(cells[::-1], self.wrong))
         return groups
 
     def _key(self, cell: Injection) -> Hashable:
-        return cell if self._plan.is_exhaustive else self.record.outcome_key(cell) or cell
+        return cell if self._options.runs_every_cell else self.record.outcome_key(cell) or cell
 
     def _chains(self) -> list[Group]:
-        """A program that exits at a probe gets the next one at that place after its restart, in the same run."""
-        probes = list(self._probes(with_outages=False).values())
+        """A program that exits at a probe gets the next one at that place after its restart, in the same run.
+
+        So many failures in a row must not exceed an outage.
+        """
+        probes = [cells[: self._options.outage_attempts] for cells in self._probes(with_outages=False).values()]
         chunks = (probes[start : start + _PLACES_PER_CHAIN] for start in range(0, len(probes), _PLACES_PER_CHAIN))
         return [Group(tuple(cell for cells in chunk for cell in cells), Purpose.PROBES) for chunk in chunks]
 
@@ -118,10 +125,17 @@ class Stages:
         return {place: cells for place, cells in sorted(probes.items()) if cells}
 
     def _whole_outages(self) -> list[Group]:
-        """Outages end early if the program only exits. One for each shape of insert shows that it keeps no count."""
-        cells = [cell for cells in self._plan.own.values() for cell in cells if cell.fault.lasts and cell.position]
-        samples: dict[Hashable, Injection] = {}
-        for cell in sorted(cells, key=lambda cell: -cell.position):
-            if self.record.is_probe(cell) and self.record.exits(cell):
-                samples.setdefault((cell.shape, cell.table), cell)
-        return [Group((cell,), Purpose.WHOLE_OUTAGE) for cell in samples.values()]
+        """An outage ends early if the program only exits. One for each shape of insert shows that it keeps no count.
+
+        A chain of probes has already shown that if every error of a server ends the program at once.
+        """
+        record, outages = self.record, defaultdict(list)
+        for cell in (cell for cells in self._plan.own.values() for cell in reversed(cells)):
+            if cell.fault.lasts and cell.position and record.is_probe(cell):
+                outages[cell.shape, cell.table].append(cell)
+        groups = []
+        for cells in outages.values():
+            is_shown = all(record.only_exits(cell) for cell in cells if cell.fault.ends_query)
+            if (sample := next(filter(record.exits, cells), None)) and not is_shown:
+                groups.append(Group((sample,), Purpose.WHOLE_OUTAGE))
+        return groups

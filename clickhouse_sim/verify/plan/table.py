@@ -21,7 +21,7 @@ from clickhouse_sim.verify.coverage import (
 )
 from clickhouse_sim.verify.history.attempts import Attempt
 from clickhouse_sim.verify.history.observation import Observation
-from clickhouse_sim.verify.history.schedule import Injection, Schedule, parse_schedule
+from clickhouse_sim.verify.history.schedule import Injection, Place, Schedule, parse_schedule
 from clickhouse_sim.verify.history.statements import Statement
 from clickhouse_sim.verify.options import BadOptions, Options
 from clickhouse_sim.verify.plan.places import Places
@@ -77,7 +77,6 @@ class Plan:
 
     def __init__(self, options: Options, clean: Observation, again: Observation, places: Places) -> None:
         self._options = options
-        self.is_exhaustive = options.runs_every_cell
         self._clean = clean.history
         self._polls = places.polls
         self._occurrences = dict(clean.history.occurrences())
@@ -118,10 +117,11 @@ class Plan:
             return False
         return not (self._options.against and fault.needs_model)
 
-    def groups(self, cells: Sequence[Injection]) -> Iterator[Schedule]:
-        """Take cells of one fault. Yield those that run alone, and then the rest as one sweep."""
+    def groups(self, cells: Sequence[Injection], wrong: Set[Place]) -> Iterator[Schedule]:
+        """Take cells of one fault. Yield those that run alone, as at `wrong` places, and the rest as one sweep."""
         options, ends = self._options, _ends(cells)
-        alone = [c for c in cells if options.positions or options.statements or self._runs_alone(c, c in ends)]
+        is_named = options.positions or options.statements
+        alone = [cell for cell in cells if is_named or cell.place in wrong or self._runs_alone(cell, cell in ends)]
         yield from ((cell,) for cell in alone)
         rest = sorted(set(cells).difference(alone), key=lambda cell: (cell.skip, cell.place))
         yield from (tuple(sweep) for _, sweep in groupby(rest, lambda cell: cell.skip))
@@ -138,7 +138,8 @@ class Plan:
         if fault.effect is Effect.DELAY or not is_at_an_end:
             return False
         repeats_a_change = statement.kind is Kind.CHANGE and (fault.is_late or not fault.is_before)
-        return repeats_a_change or (self.is_exhaustive and fault.name in (*_ALSO_ALONE, *self._options.faults))
+        is_also_alone = self._options.runs_every_cell and fault.name in (*_ALSO_ALONE, *self._options.faults)
+        return repeats_a_change or is_also_alone
 
     def also_alone(self, swept: Set[Injection]) -> list[Injection]:
         """Return those cells that must also be the first fault of a run, which finds replicas one write behind."""

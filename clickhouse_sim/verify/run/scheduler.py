@@ -95,6 +95,8 @@ class Scheduler:
                 stages.entangled |= result.entangled
                 for decision in result.decisions:
                     self._announce(decision)
+                    if decision.verdict.exit_code == 1 and len(decision.cells) == 1:
+                        stages.wrong.add(decision.cells[0].place)
                     if task.purpose is Purpose.PROBES:
                         stages.add_probed(decision.cells)
                     if decision.run and decision.run.schedule and decision.run.cause:

@@ -177,11 +177,16 @@ def _same_second(search: Search) -> Iterator[Conditions]:
     adds_recovery = any(f.name in LEADING or (f.effect is Effect.FAIL and not f.lasts) for f in faults)
     if search.conditions.trusts_record and not (adds_recovery or traits.sends_vary):
         return  # the other faults lead to the same recoveries, and only the server reads the clock
-    is_harmless = traits.only_appends or all(hit.is_without_effect for hit in seen.hits)
-    startup = first_write.started - seen.history.started
-    is_too_slow = startup > 1 and seen.exit.restarts >= len(seen.hits)
-    if not (is_too_slow or (is_harmless and traits.only_retries(seen))):
-        yield replace(search.basis, next_second=False, start_phase=(_FIRST_WRITE_PHASE - startup) % 1)
+    if (traits.only_appends or all(hit.is_without_effect for hit in seen.hits)) and traits.only_retries(seen):
+        return
+    schedule, startup = search.basis.schedule, first_write.started - seen.history.started
+    if startup > 1:  # no restart is in time
+        last_faults = {hit.statement.start: hit.injection for hit in seen.hits}
+        restarted = {cell for start, cell in last_faults.items() if start < seen.exit.restarts}
+        schedule = tuple(cell for cell in schedule if cell not in restarted)
+    if not all(cell.is_lag for cell in schedule):
+        phase = (_FIRST_WRITE_PHASE - startup) % 1
+        yield replace(search.basis, schedule=schedule, next_second=False, start_phase=phase)
 
 
 def _next_second(search: Search) -> Iterator[Conditions]:

@@ -17,14 +17,16 @@ def import_path(monkeypatch):
 
 
 @pytest.fixture(autouse=True)
-def short_linger(monkeypatch):
-    monkeypatch.setattr(daemon, "_LINGER_SECONDS", 0.1)
+def short_linger(request, monkeypatch):
+    if request.node.get_closest_marker("slow"):
+        monkeypatch.setattr(daemon, "_LINGER_SECONDS", 0.1)
 
 
 @pytest.fixture(autouse=True)
-def no_hidden_timestamps(monkeypatch):
-    """Saves a second at each recovery. test_next_second.py has these runs, on its own clock."""
-    monkeypatch.setattr(variants, "_RECOVERY_FAULTS", ())
+def no_hidden_timestamps(request, monkeypatch):
+    """Saves a live test a second at each recovery. test_next_second.py has these runs, on its own clock."""
+    if request.node.get_closest_marker("slow"):
+        monkeypatch.setattr(variants, "_RECOVERY_FAULTS", ())
 
 
 @pytest.fixture

@@ -29,7 +29,7 @@ class Faults(Firing):
         places: Places | None,
         listener: Listener,
     ) -> None:
-        super().__init__(options, conditions, history, replicas, places, listener)
+        super().__init__(options, conditions, history, replicas, lag.policy, places, listener)
         self._replicas = replicas
         self._lag = lag
         self._is_isolating = False
@@ -82,9 +82,6 @@ class Faults(Firing):
                 "They are going to execute it in the background (injected fault)"
             )
         await self.executed(statement)
-
-    def _begin_lag(self) -> None:
-        self._lag.policy.begin()
 
     async def _fire(self, fault: Fault, server: str, table: str) -> None:
         if fault.effect is Effect.LOSE_POWER:

@@ -6,15 +6,10 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from clickhouse_sim.faults.catalog import Effect, Fault
-from clickhouse_sim.verify.backends import Listener
 from clickhouse_sim.verify.backends.firing import Firing
-from clickhouse_sim.verify.backends.server.lag import Lag
 from clickhouse_sim.verify.backends.server.ownership.ledger import Ledger
 from clickhouse_sim.verify.backends.server.proxy.request import Request
-from clickhouse_sim.verify.history.schedule import Conditions
-from clickhouse_sim.verify.history.statements import History, Statement
-from clickhouse_sim.verify.options import Options
-from clickhouse_sim.verify.plan.places import Places
+from clickhouse_sim.verify.history.statements import Statement
 from replica.api.errors import QueryWithSameIdIsAlreadyRunning, SessionIsLocked, UnknownStatusOfInsert
 from replica.protocol.topology import Topology
 
@@ -29,19 +24,7 @@ class Replicas:
 
 
 class ProxyFaults(Firing):
-    def __init__(
-        self,
-        options: Options,
-        conditions: Conditions,
-        history: History,
-        replicas: Replicas,
-        lag: Lag,
-        places: Places | None,
-        listener: Listener,
-    ) -> None:
-        super().__init__(options, conditions, history, replicas, places, listener)
-        self._ledgers = replicas.running
-        self._lag = lag
+    _balancer: Replicas
 
     async def meet_late_requests(self, statement: Statement, request: Request) -> None:
         """A late request stands for one that is running, but the server does not have it yet.
@@ -63,14 +46,11 @@ class ProxyFaults(Firing):
                 await self.requests.complete_running(statement)
                 break
 
-    def _begin_lag(self) -> None:
-        self._lag.policy.begin()
-
     async def _fire(self, fault: Fault, server: str, table: str) -> None:
         if fault.effect is Effect.LOSE_SESSION:
             raise UnknownStatusOfInsert(f"Unknown status, client must retry (injected fault {fault.name})")
         raise fault.raised(table)
 
     async def _tables(self, server: str) -> Sequence[Mapping[str, str]]:
-        tables = self._ledgers[server].tables.values()
+        tables = self._balancer.running[server].tables.values()
         return [{"database": t.name.database, "name": t.name.table, "engine": t.engine} for t in tables]

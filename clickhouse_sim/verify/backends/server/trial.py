@@ -69,7 +69,7 @@ class Trial:
         self.history = History(conditions.vocabulary)
         self.scopes = ScopeRecorder()
         self.lag = Lag(ledgers, LagPolicy(Staleness.NONE, options))  # nothing lags under --schema and --setup
-        self.faults = ProxyFaults(options, conditions, self.history, self.replicas, self.lag, places, listener)
+        self.faults = ProxyFaults(options, conditions, self.history, self.replicas, self.lag.policy, places, listener)
         self.is_recording = self.is_closed = self.has_abandoned_insert = False
         self.inserts: list[Insert] = []
         self.failed_inserts: list[ClickHouseError] = []

@@ -1,0 +1,199 @@
+"""The facts of a run that call for each variant, and the outcome that counts. The runs are constructed."""
+
+from collections import Counter
+from dataclasses import replace
+
+import pytest
+
+from clickhouse_sim.faults.catalog import FAULTS, Kind
+from clickhouse_sim.verify.backends.description import facts_of
+from clickhouse_sim.verify.coverage import Verdict
+from clickhouse_sim.verify.history.observation import Exit, Observation
+from clickhouse_sim.verify.history.schedule import Conditions, Injection, Reversal, Staleness
+from clickhouse_sim.verify.history.statements import NO_RESPONSE, History, Hit
+from clickhouse_sim.verify.history.tables import Contents, Roles, Tables
+from clickhouse_sim.verify.plan.traits import Traits
+from clickhouse_sim.verify.reports.html_report import html_page
+from clickhouse_sim.verify.run.experiment import Experiment
+from clickhouse_sim.verify.run.variants import VARIANTS, Knowledge, Patience
+from replica.api.commands import KillMutation
+from tests.clickhouse_sim.verify.constructed import TOPOLOGY, verified
+
+SENT = [("TRUNCATE stage", Kind.CHANGE), ("SELECT id FROM stage", Kind.READ), ("TRUNCATE events", Kind.CHANGE)]
+
+
+def constructed(conditions, change=lambda history, conditions: None):
+    """The first fault fails the last statement, which is retried. `change` returns True to lose the row."""
+    history, faults = History(), [cell for cell in conditions.schedule if not cell.is_lag]
+    for number, (sql, kind) in enumerate(SENT + SENT[-1:] * bool(faults), start=1):
+        statement = history.add("r1", sql)
+        statement.kind, statement.ended, statement.usual_number = kind, statement.started, min(number, 3)
+    history.started = history.statements[0].started
+    for cell in faults:
+        failed = history.statements[2]
+        failed.fault, failed.error = cell.fault.name, NO_RESPONSE
+        history.hits.append(Hit(cell, failed, None, 0, ""))
+    rows = Counter() if change(history, conditions) else Counter([("1",)])
+    tables = Tables({"default.events": Contents(("id",), {"r1": rows}, Roles())}, {})
+    return Observation(conditions, TOPOLOGY, history, Exit(0, restarts=history.restarts), tables)
+
+
+def searched(fault, change, **conditions):
+    """Return the variant of each run after the first, and the judgement."""
+    made, clean = [], constructed(Conditions())
+
+    def observe(conditions, limit):
+        made.append(conditions.variant)
+        return constructed(conditions, change)
+
+    known = Knowledge(clean, Traits(clean, clean), 80.0, Patience())
+    _, judgement = Experiment(observe, Conditions(**conditions), known, {}, {}).outcome(
+        (Injection(FAULTS[fault], 0, 3),)
+    )
+    return made[1:], judgement
+
+
+def nothing(history, conditions):
+    pass
+
+
+def unseen(history, conditions):
+    history.unseen = history.hits[0]
+
+
+def left_early(history, conditions):
+    history.has_left_early = conditions.next_second
+
+
+def stale(history, conditions):
+    if conditions.staleness is not Staleness.NONE:
+        history.statements[-1].stale = {"default.stage": history.statements[:1]}
+
+
+def reads_elsewhere(history, conditions):
+    history.statements[-1].reads, history.statements[-1].replica = {"default.stage"}, "r2"
+
+
+def kills_mutation(history, conditions):
+    history.statements[0].commands.append(KillMutation("default", "stage", "1"))
+    history.statements[0].mutated_parts = 3
+
+
+def remote_change(history, conditions):
+    history.has_remote_change = not conditions.initiator_executes
+
+
+def overtaken(history, conditions):
+    history.hits[0].statement.overtakers = ["read", "change", "read"]
+
+
+def abandoned(history, conditions):
+    history.could_fail_over = True
+
+
+def kills_query(history, conditions):
+    history.statements[-1].facts = facts_of("KILL QUERY WHERE query_id = 'a' SYNC")
+
+
+def noticed(history, conditions):
+    history.hits[0].statement.is_noticed = True
+
+
+def resumed(history, conditions):
+    history.statements[1].reads = {"default.stage"}
+    history.restarts = history.statements[-1].start = 1
+
+
+@pytest.mark.parametrize(
+    ("fault", "change", "expected"),
+    [
+        ("proxy-502", nothing, []),
+        ("lost-response", nothing, ["next-second"]),
+        ("proxy-502", unseen, ["busy-machine"] * 2),
+        ("proxy-502", stale, ["no-lag"]),
+        ("proxy-502", reads_elsewhere, ["more-lag"]),
+        ("proxy-502", kills_mutation, ["half-done-mutation"] * 6),
+        ("lag", remote_change, ["initiator-executes"]),
+        ("proxy-504-late", overtaken, ["earlier-end"] * 2),
+        ("proxy-504-late", abandoned, ["failover"]),
+        ("proxy-504-late", kills_query, ["late-kill"]),
+        ("proxy-504-late", noticed, ["failed-request"]),
+        ("proxy-502", resumed, ["reversed-order"]),
+    ],
+)
+def test_a_fact_calls_for_its_variant_alone(fault, change, expected):
+    assert searched(fault, change)[0] == expected
+
+
+def test_a_variant_gets_those_within_it():
+    def change(history, conditions):
+        stale(history, conditions)
+        abandoned(history, conditions)
+
+    assert searched("proxy-504-late", change)[0] == ["no-lag", "failover", "no-lag"]
+
+
+def test_a_timeout_during_the_wait_is_a_gap_unless_rows_are_wrong():
+    made, judgement = searched("proxy-502-after", left_early, next_second=True)
+    assert (made, judgement.gap) == (["second-chance", "no-wait"], "short-timeout")
+
+
+@pytest.mark.parametrize(("wrong_without_lag", "is_due_to_lag"), [(False, True), (True, False)])
+def test_lag_is_blamed_only_if_the_rows_are_right_without_it(wrong_without_lag, is_due_to_lag):
+    def change(history, conditions):
+        stale(history, conditions)
+        abandoned(history, conditions)
+        return wrong_without_lag or conditions.staleness is not Staleness.NONE
+
+    made, judgement = searched("proxy-504-late", change)
+    assert (made, judgement.verdict, judgement.is_due_to_lag) == (["no-lag"], Verdict.LOST, is_due_to_lag)
+
+
+def test_the_order_is_blamed_if_the_rows_are_right_in_the_usual_one():
+    def change(history, conditions):
+        history.statements[1].is_reordered = conditions.reversal is not Reversal.NONE
+        return history.statements[1].is_reordered
+
+    made, judgement = searched("proxy-502", change)
+    assert (made, judgement.verdict, judgement.is_due_to_order) == (["usual-order"], Verdict.LOST, True)
+
+
+@pytest.mark.parametrize(("waits", "variant"), [(True, "same-second"), (False, "next-second")])
+def test_the_other_second_can_be_the_wrong_one(waits, variant):
+    made, judgement = searched("lost-response", lambda _, given: given.next_second is not waits, next_second=waits)
+    assert (made, judgement.verdict, judgement.is_due_to_clock) == ([variant], Verdict.LOST, True)
+
+
+def test_a_daemon_that_was_stopped_before_its_retry_gets_longer():
+    made, clean = [], constructed(Conditions())
+
+    def observe(conditions, limit):
+        made.append((conditions.variant, conditions.backoff))
+        seen = constructed(conditions, lambda history, given: not given.backoff and history.statements.pop())
+        return replace(seen, exit=Exit(0, stopped_at=float("inf")))
+
+    known = Knowledge(clean, Traits(clean, clean), 80.0, Patience())
+    _, judgement = Experiment(observe, Conditions(), known, {}, {}).outcome((Injection(FAULTS["proxy-502"], 0, 3),))
+    assert judgement.passed
+    assert made == [("", 0.0), ("long-backoff", 80.0), ("later-stop", 80.0)]
+
+
+def test_no_variant_contains_itself():
+    names = [variant.name for variant in VARIANTS]
+    assert len(set(names)) == len(names)
+    assert all(variant.within in ("", *names[:index]) for index, variant in enumerate(VARIANTS))
+
+
+def test_reports_show_each_variant_as_run_or_not_needed(monkeypatch):
+    async def program(session):
+        await session.truncate("events")
+        await session.insert("events", [1])
+
+    report, runs = verified(monkeypatch, program, faults=("lost-response",), restart=True)
+    shown = {variant["name"]: (variant["status"], variant["executions"]) for variant in report.record()["variants"]}
+    repeated = sum(seen.conditions.variant == "next-second" for seen in runs)
+    assert list(shown) == [variant.name for variant in VARIANTS]
+    assert repeated
+    assert shown["next-second"] == ("run", repeated)
+    assert shown["more-lag"] == ("not needed", 0)
+    assert "<td>more-lag</td><td>Other replicas lack all writes</td><td>not needed</td>" in html_page(report)
