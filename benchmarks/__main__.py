@@ -34,7 +34,7 @@ _NAMES = (
     "coordinator",
     "memory",
 )
-_LONG = ("verify-dlt", "verify-batches")
+_LONG = ("verify-counts", "verify-dlt", "verify-batches")
 
 
 @click.command()
@@ -56,7 +56,7 @@ _LONG = ("verify-dlt", "verify-batches")
 def main(names: tuple[str, ...], inserts: int, absent_for: int) -> None:
     """Run the named benchmarks, or all of them, against their baselines.
 
-    verify-dlt and verify-batches take over an hour each, and run only if they are named.
+    verify-counts, verify-dlt and verify-batches take half an hour or more each, and run only if they are named.
 
     Missing baselines are reported with an install command. Servers listen on loopback, use temporary directories,
     and are stopped and removed on exit.
@@ -145,6 +145,10 @@ def _bench(name: str, inserts: int, absent_for: int) -> Callable[[], list[Row]]:
             from benchmarks.verification import verification
 
             return verification
+        case "verify-counts":
+            from benchmarks.verify_counts import verify_counts
+
+            return verify_counts
         case "verify-dlt" | "verify-batches":
             from benchmarks.verification import dlt_replace, many_batches
 

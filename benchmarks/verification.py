@@ -22,6 +22,7 @@ from benchmarks.our_services import ROOT
 from benchmarks.processes import NotInstalled, NotMeasured
 from benchmarks.releases import RELEASE_0_3, WORKING_TREE, Tree, release
 from benchmarks.report import Row, compared, in_turns
+from benchmarks.verify_counts import report_of
 from clickhouse_sim.testing import ThrowawayCluster
 
 _SCHEMA = ROOT / "examples/schema.sql"
@@ -87,13 +88,16 @@ def dlt_replace() -> list[Row]:
     verify = partial(_verify, exit_code=1, path=f"{prefix}/bin{os.pathsep}")
     with _earlier_release() as earlier:
         before = verify(earlier, *config).seconds
-    usual, complete = verify(WORKING_TREE, *config), verify(WORKING_TREE, *config, "--budget", "24h")
+    usual, started = verify(WORKING_TREE, *config), time.perf_counter()
+    complete = report_of([*map(str, config), "--budget", "24h"], ROOT, Path(prefix, "bin"), exit_code=1)
+    seconds = time.perf_counter() - started
     return [
         compared("verify dlt, first finding", usual.seconds_to_finding, "0.3.0", before, _SECONDS, False, 0.05),
         compared(
             f"verify dlt, default options ({usual.conclusion})", usual.seconds, "0.3.0", before, _SECONDS, False
         ),
-        compared(f"verify dlt, all ({complete.conclusion})", complete.seconds, "0.3.0", before, _SECONDS, False, 0.5),
+        compared("verify dlt, all cells", seconds, "0.3.0", before, _SECONDS, False, 0.5),
+        compared("verify dlt, all cells, starts", complete["starts"], "0.4.0, about", 1200, "{:,.0f}", False, 0.417),
     ]
 
 
