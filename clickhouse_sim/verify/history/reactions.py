@@ -13,7 +13,7 @@ class Step(NamedTuple):
     """A statement that the run without faults does not have at that point.
 
     `order` is 0 at the failed place, -1 at an earlier one, 1 at a later one, and None elsewhere. `changes` name what
-    differs from the last statement at its place, or else from the failed one.
+    differs from the failed statement or, at another place, from the last one there.
     """
 
     shape: str
@@ -22,7 +22,7 @@ class Step(NamedTuple):
     has_failed: bool = False
 
 
-EXIT = Step("an exit")
+EXIT, WAIT = Step("an exit"), Step("a wait until the statement succeeds")
 
 Reaction = tuple[Step, ...]
 """Each step occurs once, so that the number of rounds in a loop does not matter. A restart follows `EXIT`."""
@@ -32,6 +32,8 @@ def reactions(seen: Observation) -> dict[Injection, Reaction]:
     """Return the reaction to each fault, unless that cannot be separated from the reaction to another."""
     hits, is_concurrent = {hit.statement: hit for hit in seen.hits}, seen.conditions.is_concurrent
     steps: dict[Statement, list[Step]] = {failed: [] for failed in hits}
+    for failed in (hit.statement for hit in seen.hits if hit.injection in seen.history.outwaited):
+        steps[failed].append(WAIT)
     sent: dict[int, Statement] = {}  # the latest statement at each place
     unanswered: dict[int, Statement] = {}  # the failed ones that have not been repeated with success
     mixed: set[Statement] = set()
@@ -42,15 +44,21 @@ def reactions(seen: Observation) -> dict[Injection, Reaction]:
         if latest and statement.start > latest.start:
             steps[latest].append(EXIT)
         waiting = unanswered.get(place)
+        overlapping = [failed for failed in unanswered.values() if latest and failed.start == latest.start]
         if is_concurrent and waiting and waiting.start == statement.start:
             owner, is_new = waiting, False
-        elif is_concurrent and not is_new and len(unanswered) > 1:
-            mixed.update(unanswered.values())
+        elif is_concurrent and not is_new and len(overlapping) > 1:
+            mixed.update(overlapping)
         elif waiting and waiting is not latest and (waiting.start == statement.start or not waiting.is_read):
             mixed.add(waiting)  # either fault may have caused this retry
-        if owner and not is_new:
+        # Without a checkpoint, every restart sends the earlier batches again, but the first batch has none.
+        is_replayed = (
+            owner and statement.start > owner.start and statement.is_insert and 0 < place < owner.usual_number
+        )
+        if owner and not is_new and not (is_replayed and not seen.exit.has_used_state):
             has_failed = bool(statement.error) and statement not in hits and statement.start == owner.start
-            changes = _changes(sent.get(place, owner), statement, hits[owner].next_server)
+            earlier = owner if place == owner.usual_number else sent.get(place, owner)
+            changes = _changes(earlier, statement, hits[owner].next_server)
             steps[owner].append(Step(statement.shape, _order(owner, statement), changes, has_failed))
         if not statement.error:
             unanswered.pop(place, None)
@@ -75,12 +83,15 @@ def _changes(earlier: Statement, statement: Statement, next_server: str) -> froz
     """A token replaces the hash of the rows, so under one only their number is compared."""
     before, after = earlier.facts.settings, statement.facts.settings
     changes = {name for name in {*before, *after} if before.get(name) != after.get(name)}
-    pairs = zip(earlier.attempts, statement.attempts, strict=False)
+    for one, other in zip(earlier.attempts, statement.attempts, strict=False):
+        if len(one.block) != len(other.block) or one.block.column_names != other.block.column_names:
+            changes.add("rows")
+        elif not one.token:
+            changes.update(f"column {name}" for name in one.values if one.values[name] != other.values[name])
     is_same = {
         "text": statement.sql == earlier.sql,
         "tables": earlier.facts.tables == statement.facts.tables,
-        "rows": all(len(a.block) == len(b.block) if a.token else a.has_rows_of(b) for a, b in pairs),
         "query id": bool(statement.query_id) and statement.query_id == earlier.query_id,
-        "server": statement.replica == next_server,
+        "server": statement.replica == next_server or bool(statement.connection),  # Cloud chooses for each
     }
     return frozenset(changes | {name for name, same in is_same.items() if not same})

@@ -341,6 +341,12 @@ class History:
             servers |= {statement.replica, *statement.servers, *statement.read_on}
         return len(servers) == 1 and not any(attempt.has_quorum or attempt.routes for attempt in self.attempts)
 
+    def can_notice_lag(self) -> bool:
+        """Return True if it matters which server gets a statement, even if none was stale in this run."""
+        later = self.statements[self.attempts[0].statement :] if self.attempts else self.statements
+        only_inserts = all(sent.kind in (Kind.INSERT, Kind.READ, Kind.NONE) and not sent.sees_data for sent in later)
+        return not self.uses_one_server() and (self.may_be_stale() or not only_inserts)
+
     def has_resumed(self) -> bool:
         """Return True if the last start has left out or changed a write of an earlier one."""
         writes = [statement for statement in self.statements if not statement.is_read]

@@ -12,13 +12,12 @@ from itertools import groupby
 from typing import NamedTuple
 
 from clickhouse_sim.faults.catalog import Effect, Kind
-from clickhouse_sim.verify.history.reactions import EXIT, Reaction
+from clickhouse_sim.verify.history.reactions import EXIT, WAIT, Reaction
 from clickhouse_sim.verify.history.schedule import Injection, Place
 from clickhouse_sim.verify.history.statements import History
 from replica.api.fault_points import ConnectionDropped, Point
 
 _BEFORE, _AFTER = Point.INSERT_RECEIVED, Point.BEFORE_RESPONSE
-_CLOSED, _SILENCE = ConnectionDropped.__name__, "silence"
 
 
 class Signal(NamedTuple):
@@ -45,22 +44,22 @@ class Record:
         self._restarts = restarts
         self._loops = _loops(clean)
         self._idle_reads = _idle_reads(clean)
-        self._reactions: dict[Signal, dict[Place, Reaction]] = defaultdict(dict)
-        self._probed: dict[tuple[Signal, Hashable], Place] = {}  # by site
+        self._at_places: dict[Signal, dict[Place, Reaction]] = defaultdict(dict)
+        self._at_sites: dict[tuple[Signal, Hashable], Reaction] = {}
 
     def add(self, reactions: Mapping[Injection, Reaction]) -> None:
         """Only statements without effect count, so that the signal alone explains a difference."""
         for cell, reaction in reactions.items():
             if self.is_probe(cell) or (cell.fault.effect is Effect.DELAY and cell.fault.is_before):
-                self._reactions[self.signal(cell)].setdefault(cell.place, reaction)
-                self._probed.setdefault((self.signal(cell), self.site(cell)), cell.place)
+                self._at_places[self.signal(cell)].setdefault(cell.place, reaction)
+                self._at_sites.setdefault((self.signal(cell), self.site(cell)), reaction)
 
     def is_probe(self, cell: Injection) -> bool:
         return cell.fault.effect is Effect.FAIL and cell.fault.is_before and not cell.fault.is_late
 
     def site(self, cell: Injection) -> Hashable:
         """The same code probably handles the errors at all places of a site. A closed connection is tried at each."""
-        closed = self._reactions[Signal(_CLOSED)].get(cell.place)
+        closed = self._at_places[Signal(ConnectionDropped.__name__)].get(cell.place)
         return self._loops[cell.statement], cell.table, closed
 
     def signal(self, cell: Injection) -> Signal:
@@ -68,28 +67,26 @@ class Record:
         if fault.effect is not Effect.DELAY:
             return Signal(fault.error.__name__, fault.lasts)
         is_silent = fault.is_before or (statement.is_http and not statement.sends_status_early)
-        return Signal(_SILENCE if is_silent else "progress without a result")
+        return Signal("silence" if is_silent else "progress without a result")
 
-    def reaction(self, cell: Injection, signal: Signal) -> tuple[Place, Reaction] | None:
+    def reaction(self, cell: Injection, signal: Signal) -> Reaction | None:
         """Return the reaction at the cell's place, or else at another of its site."""
-        known = self._reactions[signal]
-        place = cell.place if cell.place in known else self._probed.get((signal, self.site(cell)))
-        return (place, known[place]) if place else None
+        return self._at_places[signal].get(cell.place, self._at_sites.get((signal, self.site(cell))))
 
     def only_exits(self, cell: Injection) -> bool:
         """Return True if the signal ends the program at once, also where an outage meets its restart."""
         signal = Signal(self.signal(cell).name)
         match self.reaction(cell, signal):
-            case (_, (first, restart, *_)) if first == EXIT and restart.order is not None:
-                known = self._reactions[signal].items()
-                again = [found for (at, _), found in known if self._clean.statements[at - 1].shape == restart.shape]
+            case (first, restart, *_) if first == EXIT and restart.order is not None:
+                statements, known = self._clean.statements, self._at_places[signal].items()
+                shapes = (restart.shape, statements[0].shape)
+                again = [found for (number, _), found in known if statements[number - 1].shape in shapes]
                 is_only_table = not cell.fault.statements
                 return is_only_table or (bool(again) and all(found[:1] == (EXIT,) for found in again))
         return False
 
     def exits(self, cell: Injection) -> bool:
-        found = self.reaction(cell, self.signal(cell))
-        return self.only_exits(cell) or bool(found and EXIT in found[1])
+        return self.only_exits(cell) or EXIT in (self.reaction(cell, self.signal(cell)) or ())
 
     def outcome_key(self, cell: Injection) -> Hashable | None:
         """Return a value that cells share if they must end alike, or None if only a run can show that."""
@@ -104,15 +101,9 @@ class Record:
         situation, signal = self._situation(cell), self.signal(cell)
         if signal.lasts and self.only_exits(cell):  # the outage is that exit, repeated
             situation, signal = situation._replace(lasts=False), Signal(signal.name)
-        closed = Signal(_CLOSED, signal.lasts)
-        found = self.reaction(cell, signal)
-        if signal == closed or (found and self._reactions[closed].get(found[0]) == found[1]):
-            reaction = None
-        elif found:
-            reaction = found[1]
-        else:
+        if (reaction := self.reaction(cell, signal)) is None:
             return None
-        if fault.effect is Effect.DELAY and found and not found[1]:  # it waits, so the statement just succeeds
+        if reaction == (WAIT,):
             return cell.place, signal
         gives_up = fault.needs_retry and bool(cell.position) and not self._restarts and self.exits(cell)
         return cell.place, cell.skip, situation, reaction, gives_up

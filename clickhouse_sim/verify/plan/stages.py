@@ -58,9 +58,10 @@ class Stages:
         if self._options.runs_every_cell:
             yield [*self._cells(lambda fault: True), *self.combinations]
             return
+        yield self._cells(lambda fault: fault.name in LEADING[:3])
         yield self._cells(lambda fault: fault.name in LEADING)
         yield self._chains()
-        yield [*self._cells(lambda fault: fault.name == "outage"), *self._other_probes()]
+        yield self._other_probes()
         yield [*self._whole_outages(), *self._cells(lambda fault: fault.name not in _LATER_DELAYS)]
         yield self._cells(lambda fault: fault.name == _LATER_DELAYS[0])
         yield [*self._cells(lambda fault: True), *self.combinations]

@@ -38,13 +38,12 @@ class Traits:
         shapes = [statement.shape for statement in seen.history.statements if not statement.fault]
         return not seen.exit.restarts and shapes == self._shapes
 
-    def is_resent(self, seen: Observation) -> bool:
-        """Return True if the program only resent its inserts, and every second copy was dropped as a duplicate.
+    def only_resends(self, seen: Observation) -> bool:
+        """Return True if, from its first fault on, the program has sent only its usual inserts and idle reads.
 
-        From its first fault on, it has read no table or checkpoint. So it cannot have learned which copy was stored.
+        It then cannot have learned which copy of an insert was stored.
         """
-        has_resumed = seen.exit.restarts and seen.exit.has_used_state
-        if not (seen.hits and self._shares_ids) or has_resumed or self.is_concurrent:
+        if not (seen.hits and self._shares_ids) or self.is_concurrent:
             return False
         for statement in seen.history.statements[seen.hits[0].statement.number - 1 :]:
             if statement.error == "SESSION_IS_LOCKED":  # by its own late request
@@ -53,7 +52,12 @@ class Traits:
                 return False
             if not (statement.is_read or (statement.is_insert and all(map(_has_awaited_rows, statement.attempts)))):
                 return False
-        return _commits(seen) == _commits(self._clean)
+        return True
+
+    def is_resent(self, seen: Observation) -> bool:
+        """As `only_resends`, without a checkpoint, and every second copy was dropped as a duplicate."""
+        has_resumed = seen.exit.restarts and seen.exit.has_used_state
+        return not has_resumed and self.only_resends(seen) and _commits(seen) == _commits(self._clean)
 
     def has_fixed_ids(self, seen: Observation, hits: list[Hit]) -> bool:
         """Return True if the retries after these faults were dropped for ids that do not depend on the clock."""

@@ -142,10 +142,10 @@ class Worker:
         if judgement.passed:
             gave_up, doubtful = self._exits(seen, judgement, fired)
             applied, repeated = [cell for cell in hit if cell not in seen.history.missed], seen.history.repeated
-            is_resent = self._experiment.known.traits.is_resent(seen)
-            if is_resent and not self._options.runs_every_cell and all(cell.fault.is_late for cell in hit):
+            traits = self._experiment.known.traits
+            if seen.conditions.trusts_record and all(cell.fault.is_late for cell in hit) and traits.is_resent(seen):
                 repeated = []  # each request was executed, so there was no loss to repair
-            elif is_probe and not is_resent:
+            elif is_probe and not traits.only_resends(seen):
                 applied = []  # its variants have not run
             kept = {*unmasked(hit, repeated), *applied[-1:]}.difference(doubtful)
             shown = (*lag, *filter(kept.__contains__, applied))
@@ -162,9 +162,12 @@ class Worker:
         history, result = seen.history, self._result
         if judgement.gap in ("", "gave-up"):
             result.reactions = reactions(seen) | result.reactions
-        has_read_lag = history.may_be_stale() and not history.uses_one_server()
-        if not seen.conditions.is_probe and (has_read_lag or history.has_resumed()):
-            result.entangled.update(hit.injection for hit in seen.hits[1:])
+        resumes_from_read = history.has_resumed() and any(statement.sees_data for statement in history.statements)
+        cells = {hit.injection for hit in seen.hits}
+        if len(cells) == 1:
+            result.entangled -= cells
+        elif not seen.conditions.is_probe and (history.can_notice_lag() or resumes_from_read):
+            result.entangled |= cells
 
     def _exits(self, seen: Observation, judgement: Judgement, fired: Schedule) -> tuple[Schedule, Schedule]:
         """Return the cells at which the program gave up after one fault, and those at which it did after several."""

@@ -167,26 +167,31 @@ def _after_no_wait(search: Search, other: Outcome) -> Outcome:
 
 
 def _same_second(search: Search) -> Iterator[Conditions]:
-    seen, traits = search.seen, search.known.traits
-    first_write = next((statement for statement in seen.history.statements if not statement.is_read), None)
-    if not (search.passed and search.conditions.next_second and first_write):
+    """A retry may need a new timestamp."""
+    seen, traits, history = search.seen, search.known.traits, search.seen.history
+    faults = {hit.injection.fault for hit in seen.hits if hit.injection.fault.effect is not Effect.DELAY}
+    if not (search.passed and search.conditions.next_second and faults):
         return
-    if all(hit.injection.fault.effect is Effect.DELAY for hit in seen.hits) or search.is_resent:
+    if traits.only_resends(seen) and not (seen.exit.restarts and traits.sends_vary):
         return
-    faults = {hit.injection.fault for hit in seen.hits}
-    adds_recovery = any(f.name in LEADING or (f.effect is Effect.FAIL and not f.lasts) for f in faults)
+    if traits.only_retries(seen) and (traits.only_appends or all(hit.is_without_effect for hit in seen.hits)):
+        return
+    adds_recovery = any(
+        fault.name in LEADING or (fault.effect is Effect.FAIL and not fault.lasts) for fault in faults
+    )
     if search.conditions.trusts_record and not (adds_recovery or traits.sends_vary):
         return  # the other faults lead to the same recoveries, and only the server reads the clock
-    if (traits.only_appends or all(hit.is_without_effect for hit in seen.hits)) and traits.only_retries(seen):
-        return
-    schedule, startup = search.basis.schedule, first_write.started - seen.history.started
-    if startup > 1:  # no restart is in time
-        last_faults = {hit.statement.start: hit.injection for hit in seen.hits}
-        restarted = {cell for start, cell in last_faults.items() if start < seen.exit.restarts}
-        schedule = tuple(cell for cell in schedule if cell not in restarted)
-    if not all(cell.is_lag for cell in schedule):
-        phase = (_FIRST_WRITE_PHASE - startup) % 1
+    writes = [statement for statement in history.statements if not statement.is_read]
+    slow = {hit.injection for hit in seen.hits if _seconds_to_recover(hit.statement, writes) > 1}
+    if writes and len(slow) < len(seen.hits):
+        schedule = tuple(cell for cell in search.basis.schedule if cell not in slow)
+        phase = (_FIRST_WRITE_PHASE - (writes[0].started - history.started)) % 1
         yield replace(search.basis, schedule=schedule, next_second=False, start_phase=phase)
+
+
+def _seconds_to_recover(failed: Statement, writes: list[Statement]) -> float:
+    later = (write.started for write in writes if write.number > failed.number and not write.error)
+    return next(later, 0.0) - (failed.ended or 0.0)
 
 
 def _next_second(search: Search) -> Iterator[Conditions]:
@@ -254,8 +259,9 @@ def _later_stop(search: Search) -> Iterator[Conditions]:
     seen, patience = search.seen, search.known.patience
     if patience.lingers or not seen.exit.stopped_at or seen.exit.timed_out_at or search.judgement.gap:
         return
-    failures = ((hit.statement.error == NO_RESPONSE, hit.statement.shape) for hit in seen.hits)
-    kinds = {(search.passed, bool(seen.exit.restarts), *failure) for failure in failures}
+    kinds = set()
+    for failed in (hit.statement for hit in seen.hits):
+        kinds.add((search.passed, failed.shape, "restart" if seen.exit.restarts else failed.error == NO_RESPONSE))
     if not kinds <= patience.lingered:
         search.known.patience = replace(patience, lingered=patience.lingered | kinds)
         yield replace(search.conditions, lingers=True)

@@ -11,7 +11,7 @@ from types import SimpleNamespace
 
 import pyarrow as pa
 
-from clickhouse_sim.faults.catalog import Effect, Kind
+from clickhouse_sim.faults.catalog import FAULTS, Effect, Kind
 from clickhouse_sim.sql.request import Client
 from clickhouse_sim.verify import verification
 from clickhouse_sim.verify.backends.description import facts_of
@@ -33,6 +33,10 @@ TOPOLOGY = Topology.one_shard(["r1"])
 
 class Killed(BaseException):
     pass
+
+
+class ClientTimeout(ClickHouseError):
+    code = -1
 
 
 class _Firing(Firing):
@@ -57,9 +61,10 @@ class _Request(Client):
 
 
 class Session:
-    """One run. Its methods raise ClickHouseError, and `files` survive a restart."""
+    """One run. Its methods raise ClickHouseError, and `files` survive a restart. A program may set `times_out`."""
 
     def __init__(self, options, conditions, places):
+        self.times_out = False
         self.history, self.files = History(conditions.vocabulary), {}
         self.rows, self._ids, self._requests, self._is_killed = {}, set(), [], False
         balancer = SimpleNamespace(primary="r1", topology=TOPOLOGY, running=["r1"])
@@ -124,11 +129,17 @@ class Session:
         statement.kind, statement.facts, statement.is_http = kind, facts_of(sql), True
         self._requests.append(asyncio.create_task(self._serve(statement, request, execute)))
         try:
+            if self.times_out:  # only a fault keeps a request waiting
+                asyncio.get_running_loop().call_later(0.001, self._time_out, statement, request)
             return await request.response
         finally:
             if self._is_killed:
                 self._is_killed = False
                 raise Killed
+
+    def _time_out(self, statement, request):
+        if statement.fault and FAULTS[statement.fault].effect is Effect.DELAY and not request.has_left():
+            request.cut_off(ClientTimeout("timed out"))
 
     async def _serve(self, statement, request, execute):
         faults = self._faults
@@ -192,4 +203,4 @@ def verified(monkeypatch, program, **options):
     monkeypatch.setattr(baseline, "observe", observe)
     monkeypatch.setattr(History, "rest_of_second", lambda self: 0.0)
     monkeypatch.setattr(History, "pauses", lambda self: {})
-    return verification.verify(Options(("program",), delay=0.001, **options), ""), runs
+    return verification.verify(Options(("program",), **{"delay": 0.001, **options}), ""), runs

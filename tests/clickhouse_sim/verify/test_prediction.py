@@ -3,7 +3,6 @@
 import json
 import random
 import uuid
-from collections import Counter
 
 import pytest
 
@@ -14,7 +13,7 @@ from clickhouse_sim.verify.reports.text_report import report_lines
 from clickhouse_sim.verify.verification import ALIKE
 from replica.api.errors import ClickHouseError
 from replica.api.fault_points import ConnectionDropped, ProxyError
-from tests.clickhouse_sim.verify.constructed import verified
+from tests.clickhouse_sim.verify.constructed import ClientTimeout, verified
 
 BATCHES = [[1, 2], [3, 4], [5, 6]]
 CLOSED = "closed"
@@ -110,8 +109,7 @@ def test_a_program_that_exits_gets_its_probes_in_one_run_and_short_outages(verif
     assert report.passed
     assert report.starts == sum(seen.exit.restarts + 1 for seen in runs) + 2
     assert report.starts < 0.3 * complete.starts
-    chain = next(seen for seen in runs if seen.conditions.is_probe)
-    assert max(Counter(hit.injection.place for hit in chain.hits).values()) == 10  # as long as an outage
+    assert [len(seen.hits) for seen in runs if seen.conditions.is_probe] == [8 + 13]
 
 
 @pytest.mark.parametrize("signal", OF_INSERTS)
@@ -197,6 +195,27 @@ def test_a_batch_that_is_put_back_with_a_new_token_is_found(verify):
                 queue.append((batch, uuid.uuid4().hex if signal_of(error) == 502 else token))
 
     assert "proxy-502-after" in wrong(verify(program)[0])
+
+
+@pytest.mark.parametrize("is_skipped", [False, True])
+def test_a_timeout_is_alike_to_a_closed_connection_only_if_it_is_retried(verify, is_skipped):
+    async def program(session):
+        session.times_out = True
+        for batch in BATCHES:
+            await retried(session.insert, "events", batch, skips=[ClientTimeout.code] if is_skipped else [])
+
+    report, _ = verify(program, delay=60)
+    assert wrong(report) == ({"stalled-request"} if is_skipped else set())
+    assert bool(cells(report, lambda row: row.fault == "stalled-request" and row.alike)) is not is_skipped
+
+
+def test_a_program_that_waits_for_one_delay_waits_for_all(verify):
+    report, runs = verify(resends)
+    assert {row.fault for row in report.coverage if row.alike == "slow-request"} == {
+        "stalled-request",
+        "slow-response",
+    }
+    assert fired(runs).isdisjoint({"stalled-request", "slow-response"})
 
 
 def test_an_outage_outlasts_a_restart_that_does_not_just_exit(verify):
