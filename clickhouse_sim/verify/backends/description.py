@@ -102,7 +102,7 @@ class Description:
             tables={(name.database, name.table) for name in (*self.targets, *tables_in(tree, database), *flushed)},
             functions={node["name"] for node in nodes if _is_call(node)},
             strings=set(re.findall(r"\w+", " ".join(filter(None, map(string_of, nodes))))),
-            settings=self.context.settings,
+            settings={**self.context.settings, **dict(pair for node in nodes for pair in settings_of(node).items())},
             is_on_cluster=bool(self.cluster) or any(map(_remote_call, nodes)),
             has_order_by=any("order_by" in node for node in nodes),
             if_not_exists=bool(tree.get("if_not_exists")),

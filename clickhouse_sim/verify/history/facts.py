@@ -11,6 +11,7 @@ class Facts:
     """`actions` have the parser's names, such as Rename, FLUSH_LOGS and, for a command of ALTER, UPDATE.
 
     `tables` are those that it names, each with its database. `strings` are the words in its string literals.
+    `settings` are those of its request and session, and of every SETTINGS clause.
     """
 
     actions: Set[str] = frozenset()

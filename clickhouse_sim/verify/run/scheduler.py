@@ -59,7 +59,10 @@ class Scheduler:
     def results(self, stages: Stages, jobs: int) -> Generator[tuple[Task, Result]]:
         """Yield the results in the same order, whichever job ends first. Raises Disturbed."""
         options, traits = self.options, self.baseline.traits
-        patience = Patience(always_waits=traits.sends_vary or not traits.only_appends)
+        # A reaction shows whether a retry takes a new timestamp only if the fault has waited.
+        patience = Patience(
+            always_waits=not traits.only_appends or (traits.sends_vary and not options.runs_every_cell)
+        )
         known, expected, done = frozenset[str](), None, 0
         estimate = Estimate(self.baseline.clean.exit.seconds, options.delay / jobs)
         hanging: dict[str, Decision] = {}  # by fault; each of its other tasks would also wait for the timeout

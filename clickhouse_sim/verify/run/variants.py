@@ -198,8 +198,10 @@ def _next_second(search: Search) -> Iterator[Conditions]:
     """A recovery can read the clock even if no write shows that."""
     seen, schedule = search.seen, search.seen.conditions.schedule
     has_waited = seen.conditions.next_second and not any(hit.is_without_effect for hit in seen.history.skipped_waits)
-    if has_waited or not search.passed or search.judgement.is_due_to_clock or search.is_resent:
+    if has_waited or not search.passed or search.judgement.is_due_to_clock:
         return
+    if seen.exit.restarts >= len(seen.hits) and search.is_resent:
+        return  # a new process without a checkpoint does not know when the error came
     if any(hit.injection.fault.name in _RECOVERY_FAULTS for hit in seen.hits):
         if search.known.traits.only_retries(seen):
             schedule = _first_and_last(schedule)

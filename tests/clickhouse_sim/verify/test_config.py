@@ -24,7 +24,7 @@ FLAGS = """
     --port 1 --native-port 2 --clickhouse-version 25.8 --timeout 9 --delay 8 --outage-attempts 7 --outage-seconds 6
     --faults lost-request,read-only --position 1 --position 2 --statement 3 --explore 4 --max-positions 5 --seed 6
     --cluster main --macro site=north --shards 3 --jobs 2 --split 2/3 --against http://a:1 --database own
-    --deployment cloud --accept timeout,gave-up --fail-fast --budget 1m30s -- load 'a b'
+    --deployment cloud --accept timeout,gave-up --fail-fast --exhaustive --budget 1m30s -- load 'a b'
 """
 STORED = """
 command = ["load", "a b"]

@@ -276,21 +276,21 @@ while True:
 
 
 @pytest.mark.parametrize(
-    ("token", "after_502", "expected"),
+    ("token", "after_error", "expected"),
     [
         ("now()", "now()", ("inconclusive", "short-timeout")),
         ("1", "1", PASSED),
         ("1", "2", ("duplicated", "changed-token")),
     ],
 )
-def test_a_client_that_leaves_within_the_second_needs_a_fixed_token(verify, clock, token, after_502, expected):
+def test_a_client_that_leaves_within_the_second_needs_a_fixed_token(verify, clock, token, after_error, expected):
     clock.outlasts_client = True
     program = f"""
 token = {token}
 while error := insert(stamped(1, now()), insert_deduplication_token=token):
-    token = {after_502} if "502" in error else token
+    token = {after_error}
 """
-    result = verify("--key events=id --faults proxy-502-after", CLOCK + IMPATIENT + program)
+    result = verify("--key events=id --faults lost-response", CLOCK + IMPATIENT + program)
     assert finding(result) == expected
     assert ("timed out while a fault waited" in result.stdout) == (result.exit_code == 1)
 

@@ -84,11 +84,9 @@ def test_native_loader(verify, fault, program, expected):
 def test_every_default_fault_fires_and_a_plain_retry_survives_it(verify, client):
     schema = TABLE.replace("ORDER", "PARTITION BY id % 2 ORDER") + TOTALS
     program = "retry(EVENTS, insert_quorum=2); common.sql('SYSTEM SYNC REPLICA ON CLUSTER default events')"
-    fired = set()
-    for faults in ("", "--faults slow-response"):  # over HTTP, a run of slow-request also decides this one
-        result = verify(f"--delay 0.05 {faults}", client + program, schema)
-        assert finding(result) == PASSED
-        fired |= {run["fault"] for run in json.loads(result.stdout)["runs"]} - {""}
+    result = verify("--delay 0.05 --exhaustive", client + program, schema)
+    assert finding(result) == PASSED
+    fired = {run["fault"] for run in json.loads(result.stdout)["runs"]} - {""}
     assert len(fired) == (46 if client else 50)
 
 

@@ -257,7 +257,7 @@ class _Execution:
     def _await_ddl_queue(self, error: ClickHouseError | None) -> None:
         """A statement must not outlive its run. The queue is executed in order, so wait for an empty one after it."""
         described, server = self._described, self._request.server
-        has_setting = any(name.startswith("distributed_ddl") for name in described.context.settings)
+        has_setting = any(name.startswith("distributed_ddl") for name in self._statement.facts.settings)
         with suppress(ClickHouseError):
             if error or has_setting or server.settings.get("distributed_ddl_task_timeout") == "0":
                 absent = quoted(replace(self._ledger.table, table="absent"))

@@ -49,8 +49,9 @@ def test_all_kinds_of_objects_are_read_and_removed(server):
 
 def test_the_history_has_the_definitions_that_may_read_the_clock(server):
     with started([server.url], TABLE + OTHERS) as run:
-        kinds = {definition.split()[1] for definition in run.history.definitions}
-    assert kinds == {"TABLE", "FUNCTION", "MATERIALIZED", "DICTIONARY"}
+        described = run.history.definitions
+    assert {action for facts in described for action in facts.actions} == {"Create", "CreateSQLFunction"}
+    assert "sumState" in {function for facts in described for function in facts.functions}
 
 
 @pytest.mark.parametrize(

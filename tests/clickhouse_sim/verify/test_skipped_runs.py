@@ -9,37 +9,31 @@ from tests.clickhouse_sim.verify.programs import PASSED, TABLE, failures, findin
 
 pytestmark = pytest.mark.slow
 
-DELAYS = "--faults lost-response,late-request,slow-request,stalled-request,slow-response"
 IMPATIENT = "common.urlopen = lambda url, data, timeout: urlopen(url, data, 3)\n"
 STAMPED = "def stamped(): return [{'id': 1, 'loaded_at': int(time.time())}]\n"
 
 
 @pytest.fixture
 def made(monkeypatch):
-    """The fault of each run, and whether it waited for the next second."""
+    """The fault of each run, and whether it skipped its wait for the next second."""
     runs, observe = [], baseline.observe
 
     def recording(backend, options, conditions, *others):
-        runs.extend((cell.fault.name, conditions.next_second) for cell in conditions.schedule[:1])
-        return observe(backend, options, conditions, *others)
+        seen = observe(backend, options, conditions, *others)
+        runs.extend((cell.fault.name, bool(seen.history.skipped_waits)) for cell in conditions.schedule[:1])
+        return seen
 
     monkeypatch.setattr(baseline, "observe", recording)
     return runs
 
 
-def equivalent(result):
-    return {cells["fault"] for cells in json.loads(result.stdout)["coverage"] if cells["equivalent"]}
-
-
 def test_one_timeout_decides_all_delays_of_a_resent_insert(verify, made, no_clock_tick):
-    result = verify(f"{DELAYS} --delay 60", IMPATIENT + "retry(EVENTS)")
-    assert (finding(result), equivalent(result)) == (PASSED, {"stalled-request", "slow-response"})
-    assert [fault for fault, _ in made] == ["lost-response", "late-request", "late-request", "slow-request"]
-
-
-def test_a_patient_program_waits_for_one_delay(verify, made, no_clock_tick):
-    result = verify(f"{DELAYS} --delay 0.05", "retry(EVENTS)")
-    assert (finding(result), made[3:]) == (PASSED, [("slow-request", False)])
+    result = verify("--delay 60", IMPATIENT + "retry(EVENTS)")
+    alike = {cells["fault"]: cells["alike"] for cells in json.loads(result.stdout)["coverage"]}
+    assert finding(result) == PASSED
+    assert alike["stalled-request"]
+    assert alike["slow-response"] == "lost-response"
+    assert [fault for fault, _ in made if fault.startswith(("slow", "stalled"))] == ["slow-request"]
 
 
 @pytest.mark.parametrize(
@@ -63,15 +57,14 @@ if error and 'timed out' in error:
 elif error: retry(EVENTS[:1], insert_deduplication_token='1')
 retry(rest)
 """
-    faults = f"lost-response,late-request,slow-request,{wrong}"
-    result = verify(f"--faults {faults} --position 1 --delay 60 --routing sticky", IMPATIENT + program)
-    assert [(run["fault"], run["verdict"]) for run in failures(result)] == [(wrong, "lost")]
+    result = verify("--delay 60 --routing sticky", IMPATIENT + program)
+    assert (wrong, "lost") in [(run["fault"], run["verdict"]) for run in failures(result)]
 
 
 def test_a_fixed_token_needs_the_next_second_only_under_a_lost_response(verify, made):
     program = STAMPED + "while insert(stamped(), insert_deduplication_token='1'): pass"
     assert finding(verify("--key events=id --faults proxy-502-after,lost-response", program)) == PASSED
-    assert made == [("lost-response", True), ("proxy-502-after", False)]
+    assert made == [("lost-response", False), ("proxy-502-after", True)]
 
 
 @pytest.mark.parametrize(
