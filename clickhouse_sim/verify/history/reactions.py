@@ -51,11 +51,7 @@ def reactions(seen: Observation) -> dict[Injection, Reaction]:
             mixed.update(overlapping)
         elif waiting and waiting is not latest and (waiting.start == statement.start or not waiting.is_read):
             mixed.add(waiting)  # either fault may have caused this retry
-        # Without a checkpoint, every restart sends the earlier batches again, but the first batch has none.
-        is_replayed = (
-            owner and statement.start > owner.start and statement.is_insert and 0 < place < owner.usual_number
-        )
-        if owner and not is_new and not (is_replayed and not seen.exit.has_used_state):
+        if owner and not is_new and (seen.exit.has_used_state or not _is_replayed(statement, owner)):
             has_failed = bool(statement.error) and statement not in hits and statement.start == owner.start
             earlier = owner if place == owner.usual_number else sent.get(place, owner)
             changes = _changes(earlier, statement, hits[owner].next_server)
@@ -71,6 +67,11 @@ def reactions(seen: Observation) -> dict[Injection, Reaction]:
     if latest and seen.exit.status:
         steps[latest].append(EXIT)
     return {hits[failed].injection: tuple(dict.fromkeys(steps[failed])) for failed in hits if failed not in mixed}
+
+
+def _is_replayed(statement: Statement, failed: Statement) -> bool:
+    """Without a checkpoint, every restart sends the earlier batches again. The first batch differs only in that."""
+    return statement.is_insert and statement.start > failed.start and _order(failed, statement) == -1
 
 
 def _order(failed: Statement, statement: Statement) -> int | None:

@@ -5,18 +5,21 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterator
 from enum import IntEnum, auto
-from itertools import zip_longest
+from itertools import filterfalse, zip_longest
 from typing import NamedTuple
 
 from clickhouse_sim.faults.catalog import Fault
+from clickhouse_sim.verify.history.reactions import Reaction
 from clickhouse_sim.verify.history.schedule import Injection, Place, Schedule
 from clickhouse_sim.verify.history.statements import History
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.plan.order import LEADING
 from clickhouse_sim.verify.plan.record import Record, Signal
+from clickhouse_sim.verify.plan.sweeps import Decision
 from clickhouse_sim.verify.plan.table import Plan
 
 _PLACES_PER_CHAIN = 12  # a wrong run is divided, which takes longer the more faults it has
+_FIRST = ("lost-response", "lag", "lost-request")  # they find most wrong places, and the sites
 _LATER_DELAYS = ("stalled-request", "slow-response")  # each is usually alike to an earlier one
 
 
@@ -37,19 +40,18 @@ class Group(NamedTuple):
 
 
 class Stages:
-    """Iterate once, and update `record`, `entangled` and `wrong` with the results of a stage before taking the next.
+    """Iterate once, and `add` the results of a stage before taking the next.
 
-    `leaders` has the cell that runs in place of each alike one. `entangled` are the cells of sweeps in which an
-    earlier fault may have changed what a later one did. At the `wrong` places, one fault has left wrong rows.
+    `leaders` has the cell that runs in place of each alike one.
     """
 
     def __init__(self, options: Options, plan: Plan, clean: History) -> None:
         self._options = options
         self._plan = plan
-        self.record = Record(clean, restarts=bool(options.restart))
+        self._record = Record(clean, restarts=bool(options.restart))
         self.leaders: dict[Injection, Injection] = {}
-        self.entangled: set[Injection] = set()
-        self.wrong: set[Place] = set()
+        self._entangled: set[Injection] = set()
+        self._wrong: set[Place] = set()
         self._open = dict(plan.own)
         self._planned: list[Injection] = []
         self.combinations = [Group(cells, Purpose.COMBINATION) for cells in plan.combinations()]
@@ -58,7 +60,7 @@ class Stages:
         if self._options.runs_every_cell:
             yield [*self._cells(lambda fault: True), *self.combinations]
             return
-        yield self._cells(lambda fault: fault.name in LEADING[:3])
+        yield self._cells(lambda fault: fault.name in _FIRST)
         yield self._cells(lambda fault: fault.name in LEADING)
         yield self._chains()
         yield self._other_probes()
@@ -66,11 +68,21 @@ class Stages:
         yield self._cells(lambda fault: fault.name == _LATER_DELAYS[0])
         yield [*self._cells(lambda fault: True), *self.combinations]
 
-    def add_probed(self, cells: Schedule) -> None:
-        """Take cells that a run of probes has decided."""
-        self._planned += cells
-        for cell in cells:
-            self._open[cell.fault] = [other for other in self._open[cell.fault] if other != cell]
+    def add(
+        self,
+        purpose: Purpose,
+        decisions: list[Decision],
+        reactions: dict[Injection, Reaction],
+        entangled: set[Injection],
+    ) -> None:
+        """`entangled` are the cells of sweeps in which one fault may have changed what another did."""
+        self._record.add(reactions)
+        self._entangled |= entangled
+        for decision in decisions:
+            if decision.verdict.exit_code == 1 and len(decision.cells) == 1:
+                self._wrong.add(decision.cells[0].place)
+            if purpose is Purpose.PROBES:
+                self._planned += decision.cells
 
     def expected(self) -> list[Schedule]:
         """Estimate the groups of later stages: one for each point and effect."""
@@ -79,22 +91,24 @@ class Stages:
 
     def _cells(self, is_due: Callable[[Fault], bool]) -> list[Group]:
         """Plan those cells of some faults that no earlier one predicts, and the single runs that sweeps call for."""
-        groups = [Group((cell,)) for cell in self._plan.also_alone(self.entangled)]
-        self.entangled.clear()
+        groups = [Group((cell,)) for cell in self._plan.also_alone(self._entangled)]
+        self._entangled.clear()
         first = {self._key(cell): cell for cell in reversed(self._planned)}
+        probed = set(self._planned)
         for fault in list(filter(is_due, self._open)):
             cells: list[Injection] = []
-            for cell in reversed(self._open.pop(fault)):  # of alike places, the last has the most at stake
+            # Of alike places, the last has the most at stake.
+            for cell in filterfalse(probed.__contains__, reversed(self._open.pop(fault))):
                 if (leader := first.setdefault(self._key(cell), cell)) is cell:
                     cells.append(cell)
                 else:
                     self.leaders[cell] = leader
             self._planned += cells
-            groups += map(Group, self._plan.groups(cells[::-1], self.wrong))
+            groups += map(Group, self._plan.groups(cells[::-1], self._wrong))
         return groups
 
     def _key(self, cell: Injection) -> Hashable:
-        return cell if self._options.runs_every_cell else self.record.outcome_key(cell) or cell
+        return cell if self._options.runs_every_cell else self._record.outcome_key(cell) or cell
 
     def _chains(self) -> list[Group]:
         """A program that exits at a probe gets the next one at that place after its restart, in the same run.
@@ -106,12 +120,13 @@ class Stages:
         return [Group(tuple(cell for cells in chunk for cell in cells), Purpose.PROBES) for chunk in chunks]
 
     def _other_probes(self) -> list[Group]:
-        rounds = zip_longest(*self._probes(with_outages=True).values())
+        """Outages come last. They take longest, and a single error explains a finding better."""
+        rounds = reversed(list(zip_longest(*self._probes(with_outages=True).values())))
         return [Group(tuple(filter(None, cells)), Purpose.PROBES) for cells in rounds]
 
     def _probes(self, *, with_outages: bool) -> dict[Place, list[Injection]]:
         """Spread the signals that a site has not received over its places."""
-        record = self.record
+        record = self._record
         wanted: dict[tuple[Hashable, Signal], list[Injection]] = defaultdict(list)
         for fault, cells in self._open.items():
             for cell in cells if with_outages or not fault.lasts else ():
@@ -130,7 +145,7 @@ class Stages:
 
         A chain of probes has already shown that if every error of a server ends the program at once.
         """
-        record, outages = self.record, defaultdict(list)
+        record, outages = self._record, defaultdict(list)
         for cell in (cell for cells in self._plan.own.values() for cell in reversed(cells)):
             if cell.fault.lasts and cell.position and record.is_probe(cell):
                 outages[cell.shape, cell.table].append(cell)

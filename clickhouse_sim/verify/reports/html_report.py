@@ -93,10 +93,10 @@ def _variants(report: Report) -> str:
         return ""
     rows = "".join(
         f"<tr>{_each('td', [variant.name, variant.description, variant.status, str(variant.executions)])}</tr>"
-        for variant in report.variants
+        for variant in sorted(report.variants, key=lambda variant: -variant.executions)
     )
     runs, starts = counted(report.executions, "run"), counted(report.starts, "start")
-    heads = _each("th", ["Variant", "Condition", "Status", "Runs"])
+    heads = _each("th", ["Variant", "Repeats a run", "Status", "Runs"])
     summary = f"<summary>Variants among {runs} with {starts}</summary>"
     return f"<details>{summary}<table><tr>{heads}</tr>{rows}</table></details>"
 

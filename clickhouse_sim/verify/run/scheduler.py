@@ -60,9 +60,8 @@ class Scheduler:
         """Yield the results in the same order, whichever job ends first. Raises Disturbed."""
         options, traits = self.options, self.baseline.traits
         # A reaction shows whether a retry takes a new timestamp only if the fault has waited.
-        patience = Patience(
-            always_waits=not traits.only_appends or (traits.sends_vary and not options.runs_every_cell)
-        )
+        records_clock = traits.sends_vary and not options.runs_every_cell
+        patience = Patience(always_waits=records_clock or not traits.only_appends)
         known, expected, done = frozenset[str](), None, 0
         estimate = Estimate(self.baseline.clean.exit.seconds, options.delay / jobs)
         hanging: dict[str, Decision] = {}  # by fault; each of its other tasks would also wait for the timeout
@@ -94,14 +93,9 @@ class Scheduler:
                     result = pool.alone(task)
                 estimate.add(task.cells, time.monotonic() - started)
                 patience, done = result.patience, done + 1
-                stages.record.add(result.reactions)
-                stages.entangled |= result.entangled
+                stages.add(task.purpose, result.decisions, result.reactions, result.entangled)
                 for decision in result.decisions:
                     self._announce(decision)
-                    if decision.verdict.exit_code == 1 and len(decision.cells) == 1:
-                        stages.wrong.add(decision.cells[0].place)
-                    if task.purpose is Purpose.PROBES:
-                        stages.add_probed(decision.cells)
                     if decision.run and decision.run.schedule and decision.run.cause:
                         known |= {decision.run.cause.kind}
                     if decision.gap == "timeout" and decision.gap not in options.accept:
@@ -112,18 +106,20 @@ class Scheduler:
 
     def _queues(self, stages: Stages) -> Iterator[list[Task]]:
         """Yield the waiting tasks of the current stage, each time without the first."""
-        numbers, history = count(), self.baseline.clean.history
+        numbers = count()
         for groups in stages:
-            waiting = [Task(next(numbers), *group) for group in groups]
-            waiting.sort(
-                key=lambda task: (task.purpose, () if task.is_combination else priority(task.cells, history))
-            )
+            waiting = sorted((Task(next(numbers), *group) for group in groups), key=self._urgency)
             while waiting:
                 # After the budget, a task ends at once, unless a job has its result already.
                 if not (self.limit.seconds_left() or self.limit.is_budget):
                     return
                 yield waiting
                 del waiting[0]
+
+    def _urgency(self, task: Task) -> tuple[int, ...]:
+        if task.purpose is not Purpose.CELLS:
+            return (task.purpose,)
+        return task.purpose, *priority(task.cells, self.baseline.clean.history)
 
     def _announce(self, decision: Decision) -> None:
         if decision.verdict.exit_code != 1:

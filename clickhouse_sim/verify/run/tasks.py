@@ -196,6 +196,11 @@ class Worker:
                 "Rows count as lost if they are missing when verify stops the daemon. If it was only pausing, set "
                 "--linger above its longest interval plus any pause after an error."
             )
+        if judgement.is_wrong and seen.conditions.is_concurrent:
+            result.notes.append(
+                "The program sends statements concurrently, so a Repeat command can pass by chance. Check a fix "
+                "with a whole verification."
+            )
         for table in judgement.error_logs:
             result.notes.append(f"{table} gets rows only after a fault, as an error log does, and was not compared.")
         for table in judgement.start_logs:

@@ -196,4 +196,6 @@ def test_reports_show_each_variant_as_run_or_not_needed(monkeypatch):
     assert repeated
     assert shown["next-second"] == ("run", repeated)
     assert shown["more-lag"] == ("not needed", 0)
-    assert "<td>more-lag</td><td>Other replicas lack all writes</td><td>not needed</td>" in html_page(report)
+    assert "<td>more-lag</td><td>With all writes missing on other replicas</td><td>not needed</td>" in html_page(
+        report
+    )
