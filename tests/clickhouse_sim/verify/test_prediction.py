@@ -7,6 +7,7 @@ import uuid
 import pytest
 
 from clickhouse_sim.verify.coverage import Verdict
+from clickhouse_sim.verify.history.reactions import reactions
 from clickhouse_sim.verify.merging import merged, parse_part
 from clickhouse_sim.verify.reports.html_report import html_page
 from clickhouse_sim.verify.reports.text_report import report_lines
@@ -194,7 +195,10 @@ def test_a_batch_that_is_put_back_with_a_new_token_is_found(verify):
             except ClickHouseError as error:
                 queue.append((batch, uuid.uuid4().hex if signal_of(error) == 502 else token))
 
-    assert "proxy-502-after" in wrong(verify(program)[0])
+    report, runs = verify(program)
+    sweep = next(seen for seen in runs if fired([seen]) == {"lost-request"})
+    assert "proxy-502-after" in wrong(report)
+    assert [cell.position for cell in reactions(sweep)] == [3]  # the other retries came after a later fault
 
 
 @pytest.mark.parametrize("is_skipped", [False, True])
@@ -225,20 +229,14 @@ def test_an_outage_outlasts_a_restart_that_does_not_just_exit(verify):
         stored = await retried(session.select, "events", skips=[241], exits=OF_ANY_STATEMENT)
         for number in (1, 2, 3):
             if number not in stored:
-                try:
-                    await session.insert("events", [number], uuid.uuid4().hex)
-                except ClickHouseError as error:
-                    if signal_of(error) == 241:
-                        await retried(session.version, skips=[241])
-                        await retried(session.version, skips=[241])
-                    raise
+                await session.insert("events", [number], uuid.uuid4().hex)
 
     schedule = "memory-limit-outage@insert:2"
     assert verify(program, restart=True, schedule=schedule, outage_attempts=8)[0].verdict is Verdict.DUPLICATED
     assert "memory-limit-outage" in wrong(verify(program, restart=True, outage_attempts=8)[0])
 
 
-@pytest.mark.parametrize(("attempts", "most_starts", "passes"), [(1, 5, False), (3, 2, False), (1, 11, True)])
+@pytest.mark.parametrize(("attempts", "most_starts", "passes"), [(1, 5, False), (3, 3, False), (1, 11, True)])
 def test_a_limit_on_restarts_is_found_if_an_outage_exceeds_it(verify, attempts, most_starts, passes):
     async def program(session):
         for batch in BATCHES:

@@ -302,3 +302,21 @@ def test_a_finding_on_the_model_is_confirmed_with_its_command(verify, real):
 @pytest.mark.parametrize(("schema", "sql"), [(BUFFER, "SELECT 1"), (TABLE, "SELECT * FROM file('x')")])
 def test_a_feature_that_the_model_refuses_suggests_a_server(verify, schema, sql):
     assert "on a real server with --against" in verify("", f"sql({sql!r})", schema).output
+
+
+@pytest.mark.parametrize(("skipped", "expected"), [("none", PASSED), ("Code: 473", ("lost", "ignored-error"))])
+def test_the_default_plan_probes_each_error_through_the_proxy(verify, no_clock_tick, real, skipped, expected):
+    program = f"""
+from urllib.error import HTTPError
+while True:
+    try:
+        put("events", 1, send=once)
+        break
+    except OSError as error:
+        if isinstance(error, HTTPError) and {skipped!r} in error.read().decode(): break
+"""
+    schema = "CREATE TABLE events (id UInt64, name String) ENGINE = ReplicatedMergeTree('/alike', 'r') ORDER BY id"
+    result = verify(f"{real.one} --delay 0.01 --fail-fast", HTTP + program, schema)
+    alike = {cells["fault"]: cells["alike"] for cells in json.loads(result.stdout)["coverage"]}
+    assert finding(result) == expected
+    assert alike["proxy-504-after"] == ("lost-response" if expected == PASSED else "")
