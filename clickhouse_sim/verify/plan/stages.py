@@ -146,7 +146,7 @@ class Stages:
         A chain of probes has already shown that if every error of a server ends the program at once.
         """
         record, outages = self._record, defaultdict(list)
-        for cell in (cell for cells in self._plan.own.values() for cell in reversed(cells)):
+        for cell in (cell for cells in self._plan.own.values() for cell in cells):
             if cell.fault.lasts and cell.position and record.is_probe(cell):
                 outages[cell.shape, cell.table].append(cell)
         groups = []
