@@ -166,6 +166,11 @@ class Statement:
         return bool(self.reads or self.local_reads or self.inspects or self.read_logs) or self.facts.lists_queries
 
     @property
+    def changes_stored_rows(self) -> bool:
+        """True for a change or a copy, which deduplication usually does not protect."""
+        return self.kind is Kind.CHANGE or bool(self.reads and not self.is_read)
+
+    @property
     def is_swap(self) -> bool:
         return "Rename" in self.facts.actions  # also EXCHANGE
 

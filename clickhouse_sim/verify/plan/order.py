@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from clickhouse_sim.faults.catalog import Effect, Kind
+from clickhouse_sim.faults.catalog import Effect
 from clickhouse_sim.verify.history.schedule import Injection, Schedule
 from clickhouse_sim.verify.history.statements import History
 
@@ -20,7 +20,7 @@ LEADING = (
     "session-lost-before-commit",
     "late-request",
 )
-_LIKELY = (*LEADING, "memory-limit", "outage", "error-under-200", "proxy-502")
+LIKELY = (*LEADING, "memory-limit", "outage", "error-under-200", "proxy-502")
 _SWAP, _CHANGE, _INSERT, _OTHER = range(4)
 
 
@@ -31,20 +31,19 @@ def priority(cells: Schedule, clean: History) -> tuple[int, ...]:
     is_sweep = len(cells) > 1
     if fault.effect is Effect.DELAY:  # these take longest
         return 3, not fault.is_late, risk
-    if fault.name not in _LIKELY or risk == _OTHER:
+    if fault.name not in LIKELY or risk == _OTHER:
         return 2, is_sweep or risk > _CHANGE, risk
     if is_sweep:
-        return 1, _LIKELY.index(fault.name)
-    return 0, risk, _LIKELY.index(fault.name)
+        return 1, LIKELY.index(fault.name)
+    return 0, risk, LIKELY.index(fault.name)
 
 
 def _risk(cell: Injection, clean: History) -> int:
-    """Deduplication protects an insert of data, but usually no other write."""
     if cell.is_lag:
         return _CHANGE
     statement = clean.statements[cell.statement - 1]
     if statement.is_swap:
         return _SWAP
-    if statement.kind is Kind.CHANGE or (statement.reads and not statement.is_read):
+    if statement.changes_stored_rows:
         return _CHANGE
     return _INSERT if statement.attempts else _OTHER

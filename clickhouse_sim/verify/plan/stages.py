@@ -8,18 +8,16 @@ from enum import IntEnum, auto
 from itertools import filterfalse, zip_longest
 from typing import NamedTuple
 
-from clickhouse_sim.faults.catalog import Fault
 from clickhouse_sim.verify.history.reactions import Reaction
 from clickhouse_sim.verify.history.schedule import Injection, Place, Schedule
 from clickhouse_sim.verify.history.statements import History
 from clickhouse_sim.verify.options import Options
-from clickhouse_sim.verify.plan.order import LEADING
+from clickhouse_sim.verify.plan.order import LEADING, LIKELY
 from clickhouse_sim.verify.plan.record import Record, Signal
 from clickhouse_sim.verify.plan.sweeps import Decision
 from clickhouse_sim.verify.plan.table import Plan
 
 _PLACES_PER_CHAIN = 12  # a wrong run is divided, which takes longer the more faults it has
-_FIRST = ("lost-response", "lag", "lost-request")  # they find most wrong places, and the sites
 _LATER_DELAYS = ("stalled-request", "slow-response")  # each is usually alike to an earlier one
 
 
@@ -48,6 +46,7 @@ class Stages:
     def __init__(self, options: Options, plan: Plan, clean: History) -> None:
         self._options = options
         self._plan = plan
+        self._clean = clean
         self._record = Record(clean, restarts=bool(options.restart))
         self.leaders: dict[Injection, Injection] = {}
         self._entangled: set[Injection] = set()
@@ -58,15 +57,21 @@ class Stages:
 
     def __iter__(self) -> Iterator[list[Group]]:
         if self._options.runs_every_cell:
-            yield [*self._cells(lambda fault: True), *self.combinations]
+            yield [*self._cells(lambda cell: True), *self.combinations]
             return
-        yield self._cells(lambda fault: fault.name in _FIRST)
-        yield self._cells(lambda fault: fault.name in LEADING)
+        yield self._cells(self._is_first)
+        yield self._cells(lambda cell: cell.fault.name in LEADING)
         yield self._chains()
         yield self._other_probes()
-        yield [*self._whole_outages(), *self._cells(lambda fault: fault.name not in _LATER_DELAYS)]
-        yield self._cells(lambda fault: fault.name == _LATER_DELAYS[0])
-        yield [*self._cells(lambda fault: True), *self.combinations]
+        yield [*self._whole_outages(), *self._cells(lambda cell: cell.fault.name not in _LATER_DELAYS)]
+        yield self._cells(lambda cell: cell.fault.name == _LATER_DELAYS[0])
+        yield [*self._cells(lambda cell: True), *self.combinations]
+
+    def _is_first(self, cell: Injection) -> bool:
+        """These find most wrong places, and the sites. A swap is the riskiest statement, so it waits for no probe."""
+        if cell.fault.name in ("lost-response", "lag", "lost-request"):
+            return True
+        return cell.fault.name in LIKELY and self._clean.statements[cell.statement - 1].is_swap
 
     def add(
         self,
@@ -89,16 +94,15 @@ class Stages:
         kinds = {(f.point, f.effect, f.lasts, f.is_late): tuple(cells) for f, cells in self._open.items() if cells}
         return list(kinds.values())
 
-    def _cells(self, is_due: Callable[[Fault], bool]) -> list[Group]:
-        """Plan those cells of some faults that no earlier one predicts, and the single runs that sweeps call for."""
+    def _cells(self, is_due: Callable[[Injection], bool]) -> list[Group]:
+        """Plan the due cells that no earlier one predicts, and the single runs that sweeps call for."""
         groups = [Group((cell,)) for cell in self._plan.also_alone(self._entangled)]
         self._entangled.clear()
-        first = {self._key(cell): cell for cell in reversed(self._planned)}
-        probed = set(self._planned)
-        for fault in list(filter(is_due, self._open)):
-            cells: list[Injection] = []
+        first, probed = {self._key(cell): cell for cell in reversed(self._planned)}, set(self._planned)
+        for fault, waiting in self._open.items():
+            cells, self._open[fault] = [], list(filterfalse(is_due, waiting))
             # Of alike places, the last has the most at stake.
-            for cell in filterfalse(probed.__contains__, reversed(self._open.pop(fault))):
+            for cell in (cell for cell in reversed(waiting) if is_due(cell) and cell not in probed):
                 if (leader := first.setdefault(self._key(cell), cell)) is cell:
                     cells.append(cell)
                 else:

@@ -138,8 +138,9 @@ class Plan:
         if fault.effect is Effect.DELAY or not is_at_an_end:
             return False
         repeats_a_change = statement.kind is Kind.CHANGE and (fault.is_late or not fault.is_before)
-        is_also_alone = self._options.runs_every_cell and fault.name in (*_ALSO_ALONE, *self._options.faults)
-        return repeats_a_change or is_also_alone
+        # For plain inserts and reads, the default plan waits to see whether `also_alone` is needed.
+        is_due = self._options.runs_every_cell or statement.changes_stored_rows
+        return repeats_a_change or (is_due and fault.name in (*_ALSO_ALONE, *self._options.faults))
 
     def also_alone(self, swept: Set[Injection]) -> list[Injection]:
         """Return those cells that must also be the first fault of a run, which finds replicas one write behind."""
