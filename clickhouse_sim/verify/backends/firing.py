@@ -287,7 +287,8 @@ class Firing(ABC):
             history.skipped_waits.append(hit)
             return
         await asyncio.sleep(seconds)
-        if client := self.clients.get(waiting):
+        # In a sweep of pauses, it is the signal of the previous one that ends a request.
+        if not hit.injection.seconds and (client := self.clients.get(waiting)):
             later = [] if conditions.is_concurrent else history.statements[waiting.number :]
             history.has_left_early |= client.has_left() or any(retry.repeats(waiting) for retry in later)
 
