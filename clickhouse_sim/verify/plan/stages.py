@@ -125,7 +125,9 @@ class Stages:
 
     def _other_probes(self) -> list[Group]:
         """Outages come last. They take longest, and a single error explains a finding better."""
-        rounds = reversed(list(zip_longest(*self._probes(with_outages=True).values())))
+        places = self._probes(with_outages=True).values()
+        outages_first = (sorted(cells, key=lambda cell: not cell.fault.lasts) for cells in places)
+        rounds = reversed(list(zip_longest(*outages_first)))
         return [Group(tuple(filter(None, cells)), Purpose.PROBES) for cells in rounds]
 
     def _probes(self, *, with_outages: bool) -> dict[Place, list[Injection]]:

@@ -34,6 +34,7 @@ deployment = "cloud"
 jobs = 2
 split = "2/3"
 fail-fast = true
+exhaustive = true
 budget = 90
 accept = ["timeout", "gave-up"]
 schema = "s.sql"

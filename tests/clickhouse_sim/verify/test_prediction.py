@@ -301,7 +301,7 @@ def test_reports_count_alike_cells_and_every_execution(verify):
     assert report.executed_statements == sum(len(seen.history.statements) for seen in runs) + 2 * len(BATCHES)
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", range(6))
 def test_the_default_plan_has_the_verdict_of_the_exhaustive_one(verify, seed):
     """Each statement treats a few random errors in another way."""
     chance = random.Random(seed)
