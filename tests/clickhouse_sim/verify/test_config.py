@@ -149,7 +149,7 @@ def test_the_repeat_command_keeps_the_options_and_selects_one_run(parse, run, se
     store(STORED)
     options = parse()
     none = {"faults": (), "positions": (), "statements": (), "explore": 0, "max_positions": None, "seed": 0}
-    none |= {"jobs": 1, "split": None, "fail_fast": False, "budget": None}
+    none |= {"jobs": 1, "split": None, "fail_fast": False, "budget": None, "exhaustive": False}
     assert parse(options.repeat_command(*run)) == replace(options, **none | selected)
 
 
