@@ -51,7 +51,7 @@ from clickhouse_sim.verify.run.variants import VARIANTS
 __all__ = ["Progress", "Watcher", "jobs_hint", "runs", "verify"]
 
 NO_SHARING = "the copies of the program share nothing outside the working directory (--jobs)"
-ALIKE = "alike cells did not run: errors that were handled alike at one batch are at all (--exhaustive runs them)"
+ALIKE = "alike cells did not run: a loop handles each error in the same way at every batch (--exhaustive runs them)"
 
 _CLOCK_TICK_SECONDS = 1.0
 _LONG_SECONDS = 10.0
