@@ -52,7 +52,7 @@ def verify(
         with commands.verify.make_context("verify", ["--no-config"], default_map=defaults) as context:
             parsed, junit, html = commands.options_of(context), context.params["junit"], context.params["html"]
         report = report_of(parsed, junit, html)
-        print(report_text(report), end="")
+        print(report_text(report, verbose=context.params["verbose"]), end="")
         write_reports(report, junit, html)
     except click.UsageError as problem:
         raise BadOptions(problem.format_message()) from None

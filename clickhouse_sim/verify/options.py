@@ -88,7 +88,7 @@ class Options:
     clickhouse_config: tuple[Path, ...] = ()
     accept: tuple[str, ...] = ()
     fail_fast: bool = False
-    jobs: int = 1
+    jobs: int | None = None  # as many as the machine and the program allow
     split: tuple[int, int] | None = None  # a part, from 1, and the number of parts
     linger: float = 0.0
     against: tuple[str, ...] = field(default=(), repr=False)  # they may have passwords
@@ -96,6 +96,7 @@ class Options:
     deployment: str = "default"
     budget: float | None = None  # in seconds
     exhaustive: bool = False
+    cold: bool = False
 
     @property
     def runs_every_cell(self) -> bool:
@@ -104,7 +105,7 @@ class Options:
 
     def on_servers(self, urls: tuple[str, ...]) -> Options:
         """Return these options with `--against`, and without those that describe the model."""
-        defaults = Options((), shards=1 if self.shards == 1 else None)
+        defaults = Options((), shards=1 if self.shards == 1 else None, jobs=1 if self.jobs == 1 else None)
         return replace(self, against=urls, **{name: getattr(defaults, name) for name in MODEL_ONLY})
 
     def repeat_command(self, fault: str, position: int, statement: int = 0, schedule: str = "") -> str:
@@ -116,6 +117,8 @@ class Options:
             if (value := getattr(self, each.name)) != each.default:
                 flag = f"--{'no-' if value is False else ''}{each.name.replace('_', '-')}"
                 words += [flag] if isinstance(value, bool) else [flag, str(value)]
+        if self.jobs == 1:
+            words += ["--jobs", "1"]
         repeated = {
             "--key": [f"{table}={','.join(columns)}" for table, columns in self.keys.items()],
             "--expect": [f"{table}={path}" for table, path in self.expect.items()],

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dataclasses import asdict, dataclass, field, replace
 from typing import Any
 
-from clickhouse_sim.verify.coverage import Cells, Verdict, verdict_of, waived
+from clickhouse_sim.verify.coverage import NOT_RUN, Cells, Verdict, verdict_of, waived
 from replica.protocol.plurals import counted
 from replica.protocol.quoting import abbreviated
 
@@ -167,9 +167,10 @@ class Report:
 
     `inserts`, `rows`, `statements`, `refused` and `sent` describe the run without faults. `stated` names the options
     that state the right result. `assumed` and `untested` are short phrases that limit a pass, and `warnings` and
-    `notes` are sentences. `hint` says how to finish sooner, if the verification mostly waited.
+    `notes` are sentences. `hint` says why runs went one at a time.
 
     An entry of `runs` can stand for several `executions` of the program, and each of those for several `starts`.
+    At most `jobs` ran at once. The first of `assumed` is the deployment, and the next three matter most.
     """
 
     command: str
@@ -197,6 +198,8 @@ class Report:
     starts: int = 0
     executed_statements: int = 0
     variants: list[VariantRuns] = field(default_factory=list)
+    jobs: int = 1
+    warm_starts: bool = False
 
     @property
     def verdict(self) -> Verdict:
@@ -228,6 +231,12 @@ class Report:
             if cells.gap:
                 counts[cells.gap] += cells.count
         return counts
+
+    def progress(self) -> tuple[int, int]:
+        """Return the number of decided cells, and that of all cells that the verdict counts."""
+        gaps = self.waived
+        total = sum(cells.count for cells in self.coverage if cells.gap not in gaps)
+        return total - self.gaps()[NOT_RUN], total
 
     def findings(self) -> list[list[Run]]:
         """Return the runs that did not pass, grouped by verdict and cause, the worst first."""

@@ -30,6 +30,7 @@ from clickhouse_sim.verify.coverage import (
 from clickhouse_sim.verify.explain.findings import cause_of
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.schedule import Conditions, Injection, parse_schedule
+from clickhouse_sim.verify.history.tables import Stated
 from clickhouse_sim.verify.options import BadOptions, Options, without_password
 from clickhouse_sim.verify.oracle import limits
 from clickhouse_sim.verify.oracle.clean_runs import judge_clean, judge_repetition, judge_rows
@@ -41,21 +42,32 @@ from clickhouse_sim.verify.plan.table import Ending, Plan, tabulated
 from clickhouse_sim.verify.report import SEVERAL, Cause, Report, Run, Split, VariantRuns
 from clickhouse_sim.verify.run.baseline import Baseline
 from clickhouse_sim.verify.run.daemon import daemon_assumptions
+from clickhouse_sim.verify.run.jobs import Backends, Disturbed
+from clickhouse_sim.verify.run.launcher import PLAIN
 from clickhouse_sim.verify.run.observe import Work, observe
-from clickhouse_sim.verify.run.scheduler import Disturbed, Progress, Scheduler, Watcher
-from clickhouse_sim.verify.run.shared_files import SharedFiles
+from clickhouse_sim.verify.run.scheduler import Progress, Scheduler, Watcher
+from clickhouse_sim.verify.run.shortcuts import Mode, Shortcuts
 from clickhouse_sim.verify.run.tasks import Result, Task, run_entry
 from clickhouse_sim.verify.run.time_limit import TimeLimit
 from clickhouse_sim.verify.run.variants import VARIANTS
 
-__all__ = ["Progress", "Watcher", "jobs_hint", "runs", "verify"]
+__all__ = ["Interrupted", "Progress", "Watcher", "runs", "verify"]
 
-NO_SHARING = "the copies of the program share nothing outside the working directory (--jobs)"
+NO_SHARING = "copies of the program that run at once do not affect each other (--jobs 1 runs one at a time)"
+WARM = "a start from an interpreter with the libraries already imported is like any other (--cold avoids it)"
 ALIKE = "alike cells did not run: a loop handles each error in the same way at every batch (--exhaustive runs them)"
 
 _CLOCK_TICK_SECONDS = 1.0
-_LONG_SECONDS = 10.0
+_NOTICEABLE_BACKOFF_SECONDS = 0.1
+_FEW_INSERTS = 3
 _NOT_RUN = Cells(SEVERAL, Verdict.INCONCLUSIVE, NOT_RUN)
+
+
+class Interrupted(KeyboardInterrupt):
+    """`report` has the cells that were decided until then. It never passes."""
+
+    def __init__(self, report: Report) -> None:
+        self.report = report
 
 
 def _no_progress(name: str, done: int, total: int) -> None:
@@ -75,7 +87,7 @@ def runs(
 ) -> Generator[Report]:
     """As `verify`, but yield the growing report after each task."""
     _check_servers(options, parse_schedule(options.schedule) if options.schedule else ())
-    if options.jobs > 1 and (options.port or options.native_port):
+    if (options.jobs or 1) > 1 and (options.port or options.native_port):
         raise BadOptions("Each of the --jobs needs ports of its own: omit --port and --native-port, or --jobs")
     if options.linger and options.until_idle is None and not options.until:
         raise BadOptions("--linger delays the stop of a daemon: add --until or --until-idle, or omit it")
@@ -86,9 +98,10 @@ def runs(
     learn_command(options.command)
     backend_type: Callable[[Options, str], Backend] = ServerBackend if options.against else ModelBackend
     limit = TimeLimit(options)
-    new_backend = partial(backend_type, options, schema)
-    with closing(new_backend()) as backend:
-        report = Report(redacted_command(options.command), backend.version(), options.seed)
+    backends = Backends(partial(backend_type, options, schema))
+    with closing(backends), closing(Shortcuts(options)) as shortcuts:
+        with backends.borrowed() as backend:
+            report = Report(redacted_command(options.command), backend.version(), options.seed)
         report.accepted = [*options.accept, NOT_SELECTED, OTHER_PART, NO_RESTART]
         if options.against:
             report.against = [without_password(url).partition("?")[0] for url in options.against]
@@ -98,10 +111,18 @@ def runs(
         ]
         if options.split:
             report.split = Split(*options.split, _digest(options, schema), bool(options.restart))
-        verification = _Verification(options, report, backend, new_backend, limit, progress, watcher or Watcher())
-        if baseline := verification.run_without_faults():
-            yield from verification.run_faults(baseline)
-        verification.count_work()
+        verification = _Verification(options, report, backends, shortcuts, limit, progress, watcher or Watcher())
+        try:
+            with backends.borrowed() as backend:
+                baseline = verification.run_without_faults(backend)
+            if baseline:
+                yield from verification.run_faults(baseline)
+        except KeyboardInterrupt:
+            report.coverage.append(_NOT_RUN)
+            report.notes.append("The verification was interrupted.")
+            raise Interrupted(report) from None
+        finally:
+            verification.count_work()
     yield report
 
 
@@ -111,7 +132,7 @@ def _check_servers(options: Options, schedule: Sequence[Injection]) -> None:
         if options.database:
             raise BadOptions("--database protects the other tables of a real server: add --against, or omit it")
         return
-    if options.jobs > 1:
+    if (options.jobs or 1) > 1:
         raise BadOptions("With --against, omit --jobs. To run in parallel, give each part of --split a --database")
     if options != options.on_servers(options.against):
         raise BadOptions(
@@ -127,27 +148,30 @@ def _check_servers(options: Options, schedule: Sequence[Injection]) -> None:
 class _Verification:
     options: Options
     report: Report
-    backend: Backend
-    new_backend: Callable[[], Backend]
+    backends: Backends
+    shortcuts: Shortcuts
     limit: TimeLimit
     progress: Progress
     watcher: Watcher
     fixed: list[Run] = field(default_factory=list)  # the entries that no task makes, each of which is one cell
     work: Work = field(default_factory=Work)
 
-    def run_without_faults(self) -> Baseline | None:
+    def run_without_faults(self, backend: Backend) -> Baseline | None:
         """Return None if there are no expected rows to rely on."""
-        options, report = self.options, self.report
+        options, report, shortcuts = self.options, self.report, self.shortcuts
         self.progress("no fault", 0, 0)
         started = time.time()
-        first = self.work.counted(observe(self.backend, options, Conditions()))
+        first = self._observe(backend, None)
+        if first.exit.status and shortcuts.give_up():  # a watched program cannot use sudo, for example
+            first = self._observe(backend, None)
         self._describe(first)
         if not (judgement := judge_clean(first)).passed:
             self._add_clean(first, judgement)
             return None
+        shortcuts.prepare(backend)
         tick = (first.settled_at // _CLOCK_TICK_SECONDS + 1) * _CLOCK_TICK_SECONDS  # timestamps must differ
         time.sleep(max(0, tick - time.time()))
-        second = self.work.counted(observe(self.backend, options, Conditions(), first.stated))
+        second = self._observe(backend, first.stated)
         if not (judgement := judge_clean(second)).passed:
             if self._add_clean(first, judge_rows(first, is_limited=False)):
                 self._add_clean(second, judgement)
@@ -158,16 +182,20 @@ class _Verification:
         hashes_defaults = bool(options.against) or options.clickhouse_version != "current"
         report.notes += clock_notes(clean, again, clock, hashes_defaults=hashes_defaults)
         report.notes += baseline.notes
-        judgements = baseline.judgements(self.backend)
+        judgements = baseline.judgements(backend, shortcuts.launcher())
         if not (self._add_clean(clean, judgements[0]) and self._add_clean(again, judgements[1])):
             return None
         report.warnings += [*limits.warnings(clean, baseline.keys), *baseline.warnings]
         report.warnings += limits.proxy_warnings(clean) if options.against else ()
         report.notes += () if options.against else limits.deployment_advice(clean)
         report.assumed += limits.assumptions(clean, options, report.clickhouse_version)
-        report.assumed += daemon_assumptions(options)
+        report.assumed[1:1] = daemon_assumptions(options)
         self.fixed += map(self._gap, (*limits.gaps(clean, second.tables, options), *clock_partitions(clean, clock)))
         return baseline
+
+    def _observe(self, backend: Backend, first: Stated | None) -> Observation:
+        launcher = self.shortcuts.launcher(is_first=first is None)
+        return self.work.counted(observe(backend, self.options, Conditions(), first, launcher=launcher))
 
     def count_work(self) -> None:
         report, work = self.report, self.work
@@ -205,41 +233,70 @@ class _Verification:
             why = f"The fault did not fire: {where}{' of a replicated table' if fault.needs_replication else ''}."
             gap = inconclusive("not-fired", why, "Omit it from --faults, or use input and settings that reach it.")
             self.fixed.append(run_entry(options, (Injection(fault),), gap, gap.reason))
-        started, cpu, files = time.monotonic(), time.process_time(), SharedFiles(options.workdir)
-        scheduler = Scheduler(
-            options, baseline, self.backend, self.new_backend, self.limit, files, self.progress, self.watcher
-        )
+        with self.backends.borrowed() as backend:
+            mode = self.shortcuts.choose(baseline, backend, sum(map(len, plan.own.values())))
+        report.hint = self.shortcuts.hint
+        report.notes += self.shortcuts.notes
         try:
-            results = yield from self._collect(plan, scheduler, options.jobs)
-            report.assumed += [NO_SHARING] if options.jobs > 1 else []
+            results = yield from self._collect(plan, baseline, mode)
         except Disturbed as event:
             report.notes.append(
-                f"With other jobs running, {event}. All faults were therefore run again, one at a time. Copies of "
-                "the program may share a file, a port or a source, or it has a race that shows under load. Keep its "
-                "files in CHSIM_STATE_DIR, or omit --jobs."
+                f"All faults ran again, one at a time and after cold starts, because {event}. Copies of the program "
+                "may share a file, a port or a source, or it has a race. Keep its files in CHSIM_STATE_DIR, or "
+                "begin with --jobs 1 --cold."
             )
-            results = yield from self._collect(plan, scheduler, 1)
-        hint = jobs_hint(options, len(results), time.monotonic() - started, time.process_time() - cpu)
-        report.hint = hint if hint and not files.changed() else ""
+            self._tabulate(plan, Stages(options, plan, baseline.clean.history), {})
+            self._observe_again(baseline)  # it takes up the files that the cancelled copies have left
+            results = yield from self._collect(plan, baseline, Mode(baseline.run_seconds))
         self._add_notes(results)
         # A value such as the date may have changed since the start.
         if any(run.differences for run in report.runs) and (self.limit.has_finding or self.limit.seconds_left()):
-            last = baseline.observe(self.backend, Conditions())
+            last = self._observe_again(baseline)
             if not (judgement := judge_repetition(baseline.clean, last, baseline.keys)).passed:
                 self._add_clean(last, judgement)
 
-    def _collect(self, plan: Plan, scheduler: Scheduler, jobs: int) -> Generator[Report, None, list[Result]]:
-        """Return the results in the order of the plan."""
-        stages = Stages(self.options, plan, scheduler.baseline.clean.history)
+    def _observe_again(self, baseline: Baseline) -> Observation:
+        with self.backends.borrowed() as backend:
+            return baseline.observe(backend, PLAIN, Conditions())
+
+    def _collect(self, plan: Plan, baseline: Baseline, mode: Mode) -> Generator[Report, None, list[Result]]:
+        """Return the results in the order of the plan. Raises Disturbed."""
+        stages = Stages(self.options, plan, baseline.clean.history, is_concurrent=mode.is_concurrent)
+        self.report.jobs, self.report.warm_starts = mode.capacity.jobs, mode.is_warm
         results: dict[Task, Result] = {}
-        with closing(scheduler.results(stages, jobs)) as finished:
+
+        def show_progress(name: str) -> None:
+            needed = scheduler.seconds_needed()
+            self.watcher.estimated(min(self.limit.seconds_left(), needed), needed)
+            self.progress(name, *self.report.progress())
+
+        scheduler = Scheduler(
+            self.options, baseline, stages, mode, self.backends, self.limit, show_progress, self.watcher.found
+        )
+        self._tabulate(plan, stages, results)
+        has_forecast = False
+        with closing(scheduler.results()) as finished:
             for task, result in finished:
                 results = dict(sorted([*results.items(), (task, result)], key=lambda pair: pair[0].number))
+                if result.timings and not has_forecast:
+                    has_forecast, advice = True, self._advice(mode, scheduler.durations.backoff)
+                    self.watcher.forecast(scheduler.seconds_needed(), self.report.progress()[1], advice)
                 if result.decisions:
                     self._tabulate(plan, stages, results)
                     yield self.report
         self._tabulate(plan, stages, results)
         return list(results.values())
+
+    def _advice(self, mode: Mode, backoff: float) -> str:
+        """Say what would shorten the verification."""
+        if self.report.hint:
+            return self.report.hint
+        ways = ["more cores" if mode.is_concurrent else "several --jobs"]
+        if backoff > _NOTICEABLE_BACKOFF_SECONDS:
+            ways.append("a shorter backoff")
+        if self.report.inserts > _FEW_INSERTS:
+            ways.append("fewer batches")
+        return f"It would be quicker with {' or '.join(reversed(ways))}."
 
     def _tabulate(self, plan: Plan, stages: Stages, results: dict[Task, Result]) -> None:
         """Where runs disagree about a cell, the worst one counts."""
@@ -271,13 +328,18 @@ class _Verification:
             names = limits.listed(scratch)
             report.notes.append(f"Scratch tables were left behind and not compared: {names}.")
         if reason := next((result.no_failover for result in results if result.no_failover), ""):
-            report.assumed.append(f"CLICKHOUSE_URL stays on one server after a fault, because {reason}")
+            report.assumed.insert(1, f"CLICKHOUSE_URL stays on one server after a fault, because {reason}")
+        if report.jobs > 1:
+            report.assumed.append(NO_SHARING)
+        if report.warm_starts:
+            report.assumed.append(WARM)
         if any(cells.alike for cells in report.coverage):
             report.assumed.append(ALIKE)
         if any(result.has_outwaited for result in results):
+            delay = f"{self.options.delay:g} s"
+            report.assumed.insert(1, f"no request takes over {delay} (a longer --delay tests the client's timeout)")
             report.assumed.append(
-                f"no request takes over {self.options.delay:g} s (--delay), and statements of one shape have the "
-                "same timeout: the program waited that long at the first and last"
+                "statements of one shape have the same timeout: it was tested at the first and last"
             )
 
 
@@ -285,19 +347,12 @@ def _cell_of(run: Run) -> Cells:
     return Cells(SEVERAL if run.schedule else run.fault, run.verdict, run.gap)
 
 
-def jobs_hint(options: Options, tasks: int, seconds: float, cpu_seconds: float) -> str:
-    """`cpu_seconds` are those of this process, whose jobs share one core."""
-    can_help = options.jobs == 1 and tasks > 1 and not (options.port or options.native_port or options.against)
-    if not can_help or seconds < max(_LONG_SECONDS, 2 * cpu_seconds):
-        return ""
-    return "Most of the time was spent waiting. If copies of the program can run at once, --jobs 4 finishes sooner."
-
-
 def _digest(options: Options, schema: str) -> str:
     """Identify a verification, without what may differ between its machines and without credentials."""
     common = replace(
         options, port=0, native_port=0, no_config=False, against=("",) * len(options.against), database=""
     )
+    common = replace(common, jobs=None, cold=False)
     choice = (options.faults, options.positions, options.statements, options.max_positions, options.schedule)
     parts = (__version__, common.repeat_command("", 0), choice, options.explore, options.seed, options.exhaustive)
     return sha256(repr((*parts, without_passwords(schema))).encode()).hexdigest()[:16]

@@ -6,7 +6,7 @@ import json
 import logging
 import sys
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import click
@@ -26,31 +26,44 @@ from clickhouse_sim.verify.report import Report
 from clickhouse_sim.verify.reports.html_report import html_page
 from clickhouse_sim.verify.reports.junit_report import junit_xml
 from clickhouse_sim.verify.reports.text_report import report_lines
-from clickhouse_sim.verify.verification import Progress, Watcher, verify
+from clickhouse_sim.verify.verification import Interrupted, Progress, Watcher, verify
 from replica.api.errors import ClickHouseError
 
 _NO_OUTPUT = logging.NullHandler()
 
 
-def run_verify(options: Options, junit: Path | None, html: Path | None, *, as_json: bool) -> int:
-    """Print the report and return the exit code. Raises UsageError, since exit code 1 means wrong rows."""
-    with _usage_errors(), interrupted_once(), progress_bar("starting") as bar:
-        if as_json and not sys.stderr.isatty():  # a program may read both streams as one
-            report = report_of(options, junit, html)
-        else:
-            progress = VerifyProgress(bar, shows_findings=not options.fail_fast)
-            report = report_of(options, junit, html, progress.starting, progress)
-    return _publish(report, junit, html, as_json=as_json)
+def run_verify(
+    options: Options, junit: Path | None, html: Path | None, *, as_json: bool, verbose: bool = False
+) -> int:
+    """Print the report and return the exit code. Raises UsageError, since exit code 1 means wrong rows.
+
+    After Ctrl-C or SIGTERM, it publishes the report so far, and raises KeyboardInterrupt.
+    """
+    try:
+        with _usage_errors(), interrupted_once(), progress_bar("starting") as bar:
+            if as_json and not sys.stderr.isatty():  # a program may read both streams as one
+                report = report_of(options, junit, html)
+            else:
+                progress = VerifyProgress(bar, shows_findings=not options.fail_fast, budget=options.budget)
+                report = report_of(options, junit, html, progress.starting, progress)
+    except Interrupted as interrupted:
+        write_reports(interrupted.report, junit, html)  # first, since the reader of stdout may have ended too
+        with suppress(click.UsageError):
+            _publish(interrupted.report, None, None, as_json=as_json, verbose=verbose)
+        raise
+    return _publish(report, junit, html, as_json=as_json, verbose=verbose)
 
 
-def run_merge(files: Sequence[Path], junit: Path | None, html: Path | None, *, as_json: bool) -> int:
+def run_merge(
+    files: Sequence[Path], junit: Path | None, html: Path | None, *, as_json: bool, verbose: bool = False
+) -> int:
     """As `run_verify`, for the reports of all parts of `--split`."""
     with _usage_errors():
         _check_outputs(junit, html)
         for path in (each for each in (junit, html) if each and each.exists() and any(map(each.samefile, files))):
             raise BadOptions(f"{path} is one of the reports to merge: write to another file")
         report = merged({str(path): parse_part(str(path), path.read_bytes()) for path in files})
-    return _publish(report, junit, html, as_json=as_json)
+    return _publish(report, junit, html, as_json=as_json, verbose=verbose)
 
 
 def run_clean(against: tuple[str, ...], database: str) -> None:
@@ -60,9 +73,9 @@ def run_clean(against: tuple[str, ...], database: str) -> None:
             write(f"{printable(line)}\n")
 
 
-def _publish(report: Report, junit: Path | None, html: Path | None, *, as_json: bool) -> int:
+def _publish(report: Report, junit: Path | None, html: Path | None, *, as_json: bool, verbose: bool) -> int:
     with _usage_errors():
-        write(f"{json.dumps(report.record())}\n" if as_json else report_text(report))
+        write(f"{json.dumps(report.record())}\n" if as_json else report_text(report, verbose=verbose))
     write_reports(report, junit, html)
     return report.verdict.exit_code
 
@@ -88,8 +101,8 @@ def _check_outputs(*paths: Path | None) -> None:
             raise BadOptions(f"Cannot write {path}: create its folder first")
 
 
-def report_text(report: Report) -> str:
-    return "".join(f"{printable(line)}\n" for line in report_lines(report))
+def report_text(report: Report, *, verbose: bool = False) -> str:
+    return "".join(f"{printable(line)}\n" for line in report_lines(report, verbose=verbose))
 
 
 def write_reports(report: Report, junit: Path | None, html: Path | None) -> None:

@@ -26,16 +26,17 @@ if TYPE_CHECKING:
 _INPUT_FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
 _OUTPUT_FILE = click.Path(dir_okay=False, writable=True, path_type=Path)
 _TOML_FILE = "verify.toml"
+_REPORT_OPTIONS = ("output", "junit", "html", "verbose")
 _OPTION_GROUPS = {
-    "Common options": "--schema --key --restart --fail-fast --budget --jobs",
-    "The program": "--setup --workdir --timeout --until-idle --until --linger",
+    "Common options": "--schema --key --restart --fail-fast --budget",
+    "The program": "--setup --workdir --timeout --until-idle --until --linger --jobs --cold",
     "The right result": "--tables --expect --assert --accept",
     "The cluster": "--deployment --clickhouse-version --replicas --shards --routing --clickhouse-config --cluster "
     "--macro --port --native-port",
     "A real server": "--against --database",
     "Faults": "--exhaustive --faults --position --statement --schedule --explore --max-positions --seed --split "
     "--delay --outage-attempts --outage-seconds",
-    "Reports and stored options": "--format --junit --html --config",
+    "Reports and stored options": "--verbose --format --junit --html --config",
 }
 _delay = click.option(
     "--delay",
@@ -51,6 +52,9 @@ _format = click.option(
     default="pretty",
     show_default=True,
     help="Format of stdout.",
+)
+_verbose = click.option(
+    "--verbose", is_flag=True, help="Print the coverage, notes and assumptions of a pass in full."
 )
 _junit = click.option("--junit", type=_OUTPUT_FILE, help="Also write a JUnit XML report.")
 _html = click.option("--html", type=_OUTPUT_FILE, help="Also write an HTML report.")
@@ -131,7 +135,7 @@ def options_of(context: click.Context) -> Options:
     from clickhouse_sim.cli.commands.verify_config import find_config
     from clickhouse_sim.verify.options import MODEL_ONLY, Options
 
-    values = {name: value for name, value in context.params.items() if name not in ("output", "junit", "html")}
+    values = {name: value for name, value in context.params.items() if name not in _REPORT_OPTIONS}
     sources = {name: context.get_parameter_source(name) for name in values}
     if files := tuple(filter(_is_for_clickhouse, values.pop("config"))):
         is_given = sources["clickhouse_config"] is ParameterSource.COMMANDLINE
@@ -317,9 +321,11 @@ def _apply_stored(values: dict[str, Any], stored: set[str], folder: Path) -> Non
 @click.option(
     "--jobs",
     type=click.IntRange(1, 32),
-    default=1,
-    show_default=True,
-    help="Run this many copies of the program at once, each on its own cluster. They must share no files.",
+    help="Run up to this many copies of the program at once, each on its own cluster. Default: as many as fit the "
+    "machine if they share nothing, and otherwise 1.",
+)
+@click.option(
+    "--cold", is_flag=True, help="Do not fork a Python program from an interpreter that has its libraries loaded."
 )
 @click.option(
     "--split",
@@ -368,6 +374,7 @@ def _apply_stored(values: dict[str, Any], stored: set[str], folder: Path) -> Non
     show_default=True,
     help="An outage ends after this many seconds at the latest.",
 )
+@_verbose
 @_format
 @_junit
 @_html
@@ -384,7 +391,9 @@ def _apply_stored(values: dict[str, Any], stored: set[str], folder: Path) -> Non
     "An XML or YAML file or a folder is taken as --clickhouse-config.",
 )
 @click.pass_context
-def verify(context: click.Context, /, output: str, junit: Path | None, html: Path | None, **_: Any) -> None:
+def verify(
+    context: click.Context, /, verbose: bool, output: str, junit: Path | None, html: Path | None, **_: Any
+) -> None:
     """Check whether a program loses or duplicates rows.
 
     \b
@@ -402,14 +411,15 @@ def verify(context: click.Context, /, output: str, junit: Path | None, html: Pat
     pyproject.toml. The command line wins.
 
     Exit codes: 0 all cells are right or accepted, 1 rows were lost, duplicated or wrong, 2 usage error, 3 a gap:
-    something could not be checked, or the program gave up.
+    something could not be checked, or the program gave up, 130 interrupted.
     """
     from replica.sql_engine.engine import ENGINE
 
     ENGINE.start()  # it loads while the modules below are imported
     from clickhouse_sim.cli.actions.verify import run_verify
 
-    raise click.exceptions.Exit(run_verify(options_of(context), junit, html, as_json=output == "json"))
+    status = run_verify(options_of(context), junit, html, as_json=output == "json", verbose=verbose)
+    raise click.exceptions.Exit(status)
 
 
 @click.command("verify-clean")
@@ -433,10 +443,11 @@ def verify_clean(against: tuple[str, ...], database: str) -> None:
 
 @click.command("merge-reports")
 @click.argument("files", nargs=-1, required=True, type=_INPUT_FILE, metavar="FILE...")
+@_verbose
 @_format
 @_junit
 @_html
-def merge_reports(files: tuple[Path, ...], output: str, junit: Path | None, html: Path | None) -> None:
+def merge_reports(files: tuple[Path, ...], verbose: bool, output: str, junit: Path | None, html: Path | None) -> None:
     """Join the reports of verify --split into one verdict.
 
     \b
@@ -448,4 +459,4 @@ def merge_reports(files: tuple[Path, ...], output: str, junit: Path | None, html
     """
     from clickhouse_sim.cli.actions.verify import run_merge
 
-    raise click.exceptions.Exit(run_merge(files, junit, html, as_json=output == "json"))
+    raise click.exceptions.Exit(run_merge(files, junit, html, as_json=output == "json", verbose=verbose))

@@ -11,25 +11,47 @@ from clickhouse_sim.cli.output.screen import write
 from clickhouse_sim.terminal.escaping import printable
 from clickhouse_sim.verify.report import Run
 from clickhouse_sim.verify.run.scheduler import Progress, Watcher
+from replica.protocol.plurals import counted
 
 _LINE_SECONDS = 60.0
+_BRIEF_SECONDS = 10.0
 
 
 class VerifyProgress(Watcher):
     """Updates `bar`. Where no bar can be drawn, it prints a line about once a minute."""
 
-    def __init__(self, bar: Progress, *, shows_findings: bool, clock: Callable[[], float] = time.monotonic) -> None:
+    def __init__(
+        self,
+        bar: Progress,
+        *,
+        shows_findings: bool,
+        budget: float | None = None,
+        clock: Callable[[], float] = time.monotonic,
+    ) -> None:
         self._bar = bar
         self._shows_findings = shows_findings
         self._clock = clock
         self._started = self._last_line = clock()
-        self._seconds_left = 0.0
+        self._budget = budget
+        self._seconds_left = self._seconds_needed = 0.0
 
-    def estimated(self, seconds: float) -> None:
-        self._seconds_left = seconds
+    def estimated(self, seconds: float, needed: float) -> None:
+        self._seconds_left, self._seconds_needed = seconds, needed
+
+    def forecast(self, seconds: float, cells: int, advice: str) -> None:
+        if seconds < _BRIEF_SECONDS:
+            return
+        total = self._clock() - self._started + seconds
+        text = f"Expected: about {_duration(total)} for {counted(cells, 'cell')}"
+        if self._budget is not None and total > self._budget:
+            text += f", but --budget ends it after {_duration(self._budget)}"
+        write(f"{text}. {printable(advice)}\n", err=True)
 
     def starting(self, name: str, done: int, total: int) -> None:
-        text = f"{done}/{total}, about {_duration(self._seconds_left)} left: {name}" if total else name
+        left = f"about {_duration(self._seconds_left)} left"
+        if self._seconds_needed > self._seconds_left:
+            left += f" (the whole plan needs {_duration(self._seconds_needed)} more)"
+        text = f"{done:,}/{total:,} cells, {left}: {name}" if total else name
         self._bar(text, done, total)
         if self._clock() - self._last_line >= _LINE_SECONDS and not has_progress_bar():
             self._last_line = self._clock()

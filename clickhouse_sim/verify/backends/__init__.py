@@ -25,7 +25,7 @@ class Backend(Protocol):
     """Serves one run at a time: `reset`, the setup, `start`, the program, and `finish`. Any may raise BadOptions."""
 
     def version(self) -> str:
-        """Return the release whose defaults apply, such as `25.8`."""
+        """Return the release whose defaults apply, such as `25.8`. This waits until queries can run."""
 
     def environment(self) -> dict[str, str]:
         """Return the variables from which the program takes its addresses."""

@@ -37,6 +37,13 @@ def address_variables(
     }
 
 
+def ports_in(variables: Mapping[str, str]) -> set[int]:
+    """Return every port of `address_variables`."""
+    names = ("CLICKHOUSE_URL", "CLICKHOUSE_URLS", "CLICKHOUSE_NATIVE_PORT", "CLICKHOUSE_NATIVE_PORTS")
+    addresses = (address for name in names for address in variables.get(name, "").split(","))
+    return {int(port) for address in addresses if (port := address.rpartition(":")[2]).isdigit()}
+
+
 def move_on(replicas: Balancer, routing: str) -> None:
     """Choose the next running server. It is in another shard if possible, where a retry is not deduplicated."""
     shards = [each.replicas for each in replicas.topology.shards]

@@ -108,6 +108,7 @@ class Conditions:
     With `late_write`, replicas lack only that one of all `Statement.write_numbers`.
     With `is_probe`, a place gets its next fault only after an exit, and not at a retry.
     With `trusts_record`, an outage ends when a restart reaches one of `History.fatal`.
+    With `is_cold`, no start is warm.
     `variant` names the one that called for the run.
     See `History` for `vocabulary` and `only_created`, and `Placement` for `usual_keys`.
     """
@@ -140,6 +141,7 @@ class Conditions:
     late_write: int = 0
     is_probe: bool = False
     trusts_record: bool = False
+    is_cold: bool = False
     variant: str = ""
 
     @property

@@ -76,18 +76,19 @@ def later_statements(clean: Observation, longer: Observation, options: Options) 
 
 
 def assumptions(clean: Observation, options: Options, version: str) -> Iterator[str]:
-    """Yield the deployment for which the verdict holds."""
+    """Yield the deployment for which the verdict holds, then what the program's author can act on, then the rest."""
     tables, shards = clean.tables, clean.topology.shards
     servers = counted(sum(len(shard.replicas) for shard in shards), "server")
     release = f"ClickHouse {version} {'as configured' if options.against else 'defaults'}"
+    if options.deployment != "default":
+        release += f"; deployment {options.deployment}"
     yield f"{release}; {options.routing} routing; {servers} in {counted(len(shards), 'shard')}"
+    yield from _for_author(clean, options)
     if options.deployment != "default":
         yield from _deployment(options)
     if options.against:
         yield from _behind_proxy(clean, options)
-    limit = f"{counted(options.outage_attempts, 'attempt')} or {options.outage_seconds:g} s"
-    yield f"a statement fails once, or throughout an outage; no outage or lag is longer than {limit}"
-    yield "a retry or restart comes soon: in the same minute, and before its ids expire (--faults late-retry)"
+    yield "a statement fails once, or throughout an outage (--explore combines faults)"
     yield "rows and tokens contain no measured duration, such as the age of a batch"
     yield "a retry or restart is no faster than here, which matters if it needs a new timestamp"
     yield (
@@ -100,11 +101,7 @@ def assumptions(clean: Observation, options: Options, version: str) -> Iterator[
     if "lost-disk" not in options.faults and not clean.is_cloud:
         queued = ", even while rows wait in a send queue" if any(each.is_queued for each in clean.attempts) else ""
         yield f"no server loses its disk or power{queued}"
-    if options.restart is False:
-        yield "nothing starts the program again (--no-restart)"
-    elif not (options.restart or clean.exit.has_used_state):
-        yield "the program is started again after an error, but never killed (--restart kills it)"
-    else:
+    if options.restart or (options.restart is None and clean.exit.has_used_state):
         yield "no kill leaves a file half-written, or comes between file changes before the first write"
         if any(len(statement.file_changes) >= MOST_FILE_CHANGES for statement in clean.history.statements):
             yield f"after a write, kills at the first {MOST_FILE_CHANGES} changes of a file stand for the later ones"
@@ -135,10 +132,20 @@ def assumptions(clean: Observation, options: Options, version: str) -> Iterator[
     ]
     if uncompared := [*emptied, *tables.keeper_maps]:
         yield f"the rows written to {listed(uncompared)} do not matter: an emptied or KeeperMap table is not compared"
-    if options.tables:
-        yield "the tables outside --tables do not matter"
     if tables.without_effect:
         yield f"these declarations have no effect: {listed(tables.without_effect)}"
+
+
+def _for_author(clean: Observation, options: Options) -> Iterator[str]:
+    if options.tables:
+        yield "the tables outside --tables do not matter"
+    if options.restart is False:
+        yield "nothing starts the program again (--no-restart)"
+    elif not (options.restart or clean.exit.has_used_state):
+        yield "the program is started again after an error, but never killed (--restart kills it)"
+    yield "a retry comes in the same minute, and before its ids expire (--faults late-retry tests a later one)"
+    limit = f"{counted(options.outage_attempts, 'attempt')} or {options.outage_seconds:g} s"
+    yield f"no outage or lag lasts longer than {limit} (--outage-attempts, --outage-seconds)"
 
 
 def _deployment(options: Options) -> Iterator[str]:

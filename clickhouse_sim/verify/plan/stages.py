@@ -8,6 +8,7 @@ from enum import IntEnum, auto
 from itertools import filterfalse, zip_longest
 from typing import NamedTuple
 
+from clickhouse_sim.faults.catalog import Effect
 from clickhouse_sim.verify.history.reactions import Reaction
 from clickhouse_sim.verify.history.schedule import Injection, Place, Schedule
 from clickhouse_sim.verify.history.statements import History
@@ -37,13 +38,23 @@ class Group(NamedTuple):
     purpose: Purpose = Purpose.CELLS
 
 
-class Stages:
-    """Iterate once, and `add` the results of a stage before taking the next.
+class Stage(NamedTuple):
+    """The next stage is planned once no group is left, of this or an earlier one, that this one `awaits`."""
 
-    `leaders` has the cell that runs in place of each alike one.
+    groups: list[Group]
+    awaits: Callable[[Group], bool] = lambda group: False
+
+
+class Stages:
+    """Iterate once, and `add` the awaited results of a stage before taking the next.
+
+    `leaders` has the cell that runs in place of each alike one. `expected` estimates the groups of later stages.
+    With `is_concurrent`, all delays are in the first stage, where they wait beside the other runs.
     """
 
-    def __init__(self, options: Options, plan: Plan, clean: History) -> None:
+    def __init__(self, options: Options, plan: Plan, clean: History, *, is_concurrent: bool = False) -> None:
+        self._is_concurrent = is_concurrent
+        self.expected: list[Schedule] = []
         self._options = options
         self._plan = plan
         self._clean = clean
@@ -55,17 +66,26 @@ class Stages:
         self._planned: list[Injection] = []
         self.combinations = [Group(cells, Purpose.COMBINATION) for cells in plan.combinations()]
 
-    def __iter__(self) -> Iterator[list[Group]]:
+    def __iter__(self) -> Iterator[Stage]:
         if self._options.runs_every_cell:
-            yield [*self._cells(lambda cell: True), *self.combinations]
+            yield Stage([*self._cells(lambda cell: True), *self.combinations])
             return
-        yield self._cells(self._is_first)
-        yield self._cells(lambda cell: cell.fault.name in LEADING)
-        yield self._chains()
-        yield self._other_probes()
-        yield [*self._whole_outages(), *self._cells(lambda cell: cell.fault.name not in _LATER_DELAYS)]
-        yield self._cells(lambda cell: cell.fault.name == _LATER_DELAYS[0])
-        yield [*self._cells(lambda cell: True), *self.combinations]
+        first = self._cells(lambda cell: self._is_first(cell) or (self._is_concurrent and _is_delay(cell)))
+        self._expect(has_probes=True)
+        yield Stage(first, lambda group: not _is_delay(group.cells[0]))
+        leading = self._cells(lambda cell: cell.fault.name in LEADING)
+        self._expect(has_probes=True)
+        yield Stage(leading)
+        yield Stage(self._chains(), _are_probes)
+        self._expect(has_probes=False)
+        yield Stage(self._other_probes(), _are_probes)
+        others = [*self._whole_outages(), *self._cells(lambda cell: cell.fault.name not in _LATER_DELAYS)]
+        self._expect(has_probes=False)
+        yield Stage(others)
+        yield Stage(self._cells(lambda cell: cell.fault.name == _LATER_DELAYS[0]))
+        self.expected = []
+        yield Stage([*self._cells(lambda cell: True), *self.combinations], lambda group: True)
+        yield Stage(self._cells(lambda cell: True))  # the single runs that the last sweeps have called for
 
     def _is_first(self, cell: Injection) -> bool:
         """These find most wrong places, and the sites. A swap is the riskiest statement, so it waits for no probe."""
@@ -89,10 +109,12 @@ class Stages:
             if purpose is Purpose.PROBES:
                 self._planned += decision.cells
 
-    def expected(self) -> list[Schedule]:
-        """Estimate the groups of later stages: one for each point and effect."""
+    def _expect(self, *, has_probes: bool) -> None:
+        """Most programs need one group for each point and effect."""
         kinds = {(f.point, f.effect, f.lasts, f.is_late): tuple(cells) for f, cells in self._open.items() if cells}
-        return list(kinds.values())
+        self.expected = [*kinds.values(), *(group.cells for group in self.combinations)]
+        if has_probes:
+            self.expected += map(tuple, self._probes(with_outages=False).values())
 
     def _cells(self, is_due: Callable[[Injection], bool]) -> list[Group]:
         """Plan the due cells that no earlier one predicts, and the single runs that sweeps call for."""
@@ -161,3 +183,11 @@ class Stages:
             if (sample := next(filter(record.exits, cells), None)) and not is_shown:
                 groups.append(Group((sample,), Purpose.WHOLE_OUTAGE))
         return groups
+
+
+def _is_delay(cell: Injection) -> bool:
+    return cell.fault.effect is Effect.DELAY
+
+
+def _are_probes(group: Group) -> bool:
+    return group.purpose is Purpose.PROBES

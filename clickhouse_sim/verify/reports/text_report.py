@@ -23,6 +23,8 @@ from replica.protocol.plurals import counted
 
 _LEFT_OUT = {NOT_SELECTED: "that the options leave out", OTHER_PART: "of other parts", NO_RESTART: "by --no-restart"}
 _CONFIRM = "Confirm on ClickHouse:"
+_PASS_ASSUMPTIONS = 3
+_PASS_REMARKS = 3  # with the forecast on stderr, a pass then has ten lines
 _LISTED_FAULTS = 8
 _STATEMENTS = 24
 _REFUSALS = 5
@@ -30,9 +32,12 @@ _SQL_WIDTH = 90
 _MESSAGE_WIDTH = 400
 
 
-def report_lines(report: Report) -> Iterator[str]:
+def report_lines(report: Report, *, verbose: bool = False) -> Iterator[str]:
     """Yield the coverage by fault, then one run for each cause. The lines may contain the user's text."""
     yield headline(report)
+    if report.passed and not verbose:
+        yield from _pass_lines(report)
+        return
     yield ""
     yield from coverage_lines(report)
     for first, *others in report.findings():
@@ -44,6 +49,25 @@ def report_lines(report: Report) -> Iterator[str]:
             yield f"  {_CONFIRM} {other.confirm}"
     yield ""
     yield from remarks(report)
+    yield conclusion(report)
+
+
+def _pass_lines(report: Report) -> Iterator[str]:
+    """A warning is always shown. Notes and assumptions are left out as far as the screen requires."""
+    warnings = list(_warnings(report))
+    notes = list(_notes(report))
+    shown = notes[: max(0, _PASS_REMARKS - len(warnings))]
+    yield from shown
+    left_out = []
+    if hidden := len(notes) - len(shown):
+        left_out.append(counted(hidden, "more note"))
+    if (hidden := len(report.assumed) - 1 - _PASS_ASSUMPTIONS) > 0:
+        left_out.append(counted(hidden, "more assumption"))
+    if report.assumed:
+        more = f" (--verbose has {' and '.join(left_out)})" if left_out else ""
+        yield f"Assumed: {_flat(report.assumed[0])}{more}"
+        yield from (f"  - {_flat(phrase)}" for phrase in report.assumed[1 : 1 + _PASS_ASSUMPTIONS])
+    yield from warnings
     yield conclusion(report)
 
 
@@ -93,18 +117,26 @@ def tally(report: Report, table: Sequence[Cells]) -> str:
 
 
 def remarks(report: Report) -> Iterator[str]:
-    yield from refusals(report)
-    yield from (f"Note: {_flat(note)}" for note in report.notes)
-    if report.gaps()[BUDGET] and report.verdict.exit_code == 3 and BUDGET not in report.waived:
-        if BUDGET in report.accepted:
-            yield "Note: --accept budget applies only once the program has survived a failed statement."
-        yield "Hint: The plan did not fit into --budget. Raise it, shorten the input, or use --jobs or --split."
-    elif report.hint:
-        yield f"Hint: {report.hint}"
+    yield from _notes(report)
     if report.passed and report.assumed:
         yield "Assumed:"
         yield from (f"  - {_flat(phrase)}" for phrase in report.assumed)
-    yield from (f"Warning: {_flat(warning)}" for warning in report.warnings)
+    yield from _warnings(report)
+
+
+def _notes(report: Report) -> Iterator[str]:
+    if report.hint:
+        yield f"Hint: {_flat(report.hint)}"
+    yield from (f"Note: {_flat(note)}" for note in report.notes)
+    yield from refusals(report)
+    if report.gaps()[BUDGET] and report.verdict.exit_code == 3 and BUDGET not in report.waived:
+        if BUDGET in report.accepted:
+            yield "Note: --accept budget applies only once the program has survived a failed statement."
+        yield "Hint: The plan did not fit into --budget. Raise it, shorten the input, or use --split."
+
+
+def _warnings(report: Report) -> Iterator[str]:
+    return (f"Warning: {_flat(warning)}" for warning in report.warnings)
 
 
 def _flat(text: str) -> str:

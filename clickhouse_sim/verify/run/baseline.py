@@ -31,6 +31,7 @@ from clickhouse_sim.verify.plan.places import Places
 from clickhouse_sim.verify.plan.traits import Traits
 from clickhouse_sim.verify.run.daemon import longest_backoff
 from clickhouse_sim.verify.run.experiment import Experiment
+from clickhouse_sim.verify.run.launcher import Launcher
 from clickhouse_sim.verify.run.observe import Work, observe
 from clickhouse_sim.verify.run.time_limit import TimeLimit
 from clickhouse_sim.verify.run.variants import Knowledge, Patience
@@ -40,7 +41,8 @@ class Baseline:
     """`clean` and `again` are two finished runs, with only the tables to compare. Raises BadOptions."""
 
     def __init__(self, options: Options, first: Observation, second: Observation, work: Work) -> None:
-        self._work = work
+        self.work = work
+        self.run_seconds = min(first.exit.seconds, second.exit.seconds)
         self._options = options
         self.warnings: list[str] = []  # from `judgements`
         self._raw = (first.tables, second.tables)
@@ -69,7 +71,7 @@ class Baseline:
             preloaded=_reloaded_on_one_server(first),
         )
 
-    def judgements(self, backend: Backend) -> tuple[Judgement, Judgement]:
+    def judgements(self, backend: Backend, launcher: Launcher) -> tuple[Judgement, Judgement]:
         """Judge both runs. This may take one in which every block is stored, and one in which a daemon lingers."""
         repetition = judge_repetition(self.clean, self.again, self.keys)
         is_limited = bool(self._options.tables)
@@ -79,22 +81,33 @@ class Baseline:
             return CLIENT_TIMEOUT, repetition  # one that the server did not notice
         if repetition.passed and (self.clean.may_have_dropped_rows or has_removals(self.clean)):
             judge = judge_deduplication if self.clean.may_have_dropped_rows else judge_removals
-            removals = judge(self.clean, self.observe(backend, Conditions(deduplicates=False)), self.keys)
+            removals = judge(self.clean, self.observe(backend, launcher, Conditions(deduplicates=False)), self.keys)
             judgement = max(removals, judgement, key=lambda found: found.verdict.severity)
         if repetition.passed and judgement.passed and self.clean.exit.stopped_at:
-            longer = self.observe(backend, Conditions(lingers=True))
+            longer = self.observe(backend, launcher, Conditions(lingers=True))
             repetition = judge_lingering(self.clean, longer, self.keys)
             self.warnings += later_statements(self.clean, longer, self._options)
         return judgement, judge_stated(self.again) if repetition.passed else repetition
 
-    def observe(
-        self, backend: Backend, conditions: Conditions, check: Callable[[], None] = lambda: None
+    def observe(self, backend: Backend, launcher: Launcher, conditions: Conditions) -> Observation:
+        return self.work.counted(self._observe(backend, launcher, conditions, lambda: None))
+
+    def _observe(
+        self, backend: Backend, launcher: Launcher, conditions: Conditions, check: Callable[[], None]
     ) -> Observation:
-        seen = observe(backend, self._options, conditions, self.clean.stated, self.places, check)
-        return self._compared(self._work.counted(seen))
+        return self._compared(
+            observe(backend, self._options, conditions, self.clean.stated, self.places, check, launcher)
+        )
 
     def experiment(
-        self, backend: Backend, cancelled: threading.Event, patience: Patience, *, trusts_record: bool
+        self,
+        backend: Backend,
+        launcher: Launcher,
+        cancelled: threading.Event,
+        work: Work,
+        patience: Patience,
+        *,
+        trusts_record: bool,
     ) -> Experiment:
         def run(conditions: Conditions, limit: TimeLimit | None) -> Observation:
             def check() -> None:
@@ -104,9 +117,10 @@ class Baseline:
                 if limit and not limit.has_finding:
                     limit.check()
 
+            check()
             if limit:
                 limit.check()
-            return self.observe(backend, conditions, check)
+            return work.counted(self._observe(backend, launcher, conditions, check))
 
         known = Knowledge(self.clean, self.traits, longest_backoff(self._options), patience)
         conditions = replace(self._conditions, trusts_record=trusts_record)

@@ -1,72 +1,201 @@
-"""Compute results ahead of time on several backends, for a caller that takes them in order."""
+"""Run tasks one at a time in this process, or several at once on the threads of forked processes."""
 
 from __future__ import annotations
 
+import os
+import signal
 import threading
-from collections.abc import Callable, Hashable, Iterable
-from concurrent.futures import Future, ThreadPoolExecutor, wait
-from contextlib import ExitStack, closing
-from queue import Empty, SimpleQueue
-from typing import Generic, TypeVar
+import traceback
+import warnings
+from collections.abc import Callable, Iterator
+from concurrent.futures import CancelledError, ThreadPoolExecutor
+from contextlib import closing, contextmanager, suppress
+from multiprocessing.connection import Connection, Pipe, wait
+from multiprocessing.reduction import ForkingPickler
+from typing import Protocol
 
+from clickhouse_sim.faults.catalog import Fault, fault_named
 from clickhouse_sim.verify.backends import Backend
+from clickhouse_sim.verify.options import BadOptions
+from clickhouse_sim.verify.run.machine import Capacity
+from clickhouse_sim.verify.run.tasks import Result, Task
 
-Task = TypeVar("Task", bound=Hashable)
-Result = TypeVar("Result")
+RunTask = Callable[[Backend, threading.Event, Task], Result]
+"""Must raise CancelledError soon after the event is set."""
+
+_POLL_SECONDS = 0.02
+_CANCEL = "cancel"
+
+ForkingPickler.register(Fault, lambda fault: (fault_named, (fault.name,)))  # some of their errors cannot be pickled
 
 
-class Jobs(Generic[Task, Result]):
-    """`work` runs a task on a backend, and must end soon after its event is set. One job needs no thread."""
+class Disturbed(Exception):
+    """Concurrent or warm runs cannot be relied on. The message says how that showed."""
 
-    def __init__(
-        self,
-        count: int,
-        first: Backend,
-        new_backend: Callable[[], Backend],
-        work: Callable[[Backend, threading.Event, Task], Result],
-    ) -> None:
-        self._count = count
-        self._first = first
-        self._new_backend = new_backend
-        self._work = work
-        self._cancelled = threading.Event()
-        self._idle: SimpleQueue[Backend] = SimpleQueue()
-        self._idle.put(first)
-        self._backends = ExitStack()
-        self._pool = ThreadPoolExecutor(count, "chsim job")
-        self._futures: dict[Task, Future[Result]] = {}
 
-    def expect(self, tasks: Iterable[Task]) -> None:
-        """Start these tasks in this order, in place of any others that have not started."""
-        self._futures = {task: future for task, future in self._futures.items() if not future.cancel()}
-        for task in tasks if self._count > 1 else ():
-            if task not in self._futures:
-                self._futures[task] = self._pool.submit(self._on_idle_backend, task)
+class Backends:
+    """The idle backends of one process. They are created when they are needed, also after `close`."""
 
-    def result(self, task: Task) -> Result:
-        if self._count == 1:
-            return self.alone(task)
-        return (self._futures.pop(task, None) or self._pool.submit(self._on_idle_backend, task)).result()
+    def __init__(self, create: Callable[[], Backend]) -> None:
+        self._create = create
+        self._idle: list[Backend] = []
 
-    def alone(self, task: Task) -> Result:
-        """Run a task on the first backend while no other runs. Call `expect` afterwards."""
-        self.expect(())
-        wait(self._futures.values())
-        return self._work(self._first, self._cancelled, task)
+    @contextmanager
+    def borrowed(self) -> Iterator[Backend]:
+        try:
+            backend = self._idle.pop()
+        except IndexError:
+            backend = self._create()
+        try:
+            yield backend
+        finally:
+            self._idle.append(backend)
 
     def close(self) -> None:
-        self._cancelled.set()
-        try:
-            self._pool.shutdown(cancel_futures=True)
-        finally:
-            self._backends.close()
+        while self._idle:
+            self._idle.pop().close()
 
-    def _on_idle_backend(self, task: Task) -> Result:
+
+class Jobs(Protocol):
+    """A submitted task is returned once, by `finished` or by `cancel`."""
+
+    def submit(self, task: Task) -> None: ...
+
+    def finished(self) -> list[tuple[Task, Result]]:
+        """May wait briefly and return nothing. Raises Disturbed."""
+
+    def cancel(self) -> list[Task]:
+        """Return when no program runs."""
+
+    def close(self) -> None: ...
+
+
+class OneJob:
+    def __init__(self, backends: Backends, run_task: RunTask) -> None:
+        self._backends = backends
+        self._run_task = run_task
+        self._submitted: list[Task] = []
+
+    def submit(self, task: Task) -> None:
+        self._submitted.append(task)
+
+    def finished(self) -> list[tuple[Task, Result]]:
+        return [(task, self.run(task)) for task in self.cancel()]
+
+    def run(self, task: Task) -> Result:
+        with self._backends.borrowed() as backend:
+            return self._run_task(backend, threading.Event(), task)
+
+    def cancel(self) -> list[Task]:
+        tasks, self._submitted = self._submitted, []
+        return tasks
+
+    def close(self) -> None:
+        pass
+
+
+class ForkedJobs:
+    """A fork inherits the imported modules and the runs without faults, so only tasks and results are sent.
+
+    It ends its programs and exits when its connection closes, even if this process was killed.
+    """
+
+    def __init__(self, backends: Backends, run_task: RunTask, capacity: Capacity) -> None:
+        self._tasks: dict[Connection, dict[int, Task]] = {}  # of each fork, by number
+        self._pids: list[int] = []
+        backends.close()  # the thread of a cluster could hold a lock that the fork needs
+        for _ in range(capacity.processes):
+            ours, theirs = Pipe()
+            self._tasks[ours] = {}
+            with closing(theirs), warnings.catch_warnings():
+                warnings.simplefilter("ignore", DeprecationWarning)  # the remaining threads share no lock with it
+                if (pid := os.fork()) == 0:
+                    _Fork(theirs, backends, run_task).main(list(self._tasks), capacity.jobs)
+            self._pids.append(pid)
+
+    def submit(self, task: Task) -> None:
+        connection = min(self._tasks, key=lambda connection: len(self._tasks[connection]))
+        self._tasks[connection][task.number] = task
+        with suppress(OSError):  # `finished` reports it
+            connection.send(task)
+
+    def finished(self) -> list[tuple[Task, Result]]:
+        found = []
+        for task, outcome in self._outcomes():
+            if isinstance(outcome, BadOptions):
+                raise Disturbed(f"a run could not start: {outcome}")
+            if not isinstance(outcome, Result):
+                raise RuntimeError(f"A job has failed:\n{outcome}")
+            found.append((task, outcome))
+        return found
+
+    def cancel(self) -> list[Task]:
+        cancelled = [task for tasks in self._tasks.values() for task in tasks.values()]
+        for connection in self._tasks:
+            with suppress(OSError):
+                connection.send(_CANCEL)
+        while any(self._tasks.values()):
+            list(self._outcomes())
+        return cancelled
+
+    def close(self) -> None:
+        for connection in self._tasks:
+            connection.close()
+        for pid in self._pids:
+            os.waitpid(pid, 0)
+
+    def _outcomes(self) -> Iterator[tuple[Task, object]]:
+        ready = wait(list(self._tasks), _POLL_SECONDS)
+        for connection in filter(ready.__contains__, self._tasks):
+            try:
+                number, outcome = connection.recv()
+            except (EOFError, OSError):
+                raise Disturbed("a process with clusters was killed, perhaps for lack of memory") from None
+            yield self._tasks[connection].pop(number), outcome
+
+
+class _Fork:
+    def __init__(self, connection: Connection, backends: Backends, run_task: RunTask) -> None:
+        self._connection = connection
+        self._backends = backends
+        self._run_task = run_task
+        self._sending = threading.Lock()
+
+    def main(self, inherited: list[Connection], threads: int) -> None:
+        """Never returns, so that nothing of the parent's stack or exit handlers runs twice."""
         try:
-            backend = self._idle.get_nowait()
-        except Empty:
-            backend = self._backends.enter_context(closing(self._new_backend()))
-        try:
-            return self._work(backend, self._cancelled, task)
+            os.setsid()  # Ctrl-C reaches only the parent
+            for number in (signal.SIGINT, signal.SIGTERM):
+                signal.signal(number, signal.SIG_DFL)
+            for connection in inherited:
+                connection.close()
+            with closing(self._backends), ThreadPoolExecutor(threads, "chsim job") as pool:
+                with self._backends.borrowed() as backend:
+                    backend.version()  # no program must wait for the SQL engine to load
+                self._receive(pool)
         finally:
-            self._idle.put(backend)
+            os._exit(0)
+
+    def _receive(self, pool: ThreadPoolExecutor) -> None:
+        cancelled = threading.Event()
+        try:
+            while True:
+                if (message := self._connection.recv()) == _CANCEL:
+                    cancelled.set()
+                    cancelled = threading.Event()
+                else:
+                    pool.submit(self._run, message, cancelled)
+        finally:
+            cancelled.set()
+
+    def _run(self, task: Task, cancelled: threading.Event) -> None:
+        outcome: object
+        try:
+            with self._backends.borrowed() as backend:
+                outcome = self._run_task(backend, cancelled, task)
+        except (BadOptions, CancelledError) as problem:
+            outcome = problem
+        except Exception:
+            outcome = traceback.format_exc()
+        with self._sending:
+            self._connection.send((task.number, outcome))

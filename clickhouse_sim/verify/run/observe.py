@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import threading
 import time
 from collections import Counter
 from collections.abc import Callable
+from dataclasses import dataclass, field
 
 from clickhouse_sim.faults.catalog import Effect
 from clickhouse_sim.verify.backends import Backend
@@ -16,25 +16,28 @@ from clickhouse_sim.verify.history.tables import Stated
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.plan.places import Places
 from clickhouse_sim.verify.run.daemon import stop_condition
+from clickhouse_sim.verify.run.launcher import PLAIN, Launcher
 from clickhouse_sim.verify.run.program import Program
 
 _FUTILE_STARTS = 3
 
 
+@dataclass(slots=True)
 class Work:
-    """Counts the executions of the program in all jobs. An execution is one run, with all its starts."""
+    """Counts the executions of the program. An execution is one run, with all its starts."""
 
-    def __init__(self) -> None:
-        self._lock = threading.Lock()
-        self.executions: Counter[str] = Counter()  # by variant, which is empty for a first run
-        self.starts = self.statements = 0
+    executions: Counter[str] = field(default_factory=Counter)  # by variant, which is empty for a first run
+    starts: int = 0
+    statements: int = 0
 
     def counted(self, seen: Observation) -> Observation:
-        with self._lock:
-            self.executions[seen.conditions.variant] += 1
-            self.starts += 1 + seen.exit.restarts
-            self.statements += len(seen.history.statements)
+        self.add(Work(Counter([seen.conditions.variant]), 1 + seen.exit.restarts, len(seen.history.statements)))
         return seen
+
+    def add(self, other: Work) -> None:
+        self.executions += other.executions
+        self.starts += other.starts
+        self.statements += other.statements
 
 
 def observe(
@@ -44,9 +47,11 @@ def observe(
     first: Stated | None = None,
     places: Places | None = None,
     check: Callable[[], None] = lambda: None,
+    launcher: Launcher = PLAIN,
 ) -> Observation:
     """Raises BadOptions if the schema, the setup or the command cannot run. See `Backend` and `Program`."""
-    return backend.finish(_Supervisor(backend, options, conditions, places, check).run(), first)
+    launcher = launcher.cold() if conditions.is_cold else launcher
+    return backend.finish(_Supervisor(backend, options, conditions, places, check, launcher).run(), first)
 
 
 class _Supervisor:
@@ -59,6 +64,7 @@ class _Supervisor:
         conditions: Conditions,
         places: Places | None,
         check: Callable[[], None],
+        launcher: Launcher,
     ) -> None:
         self._backend = backend
         self._restart = options.restart
@@ -66,7 +72,7 @@ class _Supervisor:
         self._start_phase = conditions.start_phase
         # Only a supervisor can start the program again within the same second.
         self._next_second = conditions.next_second or not (self._start_phase is None or options.restart)
-        self._faulted = self._futile = 0
+        self._faulted = self._futile = self._writes = 0
         self._last_write: Statement | None = None
         self._history = history = backend.reset(conditions, places, self)
         self._program = Program(
@@ -80,6 +86,7 @@ class _Supervisor:
             should_stop=stop_condition(options, backend, history.statements, conditions.backoff, conditions.lingers),
             folder=options.workdir,
             check=check,
+            launcher=launcher,
         )
 
     def run(self) -> Exit:
@@ -96,10 +103,15 @@ class _Supervisor:
 
     def _count_restart(self) -> None:
         self._history.restarts += 1
+        if self._start_phase is not None:  # a warm restart could reach a second that a real one cannot
+            time.sleep(self._program.launcher.saved_seconds)
 
     def on_write(self, statement: Statement) -> None:
         if self._has_faults:
             return
+        self._writes += 1
+        if self._writes.bit_count() == 1:  # a power of two, since this searches all processes
+            self._program.measure_memory()
         changes = self._program.file_changes()
         if self._last_write:
             self._last_write.file_changes = changes

@@ -21,6 +21,7 @@ from clickhouse_sim.verify.history.observation import Exit
 from clickhouse_sim.verify.history.schedule import FileChange
 from clickhouse_sim.verify.options import BadOptions
 from clickhouse_sim.verify.run.checkpoints import CheckpointWatch
+from clickhouse_sim.verify.run.launcher import PLAIN, Launcher
 from clickhouse_sim.verify.run.processes import STATE_VARIABLE, ProcessFinder
 from clickhouse_sim.verify.run.shared_files import SharedFiles
 from clickhouse_sim.verify.run.watchdog import Watchdog, watchdog
@@ -65,8 +66,10 @@ class Program:
     should_stop: StopCondition | None = None
     folder: Path | None = None
     check: Callable[[], None] = lambda: None
+    launcher: Launcher = PLAIN
 
     def __post_init__(self) -> None:
+        self._restarts = self._memory_bytes = 0
         self._watch: CheckpointWatch | None = None
         self._on_kill: Callable[[], None] = lambda: None
         self.last_changes: list[FileChange] = []  # those from the last call of `file_changes` to the exit
@@ -78,7 +81,7 @@ class Program:
         with watchdog() as watcher, open(watcher.output, "a+b", opener=owner_only) as output, ExitStack() as stack:
             finder = ProcessFinder(watcher.state, watcher.output, psutil.pids())
             if self.setup:
-                with self._started(["/bin/sh", "-c", self.setup], watcher, finder, output) as start:
+                with self._started(PLAIN, ["/bin/sh", "-c", self.setup], watcher, finder, output) as start:
                     exit = start.wait()
                 self._check_setup(exit, _tail(output))
                 output.truncate(0)
@@ -88,20 +91,21 @@ class Program:
             if self.watches_files:
                 with suppress(OSError):
                     self._watch = stack.enter_context(closing(CheckpointWatch(watcher.state)))
-            started, restarts, state = time.monotonic(), 0, SharedFiles(watcher.state)
+            started, state = time.monotonic(), SharedFiles(watcher.state)
             while True:
-                with self._started(self.command, watcher, finder, output) as start:
+                with self._started(self.launcher, self.command, watcher, finder, output) as start:
                     exit = start.wait() if self.should_stop is None else start.stop_when(self.should_stop)
                 if not self._starts_again(start, exit):
                     break
-                restarts += 1
+                self._restarts += 1
                 on_restart()
             with self._killing:
                 self.last_changes = self.file_changes()
                 exit = replace(exit, is_unwatched=self._watch is None or self._watch.is_incomplete)
                 self._watch = None
             exit = replace(exit, has_used_state=not watcher.state.exists() or bool(state.changed()))
-            return replace(exit, seconds=time.monotonic() - started, output=_tail(output), restarts=restarts)
+            exit = replace(exit, memory_bytes=self._memory_bytes, saved_seconds=self.launcher.saved_seconds)
+            return replace(exit, seconds=time.monotonic() - started, output=_tail(output), restarts=self._restarts)
 
     def _starts_again(self, start: _Start, exit: Exit) -> bool:
         if start.is_interrupted:  # a job may ignore the signal and finish, but a daemon is always started again
@@ -112,6 +116,12 @@ class Program:
         """Let the timeout begin again. Any thread may call this."""
         if start := self._current:
             start.deadline = time.monotonic() + self.timeout
+
+    def measure_memory(self) -> None:
+        """Any thread may call this. The result has the largest measurement."""
+        with self._killing, suppress(psutil.Error):
+            running = self._current.running() if self._current else []
+            self._memory_bytes = max(self._memory_bytes, sum(process.memory_info().rss for process in running))
 
     def kill_and_restart(self) -> None:
         """Call from another thread while `run` waits. Does nothing if the program is not running."""
@@ -164,19 +174,12 @@ class Program:
 
     @contextmanager
     def _started(
-        self, command: Sequence[str], watcher: Watchdog, finder: ProcessFinder, output: IO[bytes]
+        self, launcher: Launcher, command: Sequence[str], watcher: Watchdog, finder: ProcessFinder, output: IO[bytes]
     ) -> Iterator[_Start]:
         with self._killing:
             try:
-                process = subprocess.Popen(
-                    command,
-                    stdin=subprocess.DEVNULL,
-                    stdout=output,
-                    stderr=output,
-                    cwd=self.folder,
-                    env={**os.environ, **self.environment, STATE_VARIABLE: str(watcher.state)},
-                    start_new_session=True,
-                )
+                environment = {**self.environment, STATE_VARIABLE: str(watcher.state)}
+                process = launcher.start(command, self._restarts, environment, self.folder, output)
             except OSError as problem:
                 raise BadOptions(f"Cannot run {command[0]}: {problem.strerror}. Check the command after --") from None
             start = self._current = _Start(process, finder, self.timeout, self.check, self._follow_files)

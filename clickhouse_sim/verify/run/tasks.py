@@ -15,11 +15,13 @@ from clickhouse_sim.verify.history.reactions import Reaction, reactions
 from clickhouse_sim.verify.history.schedule import Injection, Schedule
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.oracle.judgement import NOT_FIRED, Judgement
-from clickhouse_sim.verify.plan.stages import Purpose
+from clickhouse_sim.verify.plan.duration import Timing
+from clickhouse_sim.verify.plan.stages import Group, Purpose
 from clickhouse_sim.verify.plan.sweeps import Decision, Tried, cover, culprit, unmasked
 from clickhouse_sim.verify.report import SEVERAL, Cause, Run
 from clickhouse_sim.verify.run.confirmation import confirming_servers
 from clickhouse_sim.verify.run.experiment import Experiment
+from clickhouse_sim.verify.run.observe import Work
 from clickhouse_sim.verify.run.time_limit import OutOfTime
 from clickhouse_sim.verify.run.variants import Patience
 
@@ -30,7 +32,8 @@ _UNFINISHED = ("gave-up", "restart-failed", "timeout", "not-fired")
 class Task:
     """A `Group` of the plan, which can run on any backend.
 
-    `known` are the causes to which a combination has already been reduced. The time limit needs `is_limited`.
+    `known` are the causes to which a combination has already been reduced. The time limit needs `is_limited`,
+    and `has_finding` changes it. A confirmation has only cold starts.
     """
 
     number: int
@@ -39,6 +42,12 @@ class Task:
     patience: Patience = field(default_factory=Patience)
     known: frozenset[str] = frozenset()
     is_limited: bool = True
+    has_finding: bool = False
+    is_confirmation: bool = False
+
+    @property
+    def group(self) -> Group:
+        return Group(self.cells, self.purpose)
 
     @property
     def is_combination(self) -> bool:
@@ -64,6 +73,12 @@ class Result:
     no_failover: str = ""
     ended_lag: Cause | None = None
     patience: Patience = field(default_factory=Patience)
+    timings: list[Timing] = field(default_factory=list)
+    work: Work = field(default_factory=Work)
+
+    @property
+    def is_wrong(self) -> bool:
+        return any(decision.verdict.exit_code == 1 for decision in self.decisions)
 
     @property
     def findings(self) -> frozenset[str]:
@@ -212,6 +227,8 @@ class Worker:
         result.scratch += [name for name in seen.leftovers.contents if name not in kept]
         result.may_share_state |= bool(seen.exit.restarts) and not seen.exit.has_used_state
         result.has_outwaited |= bool(seen.history.outwaited)
+        if judgement.passed and (timing := Timing.of(seen)):
+            result.timings.append(timing)
 
 
 def run_entry(

@@ -4,14 +4,12 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Iterable
-from statistics import fmean
+from collections.abc import Sequence
 
-from clickhouse_sim.faults.catalog import Effect
-from clickhouse_sim.verify.history.schedule import Schedule
 from clickhouse_sim.verify.options import Options
 
 _FAILING_SECONDS = 300.0  # the default budget of a verification that has found wrong rows
+_PRIOR_SECONDS = 20.0  # the weight of the expectation, against the first few tasks
 
 
 class OutOfTime(Exception):
@@ -46,25 +44,25 @@ class TimeLimit:
 
 
 class Estimate:
-    """A task takes the time of a single cell, and less for each further cell. Finished tasks give both."""
+    """Turns the expected seconds of tasks into time on the clock, as the finished tasks suggest.
 
-    def __init__(self, clean_seconds: float, delay: float) -> None:
-        self._delay = delay
-        self._singles = [clean_seconds]
-        self._sweeps: list[tuple[int, float]] = []
+    Variants and other jobs make a task longer than its first run, and concurrent tasks share their time.
+    """
 
-    def add(self, cells: Schedule, seconds: float) -> None:
-        if len(cells) == 1:
-            self._singles.append(seconds)
-        else:
-            self._sweeps.append((len(cells) - 1, seconds))
+    def __init__(self) -> None:
+        self._started = time.monotonic()
+        self._expected = self._actual = _PRIOR_SECONDS
+        self.tasks = 0
 
-    def seconds(self, tasks: Iterable[Schedule]) -> float:
-        single, further = fmean(self._singles), 0.0
-        if self._sweeps:
-            extra = sum(seconds - single for _, seconds in self._sweeps)
-            further = max(0.0, extra) / sum(count for count, _ in self._sweeps)
-        return sum(
-            single + further * (len(cells) - 1) + (self._delay if cells[0].fault.effect is Effect.DELAY else 0)
-            for cells in tasks
-        )
+    def add(self, expected: float, actual: float) -> None:
+        self._expected += expected
+        self._actual += actual
+        self.tasks += 1
+
+    def seconds(self, running: Sequence[tuple[float, float]], waiting: Sequence[float]) -> float:
+        """`running` has the expected and the elapsed seconds of each task."""
+        ratio = self._actual / self._expected
+        spent = self._actual - _PRIOR_SECONDS + sum(elapsed for _, elapsed in running)
+        at_once = max(1.0, spent / max(time.monotonic() - self._started, 1e-3))
+        left = [max(0.0, ratio * expected - elapsed) for expected, elapsed in running]
+        return max([*left, (sum(left) + ratio * sum(waiting)) / at_once])

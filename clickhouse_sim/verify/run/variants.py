@@ -25,6 +25,8 @@ from clickhouse_sim.verify.run.daemon import retries
 Outcome = tuple[Observation, Judgement]
 
 _FIRST_WRITE_PHASE = 0.2  # the timestamp is taken shortly before, and must be in the same second
+_COLD_RESTARTS = 8  # a set of two strings keeps its order in all of them once in 256 verifications
+_COLD_FAULTS = 4
 # One for each state that a recovery can find. To wait at all faults would add a second to every cell.
 _RECOVERY_FAULTS = (
     "lost-request",
@@ -40,6 +42,7 @@ class Patience:
     """The waits that all later runs get, because an earlier one needed them. See `Conditions`.
 
     `waited_in_vain` and `lingered` are the kinds of runs in which a daemon did not use more time.
+    `cold_restarts` counts those of the variant `cold-start`.
     """
 
     always_waits: bool = False
@@ -47,6 +50,18 @@ class Patience:
     lingers: bool = False
     waited_in_vain: frozenset[object] = frozenset()
     lingered: frozenset[object] = frozenset()
+    cold_restarts: int = 0
+
+    def updated(self, before: Patience, after: Patience) -> Patience:
+        """Add what one task has learned. Others may have ended since it began."""
+        return Patience(
+            self.always_waits or after.always_waits,
+            max(self.backoff, after.backoff),
+            self.lingers or after.lingers,
+            self.waited_in_vain | after.waited_in_vain,
+            self.lingered | after.lingered,
+            self.cold_restarts + max(0, after.cold_restarts - before.cold_restarts),
+        )
 
 
 @dataclass(slots=True)
@@ -182,16 +197,19 @@ def _same_second(search: Search) -> Iterator[Conditions]:
     if search.conditions.trusts_record and not (adds_recovery or traits.sends_vary):
         return  # the other faults lead to the same recoveries, and only the server reads the clock
     writes = [statement for statement in history.statements if not statement.is_read]
-    slow = {hit.injection for hit in seen.hits if _seconds_to_recover(hit.statement, writes) > 1}
+    slow = {hit.injection for hit in seen.hits if _seconds_to_recover(hit.statement, writes, seen) > 1}
     if writes and len(slow) < len(seen.hits):
         schedule = tuple(cell for cell in search.basis.schedule if cell not in slow)
         phase = (_FIRST_WRITE_PHASE - (writes[0].started - history.started)) % 1
         yield replace(search.basis, schedule=schedule, next_second=False, start_phase=phase)
 
 
-def _seconds_to_recover(failed: Statement, writes: list[Statement]) -> float:
-    later = (write.started for write in writes if write.number > failed.number and not write.error)
-    return next(later, 0.0) - (failed.ended or 0.0)
+def _seconds_to_recover(failed: Statement, writes: list[Statement], seen: Observation) -> float:
+    """Return the time that it would have taken with cold starts."""
+    for write in writes:
+        if write.number > failed.number and not write.error:
+            return write.started - (failed.ended or 0.0) + (write.start - failed.start) * seen.exit.saved_seconds
+    return 0.0
 
 
 def _next_second(search: Search) -> Iterator[Conditions]:
@@ -461,6 +479,22 @@ def _after_as_written(search: Search, other: Outcome) -> Outcome:
     return search.seen, inconclusive("not-fired", why, "Simplify the query, or check it by hand and accept the gap.")
 
 
+# --- warm starts ---------------------------------------------------------------------------------------------------
+
+
+def _cold_start(search: Search) -> Iterator[Conditions]:
+    """The parents of warm starts have two hash seeds, under which a small set has the same order by chance."""
+    seen, patience = search.seen, search.known.patience
+    if not (search.passed and seen.exit.saved_seconds) or patience.cold_restarts >= _COLD_RESTARTS:
+        return
+    writes = [write for write in seen.history.statements if not write.is_read and write.start < seen.exit.restarts]
+    ineffective = {hit.statement for hit in seen.hits if hit.is_without_effect}
+    if any(write not in ineffective and (write.fault or not write.error) for write in writes):
+        yield replace(search.conditions, schedule=search.conditions.schedule[-_COLD_FAULTS:], is_cold=True)
+        restarts = patience.cold_restarts + search.runs[-1].exit.restarts
+        search.known.patience = replace(search.known.patience, cold_restarts=restarts)
+
+
 # The last variant of each group, for `within`.
 BUSY, WAITS, DAEMON, LAG = "busy-machine", "no-wait", "later-stop", "initiator-executes"
 
@@ -485,6 +519,7 @@ VARIANTS = (
     Variant("usual-order", "With rows in their usual order", _usual_order, WAITS, _after_usual_order, explains=True),
     Variant("same-second", "With retries in the same second", _same_second, BUSY, _after_other_second),
     Variant("next-second", "With retries in a later second", _next_second, BUSY, _after_other_second),
+    Variant("cold-start", "With cold starts", _cold_start, DAEMON, _if_not_right),
     Variant("as-written", "With all queries as they were sent", _as_written, WAITS, _after_as_written, explains=True),
 )
 

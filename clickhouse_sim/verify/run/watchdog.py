@@ -38,10 +38,15 @@ class Watchdog:
             self._pipe.write(b"%d\n" % pid)
 
 
+def folder_prefix() -> str:
+    """Return what the paths of all private folders begin with."""
+    return os.path.join(tempfile.gettempdir(), "chsim-verify-")
+
+
 @contextmanager
 def watchdog() -> Iterator[Watchdog]:
     """Create a run's private folder, and remove it after the `with` block."""
-    folder = Path(tempfile.gettempdir(), f"chsim-verify-{secrets.token_hex(8)}")
+    folder = Path(folder_prefix() + secrets.token_hex(8))
     with subprocess.Popen(
         ["/bin/sh", "-c", _SCRIPT, "chsim-watchdog", sys.executable, "-m", __name__, folder],
         bufsize=0,

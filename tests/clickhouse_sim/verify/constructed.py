@@ -182,10 +182,10 @@ class Session:
 
 
 def verified(monkeypatch, program, **options):
-    """Return the report, and every run with faults. Only `--delay` has another default than for users."""
+    """Return the report, and every run with faults. Only `--delay`, `--jobs` and `--cold` have other defaults."""
     runs = []
 
-    def observe(backend, options, conditions, first=None, places=None, check=None):
+    def observe(backend, options, conditions, first=None, places=None, check=None, launcher=None):
         session = Session(options, conditions, places)
         exit = asyncio.run(session.run(program, options.restart))
         contents = {
@@ -203,4 +203,6 @@ def verified(monkeypatch, program, **options):
     monkeypatch.setattr(baseline, "observe", observe)
     monkeypatch.setattr(History, "rest_of_second", lambda self: 0.0)
     monkeypatch.setattr(History, "pauses", lambda self: {})
-    return verification.verify(Options(("program",), **{"delay": 0.001, **options}), ""), runs
+    return verification.verify(
+        Options(("program",), **{"delay": 0.001, "jobs": 1, "cold": True, **options}), ""
+    ), runs

@@ -24,7 +24,7 @@ FLAGS = """
     --port 1 --native-port 2 --clickhouse-version 25.8 --timeout 9 --delay 8 --outage-attempts 7 --outage-seconds 6
     --faults lost-request,read-only --position 1 --position 2 --statement 3 --explore 4 --max-positions 5 --seed 6
     --cluster main --macro site=north --shards 3 --jobs 2 --split 2/3 --against http://a:1 --database own
-    --deployment cloud --accept timeout,gave-up --fail-fast --exhaustive --budget 1m30s -- load 'a b'
+    --deployment cloud --accept timeout,gave-up --fail-fast --exhaustive --cold --budget 1m30s -- load 'a b'
 """
 STORED = """
 command = ["load", "a b"]
@@ -35,6 +35,7 @@ jobs = 2
 split = "2/3"
 fail-fast = true
 exhaustive = true
+cold = true
 budget = 90
 accept = ["timeout", "gave-up"]
 schema = "s.sql"
@@ -149,7 +150,7 @@ def test_the_repeat_command_keeps_the_options_and_selects_one_run(parse, run, se
     store(STORED)
     options = parse()
     none = {"faults": (), "positions": (), "statements": (), "explore": 0, "max_positions": None, "seed": 0}
-    none |= {"jobs": 1, "split": None, "fail_fast": False, "budget": None, "exhaustive": False}
+    none |= {"jobs": None, "split": None, "fail_fast": False, "budget": None, "exhaustive": False}
     assert parse(options.repeat_command(*run)) == replace(options, **none | selected)
 
 

@@ -1,6 +1,7 @@
 """`--jobs`, `--split` and the other savings leave the verdict as it is."""
 
 import json
+import os
 import sys
 import threading
 
@@ -110,13 +111,9 @@ def test_options_that_cannot_work_are_refused(verify, options, message):
 
 
 @pytest.mark.slow
-def test_copies_that_disturb_each_other_run_again_one_at_a_time(verify, tmp_path):
-    """The program keeps the first URL in a shared file, and loads nothing into any other cluster."""
-    program = f"""
-path, url = {str(tmp_path / "url")!r}, os.environ["CLICKHOUSE_URL"]
-if not os.path.exists(path): open(path, "w").write(url)
-if open(path).read() == url: retry(EVENTS)
-"""
+def test_copies_that_disturb_each_other_run_again_one_at_a_time(verify):
+    """The program loads nothing when it runs among jobs, whose processes are not this one."""
+    program = f"if os.getppid() == {os.getpid()}: retry(EVENTS)"
     result = verify(f"{FAULTS} --jobs 3", program)
     report = json.loads(result.stdout)
     assert (finding(result), len(report["runs"])) == (PASSED, 5)
@@ -153,7 +150,7 @@ def test_an_abandoned_verification_kills_the_programs_of_its_jobs(tmp_path):
     steps.close()
     children = psutil.Process().children(recursive=True)
     assert not [each for each in children if each.status() != "zombie" and str(tmp_path) in "".join(each.cmdline())]
-    assert not [each for each in threading.enumerate() if each.name.startswith("chsim job")]
+    assert not [thread for thread in threading.enumerate() if thread.name.startswith("chsim sharing")]
 
 
 @pytest.mark.slow
@@ -182,17 +179,3 @@ def test_only_a_sequential_program_skips_the_wait_for_a_flush(verify, monkeypatc
     )
     assert finding(verify("--faults lost-response --position 1", program)) == PASSED
     assert seen == timeouts
-
-
-@pytest.mark.parametrize(
-    ("options", "seconds", "cpu_seconds", "is_shown"),
-    [
-        ({}, 30, 5, True),
-        ({}, 5, 1, False),
-        ({}, 30, 25, False),
-        ({"jobs": 2}, 30, 5, False),
-        ({"port": 1}, 30, 5, False),
-    ],
-)
-def test_the_hint_appears_when_jobs_would_help(options, seconds, cpu_seconds, is_shown):
-    assert ("--jobs" in verification.jobs_hint(Options(("x",), **options), 40, seconds, cpu_seconds)) is is_shown

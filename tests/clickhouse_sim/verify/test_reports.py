@@ -145,7 +145,7 @@ def test_a_pass_names_refusals_assumptions_and_accepted_gaps():
         assumed=["failover routing", "one shard"],
         warnings=["Twice."],
     )
-    assert report_text(whole).splitlines()[2:] == [
+    assert report_text(whole, verbose=True).splitlines()[2:] == [
         "  no fault                      1 right",
         "  lost-request                  1 right",
         "  outage                        1 accepted (gave-up)",
@@ -167,6 +167,22 @@ def test_a_pass_names_refusals_assumptions_and_accepted_gaps():
     suite = ElementTree.fromstring(junit_xml(whole))[0]
     assert [suite.get(name) for name in ("tests", "errors", "skipped")] == ["4", "0", "2"]
     assert suite.find("testcase[skipped]").get("name") == "outage at statement 4"
+
+
+def test_a_pass_fits_in_ten_lines_and_keeps_its_warnings():
+    whole = report(assumed=["one shard", *"abcde"], notes=["First.", "Second.", "Third."], warnings=["Twice."])
+    assert report_text(whole).splitlines()[1:-1] == [
+        "Note: First.",
+        "Note: Second.",
+        "Assumed: one shard (--verbose has 1 more note and 2 more assumptions)",
+        "  - a",
+        "  - b",
+        "  - c",
+        "Warning: Twice.",
+    ]
+    for complete in (report_text(whole, verbose=True), html_page(whole), junit_xml(whole)):
+        assert "Third." in complete
+        assert "- e" in complete
 
 
 def test_a_cell_without_a_run_fails_every_report():

@@ -1,6 +1,7 @@
 """--budget, --fail-fast, the order of the runs and what is shown meanwhile."""
 
 import json
+from functools import partial
 from types import SimpleNamespace
 
 import click
@@ -9,9 +10,10 @@ import pytest
 from clickhouse_sim.cli.commands.options import Duration
 from clickhouse_sim.cli.commands.verify import verify as command
 from clickhouse_sim.cli.output.verify_progress import VerifyProgress
-from clickhouse_sim.faults.catalog import FAULTS
-from clickhouse_sim.verify.history.schedule import Injection
+from clickhouse_sim.verify import verification
+from clickhouse_sim.verify.reports.text_report import conclusion
 from clickhouse_sim.verify.run import time_limit
+from tests.clickhouse_sim.verify.constructed import verified
 from tests.clickhouse_sim.verify.programs import PIPELINE, STAGING, failures
 
 pytestmark = pytest.mark.usefixtures("no_clock_tick")
@@ -80,21 +82,46 @@ def test_a_lost_response_to_a_swap_is_the_first_run(verify):
     assert (runs, result.stderr) == ([("lost-response", 3, "lost")], "")
 
 
-def test_the_estimate_follows_the_cells_of_the_remaining_tasks():
-    cell, delay = Injection(FAULTS["outage"]), Injection(FAULTS["slow-request"])
-    estimate = time_limit.Estimate(clean_seconds=1, delay=5)
-    estimate.add((cell,), 3)
-    estimate.add((cell,) * 11, 7)
-    assert estimate.seconds([(cell,), (cell,) * 21, (delay,)]) == 2 + 12 + 7
+def test_the_estimate_follows_the_finished_tasks_and_how_many_ran_at_once(monkeypatch):
+    now = 0.0
+    monkeypatch.setattr(time_limit, "time", SimpleNamespace(monotonic=lambda: now))
+    estimate, now = time_limit.Estimate(), 25.0
+    estimate.add(expected=40, actual=100)  # twice as long with the prior, and four at once
+    assert estimate.seconds([], [10, 30]) == 20
+    assert estimate.seconds([(50, 0)], [10]) == 100
 
 
 def test_progress_without_a_terminal_is_a_line_each_minute(capsys):
     now = 0
     progress = VerifyProgress(lambda *_: None, shows_findings=True, clock=lambda: now)
-    progress.estimated(290)
+    progress.estimated(290, 290)
     for now in (30, 61, 90):
         progress.starting("lag", now, 100)
-    assert capsys.readouterr().err == "Progress: 61/100, about 5 min left: lag\n"
+    assert capsys.readouterr().err == "Progress: 61/100 cells, about 5 min left: lag\n"
+
+
+def test_with_a_budget_the_whole_plan_is_also_estimated(capsys):
+    now = 0
+    progress, now = VerifyProgress(lambda *_: None, shows_findings=True, budget=90, clock=lambda: now), 60
+    progress.forecast(540, 100, "Advice.")
+    progress.estimated(30, 540)
+    progress.starting("lag", 1, 100)
+    assert capsys.readouterr().err.splitlines() == [
+        "Expected: about 10 min for 100 cells, but --budget ends it after 90 s. Advice.",
+        "Progress: 1/100 cells, about 30 s left (the whole plan needs 9 min more): lag",
+    ]
+
+
+def test_progress_counts_the_cells_of_the_verdict(monkeypatch):
+    async def program(session):
+        await session.insert("events", [1])
+
+    counts = []
+    monkeypatch.setattr(verification, "verify", partial(verification.verify, progress=lambda _, *n: counts.append(n)))
+    report, _ = verified(monkeypatch, program, restart=True)
+    done, totals = zip(*counts[1:], strict=True)
+    assert (list(done), len(set(done)) > 3, len(set(totals))) == (sorted(done), True, 1)
+    assert f"in {totals[0]} cells" in conclusion(report)
 
 
 @pytest.mark.parametrize(("text", "seconds"), [("90", 90), (1.5, 1.5), ("90s", 90), ("5 min", 300), ("1h30m", 5400)])

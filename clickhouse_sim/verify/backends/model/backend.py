@@ -65,9 +65,8 @@ class ModelBackend:
         self._cluster.close()
 
     def version(self) -> str:
-        if self._options.clickhouse_version != CURRENT:
-            return self._options.clickhouse_version
-        return ".".join(self._cluster.sql("SELECT version()")[0][0].split(".")[:2])
+        current = ".".join(self._cluster.sql("SELECT version()")[0][0].split(".")[:2])
+        return current if self._options.clickhouse_version == CURRENT else self._options.clickhouse_version
 
     def environment(self) -> dict[str, str]:
         cluster = self._cluster

@@ -1,0 +1,56 @@
+"""Create the first process of a start: cold or warm, and watched for sharing or not."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import IO
+
+from clickhouse_sim.verify.backends.balancer import ports_in
+from clickhouse_sim.verify.run.sharing import SharingMonitor
+
+
+@dataclass(frozen=True, slots=True)
+class Launcher:
+    """The starts of a run take turns in getting one set of `variables`, with which `WarmStarts` reaches them.
+
+    `saved_seconds` is how much sooner such a start sends its first statement than a cold one.
+    """
+
+    monitor: SharingMonitor | None = None
+    variables: Sequence[Mapping[str, str]] = ({},)
+    saved_seconds: float = 0.0
+
+    def cold(self) -> Launcher:
+        return Launcher(self.monitor)
+
+    def start(
+        self,
+        command: Sequence[str],
+        number: int,
+        environment: Mapping[str, str],
+        folder: Path | None,
+        output: IO[bytes],
+    ) -> subprocess.Popen[bytes]:
+        """`number` counts the starts of the run. Raises OSError."""
+        variables = {**os.environ, **environment, **self.variables[number % len(self.variables)]}
+
+        def spawn() -> subprocess.Popen[bytes]:
+            return subprocess.Popen(
+                command,
+                stdin=nothing,
+                stdout=output,
+                stderr=output,
+                cwd=folder,
+                env=variables,
+                start_new_session=True,
+            )
+
+        with open(os.devnull, "r+b") as nothing:  # a watched thread could not open it if the monitor had ended
+            return self.monitor.start(spawn, ports_in(environment)) if self.monitor else spawn()
+
+
+PLAIN = Launcher()

@@ -1,0 +1,88 @@
+"""How many runs start, for the cores and memory of a machine, and how a stage is divided among them."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from clickhouse_sim.faults.catalog import FAULTS
+from clickhouse_sim.verify.history.schedule import Injection
+from clickhouse_sim.verify.options import Options
+from clickhouse_sim.verify.plan.duration import Durations, Timing
+from clickhouse_sim.verify.plan.stages import Group, Purpose
+from clickhouse_sim.verify.run import machine
+from clickhouse_sim.verify.run.machine import Load, Machine
+
+MB, GB = 2**20, 2**30
+
+
+@pytest.mark.parametrize(
+    ("groups", "files", "expected"),
+    [
+        ("0::/a/b", {"a/cpu.max": "150000 100000", "a/b/cpu.max": "max 100000", "a/b/memory.max": GB}, (1.5, GB)),
+        ("0::/", {"cpu.max": "max 100000", "memory.max": "max"}, (8, 32 * GB)),
+        (
+            "2:cpu,cpuacct:/docker/1\n1:memory:/docker/1",
+            {
+                "cpu,cpuacct/cpu.cfs_quota_us": 200_000,
+                "cpu,cpuacct/cpu.cfs_period_us": 100_000,
+                "memory/memory.limit_in_bytes": 2 * GB,
+            },
+            (2, 2 * GB),
+        ),
+        ("1:cpu:/", {"cpu/cpu.cfs_quota_us": -1, "cpu/cpu.cfs_period_us": 100_000}, (8, 32 * GB)),
+    ],
+)
+def test_a_container_limits_the_machine(tmp_path, monkeypatch, groups, files, expected):
+    monkeypatch.setattr(machine, "_usable_cpus", lambda: set(range(8)))
+    monkeypatch.setattr(machine.psutil, "virtual_memory", lambda: SimpleNamespace(available=32 * GB))
+    for name, text in {"proc/self/cgroup": groups, **{f"sys/fs/cgroup/{k}": v for k, v in files.items()}}.items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text(f"{text}\n")
+    assert Machine.detect(tmp_path) == expected
+
+
+@pytest.mark.parametrize(
+    ("cores", "memory", "job_bytes", "capacity"),
+    [
+        (2, 24 * GB, 50 * MB, (16, 2)),
+        (2, 24 * GB, 500 * MB, (4, 1)),
+        (8, 24 * GB, 50 * MB, (64, 8)),
+        (8, 2 * GB, 100 * MB, (4, 2)),
+        (0.5, 24 * GB, 50 * MB, (8, 1)),
+        (2, GB // 2, 50 * MB, (1, 1)),
+    ],
+)
+def test_capacity(cores, memory, job_bytes, capacity):
+    assert Machine(cores, memory).capacity(job_bytes) == capacity
+
+
+@pytest.mark.parametrize(("running", "busy_cores", "admits"), [(3, 2, True), (4, 2, False), (12, 1, True)])
+def test_further_runs_start_only_on_idle_cores(monkeypatch, running, busy_cores, admits):
+    now = 0.0
+    monkeypatch.setattr(machine, "time", SimpleNamespace(monotonic=lambda: now))
+    monkeypatch.setattr(machine, "_busy_seconds", lambda: now * busy_cores)
+    load, now = Load(2), 1.0
+    assert load.admits(running) is admits
+
+
+def sweep(fault, purpose=Purpose.CELLS, places=(1, 2, 3)):
+    return Group(tuple(Injection(FAULTS[fault], place, place) for place in places), purpose)
+
+
+@pytest.mark.parametrize(
+    ("group", "backoff", "sizes"),
+    [
+        (sweep("lost-response"), 0.5, [3]),
+        (sweep("slow-request"), 0.0, [1, 1, 1]),
+        (sweep("outage"), 0.0, [3]),
+        (sweep("outage"), 0.5, [1, 1, 1]),
+        (sweep("outage", Purpose.PROBES, (1, 1, 2)), 0.5, [2, 1]),
+        (sweep("outage", Purpose.COMBINATION), 0.5, [3]),
+    ],
+)
+def test_only_long_sweeps_are_divided(group, backoff, sizes):
+    durations = Durations(Options(()), run_seconds=0.5)
+    durations.add([Timing(0.5 + 3 * backoff, 3, (backoff,) * 3)])
+    parts = durations.divided([group], jobs=8)
+    assert [len(part.cells) for part in parts] == sizes
+    assert sum((part.cells for part in parts), ()) == group.cells

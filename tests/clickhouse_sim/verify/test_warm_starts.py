@@ -1,0 +1,180 @@
+"""A warm start must be like a cold one in everything but its time."""
+
+import json
+import os
+import shlex
+import signal
+import sys
+from contextlib import ExitStack, closing
+
+import psutil
+import pytest
+
+from clickhouse_sim.verify.run.launcher import Launcher
+from clickhouse_sim.verify.run.program import Program
+from clickhouse_sim.verify.run.warm import starts
+from tests.clickhouse_sim.verify.test_orphans import is_running, wait_until
+
+LIBRARY = "import os, uuid; PID = os.getpid(); ID = uuid.uuid4().hex"
+PRELUDE = "import json, os, signal, subprocess, sys, time, library\nis_warm = library.PID != os.getpid()\n"
+PYTHON = shlex.quote(sys.executable)
+
+
+class Warm:
+    """Records a command that exits at once if RECORDS is set, and then runs it warm."""
+
+    def __init__(self, folder, stack):
+        self.folder, self._stack = folder, stack
+
+    def prepare(self, script, command=f"exec {PYTHON} load.py", imports="", **modules):
+        for name, code in {"library": LIBRARY, **modules}.items():
+            (self.folder / "site-packages" / f"{name}.py").write_text(code)
+        (self.folder / "load.py").write_text(f"{PRELUDE}{imports}\nif os.getenv('RECORDS'): sys.exit()\n{script}")
+        self._command = ["sh", "-c", command]
+        warm = self._stack.enter_context(closing(starts.WarmStarts()))
+        recorded = {"RECORDS": "1", "CLICKHOUSE_URL": "http://127.0.0.1:50001"}
+        Program(self._command, recorded, 60, folder=self.folder, launcher=Launcher(None, [warm.recording()])).run()
+        assert warm.prepare(recorded)
+        self._launcher = Launcher(None, warm.variables(60))
+        return self
+
+    def program(self, **options):
+        environment = {"CLICKHOUSE_URL": "http://127.0.0.1:50002"}
+        return Program(self._command, environment, 60, folder=self.folder, launcher=self._launcher, **options)
+
+    def output(self):
+        return self.program().run().output
+
+    def when_ready(self, action, **options):
+        """Call `action` with the program once it has created the file `ready`."""
+
+        def check():
+            if (ready := self.folder / "ready").exists():
+                ready.rename(self.folder / "was-ready")
+                action(program)
+
+        program = self.program(check=check, **options)
+        return program.run()
+
+
+@pytest.fixture
+def warm(tmp_path, monkeypatch):
+    (tmp_path / "site-packages").mkdir()
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path / "site-packages"))
+    monkeypatch.setattr(starts, "_FEWEST_MODULES", 1)
+    with ExitStack() as stack:
+        yield Warm(tmp_path, stack)
+
+
+@pytest.mark.parametrize(
+    "start", [f"env A=1 {PYTHON} load.py", f"cd . && {PYTHON} -u -m load", f"{PYTHON} -c 'import load'", "./script"]
+)
+def test_wrappers_arguments_and_streams(warm, start):
+    (warm.folder / "script").write_text(f"#!{sys.executable}\nimport load")
+    (warm.folder / "script").chmod(0o700)
+    script = "print(json.dumps([is_warm, sys.argv[1:], input(), os.environ['PYTHONPATH']])); sys.exit(7)"
+    exit = warm.prepare(script, f'echo given | ({start} "$CLICKHOUSE_URL") | cat; exit 5').program().run()
+    assert json.loads(exit.output) == [True, ["http://127.0.0.1:50002"], "given", str(warm.folder / "site-packages")]
+    assert exit.status == 5
+
+
+@pytest.mark.parametrize(
+    ("script", "status", "output"),
+    [
+        ("import atexit; atexit.register(print, is_warm); sys.exit(7)", 7, "True"),
+        ("raise ValueError(is_warm)", 1, "ValueError: True"),
+        ("print(is_warm, flush=True); os.kill(os.getpid(), signal.SIGUSR1)", -signal.SIGUSR1, "True"),
+    ],
+)
+def test_exits(warm, script, status, output):
+    exit = warm.prepare(script).program().run()
+    assert (exit.status, exit.output.splitlines()[-1], "sitecustomize" in exit.output) == (status, output, False)
+
+
+def test_a_restart_has_another_hash_seed_and_other_ids(warm):
+    script = "print(is_warm, hash('a'), library.ID, numpy.random.random()); sys.exit(1)"
+    restarts = iter([True, True, False])
+    exit = warm.prepare(script, imports="import numpy.random").program(should_restart=lambda: next(restarts)).run()
+    are_warm, seeds, ids, numbers = zip(*map(str.split, exit.output.splitlines()), strict=True)
+    assert (set(are_warm), seeds[0] != seeds[1] != seeds[2], ids[0] != ids[1] != ids[2]) == ({"True"}, True, True)
+    assert len(set(numbers)) == 3
+
+
+@pytest.mark.parametrize(
+    ("before", "code"),
+    [
+        ("", "URL = os.environ['CLICKHOUSE_URL']"),
+        ("", "FOLDER = os.getenv('CHSIM_STATE_DIR')"),
+        ("os.environ['RETRIES'] = '3'", "RETRIES = os.getenv('RETRIES')"),
+        ("", "open('started', 'w').close()"),
+        ("", "SOURCE = open(__file__)"),
+        ("", "import threading; threading.Thread(target=threading.Event().wait, daemon=True).start()"),
+    ],
+)
+def test_an_import_that_depends_on_the_start_is_left_to_it(warm, before, code):
+    script = "print(is_warm, settings.PID == os.getpid())"
+    warm.prepare(script, imports=f"{before}\nimport settings", settings=f"{LIBRARY}\n{code}")
+    assert warm.output() == "True True"
+
+
+def test_a_copy_of_the_environment_never_has_the_address_of_another_run(warm):
+    script = "print(settings.PID != os.getpid(), settings.COPY['CLICKHOUSE_URL'], settings.COPY['PATH'])"
+    warm.prepare(script, imports="import settings", settings=f"{LIBRARY}; COPY = dict(os.environ)")
+    assert warm.output() == f"True /dev/null/unavailable {os.environ['PATH']}"
+
+
+def test_the_programs_own_module_is_not_replaced_by_an_installed_one(warm):
+    (warm.folder / "settings.py").write_text(f"{LIBRARY}; NAME = 'own'")
+    script = "print(is_warm, settings.NAME, settings.PID == os.getpid())"
+    assert warm.prepare(script, imports="import settings", settings="NAME = 'other'").output() == "True own True"
+
+
+def test_a_hidden_sitecustomize_still_runs(warm):
+    warm.prepare("print(is_warm, sys.is_customized)", sitecustomize="import sys; sys.is_customized = True")
+    assert warm.output() == "True True"
+
+
+def test_another_script_or_a_further_descriptor_gets_a_cold_start(warm):
+    other = f"{PYTHON} -c 'import os, library; print(library.PID != os.getpid())'"
+    command = f"{PYTHON} load.py; {other}; {PYTHON} load.py 7< load.py"
+    assert warm.prepare("print(is_warm)", command, "import decimal").output().split() == ["True", "False", "False"]
+
+
+HANDLES_SIGTERM = """
+if os.path.exists('was-ready'): sys.exit()
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
+open('ready', 'w').close()
+print(is_warm, signal.sigwaitinfo([signal.SIGTERM]).si_pid, flush=True)
+"""
+
+
+def test_sigterm_from_verify_is_not_passed_on_a_second_time(warm):
+    second = "print(signal.sigtimedwait([signal.SIGTERM], 0.1))"
+    exit = warm.prepare(HANDLES_SIGTERM + second).when_ready(Program.stop_and_restart)
+    assert (exit.output.split(), exit.restarts) == (["True", str(psutil.Process().pid), "None"], 1)
+
+
+def test_a_wrappers_signal_reaches_the_fork(warm):
+    wait = 'until [ -e ready ] || [ "$RECORDS" ]; do sleep 0.01; done'
+    command = f'{PYTHON} load.py & {wait}; [ "$RECORDS" ] || kill $!; wait $!'
+    exit = warm.prepare(HANDLES_SIGTERM + "sys.exit(3)", command).program().run()
+    assert (exit.status, exit.output.split()[0]) == (3, "True")
+
+
+def test_a_kill_leaves_no_process_even_without_the_runs_output(warm):
+    script = """
+if os.path.exists('was-ready'): sys.exit()
+if (child := os.fork()) == 0: os.setsid(); time.sleep(600)
+open('pids', 'w').write(f'{os.getpid()} {child}' if is_warm else '')
+open('ready', 'w').close()
+time.sleep(600)
+"""
+    processes = []
+
+    def kill(program):
+        processes.extend(psutil.Process(int(pid)) for pid in (warm.folder / "pids").read_text().split())
+        program.kill_and_restart()
+
+    exit = warm.prepare(script, f"{PYTHON} load.py > /dev/null 2>&1").when_ready(kill)
+    assert (exit.status, exit.restarts, len(processes)) == (0, 1, 2)
+    wait_until(lambda: not any(map(is_running, processes)))
