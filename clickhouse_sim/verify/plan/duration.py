@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterable, Sequence
 from itertools import groupby
-from statistics import median
+from statistics import fmean
 from typing import NamedTuple
 
 from clickhouse_sim.faults.catalog import Effect
@@ -17,45 +17,47 @@ from clickhouse_sim.verify.plan.stages import Group, Purpose
 _RESET_SECONDS = 0.15
 _SHORTEST_RECOVERY_SECONDS = 0.25  # a client that retries the first faults may exit at the later ones
 _BACKOFFS_IN_OUTAGE = 15  # four retries, each after twice the time
-_SHORTEST_PART_SECONDS = 4.0
+_HALF_A_SECOND = 0.5
+_SHORTEST_PART_SECONDS = 5.0
 _RUNS_IN_PART = 4  # each part costs a run of its own, which should be a small share of it
 
 
 class Timing(NamedTuple):
-    """Of a run with brief faults: its time, their number, and the program's pause after each error."""
+    """How the program has recovered from brief faults. Other jobs affect neither figure much."""
 
-    seconds: float
-    faults: int
-    backoffs: tuple[float, ...]
+    restarts: float  # for each fault
+    backoff: float  # its shortest pause after an error
 
     @classmethod
     def of(cls, seen: Observation) -> Timing | None:
         faults, statements = [hit.injection.fault for hit in seen.hits], seen.history.statements
-        if not faults or any(fault.lasts or fault.outlasts_client for fault in faults):
+        if not faults or any(fault.lasts or fault.outlasts_client or fault.ends_program for fault in faults):
             return None
-        failures = (hit.statement for hit in seen.hits if hit.statement.error)
-        pairs = [(failed, statements[failed.number]) for failed in failures if failed.number < len(statements)]
-        backoffs = (
-            retry.started - failed.ended for failed, retry in pairs if failed.ended and failed.start == retry.start
-        )
-        return cls(seen.exit.seconds, len(faults), tuple(backoffs))
+        backoffs = []
+        for failed in (hit.statement for hit in seen.hits if hit.statement.number < len(statements)):
+            retry = statements[failed.number]
+            if failed.error and failed.ended and failed.start == retry.start:
+                backoffs.append(max(0.0, retry.started - failed.ended))
+        return cls(seen.exit.restarts / len(faults), min(backoffs, default=0.0))
 
 
 class Durations:
-    """`run_seconds` is the time of a run without faults. The runs with faults show the rest."""
+    """`run_seconds` is the time of a run without faults. With `waits_for_clock`, a fault awaits the next second."""
 
-    def __init__(self, options: Options, run_seconds: float) -> None:
+    def __init__(self, options: Options, run_seconds: float, waits_for_clock: bool = False) -> None:
         self._options = options
         self._run_seconds = run_seconds
-        self._recoveries: list[float] = []
+        self._busy_seconds = max(0.0, run_seconds - (options.until_idle or 0.0) - options.linger)
+        self._clock_seconds = _HALF_A_SECOND if waits_for_clock else 0.0
+        self._timings: list[Timing] = []
         self._recovery, self.backoff = _SHORTEST_RECOVERY_SECONDS, 0.0
 
     def add(self, timings: Iterable[Timing]) -> None:
-        for timing in timings:
-            self._recoveries.append(max(0.0, timing.seconds - self._run_seconds) / timing.faults)
-            self._recovery = max(_SHORTEST_RECOVERY_SECONDS, median(self._recoveries))
-            if timing.backoffs:
-                self.backoff = max(self.backoff, median(timing.backoffs))
+        self._timings += timings
+        if self._timings:
+            self.backoff = max(timing.backoff for timing in self._timings)  # a client may retry some errors at once
+            restart = fmean(timing.restarts for timing in self._timings) * self._busy_seconds
+            self._recovery = max(_SHORTEST_RECOVERY_SECONDS, self.backoff + self._clock_seconds + restart)
 
     def seconds(self, cells: Schedule) -> float:
         """Return the time of one run with these faults."""
@@ -65,18 +67,19 @@ class Durations:
         """Return the time for which the program only waits."""
         if cell.fault.effect is Effect.DELAY:
             return self._options.delay
-        if cell.fault.lasts or cell.fault.is_late:  # a late request can hold the session of its retries
-            return min(self._options.outage_seconds, _BACKOFFS_IN_OUTAGE * self.backoff)
-        return 0.0
+        if cell.fault.is_late and self.backoff:  # it can hold the session of the retries, which then fail
+            return self._options.outage_seconds / 2
+        return min(self._options.outage_seconds, _BACKOFFS_IN_OUTAGE * self.backoff) if cell.fault.lasts else 0.0
 
     def divided(self, groups: Sequence[Group], jobs: int) -> list[Group]:
         """Divide the long sweeps and probes of a stage. The cells of one place stay together."""
         share = sum(self.seconds(group.cells) for group in groups) / jobs
-        longest = max(_SHORTEST_PART_SECONDS, _RUNS_IN_PART * self._run_seconds, share / 2)
+        longest = max(_SHORTEST_PART_SECONDS, _RUNS_IN_PART * self._busy_seconds, share / 2)
         parts = []
         for group in groups:
             places = [tuple(cells) for _, cells in groupby(group.cells, lambda cell: cell.place)]
-            count = min(jobs, len(places), math.ceil(self.seconds(group.cells) / longest))
+            seconds = self.seconds(group.cells) - self.seconds(())
+            count = min(jobs, len(places), math.ceil(seconds / longest))
             if group.purpose not in (Purpose.PROBES, Purpose.CELLS):
                 count = 1
             for part in range(count):

@@ -39,10 +39,14 @@ class Group(NamedTuple):
 
 
 class Stage(NamedTuple):
-    """The next stage is planned once no group is left, of this or an earlier one, that this one `awaits`."""
+    """The next stage is planned once the groups that this one `awaits` have shown their reactions.
+
+    Those may also be of an earlier stage. With `awaits_all`, every group must be decided first.
+    """
 
     groups: list[Group]
     awaits: Callable[[Group], bool] = lambda group: False
+    awaits_all: bool = False
 
 
 class Stages:
@@ -84,7 +88,7 @@ class Stages:
         yield Stage(others)
         yield Stage(self._cells(lambda cell: cell.fault.name == _LATER_DELAYS[0]))
         self.expected = []
-        yield Stage([*self._cells(lambda cell: True), *self.combinations], lambda group: True)
+        yield Stage([*self._cells(lambda cell: True), *self.combinations], awaits_all=True)
         yield Stage(self._cells(lambda cell: True))  # the single runs that the last sweeps have called for
 
     def _is_first(self, cell: Injection) -> bool:

@@ -59,9 +59,10 @@ class Baseline:
         described = (*first.history.definitions, *(statement.facts for statement in first.history.statements))
         has_clock = any(CURRENT_TIME.fullmatch(function) for facts in described for function in facts.functions)
         may_hide_time = has_clock and not traits.only_appends
+        self.waits_for_clock = may_hide_time or traits.sends_vary or any(differences(*tables, {}))
         self._conditions = Conditions(
             routing=options.routing,
-            next_second=may_hide_time or traits.sends_vary or any(differences(*tables, {})),
+            next_second=self.waits_for_clock,
             fixed_tokens=traits.fixed_tokens,
             flushes_at_once=not (options.until or options.until_idle) and all(map(is_sequential, (first, second))),
             is_concurrent=traits.is_concurrent,

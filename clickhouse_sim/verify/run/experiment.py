@@ -22,6 +22,7 @@ class Experiment:
     """`given` are the keys of `--key`, and `keys` all columns to compare. `outcome` updates the last fields.
 
     It raises OutOfTime at the `limit`, but not while wrong rows are `under_examination`: they must be reported.
+    `on_recheck` takes a right run before a variant that takes long and rarely changes its reactions.
     """
 
     observe: Callable[[Conditions, TimeLimit | None], Observation]
@@ -30,6 +31,7 @@ class Experiment:
     given: Keys
     keys: Keys
     limit: TimeLimit | None = None
+    on_recheck: Callable[[Observation], None] = lambda seen: None
     under_examination: bool = False
     no_failover: str = ""
     ended_lag: Cause | None = None
@@ -55,6 +57,8 @@ class Experiment:
         search = Search(self.known, conditions, seen, judgement, [seen])
         for variant in variants:
             for varied in variant.runs(search) if variant.explains or not search.judgement.is_wrong else ():
+                if variant.is_recheck and search.passed and not conditions.variant:
+                    self.on_recheck(search.seen)
                 other = self._search(replace(varied, variant=variant.name), up_to(variant.within))
                 search.runs.append(other[0])
                 search.seen, search.judgement = variant.decides(search, other)

@@ -10,23 +10,33 @@ import warnings
 from collections.abc import Callable, Iterator
 from concurrent.futures import CancelledError, ThreadPoolExecutor
 from contextlib import closing, contextmanager, suppress
+from functools import partial
 from multiprocessing.connection import Connection, Pipe, wait
 from multiprocessing.reduction import ForkingPickler
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from clickhouse_sim.faults.catalog import Fault, fault_named
 from clickhouse_sim.verify.backends import Backend
 from clickhouse_sim.verify.options import BadOptions
 from clickhouse_sim.verify.run.machine import Capacity
 from clickhouse_sim.verify.run.tasks import Result, Task
-
-RunTask = Callable[[Backend, threading.Event, Task], Result]
-"""Must raise CancelledError soon after the event is set."""
+from clickhouse_sim.verify.run.variants import Patience
 
 _POLL_SECONDS = 0.02
 _CANCEL = "cancel"
 
 ForkingPickler.register(Fault, lambda fault: (fault_named, (fault.name,)))  # some of their errors cannot be pickled
+
+
+class Link(NamedTuple):
+    """Connects a running task to the scheduler. The task must raise CancelledError soon after `cancelled` is set."""
+
+    cancelled: threading.Event
+    patience: Callable[[], Patience] = Patience  # as of the last `inform`
+    send_interim: Callable[[Result], None] = lambda result: None
+
+
+RunTask = Callable[[Backend, Link, Task], Result]
 
 
 class Disturbed(Exception):
@@ -57,9 +67,12 @@ class Backends:
 
 
 class Jobs(Protocol):
-    """A submitted task is returned once, by `finished` or by `cancel`."""
+    """A submitted task is returned once, by `finished` or by `cancel`, apart from its interim results."""
 
     def submit(self, task: Task) -> None: ...
+
+    def inform(self, patience: Patience) -> None:
+        """Pass it on to the running tasks."""
 
     def finished(self) -> list[tuple[Task, Result]]:
         """May wait briefly and return nothing. Raises Disturbed."""
@@ -79,12 +92,15 @@ class OneJob:
     def submit(self, task: Task) -> None:
         self._submitted.append(task)
 
+    def inform(self, patience: Patience) -> None:
+        pass
+
     def finished(self) -> list[tuple[Task, Result]]:
         return [(task, self.run(task)) for task in self.cancel()]
 
     def run(self, task: Task) -> Result:
         with self._backends.borrowed() as backend:
-            return self._run_task(backend, threading.Event(), task)
+            return self._run_task(backend, Link(threading.Event()), task)
 
     def cancel(self) -> list[Task]:
         tasks, self._submitted = self._submitted, []
@@ -119,6 +135,9 @@ class ForkedJobs:
         with suppress(OSError):  # `finished` reports it
             connection.send(task)
 
+    def inform(self, patience: Patience) -> None:
+        self._send_to_all(patience)
+
     def finished(self) -> list[tuple[Task, Result]]:
         found = []
         for task, outcome in self._outcomes():
@@ -131,9 +150,7 @@ class ForkedJobs:
 
     def cancel(self) -> list[Task]:
         cancelled = [task for tasks in self._tasks.values() for task in tasks.values()]
-        for connection in self._tasks:
-            with suppress(OSError):
-                connection.send(_CANCEL)
+        self._send_to_all(_CANCEL)
         while any(self._tasks.values()):
             list(self._outcomes())
         return cancelled
@@ -144,6 +161,11 @@ class ForkedJobs:
         for pid in self._pids:
             os.waitpid(pid, 0)
 
+    def _send_to_all(self, message: object) -> None:
+        for connection in self._tasks:
+            with suppress(OSError):
+                connection.send(message)
+
     def _outcomes(self) -> Iterator[tuple[Task, object]]:
         ready = wait(list(self._tasks), _POLL_SECONDS)
         for connection in filter(ready.__contains__, self._tasks):
@@ -151,7 +173,8 @@ class ForkedJobs:
                 number, outcome = connection.recv()
             except (EOFError, OSError):
                 raise Disturbed("a process with clusters was killed, perhaps for lack of memory") from None
-            yield self._tasks[connection].pop(number), outcome
+            tasks = self._tasks[connection]
+            yield tasks[number] if isinstance(outcome, Result) and outcome.is_interim else tasks.pop(number), outcome
 
 
 class _Fork:
@@ -160,6 +183,7 @@ class _Fork:
         self._backends = backends
         self._run_task = run_task
         self._sending = threading.Lock()
+        self._patience = Patience()
 
     def main(self, inherited: list[Connection], threads: int) -> None:
         """Never returns, so that nothing of the parent's stack or exit handlers runs twice."""
@@ -183,6 +207,8 @@ class _Fork:
                 if (message := self._connection.recv()) == _CANCEL:
                     cancelled.set()
                     cancelled = threading.Event()
+                elif isinstance(message, Patience):
+                    self._patience = message
                 else:
                     pool.submit(self._run, message, cancelled)
         finally:
@@ -190,12 +216,16 @@ class _Fork:
 
     def _run(self, task: Task, cancelled: threading.Event) -> None:
         outcome: object
+        link = Link(cancelled, lambda: self._patience, partial(self._send, task))
         try:
             with self._backends.borrowed() as backend:
-                outcome = self._run_task(backend, cancelled, task)
+                outcome = self._run_task(backend, link, task)
         except (BadOptions, CancelledError) as problem:
             outcome = problem
         except Exception:
             outcome = traceback.format_exc()
+        self._send(task, outcome)
+
+    def _send(self, task: Task, outcome: object) -> None:
         with self._sending:
             self._connection.send((task.number, outcome))

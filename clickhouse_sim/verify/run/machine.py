@@ -15,7 +15,7 @@ import psutil
 _MB = 2**20
 _BYTES_PER_CORE = 1400 * _MB
 _PROCESS_BYTES = 350 * _MB  # an interpreter with our modules, and its SQL engine
-_JOBS_PER_CORE = 8  # most of a run is waiting
+_JOBS_PER_CORE = 16  # most of a run is waiting
 _MOST_JOBS = 64
 _SAMPLE_SECONDS = 0.06
 _IDLE_CORES = 0.35
@@ -60,12 +60,12 @@ class Load:
         self._sample = time.monotonic(), _busy_seconds()
 
     def admits(self, running: float) -> bool:
-        """Two runs for each core always start, so that a machine that is busy with other work makes progress."""
+        """One run more than there are cores always starts, so that there is progress beside other work."""
         (since, before), now = self._sample, time.monotonic()
-        if running >= 2 * self._cores and now - since < _SAMPLE_SECONDS:
+        if running > self._cores and now - since < _SAMPLE_SECONDS:
             return False
         self._sample = now, _busy_seconds()
-        return running < 2 * self._cores or (self._sample[1] - before) / (now - since) < self._cores - _IDLE_CORES
+        return running <= self._cores or (self._sample[1] - before) / (now - since) < self._cores - _IDLE_CORES
 
 
 def _usable_cpus() -> set[int]:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import threading
 import time
 from collections.abc import Callable, Generator, Iterator
 from contextlib import closing
@@ -20,7 +19,7 @@ from clickhouse_sim.verify.plan.stages import Purpose, Stage, Stages
 from clickhouse_sim.verify.plan.sweeps import Decision
 from clickhouse_sim.verify.report import Run
 from clickhouse_sim.verify.run.baseline import Baseline
-from clickhouse_sim.verify.run.jobs import Backends, Disturbed, ForkedJobs, Jobs, OneJob
+from clickhouse_sim.verify.run.jobs import Backends, Disturbed, ForkedJobs, Jobs, Link, OneJob
 from clickhouse_sim.verify.run.machine import Load
 from clickhouse_sim.verify.run.observe import Work
 from clickhouse_sim.verify.run.shared_files import SharedFiles
@@ -67,7 +66,7 @@ class Scheduler:
         # A reaction shows whether a retry takes a new timestamp only if the fault has waited.
         records_clock = traits.sends_vary and not self.options.runs_every_cell
         self._patience = Patience(always_waits=records_clock or not traits.only_appends)
-        self.durations = Durations(self.options, self.mode.run_seconds)
+        self.durations = Durations(self.options, self.mode.run_seconds, self.baseline.waits_for_clock)
         self._estimate = Estimate()
         self._has_shortcuts = self.mode.is_concurrent or self.mode.is_warm
         self._files = SharedFiles(self.options.workdir) if self.mode.is_concurrent and self.options.jobs else None
@@ -75,6 +74,7 @@ class Scheduler:
         self._waiting: list[Task] = []
         self._running: dict[Task, float] = {}  # with the time.monotonic() of each start
         self._unconfirmed: list[tuple[Task, Result]] = []
+        self._reported: set[int] = set()  # the numbers of the tasks that have sent their reactions ahead
         self._confirmed: set[str] = set()
         self._known: frozenset[str] = frozenset()
         self._announced: set[str] = set()
@@ -92,7 +92,7 @@ class Scheduler:
         with closing(self._jobs):
             for stage in self.stages:
                 self._waiting += self._tasks(stage)
-                while self._waiting or any(stage.awaits(task.group) for task in self._unfinished()):
+                while self._waiting or any(self._is_awaited(task, stage) for task in self._unfinished()):
                     yield from self._step()
                 if self._is_over():
                     break
@@ -124,6 +124,9 @@ class Scheduler:
     def _unfinished(self) -> list[Task]:
         return [*self._running, *(task for task, _ in self._unconfirmed)]
 
+    def _is_awaited(self, task: Task, stage: Stage) -> bool:
+        return stage.awaits_all or (stage.awaits(task.group) and task.number not in self._reported)
+
     def _is_over(self) -> bool:
         """After the budget, the plan continues, so that each remaining cell gets that gap."""
         return not (self.limit.seconds_left() or self.limit.is_budget)
@@ -147,16 +150,22 @@ class Scheduler:
             self.on_start(self._name(task))
             self._jobs.submit(task)
         else:
-            finished = self._jobs.finished()
-            for task, result in finished:
-                self._check_sharing()
-                self.baseline.work.add(result.work)
-                self._estimate.add(self.durations.seconds(task.cells), time.monotonic() - self._running.pop(task))
-                self.durations.add(result.timings)
-                if self._needs_confirmation(result):
-                    self._unconfirmed.append((task, result))
-                else:
-                    yield self._accepted(task, result)
+            for task, result in self._jobs.finished():
+                yield from self._received(task, result)
+
+    def _received(self, task: Task, result: Result) -> Iterator[tuple[Task, Result]]:
+        self._check_sharing()
+        self.durations.add(result.timings)
+        if result.is_interim:
+            self.stages.add(task.purpose, [], result.reactions, set())
+            self._reported.add(task.number)
+            return
+        self.baseline.work.add(result.work)
+        self._estimate.add(self.durations.seconds(task.cells), time.monotonic() - self._running.pop(task))
+        if self._needs_confirmation(result):
+            self._unconfirmed.append((task, result))
+        else:
+            yield self._accepted(task, result)
 
     def _has_room(self) -> bool:
         busy = sum(_SHARE_OF_WAITING if self._mostly_waits(task) else 1 for task in self._running)
@@ -181,13 +190,17 @@ class Scheduler:
             return Result([replace(hung, cells=task.cells, run=None)])
         return None
 
-    def _run_task(self, backend: Backend, cancelled: threading.Event, task: Task) -> Result:
+    def _run_task(self, backend: Backend, link: Link, task: Task) -> Result:
         """With several jobs, this runs in a fork."""
         self.limit.has_finding |= task.has_finding
         trusts = not self.options.runs_every_cell and task.purpose in (Purpose.PROBES, Purpose.CELLS)
         launcher, work = self.mode.launcher.cold() if task.is_confirmation else self.mode.launcher, Work()
-        experiment = self.baseline.experiment(backend, launcher, cancelled, work, task.patience, trusts_record=trusts)
+        experiment = self.baseline.experiment(
+            backend, launcher, link.cancelled, work, task.patience, trusts_record=trusts
+        )
         experiment.limit = self.limit if task.is_limited else None
+        experiment.known.of_others = link.patience
+        experiment.on_recheck = lambda seen: link.send_interim(Result.interim(seen))
         return replace(Worker(self.options, experiment, task).run(self._decided), work=work)
 
     def _decided(self, decision: Decision) -> None:
@@ -205,6 +218,7 @@ class Scheduler:
 
     def _accepted(self, task: Task, result: Result) -> tuple[Task, Result]:
         self._patience = self._patience.updated(task.patience, result.patience)
+        self._jobs.inform(self._patience)
         self.stages.add(task.purpose, result.decisions, result.reactions, result.entangled)
         for decision in result.decisions:
             self._announce(decision)

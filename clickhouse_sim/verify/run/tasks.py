@@ -59,7 +59,8 @@ class Result:
     """`scratch` are tables that a run left behind. See `Experiment` for `no_failover`, `ended_lag` and `patience`.
 
     With `may_share_state`, the program was restarted and kept any checkpoint outside its own folder. With
-    `is_cut`, the time limit left cells undecided. `reactions` and `entangled` are for `Stages`.
+    `is_cut`, the time limit left cells undecided. `reactions` and `entangled` are for `Stages`. One that
+    `is_interim` has no decisions, and its task is still running.
     """
 
     decisions: list[Decision] = field(default_factory=list)
@@ -68,6 +69,7 @@ class Result:
     may_share_state: bool = False
     has_outwaited: bool = False
     is_cut: bool = False
+    is_interim: bool = False
     reactions: dict[Injection, Reaction] = field(default_factory=dict)
     entangled: set[Injection] = field(default_factory=set)
     no_failover: str = ""
@@ -75,6 +77,10 @@ class Result:
     patience: Patience = field(default_factory=Patience)
     timings: list[Timing] = field(default_factory=list)
     work: Work = field(default_factory=Work)
+
+    @classmethod
+    def interim(cls, seen: Observation) -> Result:
+        return cls(reactions=reactions(seen), timings=[*filter(None, [Timing.of(seen)])], is_interim=True)
 
     @property
     def is_wrong(self) -> bool:

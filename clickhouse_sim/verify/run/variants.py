@@ -66,13 +66,17 @@ class Patience:
 
 @dataclass(slots=True)
 class Knowledge:
-    """What is known of the program. Variants update `patience` and `notes`."""
+    """What is known of the program. Variants update `patience` and `notes`.
+
+    `of_others` returns the patience of all tasks that have ended, also since this one began.
+    """
 
     clean: Observation
     traits: Traits
     longest_backoff: float
     patience: Patience
     notes: list[str] = field(default_factory=list)
+    of_others: Callable[[], Patience] = Patience
 
 
 @dataclass(slots=True)
@@ -122,7 +126,7 @@ class Variant:
     """`runs` yields the conditions that a search calls for, and sees the outcome of each before it yields the next.
 
     Each run gets the variants up to the one named `within`. `decides` then chooses the outcome that counts. Once rows
-    are wrong, only a variant that `explains` them runs.
+    are wrong, only a variant that `explains` them runs. The next stage of a plan does not wait for one that `is_recheck`.
     """
 
     name: str
@@ -131,6 +135,7 @@ class Variant:
     within: str = ""
     decides: Callable[[Search, Outcome], Outcome] = _worse
     explains: bool = False
+    is_recheck: bool = False
 
 
 # --- the clock -----------------------------------------------------------------------------------------------------
@@ -280,9 +285,11 @@ def _later_stop(search: Search) -> Iterator[Conditions]:
     if patience.lingers or not seen.exit.stopped_at or seen.exit.timed_out_at or search.judgement.gap:
         return
     kinds = set()
-    for failed in (hit.statement for hit in seen.hits):
+    unnoticed = seen.history.outwaited if search.conditions.trusts_record else []  # errors cover their kind
+    for failed in (hit.statement for hit in seen.hits if hit.injection not in unnoticed):
         kinds.add((search.passed, failed.shape, "restart" if seen.exit.restarts else failed.error == NO_RESPONSE))
-    if not kinds <= patience.lingered:
+    others = search.known.of_others()
+    if not kinds <= (patience.lingered if others.lingers else patience.lingered | others.lingered):
         search.known.patience = replace(patience, lingered=patience.lingered | kinds)
         yield replace(search.conditions, lingers=True)
 
@@ -485,7 +492,8 @@ def _after_as_written(search: Search, other: Outcome) -> Outcome:
 def _cold_start(search: Search) -> Iterator[Conditions]:
     """The parents of warm starts have two hash seeds, under which a small set has the same order by chance."""
     seen, patience = search.seen, search.known.patience
-    if not (search.passed and seen.exit.saved_seconds) or patience.cold_restarts >= _COLD_RESTARTS:
+    restarts = max(patience.cold_restarts, search.known.of_others().cold_restarts)
+    if not (search.passed and seen.exit.saved_seconds) or restarts >= _COLD_RESTARTS:
         return
     writes = [write for write in seen.history.statements if not write.is_read and write.start < seen.exit.restarts]
     ineffective = {hit.statement for hit in seen.hits if hit.is_without_effect}
@@ -504,7 +512,15 @@ VARIANTS = (
     Variant("second-chance", "Again, after a timeout in that wait", _second_chance, BUSY, _instead),
     Variant(WAITS, "Without waits for a new second", _no_wait, BUSY, _after_no_wait, explains=True),
     Variant("long-backoff", "With longer for a retry", _long_backoff, WAITS, _after_long_backoff, explains=True),
-    Variant(DAEMON, "With a later stop of the daemon", _later_stop, WAITS, _after_later_stop, explains=True),
+    Variant(
+        DAEMON,
+        "With a later stop of the daemon",
+        _later_stop,
+        WAITS,
+        _after_later_stop,
+        explains=True,
+        is_recheck=True,
+    ),
     Variant("more-lag", "With all writes missing on other replicas", _more_lag, DAEMON, _instead),
     Variant("half-done-mutation", "With a mutation in only some parts", _half_done_mutation, WAITS),
     Variant("no-lag", "Without lag", _no_lag, DAEMON, _after_no_lag, explains=True),
@@ -519,7 +535,7 @@ VARIANTS = (
     Variant("usual-order", "With rows in their usual order", _usual_order, WAITS, _after_usual_order, explains=True),
     Variant("same-second", "With retries in the same second", _same_second, BUSY, _after_other_second),
     Variant("next-second", "With retries in a later second", _next_second, BUSY, _after_other_second),
-    Variant("cold-start", "With cold starts", _cold_start, DAEMON, _if_not_right),
+    Variant("cold-start", "With cold starts", _cold_start, DAEMON, _if_not_right, is_recheck=True),
     Variant("as-written", "With all queries as they were sent", _as_written, WAITS, _after_as_written, explains=True),
 )
 

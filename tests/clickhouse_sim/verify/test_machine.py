@@ -44,11 +44,11 @@ def test_a_container_limits_the_machine(tmp_path, monkeypatch, groups, files, ex
 @pytest.mark.parametrize(
     ("cores", "memory", "job_bytes", "capacity"),
     [
-        (2, 24 * GB, 50 * MB, (16, 2)),
+        (2, 24 * GB, 50 * MB, (32, 2)),
         (2, 24 * GB, 500 * MB, (4, 1)),
         (8, 24 * GB, 50 * MB, (64, 8)),
         (8, 2 * GB, 100 * MB, (4, 2)),
-        (0.5, 24 * GB, 50 * MB, (8, 1)),
+        (0.5, 24 * GB, 50 * MB, (16, 1)),
         (2, GB // 2, 50 * MB, (1, 1)),
     ],
 )
@@ -56,7 +56,7 @@ def test_capacity(cores, memory, job_bytes, capacity):
     assert Machine(cores, memory).capacity(job_bytes) == capacity
 
 
-@pytest.mark.parametrize(("running", "busy_cores", "admits"), [(3, 2, True), (4, 2, False), (12, 1, True)])
+@pytest.mark.parametrize(("running", "busy_cores", "admits"), [(2, 2, True), (3, 2, False), (12, 1, True)])
 def test_further_runs_start_only_on_idle_cores(monkeypatch, running, busy_cores, admits):
     now = 0.0
     monkeypatch.setattr(machine, "time", SimpleNamespace(monotonic=lambda: now))
@@ -82,7 +82,7 @@ def sweep(fault, purpose=Purpose.CELLS, places=(1, 2, 3)):
 )
 def test_only_long_sweeps_are_divided(group, backoff, sizes):
     durations = Durations(Options(()), run_seconds=0.5)
-    durations.add([Timing(0.5 + 3 * backoff, 3, (backoff,) * 3)])
+    durations.add([Timing(0, backoff)])
     parts = durations.divided([group], jobs=8)
     assert [len(part.cells) for part in parts] == sizes
     assert sum((part.cells for part in parts), ()) == group.cells
