@@ -126,7 +126,7 @@ class Variant:
     """`runs` yields the conditions that a search calls for, and sees the outcome of each before it yields the next.
 
     Each run gets the variants up to the one named `within`. `decides` then chooses the outcome that counts. Once rows
-    are wrong, only a variant that `explains` them runs. The next stage of a plan does not wait for one that `is_recheck`.
+    are wrong, only a variant that `explains` them runs. The next stage does not wait for one that `is_recheck`.
     """
 
     name: str
