@@ -27,6 +27,8 @@ _INPUT = (
     "input_format_binary_read_json_as_string = 0, input_format_null_as_default = 0, max_insert_threads = 1, "
     "input_format_defaults_for_omitted_fields = 0"
 )
+INLINE_INPUT = f"{_INPUT}, {ANY_TYPE}"
+"""The settings under which a query in any session reads `inline_rows` unchanged."""
 _WHOLE_BLOCKS = (
     f"min_insert_block_size_rows = 0, min_insert_block_size_bytes = 0, max_insert_block_size = {2**40}, "
     f"max_block_size = {2**31}, input_format_parallel_parsing = 0"
@@ -155,9 +157,13 @@ def select_plain_rows(
     return _select_plain(connection, f"SELECT {names} FROM {source}", schema, assignments(settings))
 
 
-def select_inline(connection: Connection, select: str, schema: TableSchema) -> pa.Table:
+def select_inline(
+    connection: Connection, select: str, schema: TableSchema, settings: Mapping[str, str] | None = None
+) -> pa.Table:
     """As `select_plain_rows`, for a SELECT from `inline_rows` whose columns have the schema's names and types."""
-    return _select_plain(connection, select, schema, f"max_threads = 1, {ANY_TYPE}")
+    return _select_plain(
+        connection, select, schema, f"{assignments({'max_threads': '1', **(settings or {})})}, {ANY_TYPE}"
+    )
 
 
 def _select_plain(connection: Connection, select: str, schema: TableSchema, settings: str) -> pa.Table:

@@ -15,7 +15,8 @@ from replica.protocol.quoting import backquote
 from replica.schema import TableSchema
 from replica.sql_engine.engine import connect
 from replica.sql_engine.port import Connection
-from replica.sql_engine.rows import column_list, create_table, insert_rows, select_rows
+from replica.sql_engine.rows import INLINE_INPUT, column_list, create_table, inline_rows, insert_rows, select_rows
+from replica.storage.replacing import latest_rows
 
 LeveledRows = tuple[int, pa.Table]
 """The level and the rows of a part."""
@@ -41,6 +42,8 @@ def load_parts(
 
 def inserted_rows(structure: TableStructure, rows: pa.Table, level: int) -> pa.Table:
     """Return the sorted rows of a new part, merged unless its level is 0. Raises the engine's errors."""
+    if level and (latest := latest_rows(structure, rows)) is not None:
+        return rows.take(latest)
     with connect() as connection:
         _create(connection, structure)
         _insert(connection, _TABLE, rows, structure.schema.stored, optimize=level > 0)
@@ -63,13 +66,17 @@ def _create(connection: Connection, structure: TableStructure) -> None:
 
 def _insert(connection: Connection, table: str, rows: pa.Table, schema: TableSchema, *, optimize: bool) -> None:
     """Use INSERT … SELECT, because `Connection.load` cannot report the errors of a merging engine."""
-    source, names = f"{table}.source", ", ".join(map(backquote, rows.column_names))
+    names = ", ".join(map(backquote, rows.column_names))
+    insert = (
+        f"INSERT INTO {backquote(table)} ({names}) SETTINGS {_ONE_PART_IN_ORDER}, optimize_on_insert = {optimize:d}"
+    )
+    if tuple(rows.column_names) == schema.names and (inline := inline_rows(rows, schema)):
+        connection.query(f"{insert}, {INLINE_INPUT} SELECT {names} FROM {inline}")
+        return
+    source = f"{table}.source"
     create_table(connection, source, column_list(schema))
     insert_rows(connection, source, rows, schema)
-    connection.query(
-        f"INSERT INTO {backquote(table)} ({names}) SETTINGS {_ONE_PART_IN_ORDER}, optimize_on_insert = {optimize:d} "
-        f"SELECT {names} FROM {backquote(source)}"
-    )
+    connection.query(f"{insert} SELECT {names} FROM {backquote(source)}")
     connection.query(f"DROP TEMPORARY TABLE {backquote(source)}")
 
 
