@@ -23,7 +23,7 @@ from replica.api.errors import (
     TimeoutExceeded,
 )
 from replica.expression.compiled import Expression, Modulo
-from replica.expression.settings import Settings
+from replica.expression.settings import Settings, may_change_input
 from replica.expression.vector import Vector
 from replica.protocol.quoting import abbreviated, backquote, string_literal
 from replica.schema.table import Column, TableSchema
@@ -161,7 +161,7 @@ def evaluate_in_engine(
     inputs = _inputs(schema, frozenset(block.column_names))
     rows = pa.table([*block.columns, pa.repeat(_ROW.type.default, block.num_rows)], [*block.column_names, _ROW.name])
     reading = next((column.default for column in wanted if looked_up_by(column.default or "")), None)
-    if not (settings or reading) and (values := _in_one_query(select, rows, inputs, results)):
+    if not reading and (values := _in_one_query(select, rows, inputs, results, settings)):
         return list(values.columns)
     source = BLOCK
     if zone := dict(settings).get("session_timezone"):
@@ -181,13 +181,17 @@ def evaluate_in_engine(
         return list(select_rows(connection, f"SELECT {select} FROM {source}", results).columns)
 
 
-def _in_one_query(select: str, rows: pa.Table, inputs: TableSchema, results: TableSchema) -> pa.Table | None:
+def _in_one_query(
+    select: str, rows: pa.Table, inputs: TableSchema, results: TableSchema, settings: Settings
+) -> pa.Table | None:
     """Evaluate over a small block without a temporary table. Return None for other blocks, and after an error."""
-    if not all(survives_arrow(each.type) for each in results.columns) or not (source := inline_rows(rows, inputs)):
+    if may_change_input(settings) or not all(survives_arrow(each.type) for each in results.columns):
+        return None
+    if not (source := inline_rows(rows, inputs)):
         return None
     try:
         with connect() as connection:
-            return select_inline(connection, f"SELECT {select} FROM {source} AS {BLOCK}", results)
+            return select_inline(connection, f"SELECT {select} FROM {source} AS {BLOCK}", results, dict(settings))
     except (Aborted, TimeoutExceeded):
         raise
     except ClickHouseError:

@@ -24,6 +24,9 @@ _OF_FUNCTIONS = re.compile(
 # The Arrow evaluator has arithmetic, comparisons, casts and functions of dates, with default settings.
 _OF_ARROW_FUNCTIONS = re.compile(r"session_timezone|enable_extended_results|date_time_overflow|cast_string_to_date")
 
+# The engine reads Arrow with casts, and a time column keeps the zone in which it was read.
+_OF_READING = re.compile(r"compatibility|session_timezone|date_time_overflow|input_format_|cast_(?!string_to_)")
+
 
 def is_function_setting(name: str) -> bool:
     return bool(_OF_FUNCTIONS.match(name))
@@ -32,6 +35,11 @@ def is_function_setting(name: str) -> bool:
 def function_settings(settings: Iterable[tuple[str, str]]) -> Settings:
     """Return the settings of an INSERT that its defaults and constraints see."""
     return tuple(each for each in settings if each[0] == "compatibility" or is_function_setting(each[0]))
+
+
+def may_change_input(settings: Settings) -> bool:
+    """Return whether these settings could change rows that the engine reads from Arrow."""
+    return any(_OF_READING.match(name) for name, _ in settings)
 
 
 def needs_engine(settings: Settings) -> bool:

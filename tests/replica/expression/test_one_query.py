@@ -6,7 +6,9 @@ import pytest
 from replica.api.commands import ColumnDefinition
 from replica.api.errors import ClickHouseError
 from replica.expression import engine_evaluator
+from replica.expression.settings import function_settings, may_change_input
 from replica.schema import Column, TableSchema, conform, parse_type
+from replica.sql_engine.engine import connect
 
 COLUMNS = {
     "a": ("UInt8", [0, 1, 255]),
@@ -15,6 +17,9 @@ COLUMNS = {
     "it's": ("LowCardinality(String)", ["[NULL]", "[1]", "[]"]),
     "l": ("LowCardinality(UInt8)", [1, 1, 2]),
     "t": ("DateTime64(3, 'Asia/Tokyo')", ["2024-01-01 03:00:00.5", "1900-01-01 00:00:00", "2299-06-15 12:00:00"]),
+    "day": ("Date32", ["1800-01-01", "2024-01-01", "2400-01-01"]),
+    "second": ("DateTime", [0, 1, 2**32 - 1]),
+    "b": ("Bool", [True, False, True]),
     "e": ("Enum8('x' = -1, 'y' = 5)", ["x", "y", "x"]),
     "d": ("Decimal(9, 2)", ["1.5", "0", "-0.01"]),
     "ip": ("IPv6", ["::1", "::", "1::"]),
@@ -26,10 +31,10 @@ SCHEMA = TableSchema.from_definitions(ColumnDefinition(name, text) for name, (te
 ROWS = conform(pa.table({name: values for name, (_, values) in COLUMNS.items()}), SCHEMA)
 
 
-def evaluated(sql, names):
+def evaluated(sql, names, settings=()):
     block = pa.concat_tables([ROWS[:1], ROWS[1:]]).select(names)
     try:
-        return engine_evaluator.evaluate_in_engine([Column("", parse_type("String"), sql)], block, SCHEMA)
+        return engine_evaluator.evaluate_in_engine([Column("", parse_type("String"), sql)], block, SCHEMA, settings)
     except ClickHouseError as error:
         return error.code, error.message
 
@@ -50,3 +55,33 @@ def test_same_values_and_errors(sql, names, monkeypatch):
     found = evaluated(sql, names)
     monkeypatch.setattr(engine_evaluator, "inline_rows", lambda *_: "")
     assert found == evaluated(sql, names)
+
+
+def flipped_settings():
+    with connect() as connection:
+        rows = connection.query("SELECT name, 1 - toUInt8(value) FROM system.settings WHERE type = 'Bool'").text
+    flipped = function_settings(tuple(row.split("\t")) for row in rows.splitlines())
+    return tuple(each for each in flipped if not may_change_input((each,)))
+
+
+@pytest.mark.parametrize(
+    "settings",
+    [
+        flipped_settings,
+        lambda: (("date_time_input_format", "basic"), ("bool_true_representation", "yes")),
+        lambda: (("session_timezone", "Asia/Tokyo"),),
+        lambda: (("date_time_overflow_behavior", "saturate"),),
+    ],
+)
+def test_settings_apply_to_the_expression_and_not_to_its_input(settings, monkeypatch):
+    sql = f"toString(tuple({', '.join(f'`{name}`' for name in COLUMNS)}, toDecimal32(1.5, 3)))"
+    found = evaluated(sql, list(COLUMNS), settings())
+    assert isinstance(found, list)
+    monkeypatch.setattr(engine_evaluator, "inline_rows", lambda *_: "")
+    assert found == evaluated(sql, list(COLUMNS), settings())
+
+
+def test_settings_need_no_temporary_table(monkeypatch):
+    monkeypatch.setattr(engine_evaluator, "create_table", None)
+    (values,) = evaluated("toString(b)", ["b"], (("bool_true_representation", "yes"),))
+    assert values.to_pylist() == [b"yes", b"false", b"yes"]
