@@ -5,8 +5,10 @@ from __future__ import annotations
 import numpy as np
 import pyarrow as pa
 
+from clickhouse_sim.formats.native.binary import Reader
 from clickhouse_sim.formats.native.block import Block, EncodedColumn
 from replica.schema import DataType, TableSchema
+from replica.schema.types.moments import DateTime64
 
 NUMBERS = {
     **{f"Int{8 * size}": f"<i{size}" for size in (1, 2, 4, 8)},
@@ -15,20 +17,32 @@ NUMBERS = {
     "Float64": "<f8",
     "Date": "<u2",
     "DateTime": "<u4",
+    "DateTime64": "<i8",
 }
+_DICTIONARIES = ("LowCardinality(String)", "LowCardinality(Nullable(String))")
+_USUAL_FLAGS = (0x200, 0x600)  # the block has its own keys
+_MAX_KEYS = 2**16
+_MAX_EXPANSION = 8
+_ARROW_SCALES = (0, 3, 6, 9)
 
 
 def is_plain(block: Block, schema: TableSchema) -> bool:
     """Return whether `plain_rows` can read a block that has the schema's column names."""
-    return all(
-        column.type == schema.column(column.name).type.text
-        and (column.string_ends is not None or family(column.type) in NUMBERS)
-        for column in block.columns
-    )
+    return all(_is_plain_column(column, schema.column(column.name).type, block.rows) for column in block.columns)
+
+
+def _is_plain_column(column: EncodedColumn, data_type: DataType, rows: int) -> bool:
+    if column.type != data_type.text or not is_plain_type(data_type):
+        return False
+    if column.type in _DICTIONARIES:
+        return _dictionary(column, rows) is not None
+    return column.string_ends is not None or family(column.type) in NUMBERS
 
 
 def is_plain_type(data_type: DataType) -> bool:
-    return family(data_type.text) in (*NUMBERS, "String")
+    if isinstance(data_type, DateTime64):
+        return data_type.scale in _ARROW_SCALES
+    return family(data_type.text) in (*NUMBERS, "String") or data_type.text in _DICTIONARIES
 
 
 def plain_rows(block: Block, schema: TableSchema) -> pa.RecordBatch:
@@ -44,11 +58,38 @@ def family(type_text: str) -> str:
 
 
 def _array(column: EncodedColumn, data_type: DataType, rows: int) -> pa.Array:
+    if column.type in _DICTIONARIES and (dictionary := _dictionary(column, rows)):
+        start, ends, indexes = dictionary
+        keys = _strings(column.data, start, ends, None)
+        return keys.take(pa.array(indexes, mask=indexes == 0 if data_type.value_type.nullable else None))
     start = rows if data_type.nullable else 0
     nulls = np.frombuffer(column.data, np.uint8, rows) != 0 if data_type.nullable else None
     if column.string_ends is not None:
         return _strings(column.data, start, column.string_ends, nulls)
     return number_array(np.frombuffer(column.data, NUMBERS[family(column.type)], offset=start), data_type, nulls)
+
+
+def _dictionary(column: EncodedColumn, rows: int) -> tuple[int, np.ndarray, np.ndarray] | None:
+    """Return the start and ends of the keys of a LowCardinality, and each row's index. In a Nullable, 0 is NULL.
+
+    Return None unless the column has one dictionary and valid indexes. `skip_column` has checked the framing.
+    """
+    if not rows:
+        return None
+    reader = Reader([column.data])
+    _version, flags, keys = reader.uint64(), reader.uint64(), reader.uint64()
+    if not 0 < keys <= _MAX_KEYS:
+        return None
+    start, ends = reader.position, reader.string_ends(keys)
+    if reader.uint64() != rows:
+        return None
+    indexes = np.frombuffer(column.data, f"<u{1 << (flags & 0xFF)}", rows, reader.position)
+    if indexes.max() >= keys or flags & ~0xFF not in _USUAL_FLAGS:
+        return None
+    indexes = indexes.astype(np.int64)
+    if np.diff(ends, prepend=start)[indexes].sum() > _MAX_EXPANSION * len(column.data):
+        return None  # long keys in many rows take memory that only the engine limits
+    return start, ends, indexes
 
 
 def number_array(numbers: np.ndarray, data_type: DataType, nulls: np.ndarray | None) -> pa.Array:

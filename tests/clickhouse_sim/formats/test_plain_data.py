@@ -3,6 +3,7 @@
 import io
 import random
 import re
+import struct
 import uuid
 
 import pytest
@@ -22,6 +23,7 @@ from replica.schema import TableSchema
 SEEDS = [0, *(pytest.param(seed, marks=pytest.mark.exhaustive) for seed in range(1, 6))]
 INTEGERS = {f"{sign}Int{8 * size}": size for sign in ("", "U") for size in (1, 2, 4, 8)}
 WIDTHS = INTEGERS | {"Float32": 4, "Float64": 8, "Date": 2, "DateTime": 4, "DateTime('Asia/Tokyo')": 4, "String": 0}
+WIDTHS |= {"DateTime64(0)": 8, "DateTime64(3, 'Asia/Tokyo')": 8, "DateTime64(6)": 8, "DateTime64(9)": 8}
 LITERAL_TYPES = [*INTEGERS, "Float64", "Bool", "String", "UUID", "Date", "DateTime", "DateTime('UTC')"]
 LITERAL_TYPES += [
     "DateTime64(0)",
@@ -146,6 +148,52 @@ def test_native(seed, rows):
     ]
     for other in (*others, *(damaged(data, rng, b"\0\1\2c\xff") for _ in range(4))):
         is_read_alike(other, "Native", schema, {})
+
+
+def dictionary(keys, indexes, width=0, flags=0x600):
+    return b"".join(
+        (
+            struct.pack("<QQ", flags | width, len(keys)),
+            *(varints(len(key)) + key for key in keys),
+            struct.pack(f"<Q{len(indexes)}{'BHIQ'[width]}", len(indexes), *indexes),
+        )
+    )
+
+
+def is_low_cardinality_read_alike(inner, rows, dictionaries, change=lambda data: data):
+    text = f"LowCardinality({inner})"
+    block = Block((EncodedColumn("c0", text, struct.pack("<Q", 1) + dictionaries),), rows)
+    return is_read_alike(change(block.encoded()), "Native", schema_of(text), {})
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("inner", ["String", "Nullable(String)"])
+def test_low_cardinality(seed, inner):
+    rng = random.Random(seed)
+    for width in range(4):
+        keys = rng.choices((b"", b"a", b"\xff\0", b"free", bytes(128)), k=rng.randint(1, 6))
+        data = dictionary(keys, [0, *rng.choices(range(len(keys)), k=6)], width, rng.choice((0x200, 0x600)))
+        assert is_low_cardinality_read_alike(inner, 7, data)
+        for _ in range(4):
+            is_low_cardinality_read_alike(inner, 7, data, lambda data: damaged(data, rng, b"\0\1\2\7\xff"))
+
+
+@pytest.mark.parametrize(
+    ("rows", "dictionaries"),
+    [
+        (2, dictionary([b"a"], [0]) + dictionary([b"b"], [0])),
+        (2, dictionary([b"a", b"b"], [0, 2])),
+        (1, dictionary([], [0])),
+        (1000, dictionary([bytes(1000)], [0] * 1000)),
+    ],
+    ids=["two dictionaries", "invalid index", "no keys", "much larger when decoded"],
+)
+def test_the_engine_reads_unusual_dictionaries(rows, dictionaries):
+    assert not is_low_cardinality_read_alike("String", rows, dictionaries)
+
+
+def test_the_engine_reads_a_scale_that_arrow_lacks():
+    assert not is_read_alike(bytes(range(8)), "RowBinary", schema_of("DateTime64(2)"), {})
 
 
 def digits(rng, most):
