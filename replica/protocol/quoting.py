@@ -22,6 +22,7 @@ _ESCAPES = {
     "\0": "\\0",
     "\\": "\\\\",
 }
+_CONTROL = re.compile(r"[\b\f\n\r\t\0]")
 _UNESCAPES = {text[1]: char for char, text in _ESCAPES.items()}
 _IN_LITERALS = {**_UNESCAPES, "a": "\a", "v": "\v", "e": "\x1b", "N": "", **{char: char for char in "'\"`/="}}
 _ESCAPED_IN_LITERAL = re.compile(r"\\x([0-9A-Fa-f]{2})|\\(.)|'(')", re.DOTALL)
@@ -32,7 +33,10 @@ _LITERALS = ("false", "inf", "infinity", "nan", "null", "true")
 
 def escape(text: str, quote: str = "'") -> str:
     """The text with control characters, backslashes and the quote character escaped by a backslash."""
-    return "".join("\\" + char if char == quote else _ESCAPES.get(char, char) for char in text)
+    text = text.replace("\\", "\\\\")
+    if quote:
+        text = text.replace(quote, f"\\{quote}")
+    return text if text.isprintable() else _CONTROL.sub(lambda match: _ESCAPES[match[0]], text)
 
 
 def unescape(text: str) -> str:
