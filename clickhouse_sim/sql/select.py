@@ -9,6 +9,7 @@ import pyarrow as pa
 
 from clickhouse_sim.sql.cancellation import Cancellation
 from clickhouse_sim.sql.context import Context
+from clickhouse_sim.sql.query.constant_results import is_constant
 from clickhouse_sim.sql.query.inner_settings import SEQUENTIAL
 from clickhouse_sim.sql.query.readable_tables import typed_rows
 from clickhouse_sim.sql.query.result import QueryResult
@@ -28,7 +29,7 @@ from replica.sql_engine.syntax import Node, children, parse, string_of, to_sql, 
 __all__ = ["Answer", "Query", "TableName", "parse_select", "query_of", "scanned"]
 
 _KEPT_OUTLINES, _KEPT_CHARACTERS = 256, 20_000
-_OUTLINES: dict[tuple[str, str], Query] = {}
+_OUTLINES: dict[tuple[str, str], tuple[Query, bool]] = {}
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,19 +96,21 @@ def query_of(tree: Node, context: Context) -> Query:
     selects = [node for node in walk(tree) if node["type"] == "SelectQuery" and "settings" in node]
     inner = [parse_change(each["settings"]).applied_to(context) for each in selects]
     sql = to_sql(tree)
+    outline, may_be_remembered = _outline(sql, context.database, tree)
     query = replace(
-        _outline(sql, context.database, tree),
+        outline,
         sequential_consistency=any(each.is_on(SEQUENTIAL) for each in (context, *inner)),
         context=context,
     )
     if TableName("system", "events") in query.tables:
         refuse_settings("system.events", context.settings)
-    object.__setattr__(query, "_tree", tree)
+    if not may_be_remembered:  # a result is found by the query's text
+        object.__setattr__(query, "_tree", tree)
     return query
 
 
-def _outline(sql: str, database: str, tree: Node) -> Query:
-    """Return what the text alone determines. Clients repeat their statements, so the last few are kept."""
+def _outline(sql: str, database: str, tree: Node) -> tuple[Query, bool]:
+    """Return what the text alone determines, and whether it is constant. Clients repeat it, so a few are kept."""
     if known := _OUTLINES.get((sql, database)):
         return known
     znodes = [each for each in references(tree, database) if each.name == ZOOKEEPER]
@@ -122,6 +125,7 @@ def _outline(sql: str, database: str, tree: Node) -> Query:
     )
     if len(_OUTLINES) >= _KEPT_OUTLINES:
         _OUTLINES.clear()
-    if len(sql) <= _KEPT_CHARACTERS:
-        _OUTLINES[sql, database] = query
-    return query
+    if len(sql) > _KEPT_CHARACTERS:
+        return query, False
+    _OUTLINES[sql, database] = found = query, is_constant(tree)
+    return found

@@ -42,6 +42,7 @@ from clickhouse_sim.sql.temporary.external import external_tables
 from replica.api.errors import ClickHouseError, InvalidSessionTimeout, LimitExceeded, NotImplementedInModel
 from replica.api.fault_points import ConnectionDropped, ErrorAfterHeaders
 from replica.sql_engine.engine import connect
+from replica.sql_engine.port import Output
 
 _MEMORY_BUFFER_BYTES = 2**20
 _MAX_BUFFER_BYTES = 2**33
@@ -231,8 +232,13 @@ def _native_chunks(rows: QueryResult, revision: int, summary: Summary) -> Genera
         raise NotImplementedInModel(
             f"client_protocol_version must be from {OLDEST_REVISION} to {LAST_COMPATIBLE_REVISION}: use {REVISION}"
         )
-    with rows.staged() as (connection, sql):
-        for item in native_blocks(connection, sql, rows.context)[1]:
+
+    def run() -> Generator[Output | Block]:
+        with rows.staged() as (connection, sql):
+            yield from native_blocks(connection, sql, rows.context)[1]
+
+    with closing(rows.remembered("HTTP blocks", run)) as items:
+        for item in items:
             if isinstance(item, Block):
                 summary.result_rows += item.rows
                 yield item.encoded(revision)

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Generator, Iterator
-from functools import lru_cache
+from contextlib import closing
+from functools import lru_cache, partial
 
 from clickhouse_sim.endpoints.native.protocol import ServerPacket
 from clickhouse_sim.formats.native.aggregate_states import without_state_versions
@@ -15,7 +16,7 @@ from clickhouse_sim.sql.query.result import QueryResult
 from clickhouse_sim.sql.query.staging import TOTALS_MARK
 from replica.schema import DataType, Kind, TableSchema
 from replica.sql_engine.engine import connect
-from replica.sql_engine.port import Connection
+from replica.sql_engine.port import Connection, Output
 from replica.sql_engine.rows import create_table, describe
 
 
@@ -26,12 +27,22 @@ def result_blocks(
 
     `check` first receives the header.
     """
+    with closing(result.remembered("packets", partial(_packets, result))) as items:
+        for position, item in enumerate(items):
+            if isinstance(item, Output):
+                yield Summary(item.read_rows, item.read_bytes)
+                continue
+            if position == 0:
+                check(item[1])
+            yield item
+
+
+def _packets(result: QueryResult) -> Generator[Output | tuple[ServerPacket, Block]]:
     with result.staged() as (connection, sql):
         header, items = native_blocks(connection, sql, result.context)
-        check(header)
         yield ServerPacket.DATA, header
         for item in items:
-            yield (ServerPacket.DATA, item) if isinstance(item, Block) else Summary(item.read_rows, item.read_bytes)
+            yield (ServerPacket.DATA, item) if isinstance(item, Block) else item
         if not sql.startswith("EXPLAIN") and (sql.endswith(TOTALS_MARK) or result.context.is_on("extremes")):
             yield from _totals_and_extremes(connection, sql, header)
 

@@ -7,15 +7,19 @@ from collections.abc import Callable, Generator, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field, replace
 from functools import partial
+from typing import TypeVar
 
 from clickhouse_sim.formats.native.binary import Reader
 from clickhouse_sim.sql.cancellation import Cancellation
 from clickhouse_sim.sql.context import Context
+from clickhouse_sim.sql.query.constant_results import remembered
 from clickhouse_sim.sql.query.sources import Source
 from clickhouse_sim.sql.query.staging import TOTALS_MARK, staged
 from clickhouse_sim.sql.result_values import Answer, fetch_answer
 from replica.sql_engine.port import Connection, Output
 from replica.sql_engine.syntax import Node, copied, parse
+
+T = TypeVar("T")
 
 # The engine streams each block as a document of its own. These formats can be joined, once the header is cut.
 _JOINABLE = re.compile(
@@ -50,8 +54,18 @@ class QueryResult:
         with self.staged() as (connection, sql):
             return fetch_answer(connection, sql)
 
+    def remembered(self, form: str, run: Callable[[], Generator[T]]) -> Generator[T]:
+        """Yield the items that `run` makes of the query. See `constant_results` for a query that is given as text."""
+        self.cancellation.check()
+        yield from remembered(self.select, self.context, form, run) if isinstance(self.select, str) else run()
+
     def formatted(self, format: str) -> Generator[Output]:
         """Yield consecutive chunks of the output in a ClickHouse format."""
+        if _JOINABLE.fullmatch(format):  # other formats can contain the elapsed time or random bytes
+            return self.remembered(f"FORMAT {format}", partial(self._formatted, format))
+        return self._formatted(format)
+
+    def _formatted(self, format: str) -> Generator[Output]:
         with self.staged() as (connection, sql):
             header_size = _header_size(format, self.context)
             if header_size is None or not is_streamable(sql, self.context):

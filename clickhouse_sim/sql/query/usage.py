@@ -12,7 +12,7 @@ from replica.expression.settings import is_function_setting
 from replica.schema import TableSchema
 from replica.sql_engine.syntax import Node, children, walk
 
-_STRUCTURE = {"SelectWithUnionQuery", "SelectQuery", "ExpressionList", "TablesInSelectQuery"}
+STRUCTURE_NODES = {"SelectWithUnionQuery", "SelectQuery", "ExpressionList", "TablesInSelectQuery"}
 _TABLE = {"TablesInSelectQueryElement", "TableExpression", "TableIdentifier"}
 _LIMITS = ("limit_offset", "limit_length")
 _HARMLESS = re.compile(
@@ -86,12 +86,17 @@ def only_counts(tree: Node, settings: Mapping[str, str]) -> bool:
     )
 
 
+def are_harmless(settings: Mapping[str, str]) -> bool:
+    """Return whether a shortcut gives the query's result under these settings."""
+    return all(_HARMLESS.fullmatch(name) or is_function_setting(name) for name in select_settings(settings))
+
+
 def _plain_select(tree: Node, settings: Mapping[str, str], expressions: set[str]) -> Node | None:
     """Return the only SELECT, if it reads one table and has no clause other than LIMIT and no other expressions."""
     nodes = list(walk(tree))
-    if {each["type"] for each in nodes} - _STRUCTURE - _TABLE - expressions:
+    if {each["type"] for each in nodes} - STRUCTURE_NODES - _TABLE - expressions:
         return None
-    if not all(_HARMLESS.fullmatch(name) or is_function_setting(name) for name in select_settings(settings)):
+    if not are_harmless(settings):
         return None
     selects, tables = (
         [each for each in nodes if each["type"] == kind] for kind in ("SelectQuery", "TableExpression")
