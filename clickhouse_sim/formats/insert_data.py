@@ -18,7 +18,7 @@ from clickhouse_sim.formats.column_names import Target
 from clickhouse_sim.formats.files import Reading, file_batches
 from clickhouse_sim.formats.native.block import Block
 from clickhouse_sim.formats.native.plain_columns import is_plain, plain_rows
-from clickhouse_sim.formats.plain_data import plain_chunks
+from clickhouse_sim.formats.plain_data import computes_other_defaults, plain_chunks
 from clickhouse_sim.formats.settings import engine_memory, numeric_setting
 from clickhouse_sim.formats.small_data import single_chunk
 from clickhouse_sim.formats.squashing import clickhouse_blocks
@@ -167,7 +167,7 @@ def _without_table(
     data = b"".join(pieces)
     if len(data) * _PLAIN_COPIES < memory.left and (chunks := plain_chunks(data, format, listed, schema, settings)):
         return chunks
-    rows = single_chunk(data, format, listed, settings)
+    rows = None if computes_other_defaults(listed, schema) else single_chunk(data, format, listed, settings)
     return rows.combine_chunks().to_batches() if rows else []
 
 

@@ -27,7 +27,7 @@ def plain_chunks(
 
     That includes all invalid data, so every error is the engine's.
     """
-    if any(map(_OF_ALL_FORMATS.search, settings)) or _computes_defaults(listed, table):
+    if any(map(_OF_ALL_FORMATS.search, settings)) or computes_other_defaults(listed, table):
         return []
     return [
         pa.record_batch(list(map(_without_unused_bitmap, chunk.columns)), schema=chunk.schema)
@@ -57,8 +57,8 @@ def _without_unused_bitmap(values: pa.Array) -> pa.Array:
     return pa.Array.from_buffers(values.type, len(values), [None, *values.buffers()[1:]], offset=values.offset)
 
 
-def _computes_defaults(listed: TableSchema, table: TableSchema) -> bool:
-    """`Staging` then also fills in the other columns, which may fail."""
+def computes_other_defaults(listed: TableSchema, table: TableSchema) -> bool:
+    """Return whether `Staging` also fills in columns that are not listed, which may fail."""
     others = (each for each in table.columns if each.name not in listed)
     return any(each.default for each in listed.columns) and any(each.default for each in others)
 

@@ -8,13 +8,13 @@ from collections.abc import Mapping
 import pyarrow as pa
 
 from clickhouse_sim.formats.native.block import blocks_in
-from clickhouse_sim.formats.staging import WHOLE_RESULT, has_default
+from clickhouse_sim.formats.staging import WHOLE_RESULT, definition_of
 from replica.api.errors import Aborted, ClickHouseError, TimeoutExceeded
 from replica.protocol.quoting import string_literal
 from replica.schema import Column, TableSchema
 from replica.sql_engine.arrow_export import survives_arrow
 from replica.sql_engine.engine import connect
-from replica.sql_engine.rows import column_list, select_plain_rows
+from replica.sql_engine.rows import select_plain_rows
 
 MAX_BYTES = 2**15  # fewer than the 65,409 rows at which a parser starts another chunk
 _CHUNK_SETTINGS = re.compile("block_(size|limits|wait)|chunk")
@@ -26,11 +26,13 @@ _ROW_FORMATS = re.compile(
 def single_chunk(data: bytes, format: str, listed: TableSchema, settings: Mapping[str, str]) -> pa.Table | None:
     """Return the rows that `Staging` would return as its only chunk, or None if it must parse the data itself.
 
-    That includes invalid data, so that the client gets the error of an INSERT.
+    That includes invalid data, so that the client gets the error of an INSERT, and defaults that read other columns
+    or a dictionary.
     """
     if len(data) > MAX_BYTES or any(map(_CHUNK_SETTINGS.search, settings)) or any(map(_needs_table, listed.columns)):
         return None
-    arguments = f"{string_literal(format)}, {string_literal(column_list(listed))}, x'{data.hex()}'"
+    structure = ", ".join(definition_of(column, "DEFAULT") for column in listed.columns)
+    arguments = f"{string_literal(format)}, {string_literal(structure)}, x'{data.hex()}'"
     try:
         if not _has_one_chunk(data, format.lower()):
             return None
@@ -47,5 +49,5 @@ def _has_one_chunk(data: bytes, format: str) -> bool:
 
 
 def _needs_table(column: Column) -> bool:
-    """Only an INSERT fills in defaults and compares the array lengths of a Nested."""
-    return has_default(column) or "." in column.name or not survives_arrow(column.type)
+    """Only an INSERT compares the array lengths of a Nested."""
+    return "." in column.name or not survives_arrow(column.type)

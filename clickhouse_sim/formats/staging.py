@@ -98,9 +98,10 @@ class Staging:
 
     def _create(self, listed: TableSchema, table: TableSchema | None, settings: str = "") -> None:
         """Omitted values get their defaults, which may read other columns of `table`."""
-        definitions = [_definition(column, "DEFAULT") for column in listed.columns]
+        definitions = [definition_of(column, "DEFAULT") for column in listed.columns]
         if table is not None and any(column.default for column in listed.columns):
-            definitions += [_definition(each, each.default_kind) for each in table.columns if each.name not in listed]
+            others = (each for each in table.columns if each.name not in listed)
+            definitions += [definition_of(each, each.default_kind) for each in others]
         if self._exists:
             self.connection.query(f"DROP TEMPORARY TABLE IF EXISTS {TABLE}")
         self._exists = True
@@ -147,12 +148,8 @@ def _names(schema: TableSchema) -> str:
     return ", ".join(map(backquote, schema.names))
 
 
-def has_default(column: Column) -> bool:
-    """Return whether an omitted value becomes something other than what the engine's parsers write for it."""
-    return column.default is not None or bool(_enum_default(column))
-
-
-def _definition(column: Column, kind: str) -> str:
+def definition_of(column: Column, kind: str) -> str:
+    """Return a column for a parser, with a default of this kind if an omitted value needs one."""
     default = _enum_default(column) if column.default is None else f" {kind} {column.default}"
     return f"{backquote(column.name)} {column.type}{default}"
 

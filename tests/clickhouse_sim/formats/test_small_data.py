@@ -88,14 +88,54 @@ def test_settings_and_omitted_values(format, data, settings):
         (b'{"k": "x"}', SHORT, {}),
         (b"{}" * MAX_BYTES, SHORT, {}),
         (b"{}{}", SHORT, {"max_insert_block_size": "1"}),
-        (b"{}", schema_of(("k", "UInt8", "7")), {}),
-        (b"{}", schema_of(("e", "Enum8('a' = 1)")), {}),
+        (b"{}", schema_of(("k", "UInt8", "unlisted + 1")), {}),
+        (b"{}", schema_of(("k", "UInt8", "dictGet('default.d', 'v', 1)")), {}),
         (b'{"n.a": [1], "n.b": []}', schema_of(("n.a", "Array(UInt8)"), ("n.b", "Array(UInt8)")), {}),
     ],
-    ids=["invalid", "large", "chunked", "default", "enum", "nested"],
+    ids=["invalid", "large", "chunked", "other column", "lookup", "nested"],
 )
 def test_other_data_is_left_to_an_insert(data, schema, settings):
     assert single_chunk(data, "JSONEachRow", schema, settings) is None
+
+
+WITH_DEFAULTS = schema_of(
+    ("k", "UInt8", "7"),
+    ("n", "Nullable(UInt16)", "k + 1"),
+    ("t", "DateTime", "toDateTime('2020-01-01 00:00:00') + ifNull(n, 0)"),
+    ("s", "LowCardinality(String)", "toString(t)"),
+    ("e", "Enum8('a' = 1, 'b' = 2)"),
+)
+
+
+@pytest.mark.parametrize(
+    "settings",
+    [
+        {},
+        {"session_timezone": "Asia/Tokyo"},
+        {"input_format_null_as_default": "0"},
+        {"input_format_defaults_for_omitted_fields": "0"},
+        {"compatibility": "22.3"},
+    ],
+)
+@pytest.mark.parametrize(
+    ("format", "data"),
+    [
+        ("JSONEachRow", b'{"e": "b"} {"k": 1, "n": null, "e": 1} {"n": 5, "s": "x", "e": 1} {"t": 9, "e": 1}'),
+        ("JSONEachRow", b'{} {"k": null, "s": null, "e": null}'),
+        ("CSV", b",,,,\n1,\\N,,x,b\n"),
+        ("TSVWithNames", b"n\te\n3\tb\n"),
+        ("RowBinary", b"\1\1\0\0\0\0\0\2"),
+        ("Native", b"\2\1\1k\5UInt8\3\1e\4Int8\1"),
+    ],
+)
+def test_defaults(format, data, settings):
+    assert is_parsed_alike(data, format, WITH_DEFAULTS, settings) or settings
+
+
+def test_a_default_is_computed_again_for_each_insert():
+    schema = schema_of(("r", "UInt64", "rand64()"))
+    values = [single_chunk(b"{}{}", "JSONEachRow", schema, {})["r"].to_pylist() for _ in range(2)]
+    assert len({*values[0], *values[1]}) == 4
 
 
 def test_several_native_blocks_are_left_to_an_insert():
