@@ -137,6 +137,8 @@ def describe(text: str, context: Context) -> Description:
 
 def facts_of(text: str, context: Context | None = None) -> Facts:
     """Return no facts of a statement that cannot be described, such as GRANT."""
+    if not text:  # the definition of a system table
+        return Facts()
     try:
         return describe(text, context or Context()).facts
     except ClickHouseError:

@@ -155,8 +155,8 @@ def test_an_abandoned_verification_kills_the_programs_of_its_jobs(tmp_path):
 
 @pytest.mark.slow
 def test_an_unused_table_is_read_once_but_still_compared(verify, monkeypatch):
-    read, rows = [], contents._Reader.rows
-    monkeypatch.setattr(contents._Reader, "rows", lambda *a, **k: read.append(a[2].table) or rows(*a, **k))
+    read, rows = [], contents._Reader.read
+    monkeypatch.setattr(contents._Reader, "read", lambda *a, **k: read.append(a[2].table) or rows(*a, **k))
     schema = TABLE + "".join(f"CREATE TABLE {t} AS events ENGINE = ReplicatedMergeTree ORDER BY id;" for t in "ab")
     result = verify(FAULTS, "if insert(EVENTS): insert(EVENTS, 'b')", schema)
     report = json.loads(result.stdout)

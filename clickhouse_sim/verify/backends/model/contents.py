@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 
 import pyarrow as pa
 
-from clickhouse_sim.sql.query.sources import ClusterSource, GivenSource, Source, Storage
+from clickhouse_sim.sql.query.sources import ClusterSource, GivenSource, Storage
 from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.testing.cluster import ThrowawayCluster
 from clickhouse_sim.verify.backends.column_roles import column_roles, key_sources
@@ -21,11 +21,18 @@ from clickhouse_sim.verify.backends.model.shards import (
     replica_groups,
     scattering_writer,
 )
-from clickhouse_sim.verify.backends.rows import read_rows, types_of
+from clickhouse_sim.verify.backends.rows import read_rows, rows_in, types_of
 from clickhouse_sim.verify.history.tables import Contents, Roles, Rows, Tables
 from replica.api.commands import QUEUE_ENGINES, CreateSpecialTable
-from replica.schema.virtual_columns import with_part
+from replica.expression import compile_expression
+from replica.expression.key import Key
+from replica.metadata.table_structure import TableStructure
+from replica.schema import TableSchema, conform
+from replica.schema.virtual_columns import PART, with_part
+from replica.sql_engine.engine import connect
+from replica.sql_engine.rows import INLINE_INPUT, inline_rows
 from replica.state.replicated import TableState
+from replica.storage.replacing import latest_rows
 
 _INNER = ".inner_id."
 
@@ -66,9 +73,10 @@ def read_tables(cluster: ThrowawayCluster, unused: Unused | None = None) -> Tabl
                 contents[shown], partition_columns[shown] = known[name]
                 continue
             storage, engine = source.describe(name), engine.replace("Shared", "Replicated")
-            schema, roles, unmerged = storage.schema.stored, Roles(), None
-            if final := engine.removeprefix("Replicated") not in ("MergeTree", "Memory", "Join", "Set"):
-                created = cluster.replicas.host(replica).server.table(name.database, name.table).state.definition
+            schema, roles, unmerged, merged_by = storage.schema.stored, Roles(), None, None
+            if engine.removeprefix("Replicated") not in ("MergeTree", "Memory", "Join", "Set"):
+                state = cluster.replicas.host(replica).server.table(name.database, name.table).state
+                created, merged_by = state.definition, state.structure
                 keys = f"{created.order_by} {created.partition_by}"
                 roles = column_roles(created.merging_mode, created.merging_columns, keys, types_of(schema))
                 unmerged = Contents(schema.names, {}, roles)
@@ -76,14 +84,13 @@ def read_tables(cluster: ThrowawayCluster, unused: Unused | None = None) -> Tabl
             defaults = {column.name: column.default or "" for column in storage.schema.columns}
             partition_columns[shown] = key_sources(partition_key, defaults)
             copy = replica if engine.startswith("Replicated") else ""
-            rows, total = reader.rows(source, name, storage, roles, final=final), table.copies.get(copy, Counter())
+            found, total = reader.read(source, name, storage, roles, merged_by), table.copies.get(copy, Counter())
             is_keyed = engine in ("Join", "Set") and _keeps_one_row(cluster, replica, name)
-            table.copies[copy] = total | rows if is_keyed else total + rows
-            before_merges = reader.rows(source, name, storage, roles, final=False) if table.unmerged else rows
+            table.copies[copy] = total | found.rows if is_keyed else total + found.rows
             if table.unmerged:
-                table.unmerged.copies.setdefault(copy, Counter()).update(before_merges)
+                table.unmerged.copies.setdefault(copy, Counter()).update(found.unmerged)
             if not is_keyed:
-                held[shown][replica] = _Held(name, storage, rows, before_merges)
+                held[shown][replica] = found
     for shown, copies in held.items():
         contents[shown] = _whole(cluster, contents[shown], copies)
     for name in deferred.keys() & names.keys():
@@ -173,20 +180,55 @@ class _Reader:
     """Queries are a large share of a run's time, so a replica that stores the same rows as another needs none."""
 
     def __init__(self) -> None:
-        self._known: dict[tuple[TableName, bool], tuple[Storage, pa.Table, Rows]] = {}
+        self._known: dict[TableName, tuple[pa.Table, _Held]] = {}
 
-    def rows(self, source: Source, name: TableName, storage: Storage, roles: Roles, *, final: bool) -> Rows:
+    def read(
+        self, source: ClusterSource, name: TableName, storage: Storage, roles: Roles, merged_by: TableStructure | None
+    ) -> _Held:
+        """`merged_by` is the structure of a table that is read with FINAL."""
         schema = storage.schema.stored
-        stored = source.scan(name, with_part(schema) if final else schema, (), None)
-        if not stored.num_rows:
-            return Counter()
-        # SELECT cannot read all of a Join or Set table, and jobs would wait for each other's table in the mirror.
-        if not final:
-            source = GivenSource({name: (stored, schema)})
-        known = self._known.get((name, final))
-        if not (known and known[0] == storage and known[1].equals(stored)):
-            known = self._known[name, final] = storage, stored, read_rows(source, name, schema, roles, final=final)
-        return known[2]
+        columns = with_part(schema) if merged_by else schema
+        with source.servers.connect(source.servers.local()) as server:
+            scanned = server.scan(name.database, name.table, list(columns.names))
+        known = self._known.get(name)
+        if known and known[1].storage == storage and known[0].equals(scanned):
+            return known[1]
+        stored = conform(scanned.combine_chunks(), columns)
+        rows = unmerged = _text_rows(stored, name, schema, roles)
+        if merged_by and stored.num_rows:
+            if (final := _replaced(stored, schema, merged_by)) is None:
+                rows = read_rows(source, name, schema, roles, final=True)
+            elif final.num_rows < stored.num_rows:
+                rows = _text_rows(final, name, schema, roles)
+        self._known[name] = scanned, _Held(name, storage, rows, unmerged)
+        return self._known[name][1]
+
+
+def _text_rows(rows: pa.Table, name: TableName, schema: TableSchema, roles: Roles) -> Rows:
+    if not rows.num_rows:
+        return Counter()
+    rows = rows.select(schema.names)
+    if inline := inline_rows(rows, schema):
+        with connect() as connection:
+            return rows_in(connection.query(f"SELECT * FROM {inline} SETTINGS {INLINE_INPUT}").data, roles)
+    # SELECT cannot read all of a Join or Set table, and jobs would wait for each other's table in the mirror.
+    return read_rows(GivenSource({name: (rows, schema)}), name, schema, roles, final=False)
+
+
+def _replaced(stored: pa.Table, schema: TableSchema, structure: TableStructure) -> pa.Table | None:
+    """Return what FINAL leaves of the parts of a ReplacingMergeTree, or None if it takes a query on the mirror."""
+    if PART.name in schema or structure.schema.stored.arrow_schema != schema.arrow_schema:
+        return None
+    if (latest := latest_rows(structure, stored)) is None:
+        return None
+    if len(latest) < stored.num_rows:
+        # FINAL may trust that a part above level 0 has each key once, although it can come from another engine.
+        in_part = Key((*structure.sorting_key.expressions, compile_expression(PART.name, with_part(schema))))
+        distinct = latest_rows(replace(structure, sorting_key=in_part), stored)
+        if distinct is None or len(distinct) < stored.num_rows:
+            return None
+    rows, is_deleted = stored.take(latest), structure.merging.is_deleted
+    return rows.filter(rows[is_deleted].to_numpy() == 0) if is_deleted else rows
 
 
 def _entities(source: ClusterSource) -> list[str]:
