@@ -32,6 +32,7 @@ from replica.schema.types.moments import DateTime
 from replica.schema.types.wrappers import LowCardinality
 from replica.sql_engine.arrow_export import survives_arrow
 from replica.sql_engine.engine import connect
+from replica.sql_engine.functions import built_in_functions
 from replica.sql_engine.guard import check_access, is_lookup
 from replica.sql_engine.port import Connection
 from replica.sql_engine.rows import (
@@ -242,6 +243,5 @@ def _columns_read(tree: Node, schema: TableSchema) -> frozenset[str]:
 
 @cache
 def non_deterministic_functions() -> frozenset[str]:
-    sql = "SELECT lower(name) FROM system.functions WHERE NOT is_aggregate AND NOT ifNull(deterministic, 0)"
-    with connect() as connection:
-        return frozenset(connection.query(sql).text.split())
+    functions = built_in_functions()
+    return frozenset(each.name.lower() for each in functions if not (each.is_aggregate or each.is_deterministic))

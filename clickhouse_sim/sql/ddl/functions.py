@@ -14,6 +14,7 @@ from clickhouse_sim.sql.servers import Servers
 from replica.api.commands.entities import CreateEntities, DropEntities
 from replica.api.errors import BadArguments, NumberOfArgumentsDoesntMatch, error_class
 from replica.sql_engine.engine import connect
+from replica.sql_engine.functions import built_in_functions
 from replica.sql_engine.guard import called_functions
 from replica.sql_engine.syntax import (
     Node,
@@ -171,14 +172,14 @@ def _is_built_in(name: str) -> bool:
 
 @cache
 def _built_in() -> tuple[frozenset[str], frozenset[str], re.Pattern[str]]:
-    def listed(column: str, rows: str) -> list[str]:
-        with connect() as connection:
-            return connection.query(f"SELECT {column} FROM system.{rows}").text.split()
-
-    aggregates = "|".join(listed("name", "functions WHERE is_aggregate"))
-    combinators = "|".join(listed("name", "aggregate_function_combinators"))
+    functions = built_in_functions()
+    aggregates = "|".join(each.name for each in functions if each.is_aggregate)
+    with connect() as connection:
+        combinators = "|".join(
+            connection.query("SELECT name FROM system.aggregate_function_combinators").text.split()
+        )
     return (
-        frozenset((*listed("name", "functions"), *_SYNTAX)),
-        frozenset(listed("lower(name)", "functions WHERE case_insensitive")),
+        frozenset((*(each.name for each in functions), *_SYNTAX)),
+        frozenset(each.name.lower() for each in functions if each.is_case_insensitive),
         re.compile(f"(?i:{aggregates})(?:{combinators})+"),
     )
