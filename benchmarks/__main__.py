@@ -25,6 +25,7 @@ _NAMES = (
     "native",
     "select",
     "statements",
+    "ordinary",
     "verify",
     "proxy",
     "check",
@@ -133,6 +134,10 @@ def _bench(name: str, inserts: int, absent_for: int) -> Callable[[], list[Row]]:
             from benchmarks.statements import statements
 
             return statements
+        case "ordinary":
+            from benchmarks.ordinary import ordinary
+
+            return ordinary
         case "check":
             from benchmarks.inspection import inspection
 
