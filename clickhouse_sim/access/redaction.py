@@ -11,6 +11,7 @@ import os
 import re
 import shlex
 from collections.abc import Iterable, Iterator, Sequence
+from functools import lru_cache
 from itertools import islice, pairwise, takewhile
 from typing import NamedTuple
 from urllib.parse import quote_plus
@@ -144,10 +145,11 @@ def sought(values: Iterable[str], shown: str) -> set[str]:
 
 def redacted(text: str, passwords: Iterable[str] = ()) -> str:
     """Replace known credentials, those in the environment, and anything that is written like one, with `HIDDEN`."""
-    for name, value in os.environ.items():
-        is_credential = (name == _DIGEST_VARIABLE or _OPTION.fullmatch(name)) and value not in _TABLES
+    for name in filter(_holds_credential, os.environ):
+        if (value := os.environ.get(name, "")) in _TABLES:
+            continue
         # Hiding the word `password` would keep the forms from finding what follows it.
-        if is_credential and len(value) >= _SHORTEST_VARIABLE and not re.fullmatch(_NAME, value, re.IGNORECASE):
+        if len(value) >= _SHORTEST_VARIABLE and not re.fullmatch(_NAME, value, re.IGNORECASE):
             if value.isalpha():  # such as `clickhouse`, which is also part of paths
                 text = re.sub(_pattern(value), HIDDEN, text)
             else:
@@ -156,6 +158,11 @@ def redacted(text: str, passwords: Iterable[str] = ()) -> str:
     for password in sorted(_KNOWN.union(passwords), key=len, reverse=True):
         text = re.sub(_pattern(password), HIDDEN, text)
     return text
+
+
+@lru_cache(maxsize=1024)
+def _holds_credential(variable: str) -> bool:
+    return variable == _DIGEST_VARIABLE or bool(_OPTION.fullmatch(variable))
 
 
 def redacted_command(words: Sequence[str]) -> str:

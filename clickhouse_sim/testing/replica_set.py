@@ -112,7 +112,8 @@ class ReplicaSet:
         if self.connections and self.running and name is None and client is not None:
             self.primary = self.connections.server_for(client, self._rotation())
         host = self.host(name)
-        await host.call(host.server.started.wait())
+        if not host.server.started.is_set():
+            await host.call(host.server.started.wait())
         return host
 
     async def start(self, name: str) -> None:

@@ -9,16 +9,14 @@ from replica.api.errors import SqlSyntaxError
 from replica.expression import Key
 from replica.metadata.clauses import comment_clause, elements_text, engine_full, qualified, words
 from replica.metadata.table_structure import TableStructure
+from replica.schema import Column
 from replica.sql_engine.syntax import formatted
 
 
 def canonical(definition: CreateTable, structure: TableStructure) -> CreateTable:
     """Return the definition with the compiled spelling of its types, defaults and keys."""
     declared = {each.name: each for each in definition.columns}
-    columns = tuple(
-        replace(declared.get(each.name, ColumnDefinition(each.name, "")), type=each.type.text, default=each.default)
-        for each in structure.schema.columns
-    )
+    columns = tuple(_spelled(declared.get(each.name), each) for each in structure.schema.columns)
     return replace(
         definition,
         columns=columns,
@@ -27,6 +25,13 @@ def canonical(definition: CreateTable, structure: TableStructure) -> CreateTable
         order_by=_key(structure.sorting_key),
         settings={**definition.settings, "index_granularity": str(structure.settings.index_granularity)},
     )
+
+
+def _spelled(declared: ColumnDefinition | None, compiled: Column) -> ColumnDefinition:
+    declared, text = declared or ColumnDefinition(compiled.name, ""), compiled.type.text
+    if (declared.type, declared.default) == (text, compiled.default):
+        return declared
+    return replace(declared, type=text, default=compiled.default)
 
 
 def create_table_query(definition: TableDefinition) -> str:

@@ -19,7 +19,7 @@ class SystemChance:
         self._source = SystemRandom()
 
     def choose(self, label: str, options: Sequence[T]) -> T:
-        return self._source.choice(options)
+        return options[0] if len(options) == 1 else self._source.choice(options)  # each draw is a system call
 
 
 def new_uuid(chance: Chance) -> str:

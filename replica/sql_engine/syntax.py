@@ -101,7 +101,12 @@ def walk(tree: Node) -> Iterator[Node]:
         node = waiting.pop()
         if "type" in node:
             yield node
-        waiting += reversed(subtrees(node))
+        for value in reversed(node.values()):  # as `subtrees`, without a call for each node
+            if type(value) is dict:
+                if "field_type" not in value:
+                    waiting.append(value)
+            elif type(value) is list:
+                waiting += [each for each in reversed(value) if type(each) is dict and "field_type" not in each]
 
 
 def name_parts(identifier: Node) -> list[str]:

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import cache
+from operator import itemgetter
 
 from replica.api.commands import ColumnDefinition, CreatePlainView, CreateView, Definition, Dependent, Engine
 from replica.metadata.clauses import engine_full, engine_name
@@ -63,12 +65,15 @@ async def _rows(asked: Asked) -> list[Row]:
     loaded = {(each.database, each.name) for each in asked.tables}
     rows += [_unloaded(each.definition) for name, each in asked.share.failed.items() if name not in loaded]
     views = [(view, asked.view_links.of(view)) for view, _ in asked.dependents if isinstance(view, CreateView)]
-    rows = _completed(rows, asked)
-    rows += [
-        {"database": "system", "name": name, "table": name, "engine": system_engine(name)}
-        for name in asked.system_tables
-    ]
-    return [_with_views(row, views) for row in sorted(rows, key=lambda row: (row["database"], row["name"]))]
+    rows = [_with_views(row, views) for row in _completed(rows, asked)]
+    system = map(_system, asked.system_tables)
+    rows += (_with_views(row, views) for row in system) if views else system
+    return sorted(rows, key=itemgetter("database", "name"))
+
+
+@cache
+def _system(name: str) -> Row:
+    return {"database": "system", "name": name, "table": name, "engine": system_engine(name)}
 
 
 def system_engine(name: str) -> str:
