@@ -167,7 +167,9 @@ def _without_table(
     data = b"".join(pieces)
     if len(data) * _PLAIN_COPIES < memory.left and (chunks := plain_chunks(data, format, listed, schema, settings)):
         return chunks
-    rows = None if computes_other_defaults(listed, schema) else single_chunk(data, format, listed, settings)
+    if computes_other_defaults(listed, schema):
+        return []
+    rows = single_chunk(data, format, listed, {**settings, **engine_memory(settings, memory)})
     return rows.combine_chunks().to_batches() if rows else []
 
 

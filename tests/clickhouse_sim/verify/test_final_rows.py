@@ -74,3 +74,20 @@ def test_other_merging_engines_take_the_mirror(cluster):
     cluster.sql(f"CREATE TABLE t {COLUMNS} ENGINE = SummingMergeTree(n) {KEYS}")
     insert(cluster, "t", random.Random(0))
     assert not is_read_alike(cluster)
+
+
+@pytest.mark.parametrize(
+    "columns",
+    [
+        "a Nested(x UInt8, y String), b Map(String, Array(Nullable(Int8))), c Tuple(A UInt8, a Date), d Point",
+        "a Float32, b Decimal(40, 3), c UInt256, d UUID, e IPv6, f IPv4, g Enum8('x' = -1), h Bool, i FixedString(3)",
+        "a DateTime('Asia/Tokyo'), b DateTime64(2), c SimpleAggregateFunction(max, UInt8), d LowCardinality(UInt8)",
+    ],
+)
+def test_types(cluster, columns):
+    cluster.sql(f"""
+        SET allow_suspicious_low_cardinality_types = 1;
+        CREATE TABLE t (k UInt64, {columns}) ENGINE = MergeTree ORDER BY k;
+        INSERT INTO t SELECT * FROM generateRandom('k UInt64, {columns.replace("'", "''")}', 1, 3, 1) LIMIT 1
+    """)
+    assert is_read_alike(cluster)
