@@ -74,7 +74,7 @@ def flipped_settings():
     ],
 )
 def test_settings_apply_to_the_expression_and_not_to_its_input(settings, monkeypatch):
-    sql = f"toString(tuple({', '.join(f'`{name}`' for name in COLUMNS)}, toDecimal32(1.5, 3)))"
+    sql = f"toString(tuple({', '.join(f'`{name}`' for name in COLUMNS)}, toHour(second), toDecimal32(1.5, 3)))"
     found = evaluated(sql, list(COLUMNS), settings())
     assert isinstance(found, list)
     monkeypatch.setattr(engine_evaluator, "inline_rows", lambda *_: "")
