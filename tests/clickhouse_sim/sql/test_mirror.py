@@ -152,7 +152,7 @@ async def test_the_limit_evicts_tables_and_they_are_loaded_again(sql, read, monk
 async def test_an_idle_table_is_evicted(sql, monkeypatch):
     await sql("SELECT sum(k) FROM t")
     monkeypatch.setattr(cache, "IDLE_QUERIES", 0)
-    await sql("SELECT 1")
+    await sql("SELECT rand()")  # a constant query may not reach the mirror
     assert not part_folders()
 
 

@@ -90,9 +90,25 @@ def test_plain_json_over_http(cluster, cost):
     assert cost(lambda n: urlopen(cluster.url, insert + row % n).close())["engine"] == 0
 
 
-def test_a_repeated_describe_is_not_parsed_again(cluster, cost):
+@pytest.mark.parametrize("format", ["Native", "JSONEachRow"])
+def test_an_ordinary_insert_asks_the_engine_only_for_its_default(cluster, cost, format):
+    table = f"t{next(NUMBERS)}"
+    cluster.sql(f"""
+        CREATE TABLE {table} (id UInt64, plan LowCardinality(String), at DateTime64(3) DEFAULT now64())
+        ENGINE = ReplicatedReplacingMergeTree PARTITION BY id % 2 ORDER BY id;
+        SYSTEM STOP MERGES ON CLUSTER default {table}
+    """)
+    rows = f"SELECT number AS id, toLowCardinality('free') AS plan FROM numbers(3) FORMAT {format}"
+    with urlopen(cluster.url, rows.encode()) as response:
+        data = response.read()
+    insert = f"INSERT INTO {table} {'(id, plan)' if format == 'Native' else ''} FORMAT {format}"
+    url = f"{cluster.url}/?{urlencode({'query': insert, 'date_time_input_format': 'best_effort'})}"
+    assert cost(lambda _: urlopen(url, data).close())["engine"] == 1
+
+
+def test_a_repeated_describe_needs_no_engine(cluster, cost):
     statement = f"DESCRIBE {created(cluster)}".encode()
-    assert cost(lambda _: urlopen(cluster.url, statement).close())["engine"] == 1
+    assert cost(lambda _: urlopen(cluster.url, statement).close())["engine"] == 0
 
 
 @pytest.mark.parametrize("rows", [1, 200_000])
