@@ -68,6 +68,7 @@ ADAPTERS = {
     "replica/sql_engine/child.py": {"os", "socket", "threading", "time"},
     "replica/sql_engine/connection.py": {"threading"},
     "replica/sql_engine/engine.py": {"os", "threading"},
+    "replica/sql_engine/functions.py": {"threading"},
     "replica/sql_engine/json_arguments.py": {"secrets"},
     "replica/sql_engine/landlock.py": {"os"},
     "replica/sql_engine/process.py": {"os", "socket", "subprocess", "threading"},

@@ -84,13 +84,13 @@ def read_tables(cluster: ThrowawayCluster, unused: Unused | None = None) -> Tabl
             defaults = {column.name: column.default or "" for column in storage.schema.columns}
             partition_columns[shown] = key_sources(partition_key, defaults)
             copy = replica if engine.startswith("Replicated") else ""
-            found, total = reader.read(source, name, storage, roles, merged_by), table.copies.get(copy, Counter())
+            read, total = reader.read(source, name, storage, roles, merged_by), table.copies.get(copy, Counter())
             is_keyed = engine in ("Join", "Set") and _keeps_one_row(cluster, replica, name)
-            table.copies[copy] = total | found.rows if is_keyed else total + found.rows
+            table.copies[copy] = total | read.rows if is_keyed else total + read.rows
             if table.unmerged:
-                table.unmerged.copies.setdefault(copy, Counter()).update(found.unmerged)
+                table.unmerged.copies.setdefault(copy, Counter()).update(read.unmerged)
             if not is_keyed:
-                held[shown][replica] = found
+                held[shown][replica] = read
     for shown, copies in held.items():
         contents[shown] = _whole(cluster, contents[shown], copies)
     for name in deferred.keys() & names.keys():
