@@ -5,6 +5,7 @@ from __future__ import annotations
 import signal
 import sys
 from collections.abc import Callable
+from functools import partial
 from types import FrameType
 
 import click
@@ -35,7 +36,7 @@ _NAMES = (
     "coordinator",
     "memory",
 )
-_LONG = ("verify-counts", "verify-dlt", "verify-batches")
+_LONG = ("verify-times", "verify-ratios", "verify-batches")
 
 
 @click.command()
@@ -57,7 +58,7 @@ _LONG = ("verify-counts", "verify-dlt", "verify-batches")
 def main(names: tuple[str, ...], inserts: int, absent_for: int) -> None:
     """Run the named benchmarks, or all of them, against their baselines.
 
-    verify-counts, verify-dlt and verify-batches take half an hour or more each, and run only if they are named.
+    verify-times, verify-ratios and verify-batches take from 20 minutes to hours, and run only if they are named.
 
     Missing baselines are reported with an install command. Servers listen on loopback, use temporary directories,
     and are stopped and removed on exit.
@@ -150,14 +151,14 @@ def _bench(name: str, inserts: int, absent_for: int) -> Callable[[], list[Row]]:
             from benchmarks.verification import verification
 
             return verification
-        case "verify-counts":
-            from benchmarks.verify_counts import verify_counts
+        case "verify-times" | "verify-ratios":
+            from benchmarks.verify_times import verify_times
 
-            return verify_counts
-        case "verify-dlt" | "verify-batches":
-            from benchmarks.verification import dlt_replace, many_batches
+            return partial(verify_times, with_release=name == "verify-ratios")
+        case "verify-batches":
+            from benchmarks.verification import many_batches
 
-            return dlt_replace if name == "verify-dlt" else many_batches
+            return many_batches
         case "scaling":
             from benchmarks.scaling import scaling
 

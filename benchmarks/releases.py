@@ -13,7 +13,7 @@ from benchmarks.our_services import ROOT
 from benchmarks.processes import NotInstalled, NotMeasured
 
 FIRST_RELEASE = "9ab3d30"
-RELEASE_0_3 = "6328b15"
+RELEASE_0_4 = "c567d96"
 
 
 @dataclass(frozen=True, slots=True)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import os
 import signal
 import threading
@@ -189,6 +190,7 @@ class _Fork:
         """Never returns, so that nothing of the parent's stack or exit handlers runs twice."""
         try:
             os.setsid()  # Ctrl-C reaches only the parent
+            gc.freeze()  # a collection would copy the parent's pages
             for number in (signal.SIGINT, signal.SIGTERM):
                 signal.signal(number, signal.SIG_DFL)
             for connection in inherited:
