@@ -37,6 +37,10 @@ class Group(NamedTuple):
     cells: Schedule
     purpose: Purpose = Purpose.CELLS
 
+    @property
+    def is_delay(self) -> bool:
+        return _is_delay(self.cells[0])
+
 
 class Stage(NamedTuple):
     """The next stage is planned once the groups that this one `awaits` have shown their reactions.
@@ -76,7 +80,7 @@ class Stages:
             return
         first = self._cells(lambda cell: self._is_first(cell) or (self._is_concurrent and _is_delay(cell)))
         self._expect(has_probes=True)
-        yield Stage(first, lambda group: not _is_delay(group.cells[0]))
+        yield Stage(first, lambda group: not group.is_delay)
         leading = self._cells(lambda cell: cell.fault.name in LEADING)
         self._expect(has_probes=True)
         yield Stage(leading)

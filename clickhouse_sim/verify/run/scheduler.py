@@ -6,10 +6,10 @@ import os
 import time
 from collections.abc import Callable, Generator, Iterator
 from contextlib import closing
+from copy import copy
 from dataclasses import dataclass, replace
 from itertools import count
 
-from clickhouse_sim.faults.catalog import Effect
 from clickhouse_sim.verify.backends import Backend
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.oracle.judgement import PASSED
@@ -93,11 +93,11 @@ class Scheduler:
             for stage in self.stages:
                 self._waiting += self._tasks(stage)
                 while self._waiting or any(self._is_awaited(task, stage) for task in self._unfinished()):
-                    yield from self._step()
+                    yield from self._step(stage)
                 if self._is_over():
                     break
             while self._unfinished():
-                yield from self._step()
+                yield from self._step(Stage([]))
             self._check_sharing(is_last=True)
 
     def seconds_needed(self) -> float:
@@ -115,8 +115,7 @@ class Scheduler:
 
     def _urgency(self, task: Task) -> tuple[int, ...]:
         """Jobs begin early with what mostly waits for the program's backoff. Delays are urgent for no finding."""
-        is_delay = task.cells[0].fault.effect is Effect.DELAY
-        is_early = self.mode.is_concurrent and self._mostly_waits(task) and not is_delay
+        is_early = self.mode.is_concurrent and self._mostly_waits(task) and not task.group.is_delay
         if task.purpose is not Purpose.CELLS:
             return not is_early, task.purpose
         return not is_early, task.purpose, *priority(task.cells, self.baseline.clean.history)
@@ -131,14 +130,13 @@ class Scheduler:
         """After the budget, the plan continues, so that each remaining cell gets that gap."""
         return not (self.limit.seconds_left() or self.limit.is_budget)
 
-    def _step(self) -> Iterator[tuple[Task, Result]]:
-        # Other tasks make way for the first wrong rows. Later findings wait until the jobs are idle.
-        first = next((pair for pair in self._unconfirmed if pair[1].is_wrong and not self._announced), None)
+    def _step(self, stage: Stage) -> Iterator[tuple[Task, Result]]:
+        first = self._first_finding(stage)
         if self._unconfirmed and (first or not self._running):
             self._waiting[:0] = self._jobs.cancel()
             self._running.clear()
             task, result = self._unconfirmed.pop(self._unconfirmed.index(first) if first else 0)
-            if not (self._announced and self.options.fail_fast):
+            if not (self.limit.has_finding and self.options.fail_fast):
                 yield self._accepted(task, self._confirmation(task, result))
         elif self._waiting and self._is_over():
             self._waiting.clear()
@@ -152,6 +150,17 @@ class Scheduler:
         else:
             for task, result in self._jobs.finished():
                 yield from self._received(task, result)
+
+    def _first_finding(self, stage: Stage) -> tuple[Task, Result] | None:
+        """Other tasks make way for the first wrong rows. Later findings wait until the jobs are idle.
+
+        A delay waits for the faults that began with it, since they explain the same cause more simply.
+        """
+        is_early = any(stage.awaits(task.group) for task in self._running)
+        for task, result in self._unconfirmed:
+            if result.is_wrong and not self.limit.has_finding and not (is_early and task.group.is_delay):
+                return task, result
+        return None
 
     def _received(self, task: Task, result: Result) -> Iterator[tuple[Task, Result]]:
         self._check_sharing()
@@ -180,7 +189,7 @@ class Scheduler:
         return run_entry(self.options, task.cells, PASSED, None, is_combination=task.is_combination).name
 
     def _informed(self, task: Task) -> Task:
-        return replace(task, patience=self._patience, known=self._known, has_finding=bool(self._announced))
+        return replace(task, patience=self._patience, known=self._known, has_finding=self.limit.has_finding)
 
     def _foregone(self, task: Task) -> Result | None:
         """Return the result of a task that needs no run."""
@@ -192,21 +201,23 @@ class Scheduler:
 
     def _run_task(self, backend: Backend, link: Link, task: Task) -> Result:
         """With several jobs, this runs in a fork."""
-        self.limit.has_finding |= task.has_finding
+        limit, work = copy(self.limit), Work()  # a finding ends no other task before it is confirmed
+        limit.has_finding = task.has_finding
+
+        def decided(decision: Decision) -> None:
+            limit.has_finding |= decision.verdict.exit_code == 1
+            if not self._has_shortcuts:
+                self._announce(decision)
+
         trusts = not self.options.runs_every_cell and task.purpose in (Purpose.PROBES, Purpose.CELLS)
-        launcher, work = self.mode.launcher.cold() if task.is_confirmation else self.mode.launcher, Work()
+        launcher = self.mode.launcher.cold() if task.is_confirmation else self.mode.launcher
         experiment = self.baseline.experiment(
             backend, launcher, link.cancelled, work, task.patience, trusts_record=trusts
         )
-        experiment.limit = self.limit if task.is_limited else None
+        experiment.limit = limit if task.is_limited else None
         experiment.known.of_others = link.patience
         experiment.on_recheck = lambda seen: link.send_interim(Result.interim(seen))
-        return replace(Worker(self.options, experiment, task).run(self._decided), work=work)
-
-    def _decided(self, decision: Decision) -> None:
-        self.limit.has_finding |= decision.verdict.exit_code == 1
-        if not self._has_shortcuts:
-            self._announce(decision)
+        return replace(Worker(self.options, experiment, task).run(decided), work=work)
 
     def _announce(self, decision: Decision) -> None:
         if decision.verdict.exit_code != 1:
@@ -261,7 +272,7 @@ class Scheduler:
         if not self._needs_confirmation(result):
             return result
         alone = self._run_alone(task)
-        if result.is_wrong and not (alone.is_wrong or self._announced):
+        if result.is_wrong and not (alone.is_wrong or self.limit.has_finding):
             raise Disturbed(f"{self._name(task)} left wrong rows, but not when it ran alone after cold starts")
         if alone.findings and not (result.findings or result.is_cut):
             raise Disturbed(f"{self._name(task)} was right, but not when it ran alone")
