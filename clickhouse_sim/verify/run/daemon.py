@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import math
 import time
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
@@ -15,6 +16,7 @@ from clickhouse_sim.verify.backends import Backend
 from clickhouse_sim.verify.history.statements import Statement
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.run.program import StopCondition
+from replica.api.commands import RowSource
 
 _BACKOFF_SECONDS = 10.0
 _BACKOFF_SHARE = 2 / 3  # of the timeout, which the daemon's other work must fit into as well
@@ -138,12 +140,29 @@ def retries(statements: Sequence[Statement]) -> Iterator[tuple[Statement, Statem
         had_fault |= bool(failed.fault)
         if failed.error and failed.ended is not None:
             if failed.fault or (had_fault and not failed.is_read):
-                later = (each for each in succeeded if each.started > failed.started and each.repeats(failed))
+                yield failed, _repetition(failed, [each for each in succeeded if each.started > failed.started])
             else:
                 later = (
                     each for each in succeeded if each.started > failed.ended and (failed.is_read or not each.is_read)
                 )
-            yield failed, next(later, None)
+                yield failed, next(later, None)
+
+
+def _repetition(failed: Statement, later: Sequence[Statement]) -> Statement | None:
+    """Return the statement that repeats a failed one, or that sends the last of its rows again in other batches."""
+    if whole := next((statement for statement in later if statement.repeats(failed)), None):
+        return whole
+    missing: dict[str, Counter[tuple[str, ...]]] = {}
+    for attempt in failed.attempts:
+        if attempt.options.row_source is RowSource.DATA and attempt.block.num_rows:
+            missing.setdefault(attempt.table, Counter()).update(attempt.rows)
+    for statement in later if missing else ():
+        for attempt in statement.attempts:
+            if attempt.table in missing:
+                missing[attempt.table] -= attempt.rows
+        if not any(missing.values()):
+            return statement
+    return None
 
 
 def _retry_deadline(statements: Sequence[Statement], backoff: float, afterwards: float = 0.0) -> float:

@@ -242,7 +242,8 @@ def _long_backoff(search: Search) -> Iterator[Conditions]:
 def _after_long_backoff(search: Search, other: Outcome) -> Outcome:
     known, abandoned = search.known, _not_retried(other[0])
     if len(abandoned) >= len(_not_retried(search.seen)) and other[1].passed == search.passed:
-        known.notes.append(f"The daemon did not retry within {known.longest_backoff:.0f} s: {abandoned[0].text}")
+        seconds = f"{known.longest_backoff:.0f} s"
+        known.notes.append(f"The daemon did not send this again, unchanged, within {seconds}: {abandoned[0].text}")
         in_vain = known.patience.waited_in_vain | {(search.passed, failed.shape) for failed in abandoned}
         known.patience = replace(known.patience, backoff=0.0, waited_in_vain=in_vain)
     return other

@@ -77,6 +77,9 @@ IDLE = {
     "other polls are no retry": ([write(1), other(2, "MAX", kind=Kind.READ, **FAULT), *map(read, range(3, 50))], 12),
     "a refusal after a fault": ([failed(1), write(2), other(3, "ALTER", error="error"), write(4)], 13),
     "a retry with the same token": ([failed(1, token="a"), write(2, rows=(2,), token="a")], 4),
+    "a retry row by row": ([failed(1, rows=(1, 2)), write(2, rows=(1,)), write(3, rows=(2,))], 5),
+    "a retry with the next batch": ([failed(1), write(2, rows=(1, 2))], 4),
+    "a retry of only some rows": ([failed(1, rows=(1, 1, 2)), write(2, rows=(1,)), write(3, rows=(2,))], 11),
     "another thread's earlier write": ([write(1, 3), failed(2)], 12),
     "growing backoff": ([*map(failed, (1, 2, 4, 8, 16)), write(32)], 34),
 }
