@@ -52,14 +52,19 @@ class Difference:
 
     @property
     def summary(self) -> str:
-        counts = [
-            f"{getattr(self, name):,} {name}"
-            for name in ("lost", "duplicated", "changed", "added")
-            if getattr(self, name)
-        ]
-        where = f" on {', '.join(self.replicas)}" * bool(self.replicas)
-        totals = f"expected {counted(self.expected, 'row')}, found {self.found:,}"
-        return f"{self.table}{where}: {totals} ({', '.join(counts)})"
+        table = self.table + f" on {', '.join(self.replicas)}" * bool(self.replicas)
+        counts = {"lost": self.lost, "duplicated": self.duplicated, "changed": self.changed, "added": self.added}
+        # A row that counts as lost or duplicated without changing the number of rows is a wrong total.
+        excess = 0 if self.added else self.duplicated - self.lost - (self.found - self.expected)
+        counts["duplicated" if excess > 0 else "lost"] -= abs(excess)
+        listed = ", ".join(f"{count:,} {name}" for name, count in counts.items() if count)
+        rows = f"expected {counted(self.expected, 'row')}, found {self.found:,} ({listed})"
+        if not excess:
+            return f"{table}: {rows}"
+        totals = f"the totals are too {'large' if excess > 0 else 'small'} in {abs(excess):,}"
+        if listed:
+            return f"{table}: {rows}, and {totals}"
+        return f"{table}: {totals} of {counted(self.found, 'row')}"
 
 
 @dataclass(frozen=True, slots=True)

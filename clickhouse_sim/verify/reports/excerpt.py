@@ -47,9 +47,14 @@ class Repeats:
         """The outcome, with what a cause may refer to."""
         first, count = self.first, len(self.statements)
         inserts = [number for each in self.statements for number in each.inserts]
+        if not inserts:
+            repeats = f"{count} times" * (count > 1)
+        elif count > 1:  # they may be different batches
+            repeats = f"each of inserts {_span(inserts)}"
+        else:
+            repeats = f"insert{'s' * (len(inserts) > 1)} {_span(inserts)}"
         remarks = [
-            f"insert{'s' * (len(inserts) > 1)} {_span(inserts)}" if inserts else "",
-            f"{count} times" * (count > 1),
+            repeats,
             f"fault: {first.fault}" * bool(first.fault),
             f"stale: {', '.join(first.stale)}" * bool(first.stale),
         ]

@@ -28,6 +28,7 @@ _STATEMENTS = 24
 _REFUSALS = 5
 _SQL_WIDTH = 90
 _MESSAGE_WIDTH = 400
+_LINE_WIDTH = 110
 
 
 def report_lines(report: Report) -> Iterator[str]:
@@ -120,7 +121,8 @@ def conclusion(report: Report) -> str:
         for gap, n in report.gaps().items()
         if gap in gaps and gap != NOT_AVAILABLE
     ]
-    also = f" Accepted without a check: {', '.join(accepted)}." if accepted else ""
+    unchecked = "Accepted without a check" if report.passed else "Not checked"
+    also = f" {unchecked}: {', '.join(accepted)}." if accepted else ""
     if absent := report.gaps()[NOT_AVAILABLE]:
         also += f" Not available with --against, and not checked: {counted(absent, 'cell')}."
     if not report.passed:
@@ -176,8 +178,10 @@ def run_lines(run: Run) -> Iterator[str]:
         yield "This run has another order of statements. The heading and Repeat count as in the run without faults."
     if run.restarts:
         yield f"The program was restarted {counted(run.restarts, 'time')}."
-    if run.restarts or run.verdict in (Verdict.GAVE_UP, Verdict.INCONCLUSIVE):
+    if run.verdict in (Verdict.GAVE_UP, Verdict.INCONCLUSIVE):
         yield from (f"Output: {shortened(line, _MESSAGE_WIDTH)}" for line in error_lines(run.output))
+    elif run.restarts:  # the statements already show the errors
+        yield from (f"Output: {shortened(line, _LINE_WIDTH)}" for line in error_lines(run.output)[-1:])
     if run.gap in GAPS:
         yield f"Gap:    {run.gap}. To pass without these cells, use --accept {run.gap}."
     yield f"Repeat: {run.repeat}"
