@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import fields, replace
 
 from clickhouse_sim.faults.catalog import Effect
+from clickhouse_sim.verify.explain.remedies import safe_retry, sentences
 from clickhouse_sim.verify.explain.session_causes import lost_session
 from clickhouse_sim.verify.explain.shard_causes import lost_from_queue, moved_retry, queue_duplicates, shared_flush
 from clickhouse_sim.verify.explain.statement_causes import (
@@ -15,26 +16,25 @@ from clickhouse_sim.verify.explain.statement_causes import (
 from clickhouse_sim.verify.history.attempts import Attempt
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.statements import Hit
-from clickhouse_sim.verify.oracle.dropped_inserts import OWN_ID, OWN_TOKEN, TOKEN_FROM_INPUT, dropped_inserts
+from clickhouse_sim.verify.oracle.deduplication import OWN_TOKEN, is_replicated
+from clickhouse_sim.verify.oracle.dropped_inserts import dropped_inserts
 from clickhouse_sim.verify.oracle.retries import repeated_inserts, retry_of
 from clickhouse_sim.verify.report import Cause
-from replica.api.commands import DeduplicateInsert, DeduplicateInsertSelect, InsertStatus, RowSource
+from replica.api.commands import InsertStatus, RowSource
 from replica.api.errors import QueryWithSameIdIsAlreadyRunning, SessionIsLocked, UnknownStatusOfInsert
 from replica.api.fault_points import Point
 from replica.dedup.chunk_number import chunk_number
-from replica.dedup.mode import deduplication_of
 from replica.protocol.plurals import counted
 
-_SAME_BATCH = (
-    "Retry with the same rows in the same order and with the same token, if any. "
-    "Never split a batch, and put new rows into the next batch."
+_SAME_BATCH = "Retry with the same rows in the same order, and put new rows into the next batch."
+_NO_FALLBACK = (
+    "Remove that fallback: check rows before sending them, and retry the whole batch or exit with an error."
 )
 _BY_ACKNOWLEDGEMENT = "Count progress by acknowledged batches, not by attempts or by the rows that a SELECT finds."
 _STILL_RUNNING = (QueryWithSameIdIsAlreadyRunning.name, SessionIsLocked.name)
 _AFTER_A_PART = (Point.AFTER_COMMIT, Point.BETWEEN_PARTITIONS, Point.BETWEEN_TABLE_AND_VIEW)
 _AFTER_STORING = (Point.AFTER_COMMIT, Point.BETWEEN_SHARDS, Point.BEFORE_RESPONSE)
 _OTHER_ROWS = ("changed-value", "changed-order", "rebuilt-batch")
-_SURVIVES_RESTART = (*_OTHER_ROWS, "changed-token")
 
 
 def cause_of_loss(seen: Observation, clean: Observation, hit: Hit) -> Cause | None:
@@ -45,11 +45,13 @@ def cause_of_loss(seen: Observation, clean: Observation, hit: Hit) -> Cause | No
     if queued := lost_from_queue(hit):
         return queued
     if effect is Effect.LOSE_DISK:
-        return Cause(
-            "single-copy",
-            f"The rows of {insert} were acknowledged while only {target.replica} had them.",
-            "Use a replicated table with insert_quorum = 2 or 'auto'.",
-        )
+        steps = [
+            "" if seen.has_replicas else "Add a replica.",
+            "" if target.paths else f"Give {seen.tables.shown(target.table)} a replicated engine.",
+            "Insert with insert_quorum = 2.",
+        ]
+        why = f"The rows of {insert} were acknowledged while only {target.replica} had them."
+        return Cause("single-copy", why, sentences(*steps))
     for cause, _ in dropped_inserts(seen, retries_expected=True):
         return cause
     following = seen.history.statements[hit.statement.number :]
@@ -60,11 +62,7 @@ def cause_of_loss(seen: Observation, clean: Observation, hit: Hit) -> Cause | No
     blocked = next((later for later in following if later.error in _STILL_RUNNING), None)
     if blocked and hit.injection.fault.outlasts_client and not (is_resent or (is_select and is_repeated)):
         why = f"Statement {blocked.number} got {blocked.error} while {insert} was running."
-        return Cause(
-            "ignored-error",
-            f"{why} The program continued, although the rows were never stored.",
-            f"A query that is running can still fail. {retry}",
-        )
+        return Cause("ignored-error", f"{why} The program continued, although that insert then failed.", retry)
     if (
         target.last_point in _AFTER_A_PART
         and not is_resent
@@ -93,7 +91,7 @@ def cause_of_loss(seen: Observation, clean: Observation, hit: Hit) -> Cause | No
         )
     if target.error == UnknownStatusOfInsert.name:
         why = f"The program took {target.error} for success, but {insert} was not stored completely."
-        return Cause("unknown-status", why, f"{retry} A stored block is deduplicated.")
+        return Cause("unknown-status", why, retry)
     if not (error := target.error or hit.statement.error):
         if _rows_sent(seen, target.table) == _rows_sent(clean, target.table):
             return None
@@ -109,12 +107,13 @@ def cause_of_loss(seen: Observation, clean: Observation, hit: Hit) -> Cause | No
     return Cause("ignored-error", why, retry)
 
 
-def with_safe_retry(cause: Cause, clean: Observation, hit: Hit) -> Cause:
+def with_safe_retry(cause: Cause, seen: Observation, clean: Observation, hit: Hit) -> Cause:
     """Complete a remedy that asks for a retry, if that insert would not be deduplicated."""
     position = hit.injection.position
     for usual in clean.attempts[position - 1 : position] if position else ():
-        if off := _deduplication_off(clean, usual, usual, {usual.table}):
-            return replace(cause, remedy=f"{cause.remedy} A retry needs deduplication, which is off. {off.remedy}")
+        failed = hit.attempt or usual
+        needs_token = not failed.token and bool(failed.block.num_rows) and not failed.has_rows_of(usual)
+        return replace(cause, remedy=sentences(cause.remedy, safe_retry(seen, clean, usual, needs_token=needs_token)))
     return cause
 
 
@@ -124,7 +123,7 @@ def cause_of_duplicates(
     """`tables` are those that have duplicates. With `only_stored`, the retry of a failed write is no cause."""
     for hit in seen.hits:
         target = hit.attempt
-        if target and (resent := _resent_block(seen, target, tables)):
+        if target and (resent := _resent_block(seen, clean, target, tables)):
             return resent
         pairs = [each for each in repeated_inserts(seen, clean, hit.inserts, tables) if each[0] is not target]
         retry = retry_of(target, seen, clean) if target else None
@@ -135,14 +134,44 @@ def cause_of_duplicates(
             if third := _sent_once_more(seen, target, retry):
                 pairs.insert(0, (target, third))
         for original, again in pairs:
-            if cause := _cause_in_retry(seen, original, again, hit.injection.fault.effect, tables):
+            if cause := _cause_in_retry(seen, clean, original, again, hit.injection.fault.effect, tables):
                 if cause.kind == "id-not-found":
                     cause = shared_flush(seen, tables) or queue_duplicates(seen, hit, tables) or cause
-                if seen.exit.restarts and cause.kind in _SURVIVES_RESTART:
-                    cause = replace(cause, remedy=TOKEN_FROM_INPUT)
-                also = f"After the fault, the program also repeated insert {original.number}, which had succeeded. "
-                return replace(cause, explanation=also * (original is not target) + cause.explanation)
+                also = f"After the fault, the program also repeated insert {original.number}, which had succeeded."
+                before = "" if original is target else also
+                why = sentences(before, cause.explanation, _copies_in_view(seen, again, tables))
+                return replace(cause, explanation=why)
     return None
+
+
+def _copies_in_view(seen: Observation, retry: Attempt, tables: set[str]) -> str:
+    own = seen.tables.shown(retry.table)
+    contents = seen.tables.contents.get(own)
+    if own in tables or not (contents and contents.unmerged and any(own == name for name, _ in retry.stored())):
+        return ""
+    targets = sorted(tables & seen.tables_written([retry]))
+    return f"{own} merges the copies, but a view passes both to {targets[0]}." if targets else ""
+
+
+def _smaller_inserts(seen: Observation, clean: Observation, table: str) -> list[Attempt]:
+    """Return the inserts that follow a failed statement with only a piece of a batch."""
+    batches = [usual for usual in clean.attempts if usual.table == table]
+    return [
+        attempt
+        for attempt in seen.attempts
+        if attempt.table == table
+        and len(seen.history.statement_of(attempt).attempts) == 1
+        and _follows_error(seen, attempt)
+        and any(map(attempt.is_piece_of, batches))
+        and not any(map(attempt.has_rows_of, batches))
+    ]
+
+
+def _follows_error(seen: Observation, attempt: Attempt) -> bool:
+    """Return True if a statement has failed since the last insert, in the same start of the program."""
+    start = seen.history.statement_of(attempt).start
+    earlier = (other for other in reversed(seen.history.statements[: attempt.statement - 1]) if other.start == start)
+    return next((bool(other.error) for other in earlier if other.error or other.is_insert), False)
 
 
 def _sent_once_more(seen: Observation, target: Attempt, retry: Attempt) -> Attempt | None:
@@ -164,33 +193,29 @@ def cause_in_other_shard(seen: Observation, clean: Observation, tables: set[str]
             was_stored = original.times_at(*_AFTER_STORING) > 0 or original.is_queued
             if was_stored and (cause := moved_retry(seen, original, again)):
                 if not again.changed_key and (also := _changed_retry(original, again)):
-                    return Cause(
-                        cause.kind, f"{cause.explanation} {also.explanation}", f"{cause.remedy} {also.remedy}"
-                    )
+                    why = sentences(cause.explanation, also.explanation)
+                    return Cause(cause.kind, why, sentences(cause.remedy, also.remedy or OWN_TOKEN))
                 return cause
     return None
 
 
-def _resent_block(seen: Observation, target: Attempt, tables: set[str]) -> Cause | None:
+def _resent_block(seen: Observation, clean: Observation, target: Attempt, tables: set[str]) -> Cause | None:
     """Find a block that a send queue delivered again, if that stored its rows again."""
     for at, again in enumerate(target.delivered):
         if tables.isdisjoint(seen.tables.shown(name) for name, _ in again.stored()):
             continue
-        if first := next(filter(again.has_rows_of, target.delivered[:at]), None):
-            off = _deduplication_off(seen, first, again, tables)
+        if any(map(again.has_rows_of, target.delivered[:at])):
             return Cause(
                 "resent-block",
                 f"A send queue sent rows of insert {target.number} to {again.replica} again, and they were stored "
                 "twice. A queue repeats a block until it gets a response.",
-                off.remedy
-                if off
-                else "Use a replicated local table whose partition key the server does not compute.",
+                safe_retry(seen, clean, target) or "Set distributed_foreground_insert = 1.",
             )
     return None
 
 
 def _cause_in_retry(
-    seen: Observation, target: Attempt, retry: Attempt, effect: Effect, tables: set[str]
+    seen: Observation, clean: Observation, target: Attempt, retry: Attempt, effect: Effect, tables: set[str]
 ) -> Cause | None:
     if cause := swapped_between(seen, target, retry):
         return cause
@@ -201,16 +226,10 @@ def _cause_in_retry(
     if changed and (cause := lost_session(seen, settings=changed)):
         return cause
     if cause := _deduplication_off(seen, target, retry, tables) or _changed_retry(target, retry):
-        if cause.kind in _OTHER_ROWS and (session := lost_session(seen)):
-            why = f"{cause.explanation} A lost session may have changed it. {session.explanation}"
-            return Cause(cause.kind, why, f"If the session did: {session.remedy} Otherwise: {cause.remedy}")
-        return cause
+        return _with_all_steps(cause, seen, clean, retry)
     if effect is Effect.EVICT_IDS or not seen.history.trimmed.isdisjoint(name for name, _ in retry.stored()):
-        return Cause(
-            "window-passed",
-            f"The retry of insert {target.number} arrived after its id had left the deduplication window.",
-            "Make replicated_deduplication_window and its _seconds outlast your retries, or use ReplacingMergeTree.",
-        )
+        why = f"The retry of insert {target.number} arrived after its id had left the deduplication window."
+        return Cause("window-passed", why, _longer_memory(seen, retry, tables, is_late=effect is Effect.EVICT_IDS))
     if not tables & {seen.tables.shown(name) for name, _ in retry.stored()} or _has_stored_nothing(target):
         return None
     equal = f"The retry of insert {target.number} was equal, but"
@@ -225,12 +244,40 @@ def _cause_in_retry(
         )
         return Cause("id-not-found", why, "Set async_insert = 0 for inserts into a Distributed table.")
     if has_moved and not retry.paths:
-        return Cause("id-not-found", f"{equal} reached a server without its id.", "Use a replicated table.")
+        remedy = safe_retry(seen, clean, retry) or "Use a replicated table."
+        return Cause("id-not-found", f"{equal} reached a server without its id.", remedy)
     return Cause(
         "id-not-found",
         f"{equal} a value that the server computes gave it another partition or block id.",
-        "Set insert_deduplication_token, and do not compute the partition key from now() or random defaults.",
+        safe_retry(seen, clean, retry, needs_token=not retry.token) or "Partition by a column of the input.",
     )
+
+
+def _with_all_steps(cause: Cause, seen: Observation, clean: Observation, retry: Attempt) -> Cause:
+    """Add what else keeps the retry from being deduplicated, so that the next verification does not fail on it."""
+    why, first_step = cause.explanation, cause.remedy
+    needs_token = not first_step and cause.kind != "deduplication-off"
+    if pieces := _smaller_inserts(seen, clean, retry.table):
+        how = "row by row" if all(piece.block.num_rows == 1 for piece in pieces) else "in smaller batches"
+        why += f" After errors, the program falls back to sending a batch {how}, as in insert {pieces[0].number}."
+        first_step, needs_token = _NO_FALLBACK, True
+    elif cause.kind in _OTHER_ROWS and (session := lost_session(seen)):
+        why += f" A lost session may have changed it. {session.explanation}"
+        first_step = session.remedy
+    needs_token |= bool(seen.exit.restarts) and cause.kind in _OTHER_ROWS
+    remedy = sentences(first_step, safe_retry(seen, clean, retry, needs_token=needs_token))
+    return Cause(cause.kind, why, remedy or "Insert into a MergeTree table that has a deduplication window.")
+
+
+def _longer_memory(seen: Observation, retry: Attempt, tables: set[str], *, is_late: bool) -> str:
+    """A retry that `is_late` comes after any window, so only an engine that replaces copies can pass."""
+    table = seen.tables.shown(retry.table)
+    contents = seen.tables.contents.get(table)
+    if is_late and tables == {table} and contents and not contents.unmerged:
+        return f"Make {table} a ReplacingMergeTree whose ORDER BY identifies each row, and read it with FINAL."
+    if is_replicated(seen, retry, table):
+        return "Raise replicated_deduplication_window and its _seconds, so that ids outlast your longest retry."
+    return "Raise non_replicated_deduplication_window, so that ids outlast your longest retry."
 
 
 def _has_stored_nothing(attempt: Attempt) -> bool:
@@ -240,6 +287,7 @@ def _has_stored_nothing(attempt: Attempt) -> bool:
 
 
 def _deduplication_off(seen: Observation, target: Attempt, retry: Attempt, tables: set[str]) -> Cause | None:
+    """The remedy is left to `_with_all_steps`."""
     for each in retry.delivered:
         if cause := _deduplication_off(seen, target, each, tables):
             return cause
@@ -251,64 +299,20 @@ def _deduplication_off(seen: Observation, target: Attempt, retry: Attempt, table
     for table, parts, decision in written:
         is_stored = any(part.status is InsertStatus.STORED for part in parts)
         if (is_own or table in tables) and is_stored and not any(part.block_id for part in parts):
-            stored = seen.tables.contents.get(table if table in tables else min(tables))
-            remedy = _how_to_deduplicate(
-                retry, in_view=not is_own, is_replicated=bool(stored and "" not in stored.copies)
-            )
             why = (
                 f"The retry of insert {target.number} was stored again because {table} did not deduplicate it: "
                 f"{decision.removeprefix('off: ')}."
             )
-            return Cause("deduplication-off", why, remedy)
+            return Cause("deduplication-off", why, "")
     return None
 
 
-def _how_to_deduplicate(retry: Attempt, *, in_view: bool, is_replicated: bool) -> str:
-    if retry.is_buffered:
-        return (
-            "Insert directly into a table that deduplicates. For small batches, use async_insert instead of Buffer, "
-            "with async_insert_deduplicate = 1 and wait_for_async_insert = 1. Before release 26.1, that needs a "
-            "replicated table without materialized views."
-        )
-    if retry.is_flushed_as_one and not in_view:
-        return OWN_ID
-    options = retry.options
-    is_async = (Point.BEFORE_ASYNC_FLUSH, "") in retry.points and not retry.is_flushed_as_one
-    if deduplication_of(options, is_async=is_async).enabled:
-        if in_view and not options.deduplicate_blocks_in_dependent_materialized_views:
-            remedy = "Enable deduplicate_blocks_in_dependent_materialized_views."
-            return remedy + " In 24.8 and 25.8, that needs async_insert = 0." * options.async_insert
-        if is_replicated:
-            return f"Set replicated_deduplication_window above 0{', also for async inserts' if is_async else ''}."
-        return "Use a replicated engine, or MergeTree with non_replicated_deduplication_window."
-    setting = _setting_to_enable(retry, is_async=is_async)
-    if is_replicated:
-        return f"{setting} Keep replicated_deduplication_window above 0."
-    return f"{setting} MergeTree also needs non_replicated_deduplication_window."
-
-
-def _setting_to_enable(retry: Attempt, *, is_async: bool) -> str:
-    options = retry.options
-    if options.row_source is not RowSource.DATA:
-        if options.deduplicate_insert_select is DeduplicateInsertSelect.DISABLE:
-            return "Set deduplicate_insert_select = 'enable_when_possible' and an insert_deduplication_token."
-        if options.row_source is RowSource.UNSTABLE_SELECT and not retry.token:
-            return "Add ORDER BY ALL or an insert_deduplication_token to the INSERT … SELECT."
-    if options.deduplicate_insert is DeduplicateInsert.DISABLE:
-        return (
-            "Enable deduplicate_insert. A server that forwards INSERT … SELECT to remote() or a Distributed "
-            "table disables it, unless the SELECT has ORDER BY ALL."
-        )
-    return f"Enable {'async_insert_deduplicate' if is_async else 'insert_deduplicate'}."
-
-
 def _changed_retry(target: Attempt, retry: Attempt) -> Cause | None:
+    """The remedy is only the first step. Without one, a token is enough."""
     because = f"The retry of insert {target.number} has another block id because"
     is_same_size = retry.block.num_rows == target.block.num_rows
     if retry.token != target.token and is_same_size:  # to keep the token for other rows would lose them
-        return Cause(
-            "changed-token", f"{because} its token is {retry.token!r} instead of {target.token!r}.", OWN_TOKEN
-        )
+        return Cause("changed-token", f"{because} its token is {retry.token!r} instead of {target.token!r}.", "")
     if (chunk_number(retry.block) or 0) != (chunk_number(target.block) or 0) and retry.rows == target.rows:
         return Cause(
             "rebuilt-batch",
@@ -328,11 +332,8 @@ def _changed_retry(target: Attempt, retry: Attempt) -> Cause | None:
     changed = [f"`{name}`" for name, values in target.values.items() if values != retry.values[name]]
     shared = (retry.rows & target.rows).total()
     if is_same_size and len(changed) < len(target.values) and not shared:
-        return Cause(
-            "changed-value",
-            f"{because} column{'s' * (len(changed) > 1)} {', '.join(changed)} changed.",
-            "Set insert_deduplication_token or compute the value once.",
-        )
+        columns = f"column{'s' * (len(changed) > 1)} {', '.join(changed)}"
+        return Cause("changed-value", f"{because} {columns} changed.", "")
     sizes = (
         f"it has {counted(retry.block.num_rows, 'row')}, including {shared:,} of the original "
         f"{target.block.num_rows:,}"

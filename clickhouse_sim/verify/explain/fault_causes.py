@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from clickhouse_sim.faults.catalog import Effect
+from clickhouse_sim.verify.explain.remedies import on_cluster, safe_retry, sentences
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.statements import Hit, Statement
 from clickhouse_sim.verify.report import Cause
-from replica.api.commands import SyncReplica
+from replica.api.commands import Mutate, SyncReplica
 
 
 def unread_error(hit: Hit) -> Cause | None:
@@ -16,18 +17,18 @@ def unread_error(hit: Hit) -> Cause | None:
     return Cause(
         "error-under-200",
         f"The program took HTTP status 200 for success, but {hit.place} failed after the status had been sent.",
-        "Read the whole response, and retry if it has the header X-ClickHouse-Exception-Code or the text "
-        "DB::Exception. For a write, you can instead turn send_progress_in_http_headers off.",
+        "Retry if the whole response has the header X-ClickHouse-Exception-Code or the text DB::Exception.",
     )
 
 
-def still_running(seen: Observation, *, after_sync: bool = False) -> Cause | None:
+def still_running(seen: Observation, clean: Observation, *, after_sync: bool = False) -> Cause | None:
     """Find a request that took effect after a read or a later write, or with `after_sync` after SYNC REPLICA."""
     for hit in seen.hits:
         first = hit.statement
         if first.is_dropped or not (hit.injection.fault.is_late and first.error and first.ended):
             continue
         meanwhile = [other for other in seen.history.statements[first.number :] if other.started < first.ended]
+        meanwhile = [other for other in meanwhile if not other.refusal]
         decisive = [other for other in meanwhile if other.reads or not (other.is_read or other.shape == first.shape)]
         if after_sync:
             decisive = [other for other in meanwhile if isinstance(other.last_command, SyncReplica)]
@@ -36,14 +37,20 @@ def still_running(seen: Observation, *, after_sync: bool = False) -> Cause | Non
                 "still-running",
                 f"The program got {first.error} for {hit.place}, but the server executed it only after "
                 f"{decisive[-1].label}.",
-                "After an error, the request may still be running, or its rows may be queued, where KILL QUERY does "
-                "not reach them. Retry an insert unchanged with deduplication on, "
-                "without checking for its rows; a table that is not replicated first needs "
-                "non_replicated_deduplication_window. Give any other write a query_id, and end it with "
-                "KILL QUERY ON CLUSTER … SYNC before you continue. Only then run SYSTEM SYNC REPLICA and check its "
-                "effect. A recorded mutation outlives its query, so make that safe to repeat instead of checking it.",
+                _after_late_request(seen, clean, first),
             )
     return None
+
+
+def _after_late_request(seen: Observation, clean: Observation, late: Statement) -> str:
+    if late.is_insert:  # KILL QUERY does not reach queued rows
+        retry = "Retry the insert until it succeeds, without checking for its rows or sending other writes first."
+        return sentences(retry, *(safe_retry(seen, clean, attempt) for attempt in late.attempts[:1]))
+    kill = f"Give the statement a query_id. After an error, first end it with KILL QUERY{on_cluster(seen)} … SYNC."
+    if isinstance(late.last_command, Mutate):
+        return f"{kill} A recorded mutation outlives its query, so make it safe to repeat, and retry it unchecked."
+    sync = "run SYSTEM SYNC REPLICA and " if seen.has_replicas and seen.has_replicated_table else ""
+    return f"{kill} Only then {sync}check its effect or continue."
 
 
 def other_result(seen: Observation) -> Cause | None:
@@ -87,8 +94,8 @@ def interrupted_program(seen: Observation, found: Cause) -> Cause | None:
                 "torn-checkpoint",
                 f"After {hit.place}, the program was killed between a change of its file {change.name!r} and its "
                 "next change. It restarted from that state.",
-                "Save the whole checkpoint in one step: rename one file, or commit one transaction. A batch that is "
-                "sent again after a restart must have the same rows and token.",
+                "Save the whole checkpoint in one step, such as the rename of one file. After a restart, resend a "
+                "batch with the same rows and token.",
             )
         if is_skipped and hit.injection.fault.effect is Effect.STOP_PROGRAM and seen.exit.has_used_state:
             when = "in its pause after" if hit.injection.seconds else "at"

@@ -17,6 +17,7 @@ from clickhouse_sim.verify.explain.fault_causes import (
     unordered_read,
     unread_error,
 )
+from clickhouse_sim.verify.explain.remedies import start_over
 from clickhouse_sim.verify.explain.session_causes import refilled_temporary_table
 from clickhouse_sim.verify.explain.shard_causes import scattered_rows, shared_flush
 from clickhouse_sim.verify.explain.statement_causes import (
@@ -34,7 +35,8 @@ from clickhouse_sim.verify.explain.statement_causes import (
     unreplicated_source,
 )
 from clickhouse_sim.verify.history.observation import Observation
-from clickhouse_sim.verify.oracle.dropped_inserts import OWN_TOKEN, dropped_inserts, unconfirmed_loss
+from clickhouse_sim.verify.oracle.deduplication import OWN_TOKEN
+from clickhouse_sim.verify.oracle.dropped_inserts import dropped_inserts, unconfirmed_loss
 from clickhouse_sim.verify.oracle.judgement import Judgement
 from clickhouse_sim.verify.report import Cause, Difference
 from replica.api.commands import RowSource
@@ -57,6 +59,7 @@ _EQUAL_BLOCKS = Cause(
 )
 _MISSING_RETRY = ("dropped-in-outage", "early-checkpoint", "error-under-200", "ignored-error", "unknown-status")
 _CHANGED_RETRY = ("changed-token", "changed-value", "changed-order", "changed-columns", "random-sharding-key")
+_ABOUT_IDS = (*_CHANGED_RETRY, "changed-sharding-key", "deduplication-off", "id-not-found", "reused-token")
 
 
 def cause_of(seen: Observation, clean: Observation, judgement: Judgement) -> Cause | None:
@@ -74,7 +77,7 @@ def cause_of(seen: Observation, clean: Observation, judgement: Judgement) -> Cau
         return cause or next((cause for cause, _ in dropped_inserts(seen, retries_expected=True)), _REMOVED_ROWS)
     if judgement.is_due_to_order and (read := seen.history.reordered()):
         return unordered_read(read)
-    cause = judgement.reason or still_running(seen) or other_result(seen) or _of_wrong_rows(seen, clean, found)
+    cause = judgement.reason or still_running(seen, clean) or other_result(seen) or _of_wrong_rows(seen, clean, found)
     cause = interrupted_program(seen, cause) or cause
     if any(hit.injection.fault.is_late and hit.statement.is_dropped for hit in seen.hits):
         cause = Cause(cause.kind, f"The late request failed or was killed. {cause.explanation}", cause.remedy)
@@ -84,18 +87,19 @@ def cause_of(seen: Observation, clean: Observation, judgement: Judgement) -> Cau
     if has_data and cause.kind in _CHANGED_RETRY:
         return cause  # a retry that is deduplicated needs no fresh read
     if judgement.is_due_to_lag:
-        return still_running(seen, after_sync=True) or stale_cause(seen)
+        return still_running(seen, clean, after_sync=True) or stale_cause(seen)
     return cause
 
 
 def _with_timing(cause: Cause, seen: Observation) -> Cause:
+    """The remedy for a block id already covers values from the clock. For any other cause, they are what to fix."""
     if seen.conditions.next_second:
         why = "The run was right after an immediate retry, but not after one in the next second."
-        advice = "If a name, id or condition depends on the time, use that of the first attempt."
+        advice = "Compute each value, name, id or condition that depends on the time once, and keep it on retries."
     else:
         why = "The run was right after a retry in the next second, but not after an immediate one."
-        advice = "A name or version that must differ between attempts needs more precision than a second."
-    return Cause(cause.kind, f"{why} {cause.explanation}", f"{cause.remedy} {advice}")
+        advice = "Where a name, id or version must differ between attempts, make it more precise than a second."
+    return Cause(cause.kind, f"{why} {cause.explanation}", cause.remedy if cause.kind in _ABOUT_IDS else advice)
 
 
 def _of_wrong_rows(seen: Observation, clean: Observation, found: Sequence[Difference]) -> Cause:
@@ -146,7 +150,7 @@ def _loss(seen: Observation, clean: Observation, found: Sequence[Difference]) ->
         if cause := abandoned_statement(seen, hit) or cause_of_loss(seen, clean, hit):
             if cause.kind == "ignored-error":
                 cause = unread_error(hit) or cause
-            return with_safe_retry(cause, clean, hit) if cause.kind in _MISSING_RETRY else cause
+            return with_safe_retry(cause, seen, clean, hit) if cause.kind in _MISSING_RETRY else cause
     return None
 
 
@@ -169,7 +173,7 @@ def _gave_up(seen: Observation) -> Cause:
     if seen.exit.restarts and seen.exit.status:
         remedy = "Make each statement safe to repeat, as with IF NOT EXISTS, so that a restart can finish the work."
         return Cause("gave-up", f"{why}, and restarts did not help.", remedy)
-    remedy = (
-        "Retry the same statement after an error. If a scheduler or supervisor runs the program again, use --restart."
-    )
+    remedy = "If a scheduler or supervisor runs the program again, use --restart. Otherwise retry the statement."
+    if any(hit.statement.is_swap for hit in seen.hits):
+        remedy = f"{start_over(seen)} If a scheduler does that, use --restart."
     return Cause("gave-up", f"{why}. A restart left the right rows." if seen.exit.restarts else f"{why}.", remedy)

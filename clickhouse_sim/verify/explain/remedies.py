@@ -1,68 +1,112 @@
-"""The remedies that depend on the deployment, or on whether a database replicates DDL."""
+"""The remedies that depend on the deployment, or on the tables and settings of an insert.
+
+A remedy is one way to a pass, with all of its steps, in about 40 words. The facts of the run choose among the ways.
+"""
 
 from __future__ import annotations
 
+from clickhouse_sim.verify.history.attempts import Attempt
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.statements import Statement
-from replica.api.commands import AttachPartition, OptimizeTable
+from clickhouse_sim.verify.oracle.deduplication import OWN_TOKEN, deduplication_steps, replicated_engine
+from replica.api.commands import AttachPartition, OptimizeTable, RowSource
 
+TOKEN_AFTER_DELETE = (
+    "Make a new insert_deduplication_token, such as a UUID, after every DELETE. Keep it only while the insert alone "
+    "is retried."
+)
 _SEQUENTIAL = "select_sequential_consistency = 1"
 
 
+def sentences(*steps: str) -> str:
+    return " ".join(filter(None, steps))
+
+
+def safe_retry(seen: Observation, clean: Observation, attempt: Attempt, *, needs_token: bool = False) -> str:
+    """Return all steps after which a retry of the insert is deduplicated. If it already is, there are none.
+
+    A token comes with any change of tables or settings: without one, deduplication would drop equal batches.
+    """
+    steps = deduplication_steps(seen, attempt)
+    table = seen.tables.shown(attempt.table)
+    varying = _varying_columns(seen, clean, table)
+    if column := next((name for name in seen.tables.partition_columns.get(table, ()) if name in varying), ""):
+        steps.append(f"Partition {table} by a column of the input, not by `{column}`.")
+    if not (attempt.token and any(attempt.token == usual.token for usual in clean.attempts)):
+        needs_token |= bool(steps) and attempt.options.row_source is RowSource.DATA
+        needs_token |= bool(varying) or not any(map(attempt.has_rows_of, clean.attempts))
+    if needs_token:
+        usual = next((each for each in reversed(clean.attempts) if each.table == attempt.table), None)
+        earlier = clean.history.statements[: usual.statement] if usual else []
+        steps.append(TOKEN_AFTER_DELETE if any(each.mutates(attempt.table) for each in earlier) else OWN_TOKEN)
+    return sentences(*steps)
+
+
+def _varying_columns(seen: Observation, clean: Observation, table: str) -> set[str]:
+    """Return the columns with a value that the run without faults lacks, whether program or server computes it."""
+    found, usual = seen.tables.contents.get(table), clean.tables.contents.get(table)
+    if not (found and usual):
+        return set()
+    found, usual = found.unmerged or found, usual.unmerged or usual
+    columns = set(found.columns).intersection(usual.columns).difference(found.roles.totals)
+    return {name for name in columns if found.distinct(name) - usual.distinct(name)}
+
+
 def on_cluster(seen: Observation) -> str:
-    return "ON CLUSTER default" if seen.is_cloud else "ON CLUSTER '{cluster}'"
+    """Return the clause with a leading space, or nothing for a single server."""
+    if len(seen.topology.servers) == 1:
+        return ""
+    return " ON CLUSTER default" if seen.is_cloud else " ON CLUSTER '{cluster}'"
 
 
 def sync_all(seen: Observation, table: str = "TABLE") -> str:
     """Return the statement that brings every replica up to date."""
-    return f"SYSTEM SYNC REPLICA {on_cluster(seen)} {table}{' LIGHTWEIGHT' if seen.is_cloud else ''}"
+    return f"SYSTEM SYNC REPLICA{on_cluster(seen)} {table}{' LIGHTWEIGHT' if seen.is_cloud else ''}"
 
 
 def fresh_read(seen: Observation, read: Statement, table: str) -> str:
     if not seen.is_cloud:
-        return (
-            f"Run {sync_all(seen, table)} before it, and again before every retry of it. ON CLUSTER can be omitted "
-            "only if both are sure to reach the same server."
-        )
+        return f"Run {sync_all(seen, table)} before the read, and again before every retry of it."
     if read.reloads or "Dictionary" in read.local_reads.values():
-        reload = f"SYSTEM RELOAD DICTIONARY {on_cluster(seen)} NAME"
-        return f"Run {sync_all(seen, table)} and then {reload}. A dictionary ignores the settings of a query."
-    sync = f"SYSTEM SYNC REPLICA {table} LIGHTWEIGHT on the same connection before it, and again before every retry"
-    if read.reads_catalog:
-        return f"Run {sync}. {_SEQUENTIAL} does not cover system tables; it does cover _partition_id of the table."
-    if read.is_sequential or isinstance(read.last_command, OptimizeTable | AttachPartition):
-        return f"Run {sync}."
-    return f"Set {_SEQUENTIAL} for the whole statement. Or run {sync}."
+        return f"Run {sync_all(seen, table)} and then SYSTEM RELOAD DICTIONARY{on_cluster(seen)} NAME."
+    if read.reads_catalog or read.is_sequential or isinstance(read.last_command, OptimizeTable | AttachPartition):
+        sync = f"SYSTEM SYNC REPLICA {table} LIGHTWEIGHT"
+        return f"Run {sync} on the same connection before the read, and again before every retry of it."
+    return f"Set {_SEQUENTIAL} for every statement that reads rows, not only in a subquery."
+
+
+def fresh_copy(seen: Observation) -> str:
+    """Return how a statement gets all rows of its source, if it can run on a server that lacks some."""
+    if seen.is_cloud:
+        return f"Set {_SEQUENTIAL}."
+    return f"Run {sync_all(seen, 'SOURCE')} first." if seen.can_change_servers else ""
 
 
 def shared_rows(seen: Observation, table: str) -> str:
     """Return how to keep rows that the program left on one server."""
     if seen.is_cloud:
-        return f"Give {table} the engine MergeTree, and read it with {_SEQUENTIAL}."
-    return (
-        f"Use a replicated engine, and run {sync_all(seen, table)} before reading the table. If the program never "
-        "changes servers, verify it with --routing sticky, and avoid Memory tables."
-    )
+        return f"Give {table} {replicated_engine(seen)}, and read it with {_SEQUENTIAL}."
+    if len({statement.replica for statement in seen.history.statements}) == 1 and not seen.can_change_servers:
+        return f"Give {table} the engine MergeTree, which keeps its rows after a restart."
+    return f"Give {table} {replicated_engine(seen)}, and run {sync_all(seen, table)} before reading it."
 
 
 def fresh_subquery(seen: Observation, table: str) -> str:
-    step = (
-        f"end the subquery itself with SETTINGS {_SEQUENTIAL}"
-        if seen.is_cloud
-        else f"run {sync_all(seen, table)} first"
-    )
-    return (
-        f"List the keys in the statement. Or {step}, and wait for the mutation with mutations_sync = 2, or "
-        "lightweight_deletes_sync = 2 for DELETE FROM."
-    )
+    step = f"Run {sync_all(seen, table)} first"
+    if seen.is_cloud:
+        step = f"End the subquery itself with SETTINGS {_SEQUENTIAL}"
+    return f"{step}, and wait for the mutation with mutations_sync = 2 (lightweight_deletes_sync for DELETE FROM)."
 
 
 def start_over(seen: Observation) -> str:
-    is_logged = any(statement.is_logged_ddl for statement in seen.history.statements)
-    clauses = "" if is_logged else " … ON CLUSTER and {uuid} in its ZooKeeper path"
-    fresh = f"with {_SEQUENTIAL}" if seen.is_cloud else f"after {sync_all(seen)}"
+    """With a new name in each attempt, a swap that arrives late cannot take a table that is half filled."""
+    statements, clauses = seen.history.statements, ""
+    if len(seen.topology.servers) > 1 and not any(statement.is_logged_ddl for statement in statements):
+        if seen.has_replicated_table:
+            clauses = " Use ON CLUSTER, and {uuid} in ZooKeeper paths."
+        elif any(statement.is_distributed_ddl for statement in statements):
+            clauses = " Use ON CLUSTER."
     return (
-        f"After an error, start over: create the staging table again with CREATE OR REPLACE{clauses}, fill it, swap, "
-        "and drop the table that was swapped out. Or copy it with ALTER TABLE … REPLACE PARTITION, which can be "
-        f"repeated, {fresh}."
+        "After an error, do not retry the swap or rename its tables. Start over: create a staging table with a new "
+        f"name, fill it, swap, and drop the table that was swapped out.{clauses}"
     )

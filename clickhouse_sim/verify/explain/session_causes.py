@@ -9,10 +9,8 @@ from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.statements import NO_RESPONSE
 from clickhouse_sim.verify.report import Cause
 
-_RECREATE = (
-    "After every error, drop a temporary table with IF EXISTS, since its session may have survived. Then create and "
-    "fill it again."
-)
+_WITHOUT_SET = "Send settings and the database with each statement, instead of SET and USE."
+_RECREATE = "After every error, drop the temporary table with IF EXISTS, then create and fill it again."
 
 
 def lost_session(seen: Observation, *, only_tables: bool = False, settings: Set[str] = frozenset()) -> Cause | None:
@@ -36,7 +34,7 @@ def lost_session(seen: Observation, *, only_tables: bool = False, settings: Set[
                     "lost-session",
                     f"The effect of {first.label} belonged to a session, and the connection closed at statement "
                     f"{closed.number}. {end}. The program continued without that effect.",
-                    f"Send settings with each statement instead of SET. {_RECREATE}",
+                    _WITHOUT_SET if first.is_read else _RECREATE,
                 )
     return None
 

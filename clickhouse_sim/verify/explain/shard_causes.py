@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from clickhouse_sim.faults.catalog import Effect
+from clickhouse_sim.verify.explain.remedies import sentences, sync_all
 from clickhouse_sim.verify.history.attempts import Attempt
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.statements import Hit, Statement
-from clickhouse_sim.verify.oracle.dropped_inserts import OWN_ID
+from clickhouse_sim.verify.oracle.deduplication import deduplication_steps
 from clickhouse_sim.verify.oracle.shards import STABLE_KEY, by_chance
 from clickhouse_sim.verify.report import Cause, Difference
 from replica.api.commands import InsertStatus
@@ -21,13 +22,13 @@ def moved_retry(seen: Observation, original: Attempt, retry: Attempt) -> Cause |
     reached = f"The retry of insert {original.number} reached"
     if retry.random_key:
         why = f"{by_chance(seen, retry.random_key)} {reached} other shards, and each shard deduplicates by itself."
-        return Cause("random-sharding-key", why, f"{STABLE_KEY} A token does not help.")
+        return Cause("random-sharding-key", why, STABLE_KEY)
     if retry.changed_key:
         why = (
             f"{reached} other shards, because a column in the sharding key of {retry.changed_key} got another "
             "value. Each shard deduplicates by itself, even with a token."
         )
-        return Cause("changed-sharding-key", why, f"Compute the value once, in the program. Or: {STABLE_KEY}")
+        return Cause("changed-sharding-key", why, STABLE_KEY)
     shard_of, views = seen.topology.shard_of, retry.outcome.views if retry.outcome else ()
     has_moved = shard_of(original.replica) != shard_of(retry.replica)
     if has_moved and not retry.routes and original.paths.isdisjoint(retry.paths):
@@ -45,9 +46,9 @@ def moved_retry(seen: Observation, original: Attempt, retry: Attempt) -> Cause |
 def _other_shard(explanation: str) -> Cause:
     return Cause(
         "other-shard",
-        f"{explanation} Each shard has its own rows and deduplication ids.",
-        "Use a Distributed table with a key such as cityHash64(id), or keep the program on the replicas of one "
-        "shard. If its load balancer already does that, use --routing failover-in-shard.",
+        f"{explanation} Each shard has its own rows and deduplication ids, and only --routing failover-in-shard or "
+        "sticky keeps the program in one.",
+        "Use a Distributed table with a key such as cityHash64(id), instead of the local tables.",
     )
 
 
@@ -83,7 +84,9 @@ def shared_flush(seen: Observation, tables: set[str], *, is_lost: bool = False) 
                 "batched-retry",
                 f"The asynchronous inserts {', '.join(first)} and {last} were flushed to {each.table} as one block, "
                 "with at most the first one's token, so a retry could not be distinguished from new rows.",
-                "Set async_insert = 0 for inserts into a Distributed table." if each.routes else OWN_ID,
+                "Set async_insert = 0 for inserts into a Distributed table."
+                if each.routes
+                else sentences(*deduplication_steps(seen, each)),
             )
     return None
 
@@ -98,7 +101,7 @@ def queue_duplicates(seen: Observation, hit: Hit, tables: set[str]) -> Cause | N
                     "batched-retry",
                     f"The send queue of {each.table} joined inserts {', '.join(first)} and {last} into one block, "
                     "so the shard could not recognize the retry.",
-                    f"{_FOREGROUND}, or background_insert_batch = 0 on the Distributed table.",
+                    f"{_FOREGROUND}.",
                 )
     return None
 
@@ -110,17 +113,16 @@ def lost_from_queue(hit: Hit) -> Cause | None:
     why = f"Insert {hit.attempt.number} was acknowledged while rows waited in a send queue, whose server then lost"
     if effect is Effect.LOSE_DISK:
         return Cause("queued-rows", f"{why} its disk.", f"{_FOREGROUND}, and insert_quorum = 2 or 'auto'.")
-    remedy = f"{_FOREGROUND}, or fsync_after_insert = 1 and fsync_directories = 1 on the Distributed table."
-    return Cause("queued-rows", f"{why} power.", remedy)
+    return Cause("queued-rows", f"{why} power.", f"{_FOREGROUND}.")
 
 
 def overtaken_rows(seen: Observation) -> Cause | None:
     for each in seen.history.statements:
         for table, writes in each.unsent.items():
+            sync = f"Run {sync_all(seen, seen.tables.shown(table))} before the read."
             return Cause(
                 "queued-rows",
                 f"The program used {table} in {each.label} while rows of {writes[0].label} were in a send queue.",
-                f"{_FOREGROUND} for the insert. Before a read, also run SYSTEM SYNC REPLICA ON CLUSTER for a "
-                "replicated table.",
+                sentences(f"{_FOREGROUND}.", sync if seen.has_replicas and seen.has_replicated_table else ""),
             )
     return None

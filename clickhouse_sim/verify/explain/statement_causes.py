@@ -8,9 +8,12 @@ from itertools import takewhile
 
 from clickhouse_sim.faults.catalog import Effect
 from clickhouse_sim.verify.explain.remedies import (
+    TOKEN_AFTER_DELETE,
+    fresh_copy,
     fresh_read,
     fresh_subquery,
     on_cluster,
+    sentences,
     shared_rows,
     start_over,
     sync_all,
@@ -20,6 +23,7 @@ from clickhouse_sim.verify.explain.shard_causes import overtaken_rows
 from clickhouse_sim.verify.history.attempts import Attempt
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.statements import Hit, Statement, is_detach
+from clickhouse_sim.verify.oracle.deduplication import replicated_engine
 from clickhouse_sim.verify.report import Cause
 from replica.api.commands import (
     AlterTable,
@@ -31,7 +35,6 @@ from replica.api.commands import (
     KillMutation,
     MovePartition,
     Mutate,
-    OptimizeTable,
     RenameTable,
     ReplacePartition,
     RowSource,
@@ -41,6 +44,7 @@ from replica.api.fault_points import Point
 
 RETRY_OR_EXIT = "until it succeeds, or exit with an error."
 
+_ROUTING = "Only --routing sticky keeps the program on one server."
 _REPEAT_MUTATION = (
     "Write the mutation so that a second execution changes nothing. Then retry it until it succeeds with "
     "mutations_sync = 2 (lightweight_deletes_sync for DELETE FROM), without checking its effect or killing it."
@@ -87,8 +91,8 @@ def _stale_read(seen: Observation, statement: Statement, table: str, writes: lis
             "only the parts that it has, so an ATTACH there does not find the others.",
             f"Run {sync_all(seen, table)} before the DETACH, and again before every attempt of the ATTACH.",
         )
-    servers = " and ".join(sorted(statement.stale_on.get(table, [statement.replica])))
-    read = f"{_first(statement)} read {table} on {servers}"
+    stale_on = statement.stale_on.get(table, {statement.replica})
+    read = f"{_first(statement)} read {table} on {' and '.join(sorted(stale_on))}"
     if not any(map(_is_awaited, writes)):
         why = "It continues after an error" if writes[0].error else "ALTER returns when it is only recorded"
         return Cause(
@@ -96,12 +100,21 @@ def _stale_read(seen: Observation, statement: Statement, table: str, writes: lis
             f"{read} before the mutation of {writes[0].label} had finished. {why}.",
             _REPEAT_MUTATION,
         )
-    remedy = fresh_read(seen, statement, table)
-    if seen.is_cloud and any(isinstance(write.last_command, AlterTable | OptimizeTable) for write in writes):
-        remedy += " Set alter_sync = 2 for ALTER and OPTIMIZE: on Cloud, they return before they are executed."
-    if not all(map(_is_awaited, writes)):
-        remedy += " Set mutations_sync = 2 for mutations."
-    return Cause("stale-read", f"{read}, which had not yet replicated {writes[-1].label}.", remedy)
+    is_hasty = any(_returns_at_once(write) for write in writes)
+    remedy = sentences(
+        fresh_read(seen, statement, table),
+        "Set alter_sync = 2 for TRUNCATE, ALTER and OPTIMIZE." if is_hasty else "",
+        "" if all(map(_is_awaited, writes)) else "Set mutations_sync = 2 for mutations.",
+    )
+    write = writes[-1]
+    if write.replica not in stale_on:
+        return Cause("stale-read", f"{read}, which had not yet replicated {write.label}.", remedy)
+    reason = "With alter_sync = 0, it returns before it is executed." if _returns_at_once(write) else ""
+    return Cause("stale-read", sentences(f"{read} before {write.label} had taken effect there.", reason), remedy)
+
+
+def _returns_at_once(statement: Statement) -> bool:
+    return getattr(statement.last_command, "alter_sync", 1) == 0
 
 
 def _stale_subquery(seen: Observation, statement: Statement) -> Cause:
@@ -226,10 +239,20 @@ def _repeated(seen: Observation, first: Statement, again: Statement, *, is_chang
             return Cause(
                 "repeated-statement",
                 f"{what}, which attached the parts a second time.",
-                "Use REPLACE PARTITION if the source has all rows of the partition, and otherwise INSERT … SELECT "
-                "with an insert_deduplication_token that is made from the input.",
+                _copy_once(seen, first),
             )
     return None
+
+
+def _copy_once(seen: Observation, statement: Statement) -> str:
+    """REPLACE PARTITION can also be repeated, but removes the other rows of the partition."""
+    is_moved = any(isinstance(command, MovePartition) for command in statement.commands)
+    return sentences(
+        "Copy the rows with INSERT … SELECT … ORDER BY ALL, and an insert_deduplication_token made from the input.",
+        "" if seen.has_replicated_table else "Set non_replicated_deduplication_window = 1000 on the target.",
+        fresh_copy(seen),
+        "Then drop the source's partition." if is_moved else "",
+    )
 
 
 def interrupted_create(seen: Observation) -> Cause | None:
@@ -283,14 +306,12 @@ def deleted_before_retry(seen: Observation, tables: Set[str] | None = None) -> C
                 (each for each in history.attempts[: attempt.number - 1] if _has_id_of(attempt, each)), None
             )
             for removal in history.statements[original.statement if original else 0 : attempt.statement - 1]:
-                if _removes_rows(removal, table):
+                if removal.mutates(table):
                     return Cause(
                         "deleted-before-retry",
                         f"Insert {attempt.number} was deduplicated after {removal.label} had removed its rows from "
                         f"{seen.tables.shown(table)}. DELETE removes rows, but keeps their deduplication ids.",
-                        "Make a new insert_deduplication_token after every DELETE, and keep it only while the insert "
-                        "alone is retried; a token made of the input is deduplicated too. A failed insert can also "
-                        "be retried without deleting first.",
+                        TOKEN_AFTER_DELETE,
                     )
     return None
 
@@ -308,7 +329,7 @@ def restamped_retry(seen: Observation, clean: Observation, tables: Set[str]) -> 
             for other in (retry, usual)
         )
         later = seen.history.statements[retry.statement :]
-        user = next((statement.label for statement in later if _removes_rows(statement, first.table)), "")
+        user = next((statement.label for statement in later if statement.mutates(first.table)), "")
         if not user and (contents := seen.tables.contents.get(table)) and contents.unmerged:
             user = f"the engine of {table}"
         if user and changed and changed <= varying < set(first.values):
@@ -316,7 +337,8 @@ def restamped_retry(seen: Observation, clean: Observation, tables: Set[str]) -> 
             return Cause(
                 "changed-value",
                 f"The retry of {hit.place} has another value in {columns}, which can change what {user} keeps.",
-                "Compute the value once, before the first attempt. A token alone does not help.",
+                f"Send {columns} with each row, with a value that retries and restarts keep, such as one from the "
+                "input. A token alone does not help.",
             )
     return None
 
@@ -325,10 +347,6 @@ def _has_id_of(attempt: Attempt, other: Attempt) -> bool:
     return (other.table, other.token) == (attempt.table, attempt.token) and (
         bool(attempt.token) or attempt.has_rows_of(other)
     )
-
-
-def _removes_rows(statement: Statement, table: str) -> bool:
-    return any(isinstance(each, Mutate) and f"{each.database}.{each.table}" == table for each in statement.commands)
 
 
 def abandoned_statement(seen: Observation, hit: Hit) -> Cause | None:
@@ -356,19 +374,47 @@ def abandoned_statement(seen: Observation, hit: Hit) -> Cause | None:
         return Cause(
             "dropped-in-outage",
             f"The program continued without {hit.place} during an outage, in which {failed} statements failed.",
-            f"Retry {RETRY_OR_EXIT} A limit on attempts must end the program, not skip the statement.",
+            "Retry until it succeeds. A limit on attempts must end the program with an error.",
         )
     if hit.attempt:
         return None
     why = f"The program got {statement.error} for {hit.place} and continued without its result."
     if statement.is_swap:
-        return Cause(
-            "ignored-error", why, f"Do not retry a swap by itself: it may have been executed. {start_over(seen)}"
-        )
+        if last := _undoing_rename(seen, statement):
+            why = (
+                f"{_first(statement)} was executed, although the program got {statement.error}. The program then "
+                f"undid the swap by renaming the tables, ending with statement {last.number}."
+            )
+        return Cause("ignored-error", why, start_over(seen))
     repeatable = (
         "" if statement.is_read else " A failed statement may have been executed, so it must be safe to repeat."
     )
     return Cause("ignored-error", why, f"Retry the statement {RETRY_OR_EXIT}{repeatable}")
+
+
+def _undoing_rename(seen: Observation, swap: Statement) -> Statement | None:
+    """Return the later rename after which a table that the swap had moved has its own name again."""
+    origins: dict[str, str] = {}  # of the table that now has each name
+    moved: set[str] = set()
+    for statement in seen.history.statements[swap.number - 1 :]:
+        for command in () if statement.refusal else statement.commands:
+            if isinstance(command, RenameTable):
+                _follow(command, origins)
+        if statement is swap:
+            moved = set(origins.values())
+        elif any(origins.get(name) == name for name in moved):
+            return statement
+    return None
+
+
+def _follow(rename: RenameTable, origins: dict[str, str]) -> None:
+    source, target = f"{rename.database}.{rename.table}", f"{rename.to_database}.{rename.to_table}"
+    arriving = origins.pop(source, source)
+    if rename.exchange:
+        origins[source] = origins.get(target, target)
+    origins[target] = arriving
+    if rename.then:
+        _follow(rename.then, origins)
 
 
 def left_behind(seen: Observation) -> Cause | None:
@@ -425,14 +471,14 @@ def _local_table(seen: Observation) -> Cause | None:
             )
             if later.replica != attempt.replica or (is_volatile and is_killed):
                 what = (
-                    f"continued on {later.replica}"
+                    f"continued on {later.replica}. {_ROUTING}"
                     if later.replica != attempt.replica
-                    else "continued after its crash"
+                    else "continued after its crash."
                 )
                 return Cause(
                     "local-table",
                     f"Only {attempt.replica} had the rows of insert {attempt.number} in {attempt.table}, which is "
-                    f"not replicated, and the program {what}.",
+                    f"not replicated, and the program {what}",
                     shared_rows(seen, attempt.table),
                 )
     return None
@@ -447,8 +493,8 @@ def unreplicated_source(seen: Observation, clean: Observation) -> Cause | None:
             is_on_one_server = 1 in clean.tables.contents[name].copies.get("", Counter()).values()
             if is_on_one_server and len(reader.servers) == 1 and (reader.replica, name) not in usual:
                 why = f"{_first(reader)} read {name} on {reader.replica}. It is not replicated, and its rows are"
-                remedy = "Use a replicated engine. If the program never changes servers, use --routing sticky."
-                return Cause("local-table", f"{why} on another server.", remedy)
+                remedy = f"Give {name} {replicated_engine(seen)}."
+                return Cause("local-table", f"{why} on another server. {_ROUTING}", remedy)
     return None
 
 
@@ -479,12 +525,10 @@ def changed_rows(seen: Observation, changed: str) -> Cause:
     why = f"{changed} has the right number of rows, but some have other values than without the fault."
     for reader, table, server, engine in _local_reads(seen):
         read = f"{_first(reader)} read the {_kind(engine)} {table} on {server}, whose rows may differ between servers"
-        remedy = f"Check whether the values that differ come from it. If so: {_local_remedy(seen, table, engine)}"
-        return Cause("changed-rows", f"{why} {read} and after a restart.", remedy)
+        return Cause("changed-rows", f"{why} {read} and after a restart.", _local_remedy(seen, table, engine))
     remedy = (
-        "Retry with the same values, and do not let a retry replace a later update of its rows: a version column "
-        "must increase with each update in the input. Only if the columns that differ do not matter, such as the "
-        "number of an attempt, name the others with --key."
+        "Retry with the same values, and take any version from the input, so that a retry cannot replace a later "
+        "update. If the columns that differ do not matter, name the others with --key."
     )
     return Cause("changed-rows", why, remedy)
 
@@ -505,7 +549,7 @@ def _kind(engine: str) -> str:
 def _local_remedy(seen: Observation, table: str, engine: str) -> str:
     if engine == "Dictionary":
         return (
-            f"After writing to its source, run {sync_all(seen, 'SOURCE')}, and then SYSTEM RELOAD DICTIONARY "
+            f"After writing to its source, run {sync_all(seen, 'SOURCE')}, and then SYSTEM RELOAD DICTIONARY"
             f"{on_cluster(seen)} {table}."
         )
     return shared_rows(seen, table)

@@ -115,6 +115,16 @@ class Attempt:
     def has_rows_of(self, other: Attempt) -> bool:
         return self.block.equals(other.block) or self.rows == other.rows
 
+    def is_piece_of(self, other: Attempt) -> bool:
+        """Return True if it has only some of the other's rows. One column of several, such as a time, may differ."""
+        if not 0 < self.block.num_rows < other.block.num_rows or self.values.keys() != other.values.keys():
+            return False
+        shared = [name for name, values in self.values.items() if set(values) <= set(other.values[name])]
+        if len(shared) < max(len(self.values) - 1, min(len(self.values), 2)):
+            return False
+        own, others = (Counter(zip(*(each.values[name] for name in shared), strict=True)) for each in (self, other))
+        return own <= others
+
     @cached_property
     def distinct(self) -> dict[str, set[str]]:
         """The distinct values of each column as text, except for empty ones such as 0, NULL and 1970-01-01."""

@@ -71,6 +71,22 @@ class Observation:
         return self.topology.configured.is_cloud
 
     @property
+    def has_replicas(self) -> bool:
+        return any(len(shard.replicas) > 1 for shard in self.topology.shards)
+
+    @property
+    def has_replicated_table(self) -> bool:
+        return any("" not in table.copies for table in self.tables.contents.values())
+
+    @property
+    def can_change_servers(self) -> bool:
+        """True if the load balancer can take the program to another replica."""
+        if not self.has_replicas or self.conditions.routing == "sticky" or self.history.no_failover:
+            return False
+        has_moved = len({statement.replica for statement in self.history.statements}) > 1
+        return has_moved or self.has_replicated_table or self.topology.configured.has_replicated_default
+
+    @property
     def attempts(self) -> Sequence[Attempt]:
         return self.history.attempts
 

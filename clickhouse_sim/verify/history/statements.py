@@ -185,7 +185,9 @@ class Statement:
     @property
     def label(self) -> str:
         """Its number and first words, for a sentence."""
-        return f"statement {self.number} ({abbreviated(self.text, 60)})"
+        words = abbreviated(self.text, 60)
+        is_enclosed = words.startswith("(") and words.endswith(")")
+        return f"statement {self.number} {words if is_enclosed else f'({words})'}"
 
     @property
     def outcome(self) -> str:
@@ -200,6 +202,9 @@ class Statement:
             return "OK"
         rows = counted(sum(each.block.num_rows for each in self.attempts), "row")
         return f"OK, {rows}" + " queued" * any(each.is_unconfirmed for each in self.attempts)
+
+    def mutates(self, table: str) -> bool:
+        return any(isinstance(each, Mutate) and f"{each.database}.{each.table}" == table for each in self.commands)
 
     def repeats(self, other: Statement) -> bool:
         """Return True if this is certainly a retry of the other one. A retry with other rows is not recognized."""

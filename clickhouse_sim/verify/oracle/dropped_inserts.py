@@ -7,21 +7,9 @@ from collections.abc import Iterator, Sequence
 from clickhouse_sim.verify.history.attempts import Attempt
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.oracle.comparison import SAMPLE_ROWS
+from clickhouse_sim.verify.oracle.deduplication import OWN_TOKEN, deduplication_steps
 from clickhouse_sim.verify.report import Cause, Difference
 from replica.api.commands import InsertStatus
-
-OWN_TOKEN = (
-    "Give each batch its own insert_deduplication_token, such as its source and offsets, and keep it on retries."
-)
-OWN_ID = (
-    "Enable async_insert_deduplicate and insert directly into a replicated table without materialized views, or set "
-    "async_insert = 0. Both need insert_deduplicate = 1 and deduplication windows above 0; for MergeTree, set "
-    "non_replicated_deduplication_window. Different batches must not have the same token."
-)
-TOKEN_FROM_INPUT = (
-    "Give each batch an insert_deduplication_token that a restart computes again, such as its source and offsets, "
-    "and cut the input into the same batches in every start."
-)
 
 
 def dropped_inserts(seen: Observation, *, retries_expected: bool) -> Iterator[tuple[Cause, Difference]]:
@@ -63,8 +51,7 @@ def dropped_inserts(seen: Observation, *, retries_expected: bool) -> Iterator[tu
             lost, rows = min(lost, attempt.block.num_rows), min(rows, attempt.block.num_rows)
         columns = tuple(attempt.block.column_names)
         sample = attempt.sample(SAMPLE_ROWS) if lost == rows else ()  # otherwise it could show stored rows
-        remedy = TOKEN_FROM_INPUT if seen.exit.restarts else OWN_TOKEN
-        remedy += " If one copy is intended, state the rows with --expect." * (kind == "equal-batches")
+        remedy = OWN_TOKEN + " If one copy is intended, state the rows with --expect." * (kind == "equal-batches")
         yield (
             Cause(kind, f"Insert {attempt.number} was acknowledged but dropped: {why}.", remedy),
             Difference(table, (), columns, rows, rows - lost, lost, missing_sample=sample),
@@ -88,7 +75,7 @@ def reliance_on_flush(seen: Observation) -> Cause | None:
                 f"The rows are right, but this release deduplicates insert {attempt.number} only by the id of its "
                 "whole flush. If other inserts share a flush, rows can be duplicated or lost."
             )
-            return Cause("shared-flush", why, OWN_ID)
+            return Cause("shared-flush", why, " ".join(deduplication_steps(seen, attempt)))
     return None
 
 
@@ -111,6 +98,6 @@ def unconfirmed_loss(attempts: Sequence[Attempt]) -> Cause | None:
                 "unconfirmed-insert",
                 f"Insert {each.number} was acknowledged while it was only queued, and its flush ended with "
                 f"{each.flush_error or 'a crash of the replica'}.",
-                "Set wait_for_async_insert = 1, so that the program learns of failures.",
+                "Set wait_for_async_insert = 1, and retry an insert that fails.",
             )
     return None

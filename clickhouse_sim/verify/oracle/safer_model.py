@@ -74,7 +74,7 @@ def reliance(history: History, hit: Hit) -> Cause | None:
     if fault.effect is Effect.LOSE_DISK and is_replicated and was_repeated:
         return _cause(
             "removes the deduplication ids of a lost part. ClickHouse keeps them and would drop the repeated insert",
-            "Use insert_quorum, or repeat lost rows with a new insert_deduplication_token.",
+            "Repeat lost rows with a new insert_deduplication_token.",
         )
     if any(part.status is InsertStatus.UNKNOWN and part.known_ids and not each.has_quorum for each, _, part in later):
         return _cause(
@@ -108,7 +108,7 @@ def _read_of_uncertain_part(history: History, hit: Hit) -> Cause | None:
                 return _cause(
                     f"hides a part whose commit is uncertain. ClickHouse would keep it beside its retry for five "
                     f"minutes, and {each.label} would copy the rows twice",
-                    f"After an unknown status, TRUNCATE {hit.table} and fill it again, or use another replica.",
+                    f"After an unknown status, TRUNCATE {hit.table} and fill it again.",
                 )
         is_retried |= bool(each.attempts)
     return None

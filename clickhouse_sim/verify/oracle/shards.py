@@ -90,9 +90,7 @@ def shared_path(clean: Observation) -> tuple[Cause, list[Difference]] | None:
                 f"Servers of different shards are replicas of one {table}, so {each.read_twice_by} returns each of "
                 "its rows once for every such shard."
             )
-            remedy = (
-                f"Put {{shard}} into the ZooKeeper path of {table}. If every server needs all rows, read it directly."
-            )
+            remedy = f"Put {{shard}} into the ZooKeeper path of {table}."
             return Cause("shared-path", why, remedy), [Difference(table, (), each.columns, rows, 2 * rows, 0, rows)]
     return None
 
@@ -102,11 +100,10 @@ def unreplicated_shard(clean: Observation) -> Cause | None:
     for table, each in clean.tables.contents.items():
         if each.read_in_part_by and each.rows:
             why = (
-                f"{table} is not replicated, so each row is on one server of its shard. {each.read_in_part_by} reads "
-                "any one of them, and misses the rows of the others."
+                f"{table} is not replicated, and its shard has several servers (--replicas). {each.read_in_part_by} "
+                "reads any one of them, and misses the rows of the others."
             )
-            remedy = "Use a replicated engine. If production has one server in each shard, use --replicas 1."
-            return Cause("unreplicated-shard", why, remedy)
+            return Cause("unreplicated-shard", why, f"Give {table} a replicated engine.")
     return None
 
 

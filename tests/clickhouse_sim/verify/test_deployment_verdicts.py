@@ -164,7 +164,7 @@ def test_a_repeated_swap_gets_a_remedy_without_on_cluster(verify):
     program = f"{PIPELINE}put('stage', 1); run('EXCHANGE TABLES stage AND events')"
     [run] = failures(verify("--deployment operator --faults lost-response --statement 2", program, STAGING))
     assert run["cause"]["kind"] == "repeated-exchange"
-    assert "with CREATE OR REPLACE, fill it" in run["cause"]["remedy"]
+    assert run["cause"]["remedy"].endswith("and drop the table that was swapped out.")
 
 
 def test_the_operator_does_not_replicate_the_rows_of_a_plain_table(verify):

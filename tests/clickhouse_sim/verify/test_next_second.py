@@ -261,7 +261,7 @@ sql("SELECT count() FROM events")
 """
     [run] = failures(verify("--restart --faults lost-request --position 2", CLOCK + program))
     assert "not after an immediate one" in run["cause"]["explanation"]
-    assert run["cause"]["remedy"].startswith("Give each batch an insert_deduplication_token that a restart computes")
+    assert run["cause"]["remedy"].startswith("Give each batch its own insert_deduplication_token, such as its source")
 
 
 def test_a_timestamp_that_is_only_in_a_table_name_counts(verify):

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 import pytest
 
 from tests.clickhouse_sim.verify.programs import NATIVE, PASSED, PIPELINE, STAGING, failures, finding
+from tests.clickhouse_sim.verify.test_wording import MOST_WORDS, words
 from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.usefixtures("no_clock_tick")
@@ -81,6 +82,28 @@ def steps(*texts):
         try: return list(map(client.execute, texts))
         except (errors.Error, EOFError, OSError): pass
 """
+NEW_NAMES = """
+def load():
+    stage = "stage_" + uuid.uuid4().hex
+    once(f"CREATE TABLE {{stage}} {0} AS events"); once(values(stage, (1, 2, 3, 4)))
+    once(f"EXCHANGE TABLES {{stage}} AND events {0}"); run(f"DROP TABLE IF EXISTS {{stage}} {0}")
+attempts(load)
+"""
+FALLS_BACK_TO_RENAME = """
+put("stage", 1, 2, 3, 4)
+try: once("EXCHANGE TABLES stage AND events")
+except OSError: run("RENAME TABLE events TO old"); run("RENAME TABLE stage TO events"); run("DROP TABLE old")
+else: run("DROP TABLE stage")
+"""
+STAMPED = "[dict(id=n, name=f'n{n}', version=time.time_ns()) for n in (1, 2, 3, 4)]"
+SUMMED = """
+CREATE TABLE events (id UInt64, name String, version UInt64) ENGINE = ReplicatedReplacingMergeTree ORDER BY id;
+CREATE TABLE totals (k UInt8, n UInt64) ENGINE = ReplicatedSummingMergeTree ORDER BY k;
+CREATE MATERIALIZED VIEW v TO totals AS SELECT 1 AS k, sum(id) AS n FROM events;
+"""
+PLAIN = STAGING.replace("Replicated", "")
+WINDOWS = PLAIN.replace(";", " SETTINGS non_replicated_deduplication_window = 1000;")
+NOW = "name String, at DateTime64(6) DEFAULT now64(6)"
 LOCAL_STAGE = "".join(STAGING.rsplit("Replicated", 1))
 MEMORY_STAGE = "Memory".join(STAGING.rsplit("ReplicatedMergeTree ORDER BY id", 1))
 NEXT_BATCH = "\n  try: once(values('events', (done + 1, done + 2))); done += 2\n  except OSError: pass"
@@ -102,6 +125,7 @@ class Case:
     schema: str = STAGING
     fixed_schema: str = ""
     fixed_options: str = ""
+    explanation: str = ""
 
 
 CASES = [
@@ -116,7 +140,7 @@ CASES = [
         "stale-read",
         "--faults lost-request --position 3",
         STAGED + "run('SYSTEM SYNC REPLICA stage'); run(COPY)",
-        "ON CLUSTER can be omitted",
+        "SYNC REPLICA ON CLUSTER",
         STAGED + "attempts(lambda: (once('SYSTEM SYNC REPLICA stage'), once(COPY)))",
     ),
     Case(
@@ -151,14 +175,14 @@ CASES = [
         "lost-session",
         "--faults lost-response",
         NATIVE + f"client.execute(\"SET {TOKEN} = 'a'\")\nwhile insert({RECORDS}): pass",
-        "Send settings with each statement",
+        "Send settings and the database with each statement",
         NATIVE + f"while insert({RECORDS}, {TOKEN}='a'): pass",
     ),
     Case(
         "lost-session",
         "--faults lost-request --position 1",
         IN_A_SESSION + "steps(CREATE, FILL); steps(CREATE, COPY.replace('stage', 't'))",
-        "drop a temporary table with IF EXISTS",
+        "drop the temporary table with IF EXISTS",
         IN_A_SESSION + "steps('DROP TEMPORARY TABLE IF EXISTS t', CREATE, FILL, COPY.replace('stage', 't'))",
     ),
     Case(
@@ -172,8 +196,10 @@ CASES = [
         "repeated-statement",
         "--faults lost-response --statement 3 --restart",
         REFILLS + "once('ALTER TABLE stage MOVE PARTITION tuple() TO TABLE events')",
-        "Use REPLACE PARTITION",
-        REFILLS + "once('ALTER TABLE events REPLACE PARTITION tuple() FROM stage')",
+        "Then drop the source's partition",
+        REFILLS + f"once(SYNC.replace('SOURCE', 'stage')); once(COPY, {TOKEN}='1-4')\n"
+        "once('ALTER TABLE stage DROP PARTITION tuple()')",
+        fixed_options="--faults lost-response --statement 4 --statement 5 --restart",
     ),
     Case(
         "stale-schema",
@@ -216,18 +242,63 @@ CASES = [
         "repeated-exchange",
         "--faults lost-response,partial-on-cluster --statement 2",
         f"put('stage', 1, 2, 3, 4); run('{SWAP}')",
-        "drop the table that was swapped out",
-        STARTS_OVER.format(DROP),
-        fixed_options="--faults lost-response --statement 3",
+        "a new name, fill it, swap, and drop the table that was swapped out. Use ON CLUSTER",
+        NEW_NAMES.format("ON CLUSTER default"),
+        fixed_options="--faults lost-response,partial-on-cluster,kill-after-statement,proxy-504-late --statement 3",
     ),
     Case(
-        "repeated-exchange",
-        "--faults kill-after-statement --statement 2",
-        f"put('stage', 1, 2, 3, 4); run('{SWAP}')",
-        "REPLACE PARTITION",
-        "put('stage', 1, 2, 3, 4); run(SYNC.replace('TABLE', 'stage'))\n"
-        "run('ALTER TABLE events REPLACE PARTITION tuple() FROM stage')",
-        fixed_options="--faults kill-after-statement --statement 3",
+        "ignored-error",
+        "--faults lost-response --statement 2 --replicas 1 --tables events",
+        FALLS_BACK_TO_RENAME,
+        "or rename its tables",
+        NEW_NAMES.format(""),
+        schema=PLAIN,
+        fixed_options="--faults lost-response,proxy-504-late --statement 3 --replicas 1 --tables events",
+        explanation="undid the swap by renaming the tables, ending with statement 4",
+    ),
+    Case(
+        "stale-read",
+        "--faults lag --deployment cloud",
+        "run('TRUNCATE stage'); put('stage', 1, 2, 3, 4); run(COPY)",
+        "not only in a subquery. Set alter_sync = 2 for TRUNCATE",
+        "run('TRUNCATE stage', alter_sync=2); put('stage', 1, 2, 3, 4); run(COPY, select_sequential_consistency=1)",
+        schema=PLAIN + "INSERT INTO stage VALUES (9, 'old')",
+        fixed_options="--faults lag --deployment cloud --routing round-robin",
+    ),
+    Case(
+        "deduplication-off",
+        "--faults lost-response --routing sticky",
+        f"retry({RECORDS})",
+        f"= 1000 on default.events. Give each batch its own {TOKEN}",
+        f"retry({RECORDS}, {TOKEN}='1-4')",
+        schema=PLAIN.replace("name String", NOW, 1),
+        fixed_schema=WINDOWS.replace("name String", NOW, 1),
+    ),
+    Case(
+        "changed-value",
+        "--faults lost-response",
+        f"retry({RECORDS})",
+        f"by a column of the input, not by `at`. Give each batch its own {TOKEN}",
+        f"retry({RECORDS}, {TOKEN}='1-4')",
+        schema=STAGING.replace("name String", NOW, 1).replace(" ORDER", " PARTITION BY toDateTime(at) ORDER", 1),
+        fixed_schema=STAGING.replace("name String", NOW, 1),
+    ),
+    Case(
+        "changed-value",
+        "--faults lost-response",
+        f"while insert({STAMPED}): pass",
+        f"its own {TOKEN}",
+        f"while insert({STAMPED}, {TOKEN}='1-4'): pass",
+        schema=SUMMED,
+        explanation="default.events merges the copies, but a view passes both to default.totals",
+    ),
+    Case(
+        "deduplication-off",
+        "--faults lost-response --clickhouse-version 25.8",
+        f"while insert({STAMPED}, async_insert=1): pass",
+        "async_insert = 0 and deduplicate_blocks_in_dependent_materialized_views = 1. Give each batch its own",
+        f"while insert({STAMPED}, deduplicate_blocks_in_dependent_materialized_views=1, {TOKEN}='1-4'): pass",
+        schema=SUMMED,
     ),
     Case(
         "repeated-update",
@@ -266,22 +337,23 @@ CASES = [
         "repeated-statement",
         "--faults lost-response --statement 2 --routing sticky",
         "put('stage', 1, 2, 3, 4); run('ALTER TABLE events ATTACH PARTITION tuple() FROM stage')",
-        "Use REPLACE PARTITION",
-        "put('stage', 1, 2, 3, 4); run('ALTER TABLE events REPLACE PARTITION tuple() FROM stage')",
-        schema=STAGING.replace("Replicated", ""),
+        "non_replicated_deduplication_window = 1000 on the target",
+        f"put('stage', 1, 2, 3, 4); run(COPY, {TOKEN}='1-4')",
+        schema=PLAIN,
+        fixed_schema=WINDOWS,
     ),
     Case(
         "deleted-before-retry",
         "--faults lost-response --position 2",
         f"for _ in 'ab': run('DELETE FROM events WHERE 1'); put('events', 1, 2, 3, 4, {TOKEN}='input')",
-        "new insert_deduplication_token after every DELETE",
+        "after every DELETE",
         f"for _ in 'ab': run('DELETE FROM events WHERE 1'); put('events', 1, 2, 3, 4, {TOKEN}=uuid.uuid4())",
     ),
     Case(
         "deleted-before-retry",
         "--faults lost-response --position 1",
         f"attempts(lambda: (once('DELETE FROM events WHERE 1'), once({ALL})))",
-        "new insert_deduplication_token after every DELETE",
+        "after every DELETE",
         f"attempts(lambda: (once('DELETE FROM events WHERE 1'), once({ALL}, {TOKEN}=uuid.uuid4())))",
     ),
     Case(
@@ -309,8 +381,8 @@ CASES = [
         "ignored-error",
         "--faults memory-limit --statement 2",
         f"put('stage', 1, 2, 3, 4)\ntry: once('{SWAP}')\nexcept OSError: pass",
-        "Do not retry a swap by itself",
-        STARTS_OVER.format(DROP),
+        "do not retry the swap",
+        NEW_NAMES.format("ON CLUSTER default"),
         fixed_options="--faults memory-limit,lost-response --statement 3",
     ),
     Case(
@@ -326,7 +398,7 @@ CASES = [
         "local-table",
         "--faults lost-request --position 2",
         STAGED + "run(COPY)",
-        "Use a replicated engine",
+        "Give default.stage a replicated engine",
         STAGED + "run(SYNC); run(COPY)",
         LOCAL_STAGE,
         STAGING,
@@ -335,7 +407,7 @@ CASES = [
         "local-table",
         "--faults kill-before-commit --position 3 --routing sticky",
         STAGED + "run(COPY)",
-        "avoid Memory tables",
+        "Give default.stage the engine MergeTree",
         schema=MEMORY_STAGE,
         fixed_schema=LOCAL_STAGE,
     ),
@@ -343,7 +415,7 @@ CASES = [
         "changed-value",
         "--faults lost-request --position 2 --restart --key events=id",
         "load = uuid.uuid4()\nfor n in 1, 3: once(values('events', (n, n + 1)).replace(\"'n\", f\"'{load}\"))",
-        "that a restart computes again",
+        "restarts must resend the same batch and token",
         "load = uuid.uuid4()\n"
         f"for n in 1, 3: once(values('events', (n, n + 1)).replace(\"'n\", f\"'{{load}}\"), {TOKEN}=n)",
     ),
@@ -358,7 +430,7 @@ CASES = [
         "changed-token",
         "--faults lost-response",
         f"attempts(lambda: once({ALL}, {TOKEN}=uuid.uuid4()))",
-        "keep it on retries",
+        "the same batch and token",
         f"run({ALL}, {TOKEN}='input:1-4')",
     ),
     Case(
@@ -382,7 +454,7 @@ CASES = [
         "rebuilt-batch",
         "--faults lost-response",
         f"try: once({ALL}, {TOKEN}='1-4')\nexcept OSError: [put('events', n, n + 1, {TOKEN}=n) for n in (1, 3)]",
-        "same rows in the same order and with the same token",
+        "retry the whole batch",
         f"run({ALL}, {TOKEN}='1-4')",
     ),
     Case(
@@ -402,28 +474,28 @@ CASES = [
         "deduplication-off",
         "--faults lost-response --position 1",
         "run(\"INSERT INTO events SELECT number + 1 AS n, concat('n', toString(n)) FROM numbers(4)\")",
-        "Add ORDER BY ALL",
+        "End the SELECT with ORDER BY ALL",
         "run(\"INSERT INTO events SELECT number + 1 AS n, concat('n', toString(n)) FROM numbers(4) ORDER BY ALL\")",
     ),
     Case(
         "deduplication-off",
         "--faults lost-response",
         f"run({ALL}, deduplicate_insert='disable')",
-        "Enable deduplicate_insert",
+        "deduplicate_insert = 'enable'",
         f"run({ALL}, deduplicate_insert='enable')",
     ),
     Case(
         "deduplication-off",
         "--faults lost-response",
         f"run({ALL}, async_insert=1, compatibility='24.8')",
-        "Enable async_insert_deduplicate",
+        "async_insert_deduplicate = 1",
         f"run({ALL}, async_insert=1, compatibility='24.8', async_insert_deduplicate=1)",
     ),
     Case(
         "deduplication-off",
         "--faults lost-response",
         f"run({ALL})",
-        "replicated_deduplication_window above 0",
+        "Set replicated_deduplication_window = 1000",
         schema=STAGING.replace(";", " SETTINGS replicated_deduplication_window = 0;"),
         fixed_schema=STAGING,
     ),
@@ -432,16 +504,14 @@ CASES = [
         "--faults lost-response",
         f"run({ALL})",
         "non_replicated_deduplication_window",
-        schema=STAGING.replace("Replicated", ""),
-        fixed_schema=STAGING.replace("Replicated", "").replace(
-            ";", " SETTINGS non_replicated_deduplication_window = 9;"
-        ),
+        schema=PLAIN,
+        fixed_schema=WINDOWS,
     ),
     Case(
         "id-not-found",
         "--faults lost-response",
         f"run({ALL})",
-        "Use a replicated table",
+        "Give default.events a replicated engine",
         schema=STAGING.replace("Replicated", "", 1).replace(
             ";", " SETTINGS non_replicated_deduplication_window = 9;", 1
         ),
@@ -507,9 +577,10 @@ CASES = [
     Case(
         "rebuilt-batch",
         "--faults outage-after-statement",
-        f"try: attempts(lambda: once({ALL}), 2)\nexcept OSError: put('events', 1, 2); put('events', 3, 4)",
-        "Never split a batch",
-        f"run({ALL})",
+        f"try: attempts(lambda: once({ALL}), 2)\nexcept OSError: [put('events', n) for n in (1, 2, 3, 4)]",
+        "Remove that fallback",
+        f"run({ALL}, {TOKEN}='1-4')",
+        explanation="falls back to sending a batch row by row",
     ),
     Case(
         "select-on-each-replica",
@@ -538,7 +609,7 @@ CASES = [
         "still-running",
         "--faults late-request",
         f"attempts(lambda: once('SELECT count() FROM events') != '0' or once({ALL}, deduplicate_insert='disable'))",
-        "Retry an insert unchanged with deduplication on",
+        "without checking for its rows or sending other writes first. Insert with deduplicate_insert = 'enable'",
         f"run({ALL})",
     ),
     Case(
@@ -558,8 +629,11 @@ CASES = [
 def test_the_remedy_cures_the_cause(verify, tmp_path, case):
     result = verify(case.options, PIPELINE + case.faulty, case.schema)
     assert (result.exit_code, finding(result)[1]) == (1, case.kind)
-    remedy = failures(result)[0]["cause"]["remedy"]
+    cause = next(run["cause"] for run in failures(result) if run["cause"]["kind"] == case.kind)
+    remedy, explanation = cause["remedy"], cause["explanation"]
     assert case.advice in remedy
+    assert case.explanation in explanation
+    assert words(remedy) <= MOST_WORDS
 
     (expected := tmp_path / "events.jsonl").write_text("\n".join(json.dumps({"id": n, "name": s}) for n, s in ROWS))
     sync = re.search(r"SYSTEM SYNC REPLICA ON CLUSTER \S+ [\w.]*\w", remedy)

@@ -37,7 +37,9 @@ def together(*ids, token=""):
 def test_a_retry_cannot_rely_on_being_flushed_alone(verify, schema, settings, shards):
     result = verify(f"{ONE_FAULT} 25.8 --shards {shards}", f"{PIPELINE}put('events', 1, {settings})", schema)
     assert finding(result) == ("inconclusive", "shared-flush")
-    assert "or set async_insert = 0" in failures(result)[0]["cause"]["remedy"]
+    is_direct = shards == 1 and schema not in (WINDOW, DISTRIBUTED)
+    setting = "async_insert_deduplicate = 1" if is_direct else "async_insert = 0"
+    assert failures(result)[0]["cause"]["remedy"] == f"Insert with {setting}."
 
 
 def test_own_ids_also_need_insert_deduplicate(verify):

@@ -130,7 +130,7 @@ def test_a_key_does_not_hide_doubled_totals_in_a_view(verify):
 def test_the_remedy_for_a_view_behind_asynchronous_inserts_works_on_an_earlier_release(verify):
     options = "--faults lost-response --clickhouse-version 25.8 --key totals=k --replicas 1"
     result = verify(options, "retry(EVENTS, async_insert=1, async_insert_deduplicate=1)", TABLE + TOTALS)
-    assert "that needs async_insert = 0" in result.stdout
+    assert "with async_insert = 0 and deduplicate_blocks_in_dependent_materialized_views = 1" in result.stdout
     fixed = "retry(EVENTS, async_insert=0, deduplicate_blocks_in_dependent_materialized_views=1)"
     assert finding(verify(options, fixed, TABLE + TOTALS)) == PASSED
 
@@ -204,13 +204,13 @@ CAUSES = {
         PLAIN,
         "while insert(EVENTS): sql('ALTER TABLE events DELETE WHERE 1')",
         "deleted-before-retry",
-        "without deleting",
+        "after every DELETE",
     ),
     "lightweight delete": (
         PLAIN,
         "while insert(EVENTS): sql('DELETE FROM events WHERE 1')",
         "deleted-before-retry",
-        "without deleting",
+        "after every DELETE",
     ),
     "separate paths": (
         events("MergeTree('/{replica}', 'a')"),
@@ -222,7 +222,7 @@ CAUSES = {
         "CREATE TABLE events (id UInt64) ENGINE = Memory",
         "retry(EVENTS)",
         "deduplication-off",
-        "replicated engine",
+        "the engine MergeTree with non_replicated_deduplication_window",
     ),
 }
 

@@ -150,7 +150,7 @@ def test_an_insert_that_nothing_waits_for_is_lost(verify, current, client):
 def test_a_buffer_table_defeats_deduplication(verify, real):
     result = verify(f"{real.one} --faults lost-response", HTTP + "put('buffer', 1, 2)", BUFFER)
     assert finding(result) == ("duplicated", "deduplication-off")
-    assert "instead of Buffer, with async_insert_deduplicate = 1" in failures(result)[0]["cause"]["remedy"]
+    assert "a table that deduplicates, not into Buffer" in failures(result)[0]["cause"]["remedy"]
 
 
 @pytest.mark.parametrize(("schema", "expected"), [(TABLE, PASSED), (PLAIN, ("duplicated", "deduplication-off"))])

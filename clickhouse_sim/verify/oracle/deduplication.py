@@ -1,0 +1,89 @@
+"""Find what an insert lacks so that the server deduplicates its retry. Each step is a sentence of a remedy."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from clickhouse_sim.verify.history.attempts import Attempt
+from clickhouse_sim.verify.history.observation import Observation
+from replica.api.commands import DeduplicateInsert, DeduplicateInsertSelect, RowSource
+from replica.api.fault_points import Point
+
+OWN_TOKEN = (
+    "Give each batch its own insert_deduplication_token, such as its source and offsets. Retries and restarts must "
+    "resend the same batch and token."
+)
+_NAMED_TABLES = 2
+
+
+def deduplication_steps(seen: Observation, attempt: Attempt) -> list[str]:
+    """Return the changes of tables and settings after which every table that the insert reaches keeps its id."""
+    if attempt.is_buffered:
+        return ["Collect rows in the program, and insert directly into a table that deduplicates, not into Buffer."]
+    settings = list(_settings(attempt))
+    is_unordered = attempt.options.row_source is RowSource.UNSTABLE_SELECT
+    is_allowed = not settings and (not is_unordered or bool(attempt.token))
+    steps = list(_table_steps(seen, attempt, is_allowed=is_allowed))
+    if settings:
+        steps.append(f"Insert with {_joined(settings)}.")
+    if is_unordered and not attempt.token:
+        steps.append("End the SELECT with ORDER BY ALL.")
+    return steps
+
+
+def _settings(attempt: Attempt) -> Iterator[str]:
+    options = attempt.options
+    has_views = any(block.outcome and block.outcome.views for block in (attempt, *attempt.delivered))
+    has_older_settings = options.deduplicate_insert is DeduplicateInsert.BACKWARD_COMPATIBLE_CHOICE
+    if options.row_source is not RowSource.DATA:
+        if options.deduplicate_insert_select is DeduplicateInsertSelect.DISABLE:
+            yield "deduplicate_insert_select = 'enable_when_possible'"
+    elif options.async_insert:
+        # Earlier releases have ids for single asynchronous inserts only in a replicated table without views.
+        is_direct = attempt.paths and not (has_views or attempt.routes)
+        is_requested = options.async_insert_deduplicate and options.insert_deduplicate
+        if (has_older_settings and not is_direct) or (attempt.is_flushed_as_one and (is_requested or not is_direct)):
+            yield "async_insert = 0"
+        elif has_older_settings and not options.async_insert_deduplicate:
+            yield "async_insert_deduplicate = 1"
+    if options.deduplicate_insert is DeduplicateInsert.DISABLE:
+        yield "deduplicate_insert = 'enable'"
+    if has_older_settings and not options.insert_deduplicate:
+        yield "insert_deduplicate = 1"
+    if has_views and not options.deduplicate_blocks_in_dependent_materialized_views:
+        yield "deduplicate_blocks_in_dependent_materialized_views = 1"
+
+
+def _table_steps(seen: Observation, attempt: Attempt, *, is_allowed: bool) -> Iterator[str]:
+    """Unless the insert `is_allowed` to have ids, a part without one says nothing of a window: assume the default."""
+    stored = [(seen.tables.shown(name), part) for name, part in attempt.stored()]
+    without_ids = {name for name, part in stored if not part.block_id}
+    local = {name for name, _ in stored if not is_replicated(seen, attempt, name)}
+    if local and seen.can_change_servers:
+        yield f"Give {_named(local)} {replicated_engine(seen)}."
+    elif names := local & without_ids:
+        window = "non_replicated_deduplication_window = 1000"
+        if any(block.times_at(Point.AFTER_COMMIT) for block in (attempt, *attempt.delivered)) or attempt.routes:
+            yield f"Set {window} on {_named(names)}."
+        else:
+            yield f"Give {_named(names)} the engine MergeTree with {window}."
+    if is_allowed and (names := without_ids - local):
+        yield f"Set replicated_deduplication_window = 1000 on {_named(names)}."
+
+
+def is_replicated(seen: Observation, attempt: Attempt, table: str) -> bool:
+    """`table` is one that the insert reaches. The program may have dropped it since."""
+    contents = seen.tables.contents.get(table)
+    return "" not in contents.copies if contents else bool(attempt.paths)
+
+
+def replicated_engine(seen: Observation) -> str:
+    return "the engine MergeTree" if seen.is_cloud else "a replicated engine"
+
+
+def _named(tables: set[str]) -> str:
+    return _joined(sorted(tables)) if len(tables) <= _NAMED_TABLES else f"{min(tables)} and the insert's other tables"
+
+
+def _joined(names: list[str]) -> str:
+    return " and ".join(filter(None, (", ".join(names[:-1]), names[-1])))

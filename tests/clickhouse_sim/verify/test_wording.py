@@ -1,0 +1,171 @@
+"""A finding has one short remedy that fits the deployment. The runs here are constructed."""
+
+import ast
+from collections import Counter
+from dataclasses import replace
+from itertools import product
+
+import pyarrow as pa
+import pytest
+
+from clickhouse_sim.faults.catalog import Kind
+from clickhouse_sim.verify.explain import remedies
+from clickhouse_sim.verify.explain.statement_causes import RETRY_OR_EXIT, stale_cause
+from clickhouse_sim.verify.history.attempts import Attempt
+from clickhouse_sim.verify.history.observation import Exit, Observation
+from clickhouse_sim.verify.history.schedule import Conditions
+from clickhouse_sim.verify.history.statements import History
+from clickhouse_sim.verify.history.tables import Contents, Roles, Tables
+from clickhouse_sim.verify.oracle.deduplication import OWN_TOKEN
+from clickhouse_sim.verify.report import Difference
+from replica.api.commands import (
+    BlockOutcome,
+    DeduplicateInsert,
+    DropPartition,
+    InsertOptions,
+    InsertStatus,
+    PartOutcome,
+    RowSource,
+    ViewOutcome,
+)
+from replica.api.fault_points import Point
+from replica.protocol.topology import Topology
+from tests.clickhouse_sim.verify.constructed import verified
+from tests.support.paths import ROOT
+
+MOST_WORDS = 50
+TABLE = "default.events"
+ONE_SERVER, REPLICAS = Topology.uniform(1, 1), Topology.uniform(1, 3)
+CLOUD = replace(REPLICAS, configured=replace(REPLICAS.configured, deployment="cloud"))
+EARLIER = InsertOptions(
+    deduplicate_insert=DeduplicateInsert.BACKWARD_COMPATIBLE_CHOICE,
+    deduplicate_blocks_in_dependent_materialized_views=False,
+)
+OPTIONS = [
+    InsertOptions(),
+    InsertOptions(deduplicate_insert=DeduplicateInsert.DISABLE),
+    InsertOptions(row_source=RowSource.UNSTABLE_SELECT),
+    EARLIER,
+    replace(EARLIER, async_insert=True),
+]
+
+
+def words(text):
+    return sum(any(map(str.isalnum, word)) for word in text.split())
+
+
+def run(topology=REPLICAS, options=OPTIONS[0], *, is_replicated=True, has_view=False, routing="failover", at="1"):
+    """One insert. Only a replicated table keeps its id, and `at` is a value from the clock."""
+    history, block = History(), pa.table({"id": [1], "at": [at]})
+    statement = history.add("r1", "INSERT INTO events")
+    attempt = Attempt(1, "r1", TABLE, options, block, statement.number)
+    parts = (PartOutcome("all", InsertStatus.STORED, 1, block_id="id" * is_replicated),)
+    views = [ViewOutcome(("default.v",), "default.totals", parts)] if has_view else []
+    attempt.outcome = BlockOutcome(0, 1, parts, views=tuple(views))
+    attempt.points[Point.AFTER_COMMIT, "/events" * is_replicated] = 1
+    statement.kind, statement.attempts, history.attempts = Kind.INSERT, [attempt], [attempt]
+    contents = Contents(("id", "at"), {"r1" * is_replicated: Counter([("1", at)])}, Roles())
+    tables = Tables(dict.fromkeys([TABLE, *(view.table for view in views)], contents), {})
+    return Observation(Conditions(routing=routing), topology, history, Exit(0), tables)
+
+
+def safe_retry(seen, clean=None):
+    return remedies.safe_retry(seen, clean or seen, seen.attempts[0])
+
+
+def test_no_text_is_longer_than_a_remedy_may_be():
+    for path in (path for name in ("explain", "oracle") for path in ROOT.glob(f"clickhouse_sim/verify/{name}/*.py")):
+        tree = ast.parse(path.read_text())
+        docstrings = {node.value for node in ast.walk(tree) if isinstance(node, ast.Expr)}
+        for node in set(ast.walk(tree)) - docstrings:
+            if isinstance(node, ast.JoinedStr) or (isinstance(node, ast.Constant) and isinstance(node.value, str)):
+                assert words(ast.unparse(node)) <= MOST_WORDS, (path, node.lineno)
+
+
+@pytest.mark.parametrize("topology", [ONE_SERVER, REPLICAS, CLOUD], ids=["one server", "replicas", "cloud"])
+def test_composed_remedies_are_short_and_fit_the_deployment(topology):
+    for options, is_replicated, has_view in product(OPTIONS, (False, True), (False, True)):
+        seen = run(topology, options, is_replicated=is_replicated, has_view=has_view)
+        for remedy in (
+            f"Retry the same insert {RETRY_OR_EXIT} {safe_retry(seen)}",
+            remedies.start_over(seen),
+            remedies.shared_rows(seen, TABLE),
+            remedies.fresh_subquery(seen, TABLE),
+            remedies.fresh_read(seen, seen.history.statements[0], TABLE),
+        ):
+            assert words(remedy) <= MOST_WORDS
+            assert " Or " not in remedy
+            assert topology is not ONE_SERVER or not ("ON CLUSTER" in remedy or "ZooKeeper" in remedy)
+
+
+def test_a_retry_that_is_deduplicated_needs_no_step():
+    assert safe_retry(run()) == ""
+
+
+def test_a_window_comes_with_a_token():
+    window = f"Set non_replicated_deduplication_window = 1000 on {TABLE}."
+    assert safe_retry(run(is_replicated=False)) == f"{window} {OWN_TOKEN}"
+
+
+@pytest.mark.parametrize(("routing", "step"), [("sticky", "Set non_replicated"), ("failover", "Give default.events")])
+def test_a_window_of_one_server_does_not_survive_a_failover(routing, step):
+    seen = run(is_replicated=False, routing=routing)
+    seen.history.add("r2", "SELECT 1")
+    assert safe_retry(seen).startswith(step)
+
+
+def test_a_token_does_not_help_across_partitions():
+    seen = run(at="2")
+    assert safe_retry(seen, run()) == OWN_TOKEN
+    seen = replace(seen, tables=replace(seen.tables, partition_columns={TABLE: ["at"]}))
+    assert safe_retry(seen, run()) == f"Partition {TABLE} by a column of the input, not by `at`. {OWN_TOKEN}"
+
+
+@pytest.mark.parametrize(
+    ("reader", "text"),
+    [
+        ("r1", "on r1 before statement 2 (TRUNCATE events) had taken effect there. With alter_sync = 0"),
+        ("r2", "on r2, which had not yet replicated statement 2"),
+    ],
+)
+def test_a_server_does_not_replicate_its_own_statement(reader, text):
+    seen = run(CLOUD)
+    truncate, read = seen.history.add("r1", "TRUNCATE events"), seen.history.add(reader, "SELECT 1 FROM events")
+    truncate.last_command = DropPartition("default", "events", alter_sync=0)
+    read.reads, read.stale = {TABLE}, {TABLE: [truncate]}
+    cause = stale_cause(seen)
+    assert text in cause.explanation
+    assert cause.remedy.endswith("Set alter_sync = 2 for TRUNCATE, ALTER and OPTIMIZE.")
+
+
+def test_a_fallback_to_single_rows_is_named(monkeypatch):
+    async def program(session):
+        try:
+            await session.insert("events", [1, 2])
+        except Exception:
+            for row in (1, 2):
+                await session.insert("events", [row])
+
+    report, _ = verified(monkeypatch, program, faults=("lost-response",))
+    ((failure,),) = report.findings()
+    assert "falls back to sending a batch row by row, as in insert 2" in failure.cause.explanation
+    assert failure.cause.remedy.startswith("Remove that fallback")
+    assert words(failure.cause.remedy) <= MOST_WORDS
+
+
+@pytest.mark.parametrize(
+    ("counts", "summary"),
+    [
+        ((4, 4, 0, 2), "the totals are too large in 2 of 4 rows"),
+        ((4, 4, 1, 0), "the totals are too small in 1 of 4 rows"),
+        ((4, 3, 3, 0), "expected 4 rows, found 3 (1 lost), and the totals are too small in 2"),
+        ((4, 4, 1, 1), "expected 4 rows, found 4 (1 lost, 1 duplicated)"),
+        ((4, 6, 0, 2, 1), "expected 4 rows, found 6 (2 duplicated, 1 changed)"),
+    ],
+)
+def test_wrong_totals_are_not_called_rows(counts, summary):
+    assert Difference("t", (), (), *counts).summary == f"t: {summary}"
+
+
+def test_a_label_has_one_pair_of_parentheses():
+    assert History().add("r1", "(refused before it was read)").label == "statement 1 (refused before it was read)"
