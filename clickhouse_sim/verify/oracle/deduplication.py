@@ -20,7 +20,7 @@ def deduplication_steps(seen: Observation, attempt: Attempt) -> list[str]:
     """Return the changes of tables and settings after which every table that the insert reaches keeps its id."""
     if attempt.is_buffered:
         return ["Collect rows in the program, and insert directly into a table that deduplicates, not into Buffer."]
-    settings = list(_settings(attempt))
+    settings = list(_settings(seen, attempt))
     is_unordered = attempt.options.row_source is RowSource.UNSTABLE_SELECT
     is_allowed = not settings and (not is_unordered or bool(attempt.token))
     steps = list(_table_steps(seen, attempt, is_allowed=is_allowed))
@@ -31,7 +31,7 @@ def deduplication_steps(seen: Observation, attempt: Attempt) -> list[str]:
     return steps
 
 
-def _settings(attempt: Attempt) -> Iterator[str]:
+def _settings(seen: Observation, attempt: Attempt) -> Iterator[str]:
     options = attempt.options
     has_views = any(block.outcome and block.outcome.views for block in (attempt, *attempt.delivered))
     has_older_settings = options.deduplicate_insert is DeduplicateInsert.BACKWARD_COMPATIBLE_CHOICE
@@ -40,7 +40,7 @@ def _settings(attempt: Attempt) -> Iterator[str]:
             yield "deduplicate_insert_select = 'enable_when_possible'"
     elif options.async_insert:
         # Earlier releases have ids for single asynchronous inserts only in a replicated table without views.
-        is_direct = attempt.paths and not (has_views or attempt.routes)
+        is_direct = is_replicated(seen, attempt, attempt.table) and not (has_views or attempt.routes)
         is_requested = options.async_insert_deduplicate and options.insert_deduplicate
         if (has_older_settings and not is_direct) or (attempt.is_flushed_as_one and (is_requested or not is_direct)):
             yield "async_insert = 0"

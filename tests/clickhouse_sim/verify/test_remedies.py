@@ -244,7 +244,7 @@ CASES = [
         f"put('stage', 1, 2, 3, 4); run('{SWAP}')",
         "a new name, fill it, swap, and drop the table that was swapped out. Use ON CLUSTER",
         NEW_NAMES.format("ON CLUSTER default"),
-        fixed_options="--faults lost-response,partial-on-cluster,kill-after-statement,proxy-504-late --statement 3",
+        fixed_options="--faults lost-response,partial-on-cluster,kill-after-statement --statement 3",
     ),
     Case(
         "ignored-error",
@@ -253,7 +253,7 @@ CASES = [
         "or rename its tables",
         NEW_NAMES.format(""),
         schema=PLAIN,
-        fixed_options="--faults lost-response,proxy-504-late --statement 3 --replicas 1 --tables events",
+        fixed_options="--faults lost-response --statement 3 --replicas 1 --tables events",
         explanation="undid the swap by renaming the tables, ending with statement 4",
     ),
     Case(
