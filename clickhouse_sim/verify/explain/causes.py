@@ -8,11 +8,7 @@ from clickhouse_sim.faults.catalog import Effect
 from clickhouse_sim.verify.explain.remedies import safe_retry, sentences
 from clickhouse_sim.verify.explain.session_causes import lost_session
 from clickhouse_sim.verify.explain.shard_causes import lost_from_queue, moved_retry, queue_duplicates, shared_flush
-from clickhouse_sim.verify.explain.statement_causes import (
-    RETRY_OR_EXIT,
-    swapped_between,
-    was_emptied_between,
-)
+from clickhouse_sim.verify.explain.statement_causes import swapped_between, was_emptied_between
 from clickhouse_sim.verify.history.attempts import Attempt
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.statements import Hit
@@ -27,9 +23,7 @@ from replica.dedup.chunk_number import chunk_number
 from replica.protocol.plurals import counted
 
 _SAME_BATCH = "Retry with the same rows in the same order, and put new rows into the next batch."
-_NO_FALLBACK = (
-    "Remove that fallback: check rows before sending them, and retry the whole batch or exit with an error."
-)
+_NO_FALLBACK = "Remove that fallback: check rows before sending them, and retry the whole batch until it succeeds."
 _BY_ACKNOWLEDGEMENT = "Count progress by acknowledged batches, not by attempts or by the rows that a SELECT finds."
 _STILL_RUNNING = (QueryWithSameIdIsAlreadyRunning.name, SessionIsLocked.name)
 _AFTER_A_PART = (Point.AFTER_COMMIT, Point.BETWEEN_PARTITIONS, Point.BETWEEN_TABLE_AND_VIEW)
@@ -58,7 +52,7 @@ def cause_of_loss(seen: Observation, clean: Observation, hit: Hit) -> Cause | No
     is_resent = any(map(target.has_rows_of, seen.attempts[target.number :]))
     is_repeated = any(later.sql == hit.statement.sql and not later.error for later in following)
     is_select = target.options.row_source is not RowSource.DATA
-    retry = f"Retry the same insert {RETRY_OR_EXIT}"
+    retry = "Retry the same insert until it succeeds."
     blocked = next((later for later in following if later.error in _STILL_RUNNING), None)
     if blocked and hit.injection.fault.outlasts_client and not (is_resent or (is_select and is_repeated)):
         why = f"Statement {blocked.number} got {blocked.error} while {insert} was running."
@@ -98,7 +92,7 @@ def cause_of_loss(seen: Observation, clean: Observation, hit: Hit) -> Cause | No
         return Cause(
             "skipped-insert",
             f"The response to {insert} was late. The program then left out rows that it sends without the fault.",
-            "Send the remaining batches, or exit with an error if a time limit is over.",
+            "Send the remaining batches. A time limit must end the program with an error.",
         )
     following = seen.history.repetitions(seen.history.statement_of(target))[:1]
     refused = next((statement.error for statement in following if statement.refusal), "")

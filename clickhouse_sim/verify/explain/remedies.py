@@ -99,7 +99,7 @@ def fresh_subquery(seen: Observation, table: str) -> str:
 
 
 def start_over(seen: Observation) -> str:
-    """With a new name in each attempt, a swap that arrives late cannot take a table that is half filled."""
+    """With a new name in each attempt, it does not matter whether the failed swap is executed, now or later."""
     statements, clauses = seen.history.statements, ""
     if len(seen.topology.servers) > 1 and not any(statement.is_logged_ddl for statement in statements):
         if seen.has_replicated_table:

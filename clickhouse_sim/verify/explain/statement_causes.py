@@ -42,8 +42,6 @@ from replica.api.commands import (
 from replica.api.errors import ReplicaAlreadyExists
 from replica.api.fault_points import Point
 
-RETRY_OR_EXIT = "until it succeeds, or exit with an error."
-
 _ROUTING = "Only --routing sticky keeps the program on one server."
 _REPEAT_MUTATION = (
     "Write the mutation so that a second execution changes nothing. Then retry it until it succeeds with "
@@ -389,7 +387,7 @@ def abandoned_statement(seen: Observation, hit: Hit) -> Cause | None:
     repeatable = (
         "" if statement.is_read else " A failed statement may have been executed, so it must be safe to repeat."
     )
-    return Cause("ignored-error", why, f"Retry the statement {RETRY_OR_EXIT}{repeatable}")
+    return Cause("ignored-error", why, f"Retry the statement until it succeeds.{repeatable}")
 
 
 def _undoing_rename(seen: Observation, swap: Statement) -> Statement | None:

@@ -10,7 +10,7 @@ import pytest
 
 from clickhouse_sim.faults.catalog import Kind
 from clickhouse_sim.verify.explain import remedies
-from clickhouse_sim.verify.explain.statement_causes import RETRY_OR_EXIT, stale_cause
+from clickhouse_sim.verify.explain.statement_causes import stale_cause
 from clickhouse_sim.verify.history.attempts import Attempt
 from clickhouse_sim.verify.history.observation import Exit, Observation
 from clickhouse_sim.verify.history.schedule import Conditions
@@ -87,7 +87,7 @@ def test_composed_remedies_are_short_and_fit_the_deployment(topology):
     for options, is_replicated, has_view in product(OPTIONS, (False, True), (False, True)):
         seen = run(topology, options, is_replicated=is_replicated, has_view=has_view)
         for remedy in (
-            f"Retry the same insert {RETRY_OR_EXIT} {safe_retry(seen)}",
+            f"Retry the same insert until it succeeds. {safe_retry(seen)}",
             remedies.start_over(seen),
             remedies.shared_rows(seen, TABLE),
             remedies.fresh_subquery(seen, TABLE),
