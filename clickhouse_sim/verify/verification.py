@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Callable, Generator, Sequence
 from contextlib import closing
@@ -33,7 +34,7 @@ from clickhouse_sim.verify.history.schedule import Conditions, Injection, parse_
 from clickhouse_sim.verify.history.tables import Stated
 from clickhouse_sim.verify.options import BadOptions, Options, without_password
 from clickhouse_sim.verify.oracle import limits
-from clickhouse_sim.verify.oracle.clean_runs import judge_clean, judge_repetition, judge_rows
+from clickhouse_sim.verify.oracle.clean_runs import judge_clean, judge_repetition, judge_rows, remembers_progress
 from clickhouse_sim.verify.oracle.clock_values import Clock, clock_notes
 from clickhouse_sim.verify.oracle.judgement import Judgement, inconclusive
 from clickhouse_sim.verify.plan.stages import Purpose, Stages
@@ -58,8 +59,9 @@ WARM = "a start from an interpreter with the libraries already imported is like 
 ALIKE = "alike cells did not run: a loop handles each error in the same way at every batch (--exhaustive runs them)"
 
 _CLOCK_TICK_SECONDS = 1.0
-_NOTICEABLE_BACKOFF_SECONDS = 0.1
+_NOTICEABLE_BACKOFF_SECONDS = 0.4
 _FEW_INSERTS = 3
+_IF_DISTURBED = "Keep the program's files in CHSIM_STATE_DIR. If it shares anything else, begin with --jobs 1 --cold."
 _NOT_RUN = Cells(SEVERAL, Verdict.INCONCLUSIVE, NOT_RUN)
 
 
@@ -118,7 +120,8 @@ def runs(
             if baseline:
                 yield from verification.run_faults(baseline)
         except KeyboardInterrupt:
-            report.coverage.append(_NOT_RUN)
+            if not report.gaps()[NOT_RUN]:
+                report.coverage.append(_NOT_RUN)
             report.notes.append("The verification was interrupted.")
             raise Interrupted(report) from None
         finally:
@@ -155,6 +158,8 @@ class _Verification:
     watcher: Watcher
     fixed: list[Run] = field(default_factory=list)  # the entries that no task makes, each of which is one cell
     work: Work = field(default_factory=Work)
+    restarted: str = ""  # why the shortcuts were given up
+    seconds_for_plan: float = 0.0  # the latest estimate
 
     def run_without_faults(self, backend: Backend) -> Baseline | None:
         """Return None if there are no expected rows to rely on."""
@@ -173,6 +178,8 @@ class _Verification:
         time.sleep(max(0, tick - time.time()))
         second = self._observe(backend, first.stated)
         if not (judgement := judge_clean(second)).passed:
+            if judgement.reason and judgement.reason.kind == "no-inserts":
+                judgement = remembers_progress(shortcuts.changed_file())
             if self._add_clean(first, judge_rows(first, is_limited=False)):
                 self._add_clean(second, judgement)
             return None
@@ -240,11 +247,8 @@ class _Verification:
         try:
             results = yield from self._collect(plan, baseline, mode)
         except Disturbed as event:
-            report.notes.append(
-                f"All faults ran again, one at a time and after cold starts, because {event}. Copies of the program "
-                "may share a file, a port or a source, or it has a race. Keep its files in CHSIM_STATE_DIR, or "
-                "begin with --jobs 1 --cold."
-            )
+            self.restarted = f"verify started over, one at a time and cold, because {event}. {_IF_DISTURBED}"
+            report.notes.append(self.restarted)
             self._tabulate(plan, Stages(options, plan, baseline.clean.history), {})
             self._observe_again(baseline)  # it takes up the files that the cancelled copies have left
             results = yield from self._collect(plan, baseline, Mode(baseline.run_seconds))
@@ -267,6 +271,7 @@ class _Verification:
 
         def show_progress(name: str) -> None:
             needed = scheduler.seconds_needed()
+            self.seconds_for_plan = self.limit.seconds_used() + needed
             self.watcher.estimated(min(self.limit.seconds_left(), needed), needed)
             self.progress(name, *self.report.progress())
 
@@ -289,8 +294,8 @@ class _Verification:
 
     def _advice(self, mode: Mode, backoff: float) -> str:
         """Say what would shorten the verification."""
-        if self.report.hint:
-            return self.report.hint
+        if reason := self.restarted or self.report.hint:
+            return reason
         ways = ["more cores" if mode.is_concurrent else "several --jobs"]
         if backoff > _NOTICEABLE_BACKOFF_SECONDS:
             ways.append("a shorter backoff")
@@ -329,6 +334,8 @@ class _Verification:
             report.notes.append(f"Scratch tables were left behind and not compared: {names}.")
         if reason := next((result.no_failover for result in results if result.no_failover), ""):
             report.assumed.insert(1, f"CLICKHOUSE_URL stays on one server after a fault, because {reason}")
+        if report.gaps()[BUDGET]:
+            report.notes.append(f"The whole plan needs about {math.ceil(self.seconds_for_plan / 60 + 0.5)} min.")
         if report.jobs > 1:
             report.assumed.append(NO_SHARING)
         if report.warm_starts:

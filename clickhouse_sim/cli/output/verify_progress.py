@@ -50,7 +50,7 @@ class VerifyProgress(Watcher):
     def starting(self, name: str, done: int, total: int) -> None:
         left = f"about {_duration(self._seconds_left)} left"
         if self._seconds_needed > self._seconds_left:
-            left += f" (the whole plan needs {_duration(self._seconds_needed)} more)"
+            left += f" ({_duration(self._seconds_needed)} without the time limit)"
         text = f"{done:,}/{total:,} cells, {left}: {name}" if total else name
         self._bar(text, done, total)
         if self._clock() - self._last_line >= _LINE_SECONDS and not has_progress_bar():
@@ -72,4 +72,4 @@ class VerifyProgress(Watcher):
 
 
 def _duration(seconds: float) -> str:
-    return f"{math.ceil(seconds)} s" if seconds < 100 else f"{round(seconds / 60)} min"
+    return f"{max(1, math.ceil(seconds))} s" if seconds < 180 else f"{round(seconds / 60)} min"

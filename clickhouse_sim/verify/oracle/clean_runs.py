@@ -67,6 +67,15 @@ def judge_clean(seen: Observation) -> Judgement:
     return PASSED
 
 
+def remembers_progress(changed_file: str) -> Judgement:
+    """Judge a second run that has inserted nothing. `changed_file` is one that the first wrote, if known."""
+    why = "The second run without faults inserted nothing, so the first has used up the input or left a checkpoint."
+    if changed_file:
+        why += f" It changed {changed_file}."
+    remedy = "Keep any checkpoint in $CHSIM_STATE_DIR, which is empty in each run. Use --setup to refill the input."
+    return inconclusive("no-inserts", why, remedy)
+
+
 def judge_rows(seen: Observation, *, is_limited: bool) -> Judgement:
     """Judge the rows by themselves. The user's own statement of the result overrules what batches suggest.
 

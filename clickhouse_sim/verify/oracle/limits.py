@@ -142,8 +142,8 @@ def _for_author(clean: Observation, options: Options) -> Iterator[str]:
     if options.restart is False:
         yield "nothing starts the program again (--no-restart)"
     elif not (options.restart or clean.exit.has_used_state):
-        yield "the program is started again after an error, but never killed (--restart kills it)"
-    yield "a retry comes in the same minute, and before its ids expire (--faults late-retry tests a later one)"
+        yield "the program is started again after an error, but never killed (--restart also tests kills)"
+    yield "a retry comes in the same minute, while ClickHouse remembers the insert (see --faults late-retry)"
     limit = f"{counted(options.outage_attempts, 'attempt')} or {options.outage_seconds:g} s"
     yield f"no outage or lag lasts longer than {limit} (--outage-attempts, --outage-seconds)"
 

@@ -118,9 +118,13 @@ class Stages:
                 self._planned += decision.cells
 
     def _expect(self, *, has_probes: bool) -> None:
-        """Most programs need one group for each point and effect."""
-        kinds = {(f.point, f.effect, f.lasts, f.is_late): tuple(cells) for f, cells in self._open.items() if cells}
-        self.expected = [*kinds.values(), *(group.cells for group in self.combinations)]
+        """Most programs need one group for each point and effect. The reactions of threads often stay unknown."""
+        kinds: dict[Hashable, Schedule] = {}
+        has_threads = self._clean.is_concurrent()
+        for fault, cells in self._open.items():
+            kind = fault if has_threads else (fault.point, fault.effect, fault.lasts, fault.is_late)
+            kinds[kind] = max(kinds.get(kind, ()), tuple(cells), key=len)
+        self.expected = [*filter(None, kinds.values()), *(group.cells for group in self.combinations)]
         if has_probes:
             self.expected += map(tuple, self._probes(with_outages=False).values())
 

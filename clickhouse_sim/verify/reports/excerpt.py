@@ -87,6 +87,10 @@ def excerpt(statements: Sequence[StatementSummary], limit: int) -> list[Repeats 
     ranked = []
     seen: dict[tuple[str, str, str], int] = {}
     distances = [_distance(index, marks) for index in range(len(groups))]
+    for mark in marks:  # the retry that succeeds may be far from its fault
+        later = range(mark + 1, len(groups)) if groups[mark].first.inserts else ()
+        if retry := next((index for index in later if _is_success(groups[index].first, groups[mark].first)), 0):
+            distances[retry] = min(distances[retry], _CONTEXT)
     for index in sorted(range(len(groups)), key=distances.__getitem__):
         first = groups[index].first
         if (rank := _rank(first, distances[index])) is not None:
@@ -123,6 +127,10 @@ def _grouped(statements: Iterable[StatementSummary]) -> list[Repeats]:
         repeats = tuple(equal)
         groups += [Repeats(repeats)] if len(repeats) >= _FEWEST_REPEATS else [Repeats((each,)) for each in repeats]
     return groups
+
+
+def _is_success(statement: StatementSummary, failed: StatementSummary) -> bool:
+    return statement.sql == failed.sql and statement.outcome.startswith("OK")
 
 
 def _rank(statement: StatementSummary, distance: int) -> int | None:

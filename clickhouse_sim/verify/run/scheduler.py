@@ -105,7 +105,8 @@ class Scheduler:
         seconds, now = self.durations.seconds, time.monotonic()
         running = [(seconds(task.cells), now - started) for task, started in self._running.items()]
         waiting = [*(task.cells for task in self._waiting), *self.stages.expected]
-        return self._estimate.seconds(running, list(map(seconds, waiting)))
+        alone = sum(seconds(task.cells) for task, _ in self._unconfirmed[:1])
+        return alone + self._estimate.seconds(running, list(map(seconds, waiting)))
 
     def _tasks(self, stage: Stage) -> list[Task]:
         groups = stage.groups
@@ -185,7 +186,7 @@ class Scheduler:
 
     def _name(self, task: Task) -> str:
         if task.purpose is Purpose.PROBES:
-            return "probes"
+            return "reactions to errors"
         return run_entry(self.options, task.cells, PASSED, None, is_combination=task.is_combination).name
 
     def _informed(self, task: Task) -> Task:
@@ -262,7 +263,7 @@ class Scheduler:
         """Return a result whose findings also occur alone and after cold starts. Raises Disturbed."""
         if not self._needs_confirmation(result):
             return result
-        self.on_start(f"{self._name(task)}, again alone")
+        self.on_start(f"confirming the result of {self._name(task)}")
         task = replace(task, is_confirmation=True, is_limited=not result.is_wrong)
         # The cells of a finding usually show it without the rest of their sweep.
         for decision in result.decisions:

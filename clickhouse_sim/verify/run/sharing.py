@@ -76,11 +76,19 @@ class SharingMonitor:
 
     def shared(self) -> str:
         """Return what the program does with the first shared thing, such as `changes /tmp/state`, or nothing."""
+        return f"changes {path}" if (path := self.shared_file()) else self._found
+
+    def shared_file(self) -> str:
         with self._lock:
             for path in self._suspects:
                 if self._first_states[path] is None or self._first_states[path] != _state(path):
-                    return f"changes {path}"
-            return self._found
+                    return path
+        return ""
+
+    def changed_file(self) -> str:
+        """Return the last file that any start has created, changed or removed, or nothing."""
+        with self._lock:
+            return next((path for path, first in reversed(self._first_states.items()) if first != _state(path)), "")
 
     def _listen(self) -> None:
         descriptors, listeners = select.poll(), set[int]()

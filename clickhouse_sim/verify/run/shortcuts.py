@@ -56,7 +56,7 @@ class Shortcuts:
         self._monitor: SharingMonitor | None = None
         self._warm: WarmStarts | None = None
         self._is_small = bool(options.schedule or options.positions or options.statements)
-        is_serial = options.jobs == 1 or (options.jobs is None and (self._is_small or _named_obstacle(options)))
+        is_serial = options.jobs == 1 or (options.jobs is None and (self._is_small or _fixed_address(options)))
         if not is_serial:
             with suppress(OSError):
                 self._monitor = self._resources.enter_context(closing(SharingMonitor()))
@@ -77,6 +77,9 @@ class Shortcuts:
         was_observed = bool(self._monitor or self._warm)
         self._monitor = self._warm = None
         return was_observed
+
+    def changed_file(self) -> str:
+        return self._monitor.changed_file() if self._monitor else ""
 
     def prepare(self, backend: Backend) -> None:
         """Call after the first run. The parents then import while the second one runs."""
@@ -103,12 +106,16 @@ class Shortcuts:
         return Mode(seconds, launcher, capacity, machine.cores)
 
     def _obstacle(self, capacity: Capacity) -> str:
-        if obstacle := _named_obstacle(self.options):
+        if obstacle := _fixed_address(self.options):
             return obstacle
+        if self._monitor and (path := self._monitor.shared_file()):
+            return f"the program changes {path}. Keep its checkpoints and logs in CHSIM_STATE_DIR."
+        if self.options.setup:
+            return f"--setup may fill a source that they share. {_IF_HARMLESS}"
         if self._monitor is None:
             return f"verify cannot see here what copies of the program share. {_IF_HARMLESS}"
         if shared := self._monitor.shared():
-            return f"the program {shared}. Keep its files in CHSIM_STATE_DIR. {_IF_HARMLESS}"
+            return f"the program {shared}. {_IF_HARMLESS}"
         return "there is memory for only one." if capacity.jobs == 1 else ""
 
     def _warm_launcher(self, baseline: Baseline, backend: Backend) -> Launcher | None:
@@ -125,13 +132,11 @@ class Shortcuts:
         return None
 
 
-def _named_obstacle(options: Options) -> str:
+def _fixed_address(options: Options) -> str:
     if options.against:
         return "they share the servers of --against. Parts of --split can run at once, each with a --database."
     if options.port or options.native_port:
         return "they share a fixed port. If the program can use CLICKHOUSE_URL, omit --port and --native-port."
-    if options.setup:
-        return f"--setup may fill a source that they share. {_IF_HARMLESS}"
     return ""
 
 

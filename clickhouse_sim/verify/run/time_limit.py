@@ -29,13 +29,16 @@ class TimeLimit:
         """True if `--budget` sets the limit, and not a finding."""
         return self._options.budget is not None and not (self.has_finding and self._options.fail_fast)
 
+    def seconds_used(self) -> float:
+        return time.monotonic() - self._started
+
     def seconds_left(self) -> float:
         if self.has_finding and self._options.fail_fast:
             return 0.0
         seconds = self._options.budget
         if seconds is None:
             seconds = _FAILING_SECONDS if self.has_finding else math.inf
-        return max(0.0, self._started + seconds - time.monotonic())
+        return max(0.0, seconds - self.seconds_used())
 
     def check(self) -> None:
         """Raise OutOfTime if no time is left."""
@@ -65,4 +68,6 @@ class Estimate:
         spent = self._actual - _PRIOR_SECONDS + sum(elapsed for _, elapsed in running)
         at_once = max(1.0, spent / max(time.monotonic() - self._started, 1e-3))
         left = [max(0.0, ratio * expected - elapsed) for expected, elapsed in running]
-        return max([*left, (sum(left) + ratio * sum(waiting)) / at_once])
+        left += [ratio * expected for expected in waiting]
+        longest = max(left, default=0.0)  # at the end of a stage, it runs alone
+        return longest + (sum(left) - longest) / at_once

@@ -169,6 +169,12 @@ def test_a_pass_names_refusals_assumptions_and_accepted_gaps():
     assert suite.find("testcase[skipped]").get("name") == "outage at statement 4"
 
 
+def test_the_retry_that_succeeds_is_shown_however_far_it_is():
+    failed = replace(statement("INSERT INTO t", "a closed connection", fault="late-request"), inserts=(1,))
+    lines = listed(failure(failed, *reads(20), statement("INSERT INTO t", "OK, 2 rows"), *reads(20)))
+    assert sum("INSERT INTO t" in line for line in lines) == 2
+
+
 def test_a_pass_fits_in_ten_lines_and_keeps_its_warnings():
     whole = report(assumed=["one shard", *"abcde"], notes=["First.", "Second.", "Third."], warnings=["Twice."])
     assert report_text(whole).splitlines()[1:-1] == [

@@ -76,6 +76,15 @@ for number in range(first, 2):
 
 
 @pytest.mark.slow
+def test_a_checkpoint_that_outlasts_a_run_is_named(verify, tmp_path):
+    path = str(tmp_path / "done")
+    report = report_of(verify("", f"if not os.path.exists({path!r}): retry(EVENTS); open({path!r}, 'w')"))
+    cause = report["runs"][-1]["cause"]
+    assert (report["exit_code"], cause["kind"]) == (3, "no-inserts")
+    assert cause["explanation"].endswith(f"left a checkpoint. It changed {path}.")
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("token", ["library.ID", "str(hash('batch'))"])
 def test_a_token_from_the_time_of_import_is_still_found(verify, token):
     program = BOTH + f"insert(batch, insert_deduplication_token={token} + str(batch)) and sys.exit(1)"

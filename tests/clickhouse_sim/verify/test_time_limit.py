@@ -87,8 +87,8 @@ def test_the_estimate_follows_the_finished_tasks_and_how_many_ran_at_once(monkey
     monkeypatch.setattr(time_limit, "time", SimpleNamespace(monotonic=lambda: now))
     estimate, now = time_limit.Estimate(), 25.0
     estimate.add(expected=40, actual=100)  # twice as long with the prior, and four at once
-    assert estimate.seconds([], [10, 30]) == 20
-    assert estimate.seconds([(50, 0)], [10]) == 100
+    assert estimate.seconds([], [10, 30]) == 60 + 20 / 4
+    assert estimate.seconds([(50, 0)], [10]) == 100 + 20 / 4
 
 
 def test_progress_without_a_terminal_is_a_line_each_minute(capsys):
@@ -108,7 +108,7 @@ def test_with_a_budget_the_whole_plan_is_also_estimated(capsys):
     progress.starting("lag", 1, 100)
     assert capsys.readouterr().err.splitlines() == [
         "Expected: about 10 min for 100 cells, but --budget ends it after 90 s. Advice.",
-        "Progress: 1/100 cells, about 30 s left (the whole plan needs 9 min more): lag",
+        "Progress: 1/100 cells, about 30 s left (9 min without the time limit): lag",
     ]
 
 
