@@ -30,7 +30,7 @@ from clickhouse_sim.verify.oracle.table_choice import selected, without_scratch
 from clickhouse_sim.verify.plan.places import Places
 from clickhouse_sim.verify.plan.traits import Traits
 from clickhouse_sim.verify.run.daemon import longest_backoff
-from clickhouse_sim.verify.run.experiment import Experiment
+from clickhouse_sim.verify.run.experiment import Experiment, Superseded
 from clickhouse_sim.verify.run.launcher import Launcher
 from clickhouse_sim.verify.run.observe import Work, observe
 from clickhouse_sim.verify.run.time_limit import TimeLimit
@@ -114,6 +114,8 @@ class Baseline:
             def check() -> None:
                 if cancelled.is_set():
                     raise CancelledError
+                if known.is_superseded and known.is_superseded():
+                    raise Superseded
                 # A last run without faults follows a finding, and a killed program may leave files that change it.
                 if limit and not limit.has_finding:
                     limit.check()

@@ -17,6 +17,10 @@ from clickhouse_sim.verify.run.time_limit import TimeLimit
 from clickhouse_sim.verify.run.variants import DAEMON, VARIANTS, Knowledge, Outcome, Search, Variant, up_to
 
 
+class Superseded(Exception):
+    """Another job has shown what the run of a variant would."""
+
+
 @dataclass(slots=True)
 class Experiment:
     """`given` are the keys of `--key`, and `keys` all columns to compare. `outcome` updates the last fields.
@@ -59,7 +63,10 @@ class Experiment:
             for varied in variant.runs(search) if variant.explains or not search.judgement.is_wrong else ():
                 if variant.is_recheck and search.passed and not conditions.variant:
                     self.on_recheck(search.seen)
-                other = self._search(replace(varied, variant=variant.name), up_to(variant.within))
+                try:
+                    other = self._search(replace(varied, variant=variant.name), up_to(variant.within))
+                except Superseded:
+                    continue
                 search.runs.append(other[0])
                 search.seen, search.judgement = variant.decides(search, other)
                 if search.judgement.is_wrong:
@@ -74,7 +81,10 @@ class Experiment:
             lingers=conditions.lingers or patience.lingers,
             backoff=patience.backoff,
         )
-        seen = self.observe(conditions, None if self.under_examination else self.limit)
+        try:
+            seen = self.observe(conditions, None if self.under_examination else self.limit)
+        finally:
+            self.known.is_superseded = None
         self.no_failover = self.no_failover or seen.history.no_failover
         self.ended_lag = self.ended_lag or ended_lag(seen)
         judgement = judge_fault(seen, self.known.clean, self._compared_columns(seen))

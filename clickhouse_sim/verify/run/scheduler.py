@@ -167,7 +167,7 @@ class Scheduler:
         self._check_sharing()
         self.durations.add(result.timings)
         if result.is_interim:
-            self.stages.add(task.purpose, [], result.reactions, set())
+            self._learn(task, result)
             self._reported.add(task.number)
             return
         self.baseline.work.add(result.work)
@@ -217,7 +217,7 @@ class Scheduler:
         )
         experiment.limit = limit if task.is_limited else None
         experiment.known.of_others = link.patience
-        experiment.on_recheck = lambda seen: link.send_interim(Result.interim(seen))
+        experiment.on_recheck = lambda seen: link.send_interim(Result.interim(seen, experiment.known.patience))
         return replace(Worker(self.options, experiment, task).run(decided), work=work)
 
     def _announce(self, decision: Decision) -> None:
@@ -228,10 +228,13 @@ class Scheduler:
             self._announced.add(run.cause.kind)
             self.on_finding(run)
 
-    def _accepted(self, task: Task, result: Result) -> tuple[Task, Result]:
-        self._patience = self._patience.updated(task.patience, result.patience)
+    def _learn(self, task: Task, result: Result) -> None:
+        self._patience = self._patience.merged(result.patience)
         self._jobs.inform(self._patience)
         self.stages.add(task.purpose, result.decisions, result.reactions, result.entangled)
+
+    def _accepted(self, task: Task, result: Result) -> tuple[Task, Result]:
+        self._learn(task, result)
         for decision in result.decisions:
             self._announce(decision)
             if decision.run and decision.run.schedule and decision.run.cause:

@@ -79,8 +79,10 @@ class Result:
     work: Work = field(default_factory=Work)
 
     @classmethod
-    def interim(cls, seen: Observation) -> Result:
-        return cls(reactions=reactions(seen), timings=[*filter(None, [Timing.of(seen)])], is_interim=True)
+    def interim(cls, seen: Observation, patience: Patience) -> Result:
+        patience = replace(patience, lingered=frozenset())  # the run that shows this has not ended
+        timings = [timing] if (timing := Timing.of(seen)) else []
+        return cls(reactions=reactions(seen), patience=patience, timings=timings, is_interim=True)
 
     @property
     def is_wrong(self) -> bool:

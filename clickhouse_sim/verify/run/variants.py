@@ -25,7 +25,7 @@ from clickhouse_sim.verify.run.daemon import retries
 Outcome = tuple[Observation, Judgement]
 
 _FIRST_WRITE_PHASE = 0.2  # the timestamp is taken shortly before, and must be in the same second
-_COLD_RESTARTS = 8  # a set of two strings keeps its order in all of them once in 256 verifications
+_COLD_RESTARTS = 6  # a set of two strings has one order in these and both parents once in 128 verifications
 _COLD_FAULTS = 4
 # One for each state that a recovery can find. To wait at all faults would add a second to every cell.
 _RECOVERY_FAULTS = (
@@ -42,7 +42,7 @@ class Patience:
     """The waits that all later runs get, because an earlier one needed them. See `Conditions`.
 
     `waited_in_vain` and `lingered` are the kinds of runs in which a daemon did not use more time.
-    `cold_restarts` counts those of the variant `cold-start`.
+    `cold_restarts` identifies those of the variant `cold-start`.
     """
 
     always_waits: bool = False
@@ -50,17 +50,16 @@ class Patience:
     lingers: bool = False
     waited_in_vain: frozenset[object] = frozenset()
     lingered: frozenset[object] = frozenset()
-    cold_restarts: int = 0
+    cold_restarts: frozenset[tuple[Schedule, int]] = frozenset()
 
-    def updated(self, before: Patience, after: Patience) -> Patience:
-        """Add what one task has learned. Others may have ended since it began."""
+    def merged(self, other: Patience) -> Patience:
         return Patience(
-            self.always_waits or after.always_waits,
-            max(self.backoff, after.backoff),
-            self.lingers or after.lingers,
-            self.waited_in_vain | after.waited_in_vain,
-            self.lingered | after.lingered,
-            self.cold_restarts + max(0, after.cold_restarts - before.cold_restarts),
+            self.always_waits or other.always_waits,
+            max(self.backoff, other.backoff),
+            self.lingers or other.lingers,
+            self.waited_in_vain | other.waited_in_vain,
+            self.lingered | other.lingered,
+            self.cold_restarts | other.cold_restarts,
         )
 
 
@@ -68,7 +67,8 @@ class Patience:
 class Knowledge:
     """What is known of the program. Variants update `patience` and `notes`.
 
-    `of_others` returns the patience of all tasks that have ended, also since this one began.
+    `of_others` returns the patience of all tasks that have ended, also since this one began. The current run
+    is abandoned once it `is_superseded`.
     """
 
     clean: Observation
@@ -77,6 +77,7 @@ class Knowledge:
     patience: Patience
     notes: list[str] = field(default_factory=list)
     of_others: Callable[[], Patience] = Patience
+    is_superseded: Callable[[], bool] | None = None
 
 
 @dataclass(slots=True)
@@ -289,9 +290,14 @@ def _later_stop(search: Search) -> Iterator[Conditions]:
     unnoticed = seen.history.outwaited if search.conditions.trusts_record else []  # errors cover their kind
     for failed in (hit.statement for hit in seen.hits if hit.injection not in unnoticed):
         kinds.add((search.passed, failed.shape, "restart" if seen.exit.restarts else failed.error == NO_RESPONSE))
-    others = search.known.of_others()
-    if not kinds <= (patience.lingered if others.lingers else patience.lingered | others.lingered):
+
+    def is_known() -> bool:
+        others = search.known.of_others()
+        return kinds <= (patience.lingered if others.lingers else patience.lingered | others.lingered)
+
+    if not is_known():
         search.known.patience = replace(patience, lingered=patience.lingered | kinds)
+        search.known.is_superseded = is_known
         yield replace(search.conditions, lingers=True)
 
 
@@ -492,16 +498,17 @@ def _after_as_written(search: Search, other: Outcome) -> Outcome:
 
 def _cold_start(search: Search) -> Iterator[Conditions]:
     """The parents of warm starts have two hash seeds, under which a small set has the same order by chance."""
-    seen, patience = search.seen, search.known.patience
-    restarts = max(patience.cold_restarts, search.known.of_others().cold_restarts)
-    if not (search.passed and seen.exit.saved_seconds) or restarts >= _COLD_RESTARTS:
+    seen, conditions, known = search.seen, search.conditions, search.known
+    if not (search.passed and seen.exit.saved_seconds) or conditions.is_probe or conditions.variant:
+        return
+    if len(known.patience.cold_restarts | known.of_others().cold_restarts) >= _COLD_RESTARTS:
         return
     writes = [write for write in seen.history.statements if not write.is_read and write.start < seen.exit.restarts]
     ineffective = {hit.statement for hit in seen.hits if hit.is_without_effect}
     if any(write not in ineffective and (write.fault or not write.error) for write in writes):
-        yield replace(search.conditions, schedule=search.conditions.schedule[-_COLD_FAULTS:], is_cold=True)
-        restarts = patience.cold_restarts + search.runs[-1].exit.restarts
-        search.known.patience = replace(search.known.patience, cold_restarts=restarts)
+        yield replace(conditions, schedule=conditions.schedule[-_COLD_FAULTS:], is_cold=True)
+        restarts = {(conditions.schedule, number) for number in range(search.runs[-1].exit.restarts)}
+        known.patience = replace(known.patience, cold_restarts=known.patience.cold_restarts | restarts)
 
 
 # The last variant of each group, for `within`.
@@ -513,6 +520,7 @@ VARIANTS = (
     Variant("second-chance", "Again, after a timeout in that wait", _second_chance, BUSY, _instead),
     Variant(WAITS, "Without waits for a new second", _no_wait, BUSY, _after_no_wait, explains=True),
     Variant("long-backoff", "With longer for a retry", _long_backoff, WAITS, _after_long_backoff, explains=True),
+    Variant("cold-start", "With cold starts", _cold_start, "long-backoff", _if_not_right, is_recheck=True),
     Variant(
         DAEMON,
         "With a later stop of the daemon",
@@ -536,7 +544,6 @@ VARIANTS = (
     Variant("usual-order", "With rows in their usual order", _usual_order, WAITS, _after_usual_order, explains=True),
     Variant("same-second", "With retries in the same second", _same_second, BUSY, _after_other_second),
     Variant("next-second", "With retries in a later second", _next_second, BUSY, _after_other_second),
-    Variant("cold-start", "With cold starts", _cold_start, DAEMON, _if_not_right, is_recheck=True),
     Variant("as-written", "With all queries as they were sent", _as_written, WAITS, _after_as_written, explains=True),
 )
 
