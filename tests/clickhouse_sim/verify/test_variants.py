@@ -14,7 +14,7 @@ from clickhouse_sim.verify.history.statements import NO_RESPONSE, History, Hit
 from clickhouse_sim.verify.history.tables import Contents, Roles, Tables
 from clickhouse_sim.verify.plan.traits import Traits
 from clickhouse_sim.verify.reports.html_report import html_page
-from clickhouse_sim.verify.run.experiment import Experiment
+from clickhouse_sim.verify.run.experiment import Experiment, Superseded
 from clickhouse_sim.verify.run.variants import VARIANTS, Knowledge, Patience
 from replica.api.commands import KillMutation
 from tests.clickhouse_sim.verify.constructed import TOPOLOGY, verified
@@ -176,6 +176,24 @@ def test_a_daemon_that_was_stopped_before_its_retry_gets_longer():
     _, judgement = Experiment(observe, Conditions(), known, {}, {}).outcome((Injection(FAULTS["proxy-502"], 0, 3),))
     assert judgement.passed
     assert made == [("", 0.0), ("long-backoff", 80.0), ("later-stop", 80.0)]
+
+
+@pytest.mark.parametrize(("other_needed_it", "finished"), [(False, [""]), (True, ["", "later-stop"])])
+def test_a_later_stop_ends_once_another_job_has_found_it_needless(other_needed_it, finished):
+    made, clean, others = [], constructed(Conditions()), Patience()
+
+    def observe(conditions, limit):
+        nonlocal others
+        if conditions.lingers:
+            others = replace(known.patience, lingers=other_needed_it)
+            if known.is_superseded():
+                raise Superseded
+        made.append(conditions.variant)
+        return replace(constructed(conditions), exit=Exit(0, stopped_at=1e-9))
+
+    known = Knowledge(clean, Traits(clean, clean), 80.0, Patience(), of_others=lambda: others)
+    _, judgement = Experiment(observe, Conditions(), known, {}, {}).outcome((Injection(FAULTS["proxy-502"], 0, 3),))
+    assert (judgement.passed, made, known.is_superseded) == (True, finished, None)
 
 
 def test_no_variant_contains_itself():
