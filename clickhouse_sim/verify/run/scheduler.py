@@ -92,7 +92,7 @@ class Scheduler:
         with closing(self._jobs):
             for stage in self.stages:
                 self._waiting += self._tasks(stage)
-                while self._waiting or any(self._is_awaited(task, stage) for task in self._unfinished()):
+                while not self._needs_next(stage):
                     yield from self._step(stage)
                 if self._is_over():
                     break
@@ -124,8 +124,14 @@ class Scheduler:
     def _unfinished(self) -> list[Task]:
         return [*self._running, *(task for task, _ in self._unconfirmed)]
 
-    def _is_awaited(self, task: Task, stage: Stage) -> bool:
-        return stage.awaits_all or (stage.awaits(task.group) and task.number not in self._reported)
+    def _needs_next(self, stage: Stage) -> bool:
+        """The later a stage is planned, the more it knows. With one job, it knows all earlier results."""
+        if self._waiting:
+            return False
+        if stage.awaits_all or self._most_jobs == 1:
+            return not self._unfinished()
+        awaited = (task for task in self._unfinished() if task.number not in self._reported)
+        return not any(stage.awaits(task.group) for task in awaited)
 
     def _is_over(self) -> bool:
         """After the budget, the plan continues, so that each remaining cell gets that gap."""
@@ -158,7 +164,7 @@ class Scheduler:
         A delay waits for the faults that began with it, since they explain the same cause more simply.
         """
         is_early = any(stage.awaits(task.group) for task in self._running)
-        for task, result in self._unconfirmed:
+        for task, result in sorted(self._unconfirmed, key=lambda pair: pair[0].group.is_delay):
             if result.is_wrong and not self.limit.has_finding and not (is_early and task.group.is_delay):
                 return task, result
         return None

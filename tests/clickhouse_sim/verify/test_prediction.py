@@ -278,8 +278,10 @@ def test_a_spent_budget_leaves_no_cell_alike(verify):
     assert cells(report) == cells(report, lambda row: row.gap)
 
 
-def test_the_plan_is_the_same_with_several_jobs(verify):
-    assert verify(exits, restart=True, jobs=3)[0].coverage == verify(exits, restart=True)[0].coverage
+def test_several_jobs_decide_the_same_cells(verify):
+    several, one = (verify(exits, restart=True, jobs=jobs)[0] for jobs in (3, 1))
+    assert (several.passed, several.jobs) == (True, 3)
+    assert cells(several, lambda row: not row.gap) == cells(one, lambda row: not row.gap)
 
 
 def test_the_parts_of_a_split_add_up(verify):
@@ -294,7 +296,7 @@ def test_the_parts_of_a_split_add_up(verify):
 
 def test_reports_count_alike_cells_and_every_execution(verify):
     report, runs = verify(resends)
-    text, page = "\n".join(report_lines(report)), html_page(report)
+    text, page = "\n".join(report_lines(report, verbose=True)), html_page(report)
     assert f"{len(cells(report, lambda row: row.alike))} alike" in text
     assert text.endswith(f"({len(runs) + 2} runs).")
     assert "proxy-504-after: alike to lost-response" in page
