@@ -159,7 +159,7 @@ class _Verification:
     fixed: list[Run] = field(default_factory=list)  # the entries that no task makes, each of which is one cell
     work: Work = field(default_factory=Work)
     restarted: str = ""  # why the shortcuts were given up
-    seconds_for_plan: float = 0.0  # the latest estimate
+    seconds_for_plan: float = 0.0  # the latest estimate, or 0 if no task has started
 
     def run_without_faults(self, backend: Backend) -> Baseline | None:
         """Return None if there are no expected rows to rely on."""
@@ -334,7 +334,7 @@ class _Verification:
             report.notes.append(f"Scratch tables were left behind and not compared: {names}.")
         if reason := next((result.no_failover for result in results if result.no_failover), ""):
             report.assumed.insert(1, f"CLICKHOUSE_URL stays on one server after a fault, because {reason}")
-        if report.gaps()[BUDGET]:
+        if report.gaps()[BUDGET] and self.seconds_for_plan:
             report.notes.append(f"The whole plan needs about {math.ceil(self.seconds_for_plan / 60 + 0.5)} min.")
         if report.jobs > 1:
             report.assumed.append(NO_SHARING)

@@ -113,7 +113,7 @@ def assumptions(clean: Observation, options: Options, version: str) -> Iterator[
         else:
             yield f"a mutation seen half done is on a replicated table, with at most {MOST_MUTATED_PARTS} parts"
     reads = [statement.facts for statement in clean.history.statements if statement.reads]
-    if reads and any(len(shard.replicas) > 1 for shard in shards):
+    if reads and clean.has_replicas:
         if options.against:
             yield "a stale replica lacks the latest writes of every table"
         else:
@@ -162,11 +162,14 @@ def _deployment(options: Options) -> Iterator[str]:
 def deployment_advice(clean: Observation) -> Iterator[str]:
     """Say that replicas added nothing to the verification."""
     topology = clean.topology
-    has_replicas = any(len(shard.replicas) > 1 for shard in topology.shards)
     is_local = all("" in table.copies for table in clean.tables.contents.values()) or (
         clean.attempts and not any(attempt.paths for attempt in clean.attempts)
     )
-    if has_replicas and is_local and not (topology.configured.has_replicated_default or clean.tables.distributed):
+    if (
+        clean.has_replicas
+        and is_local
+        and not (topology.configured.has_replicated_default or clean.tables.distributed)
+    ):
         yield (
             "The program writes to no replicated table, so none of its rows can be stale. If it runs on ClickHouse "
             "Cloud, which replicates such tables, use --deployment cloud. For one server, use --replicas 1."

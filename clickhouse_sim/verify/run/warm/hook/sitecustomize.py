@@ -164,7 +164,7 @@ def _serve(path: str, own_environment: dict[str, str]) -> None:
 
 
 class _Forks:
-    """Tells each proxy the pid of its fork, and then its exit status."""
+    """Sends each proxy the pid of its fork, and then its exit status."""
 
     def __init__(self) -> None:
         self._running: dict[int, tuple[int, socket.socket]] = {}  # the pid and the proxy, by pidfd
