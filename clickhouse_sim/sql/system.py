@@ -16,6 +16,7 @@ from replica.api.commands import (
     FlushDistributed,
     ReloadDictionaries,
     RestartReplica,
+    RestoreDatabaseReplica,
     RestoreReplica,
     SwitchAction,
     SwitchDistributedSends,
@@ -69,6 +70,8 @@ def _command(kind: str, tree: Node, context: Context) -> SystemCommand | Databas
             return SyncDatabaseReplica(database, is_strict, amount(context.settings.get("receive_timeout", "0")))
         case ["DROP", "DATABASE REPLICA"]:
             return _drop_database_replica(tree)
+        case ["RESTORE", "DATABASE REPLICA"]:
+            return RestoreDatabaseReplica(database)
         case ["RELOAD", "DICTIONARY" | "DICTIONARIES"]:
             return ReloadDictionaries(database, table)
         case ["RESTART", "REPLICAS"]:

@@ -5,7 +5,7 @@ ClickHouse: DatabaseReplicated.cpp, `createDatabaseNodesInZooKeeper`, `createRep
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from itertools import groupby
@@ -52,9 +52,17 @@ def shards_of(members: Sequence[DatabaseMember]) -> tuple[Shard, ...]:
 
 
 async def register(
-    session: ServerSession, znodes: DatabaseZnodes, host_id: str, name: str, logs_to_keep: int
+    session: ServerSession,
+    znodes: DatabaseZnodes,
+    host_id: str,
+    name: str,
+    logs_to_keep: int,
+    metadata: Mapping[str, str],
 ) -> None:
-    """Create the database or join it. `host_id` is `host:port:uuid`. Raises BadArguments and ReplicaAlreadyExists."""
+    """Create the database or join it. `host_id` is `host:port:uuid`. Raises BadArguments and ReplicaAlreadyExists.
+
+    A new database gets the `metadata` of its tables in the same multi, so that no replica recovers from a part of it.
+    """
     await session.sync("/")
     while True:
         paths = [znodes.root, znodes.replicas, znodes.max_log_ptr, znodes.replica, znodes.log_ptr]
@@ -63,6 +71,8 @@ async def register(
             if parent := znodes.root.rpartition("/")[0]:
                 await ensure_path(session, parent)
             operations = [*_database_creation(znodes, name, logs_to_keep), *_replica_creation(znodes, host_id, b"1")]
+            for table, text in sorted(metadata.items()):
+                operations.append(Create(znodes.table(table), text.encode(errors="surrogateescape")))
         elif root[0] == DATABASE_MARK and replicas is None:
             await _remove_abandoned(session, znodes)
             continue

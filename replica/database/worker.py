@@ -18,13 +18,14 @@ from replica.database import log
 from replica.database.definition import DatabaseSettings
 from replica.database.execution import Execution, LocalDatabase
 from replica.database.membership import DatabaseMember, read_members, register, replica_exists
-from replica.database.metadata import digest_of
+from replica.database.metadata import digest_of, metadata_text
 from replica.database.missed import recover_tables
 from replica.database.znodes import DROPPED_MARK, FORCED_RECOVERY, DatabaseZnodes
 from replica.ddl_queue.entry import DatabaseTask, DdlEntry, ExecutionStatus, host_znode
 from replica.ddl_queue.once_per_shard import RETRIED_CODES
 from replica.ddl_queue.worker import Host
 from replica.keeper.session import ServerSession
+from replica.protocol.quoting import backquote_if_needed
 from replica.runtime.cancellation import to_the_end
 
 NoZooKeeper = error_class(225, "NO_ZOOKEEPER")
@@ -74,7 +75,10 @@ class DatabaseWorker:
         return self.session is not None and self.session.alive
 
     async def register(self, session: ServerSession) -> None:
-        await register(session, self.znodes, self.host_id, self.name, self.settings.logs_to_keep)
+        """Join the database, or create it with the local tables. Only a restored replica has any."""
+        metadata = {name: metadata_text(table) for name, table in self.local.tables().items()}
+        await register(session, self.znodes, self.host_id, self.name, self.settings.logs_to_keep, metadata)
+        self.error, self._failures, self._backoff = None, 0, _FIRST_RETRY_SECONDS
 
     async def run(self, *, registers: bool = False) -> None:
         """Run until cancelled. With `registers`, a replica without znodes adds itself."""
@@ -187,8 +191,9 @@ class DatabaseWorker:
         if own and own[0] != DROPPED_MARK:
             raise replica_exists(self.znodes, own[0])
         raise NoZooKeeper(
-            f"its replica {self.znodes.replica} was dropped. Copy any rows that only this server has, then drop the "
-            "database here and create it again"
+            f"its replica {self.znodes.replica} was dropped or lost. Run SYSTEM RESTORE DATABASE REPLICA "
+            f"{backquote_if_needed(self.name)}"
+            + ("" if root else ", first on the server with the newest definitions")
         )
 
     async def _recover(self, session: ServerSession, pointer: int) -> int:

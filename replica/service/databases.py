@@ -9,7 +9,7 @@ from contextvars import copy_context
 from dataclasses import replace
 from typing import Any
 
-from coordinator.api import CoordinationError
+from coordinator.api import CoordinationError, RequestTooLarge
 from replica.api.commands import (
     Command,
     CreateDatabase,
@@ -17,11 +17,12 @@ from replica.api.commands import (
     DropDatabase,
     DropDatabaseReplica,
     ReplicateDdl,
+    RestoreDatabaseReplica,
     SyncDatabaseReplica,
     from_json,
 )
 from replica.api.commands.databases import DatabaseLogCommand
-from replica.api.errors import BadArguments, KeeperException, TableWasNotDropped
+from replica.api.errors import BadArguments, KeeperException, ReplicaAlreadyExists, TableWasNotDropped
 from replica.database.definition import database_path, database_znodes
 from replica.database.execution import LocalDatabase
 from replica.database.initiator import initiate
@@ -34,9 +35,11 @@ from replica.database.znodes import DATABASE_MARK, DROPPED_MARK, DatabaseZnodes
 from replica.ddl_queue.worker import Host
 from replica.keeper.session import ServerSession
 from replica.protocol.znodes import checked_replica_name
+from replica.runtime.cancellation import to_the_end
 from replica.service.ddl import Ddl
 from replica.service.drop_table import start_unless_stopping
 from replica.service.registry import DEFAULT_DATABASE, TableRegistry
+from replica.state.failed import is_unreadable
 
 _SESSION_SECONDS = 10.0
 _RECOVERY_SECONDS = 30.0
@@ -69,10 +72,18 @@ class Databases:
         """Start the workers of the databases that have none."""
         for name, database in sorted(self._registry.databases.items()):
             if isinstance(database, CreateReplicatedDatabase) and name not in self._running:
-                worker = self._workers[name] = self._new_worker(database)
-                running = worker.run(registers=name == DEFAULT_DATABASE)
-                if task := self._context.run(start_unless_stopping, self._tasks, running):
-                    self._running[name] = task
+                self._workers[name] = self._new_worker(database)
+                self._run(self._workers[name])
+
+    def _run(self, worker: DatabaseWorker) -> None:
+        running = worker.run(registers=worker.name == DEFAULT_DATABASE)
+        if task := self._context.run(start_unless_stopping, self._tasks, running):
+            self._running[worker.name] = task
+
+    async def _stop(self, worker: DatabaseWorker) -> None:
+        if running := self._running.pop(worker.name, None):
+            running.cancel()
+            await asyncio.wait([running])
 
     def _new_worker(self, database: CreateReplicatedDatabase) -> DatabaseWorker:
         return DatabaseWorker(self._host, database, database_znodes(database, self._macros), self._local(database))
@@ -116,9 +127,7 @@ class Databases:
             root, own = await session.get_many([worker.znodes.root, worker.znodes.replica])
             if own and own[0] == worker.host_id.encode():  # otherwise a detached table can never be attached
                 self._ddl.check_droppable(worker.name)
-            running = self._running.pop(worker.name)
-            running.cancel()
-            await asyncio.wait([running])
+            await self._stop(worker)
             if (
                 root
                 and root[0] == DATABASE_MARK
@@ -142,7 +151,44 @@ class Databases:
                 await self._worker(command.database).sync(seconds, strict=command.strict)
             case DropDatabaseReplica():
                 await self._drop_replica(command)
+            case RestoreDatabaseReplica():
+                worker = await to_the_end(self._restore(command.database))
+                await worker.wait_until(lambda: worker.is_active or worker.error, _RECOVERY_SECONDS)
         return []
+
+    async def _restore(self, database: str) -> DatabaseWorker:
+        """Register as a new replica, whose worker then recovers from the stored metadata.
+
+        ClickHouse: DatabaseReplicated.cpp, `restoreDatabaseInKeeper`.
+        """
+        async with self._lock, self._session("RESTORE DATABASE REPLICA") as session:
+            worker = self._worker(database)
+            await session.sync(worker.znodes.root)
+            own, digest = await session.get_many([worker.znodes.replica, worker.znodes.digest])
+            if own and own[0] == worker.host_id.encode():
+                if digest and digest[0] == b"0":  # it has no tables, or has yet to recover
+                    return worker
+                raise ReplicaAlreadyExists(
+                    f"Replica {worker.znodes.replica} already exists, so there is nothing to restore. If it is "
+                    "read-only, see system.database_replicas"
+                )
+            if unreadable := [name for name, table in worker.local.tables().items() if is_unreadable(table)]:
+                raise BadArguments(
+                    f"The definition of {database}.{unreadable[0]} cannot be read. Repair its file and run SYSTEM "
+                    "RESTART REPLICA first"
+                )
+            for turn in [*worker.turns.values()]:  # a new log would use their numbers again
+                await turn.is_over.wait()
+            await self._stop(worker)
+            try:
+                await worker.register(session)
+            except RequestTooLarge as problem:
+                raise KeeperException(
+                    f"The definitions of database {database} must be restored at once, but {problem}. Raise the limit"
+                ) from None
+            finally:
+                self._run(worker)
+            return worker
 
     def _worker(self, database: str) -> DatabaseWorker:
         self._registry.views.check_database(database)

@@ -16,6 +16,7 @@ from replica.api.commands.databases import (
     CreateReplicatedDatabase,
     DropDatabaseReplica,
     ReplicateDdl,
+    RestoreDatabaseReplica,
     SyncDatabaseReplica,
 )
 from replica.api.commands.faults import ArmFault, FaultCommand, ListFaults
@@ -182,6 +183,7 @@ __all__ = [
     "ReplicateDdl",
     "ReportQuery",
     "RestartReplica",
+    "RestoreDatabaseReplica",
     "RestoreReplica",
     "RowSource",
     "ShardOutcome",

@@ -56,4 +56,11 @@ class DropDatabaseReplica:
     zookeeper_path: str = ""
 
 
-DatabaseLogCommand = ReplicateDdl | SyncDatabaseReplica | DropDatabaseReplica
+@dataclass(frozen=True, slots=True)
+class RestoreDatabaseReplica:
+    """Recreate this replica's znodes. If the database's are gone too, this server's definitions become its metadata."""
+
+    database: str
+
+
+DatabaseLogCommand = ReplicateDdl | SyncDatabaseReplica | DropDatabaseReplica | RestoreDatabaseReplica
