@@ -81,7 +81,7 @@ class DatabaseWorker:
         self.error, self._failures, self._backoff = None, 0, _FIRST_RETRY_SECONDS
 
     async def run(self, *, registers: bool = False) -> None:
-        """Run until cancelled. With `registers`, a replica without znodes adds itself."""
+        """Run until cancelled. With `registers`, a replica without znodes or tables adds itself."""
         try:
             while True:
                 session = await self.host.share.sessions.live()
@@ -181,8 +181,8 @@ class DatabaseWorker:
 
     async def _check_registration(self, session: ServerSession, registers: bool) -> Check:
         root, own = await session.get_many([self.znodes.root, self.znodes.replica])
-        # After the coordinator has lost its data, an empty database would set all tables aside.
-        if own is None and registers and (root or not self.local.tables()):
+        # Recovery may set tables aside, so the operator chooses when a server that has some is restored.
+        if own is None and registers and not self.local.tables():
             await self.register(session)
             own = await session.get(self.znodes.replica)
         if own and own[0] == self.host_id.encode():

@@ -17,6 +17,7 @@ from clickhouse_sim.simulation.world.world import COORDINATOR
 from clickhouse_sim.sql.request import Request, run_request
 from clickhouse_sim.sql.session import Session
 from replica.api.errors import ClickHouseError
+from replica.protocol.topology import Topology
 from replica.service.database_tables import DatabaseTables
 from tests.support.cluster import SESSION_SECONDS, Cluster, _Servers, let_run
 
@@ -42,7 +43,13 @@ class Farm:
 
     @classmethod
     async def start(
-        cls, cluster: Cluster, replicas: int = 2, *, shards: int = 1, joined: int | None = None, settings: str = ""
+        cls,
+        cluster: Cluster,
+        replicas: int = 2,
+        *,
+        shards: int | Topology = 1,
+        joined: int | None = None,
+        settings: str = "",
     ) -> Farm:
         """Start the servers, and create the database on the first `joined` of them, by default on all."""
         await cluster.start_shards(shards, replicas)

@@ -58,7 +58,7 @@ class DropDatabaseReplica:
 
 @dataclass(frozen=True, slots=True)
 class RestoreDatabaseReplica:
-    """Recreate this replica's znodes. If the database's are gone too, this server's definitions become its metadata."""
+    """Recreate this replica's znodes. If the database's are gone too, the local tables become its metadata."""
 
     database: str
 

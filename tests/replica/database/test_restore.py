@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+from unittest.mock import patch
+
 import pytest
 
 from clickhouse_sim.simulation.workloads.operator import lose_tree
 from replica.api.errors import ClickHouseError
+from replica.protocol.configured import Configured
+from replica.protocol.topology import Topology
 from tests.support.cluster import SESSION_SECONDS, let_run
 from tests.support.farm_database import NO_WAIT, ROOT, Farm, hives
 
@@ -103,7 +108,7 @@ async def test_a_dropped_replica_takes_the_stored_definitions(cluster):
     await farm(f"{hives()}; {hives('MergeTree', 'notes')}")
     await farm("INSERT INTO notes VALUES (2, 20)", "r2")
     await cluster.stop("r2")
-    await farm("""SYSTEM DROP DATABASE REPLICA '01|r2'; ALTER TABLE hives ADD COLUMN queen UInt8 SETTINGS alter_sync = 1;
+    await farm("""SYSTEM DROP DATABASE REPLICA '01|r2'; ALTER TABLE hives ADD COLUMN queen UInt8;
         RENAME TABLE hives TO boxes; INSERT INTO boxes VALUES (1, 10, 1)""")
     await cluster.start("r2")
     with pytest.raises(ClickHouseError, match=f"{RESTORE}\n"):
@@ -143,6 +148,51 @@ async def test_a_table_that_recovery_creates_before_it_is_restored_starts_empty(
     assert await farm.agreed("SELECT * FROM sold") == []
     await farm("ALTER TABLE sold ATTACH PARTITION tuple()")
     assert await farm.agreed("SELECT * FROM sold") == ["3 30"]
+
+
+async def test_a_replicated_default_database_waits_for_the_statement(cluster):
+    farm = await Farm.start(
+        cluster, shards=replace(Topology.uniform(1, 2), configured=Configured(deployment="operator")), joined=0
+    )
+    await farm(f"{hives('MergeTree')}; INSERT INTO hives VALUES (1, 10)")
+    await lose_everything(farm)
+    for name in ("r2", "r1"):
+        await farm("SYSTEM RESTORE DATABASE REPLICA default", name)
+        await let_run(30)
+    assert await farm("RENAME TABLE hives TO boxes; SELECT * FROM boxes") == ["1 10"]
+
+
+async def test_a_shard_that_has_missed_an_alter_keeps_its_columns(cluster):
+    farm = await Farm.start(cluster, 1, shards=2)
+    await farm(hives())
+    await cluster.stop("r2")
+    await farm("ALTER TABLE hives ADD COLUMN queen UInt8", **NO_WAIT)
+    await let_run()
+    await lose_everything(farm)
+    await cluster.start("r2")
+    await farm.each(f"{RESTORE_TABLE}; {RESTORE}")
+    assert [len(columns) for columns in await farm.each("DESCRIBE hives")] == [3, 2]
+    await farm("ALTER TABLE hives ADD COLUMN IF NOT EXISTS queen UInt8", "r2")
+    await farm.sync()
+
+
+async def test_an_unreadable_definition_is_not_published(cluster):
+    farm = await Farm.start(cluster, 1)
+    await farm(hives("MergeTree"))
+    await lose_everything(farm)
+    with patch("replica.service.databases.is_unreadable", return_value=True):
+        assert await farm.error(RESTORE) == "BAD_ARGUMENTS"
+    assert not await (await cluster.observer()).exists(ROOT)
+
+
+async def test_definitions_that_exceed_one_request(cluster):
+    farm = await Farm.start(cluster, 1)
+    for number in range(12):
+        await farm(f"{hives('MergeTree', f'field{number}')} COMMENT '{'z' * 100_000}'")
+    await lose_everything(farm)
+    with pytest.raises(ClickHouseError, match=r"keeper_max_request_size.*Raise the limit"):
+        await farm(RESTORE)
+    assert not await (await cluster.observer()).exists(ROOT)
 
 
 async def test_refusals(cluster):
