@@ -1,4 +1,4 @@
-"""Runs one simulation of a Replicated database: concurrent DDL and inserts, while a replica joins and leaves."""
+"""Simulates a Replicated database: concurrent DDL and inserts, while a replica joins, leaves or is restored."""
 
 from __future__ import annotations
 
@@ -19,13 +19,21 @@ from clickhouse_sim.simulation.harness.recording import Recording
 from clickhouse_sim.simulation.harness.report import run_fields
 from clickhouse_sim.simulation.harness.run import heal, pause, prepared
 from clickhouse_sim.simulation.model.names import named
-from clickhouse_sim.simulation.properties.database_log import DatabaseLog, Row
+from clickhouse_sim.simulation.properties.database_log import RESTORED, DatabaseLog, Row
 from clickhouse_sim.simulation.properties.no_unhandled_exception import run_checked
 from clickhouse_sim.simulation.properties.nothing_goes_on import check_stops
 from clickhouse_sim.simulation.runners.ddl_queue import DdlReport
 from clickhouse_sim.simulation.world.tape import Tape
-from replica.api.commands import CreateReplicatedDatabase, DropDatabase, InsertOptions
+from clickhouse_sim.simulation.world.world import COORDINATOR
+from replica.api.commands import (
+    CreateReplicatedDatabase,
+    DropDatabase,
+    DropDatabaseReplica,
+    InsertOptions,
+    RestoreDatabaseReplica,
+)
 from replica.api.errors import ClickHouseError, DatabaseNotEmpty
+from replica.database.znodes import DatabaseZnodes
 from replica.protocol.topology import Shard, Topology
 
 _STRIKES = {
@@ -53,8 +61,8 @@ _OF_TABLE = (
     "RENAME TABLE {table} TO {other}",
     "EXCHANGE TABLES {table} AND {other}",
     "TRUNCATE TABLE {table}",
-    "DETACH TABLE {table} PERMANENTLY",
 )
+_DETACH = "DETACH TABLE {table} PERMANENTLY"
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,6 +104,9 @@ class _Run:
         self._joining = CreateReplicatedDatabase(
             DATABASE, if_not_exists=True, zookeeper_path=ZNODES.root, settings=settings
         )
+        self._restores = tape.choose("a replica is dropped and restored", (False, False, False, True))
+        # As in ClickHouse, a restored replica keeps a detached table that the others have attached and dropped.
+        self._of_table = _OF_TABLE if self._restores else (*_OF_TABLE, _DETACH)
         self._engines: tuple[str, ...] = _ENGINES
         self._creating: set[int] = set()  # the clients that wait for the CREATE of a replicated table
         self._uuids, self._keys = count(1), count(1)
@@ -137,7 +148,10 @@ class _Run:
         operator = self._cluster.client("operator")
         await pause(self._tape, self._tape.choose("latest join", (1, 10)))
         await operator.execute_until_done(_VISITOR, self._joining)
-        if self._tape.choose("a replica leaves", (False, False, True)):
+        if self._restores:
+            await pause(self._tape, 10)
+            await self._drop_and_restore(operator)
+        elif self._tape.choose("a replica leaves", (False, False, True)):
             await pause(self._tape, 10)
             # As in ClickHouse, a table needs manual repair if its only replica that is not lost is dropped.
             self._engines = ("MergeTree",)
@@ -146,6 +160,19 @@ class _Run:
                 await self._leave(operator)
             self._engines = _ENGINES
             await operator.execute_until_done(_VISITOR, self._joining)
+
+    async def _drop_and_restore(self, operator: SimulatedClient) -> None:
+        network, stored = self._cluster.world.network, self._log.znodes
+        znodes = DatabaseZnodes(ZNODES.root, f"{self._cluster.config(_VISITOR).shard}|{_VISITOR}")
+        while znodes.replica in stored:
+            network.cut(_VISITOR, COORDINATOR)  # only an inactive replica can be dropped
+            if not await operator.try_execute("r1", DropDatabaseReplica(znodes.name, DATABASE)):
+                await asyncio.sleep(LONGEST_WAY_SECONDS)
+        network.heal(_VISITOR, COORDINATOR)
+        while znodes.replica not in stored:
+            await pause(self._tape, 10)
+            await operator.try_execute(_VISITOR, RestoreDatabaseReplica(DATABASE))
+        self._log.seen[RESTORED] += 1
 
     async def _leave(self, operator: SimulatedClient) -> None:
         while True:
@@ -177,7 +204,9 @@ class _Run:
     def _statement(self, table: str) -> str:
         """Races, and names of columns and tables that are taken or missing, make some fail on the initiator."""
         tape, model = self._tape, self._log.model
-        texts = _OF_TABLE if table in model.tables else (*_OF_FREE_NAME, *(_ATTACH,) * 6 * (table in model.detached))
+        texts = (
+            self._of_table if table in model.tables else (*_OF_FREE_NAME, *(_ATTACH,) * 6 * (table in model.detached))
+        )
         text = tape.choose("statement", texts)
         return text.format(
             table=table,
