@@ -124,8 +124,9 @@ MISSED = f"{hives(name='sold')}; INSERT INTO sold VALUES (3, 30); ALTER TABLE no
 
 async def test_the_newest_server_is_restored_first(cluster):
     farm = await with_a_lagging_replica(cluster, f"{MISSED}; ALTER TABLE hives ADD COLUMN queen UInt8")
-    await farm(f"{RESTORE}; {RESTORE_TABLE}; SYSTEM RESTORE REPLICA sold")
-    await farm(f"{RESTORE}; {RESTORE_TABLE}", "r2")
+    await farm("SYSTEM RESTORE REPLICA sold")
+    await farm.each(RESTORE_TABLE)
+    await farm.each(RESTORE)
     await farm.sync()
     assert await farm.agreed("SELECT * FROM sold") == ["3 30"]
     assert await farm.agreed("SELECT * FROM hives") == ["1 10 0"]
