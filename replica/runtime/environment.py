@@ -83,6 +83,10 @@ class Disk(Protocol):
 
     async def fsync_folder(self, path: str) -> None: ...
 
+    async def space(self) -> tuple[int, int]:
+        """Return the free and the total bytes."""
+        ...
+
 
 @dataclass(frozen=True, slots=True)
 class PartRequest:

@@ -121,6 +121,10 @@ class LocalDisk:
     async def remove(self, path: str) -> None:
         await self._run(lambda: _remove(self._locate_entry(path)))
 
+    async def space(self) -> tuple[int, int]:
+        usage = await self._run(lambda: shutil.disk_usage(self._root))
+        return usage.free, usage.total
+
     async def fsync(self, path: str) -> None:
         await self._run(lambda: _fsync(self._locate_entry(path)))
 

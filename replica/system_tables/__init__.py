@@ -13,6 +13,7 @@ from replica.system_tables.database_replicas import DATABASE_REPLICAS
 from replica.system_tables.databases import DATABASES
 from replica.system_tables.detached_parts import DETACHED_PARTS
 from replica.system_tables.dictionaries import DICTIONARIES
+from replica.system_tables.disks import DISKS
 from replica.system_tables.distributed_ddl_queue import DISTRIBUTED_DDL_QUEUE
 from replica.system_tables.distribution_queue import DISTRIBUTION_QUEUE
 from replica.system_tables.entities import ENTITY_TABLES
@@ -49,6 +50,7 @@ SYSTEM_TABLES: dict[str, SystemTable] = {
     "databases": DATABASES,
     **ENTITY_TABLES,
     "dictionaries": DICTIONARIES,
+    "disks": DISKS,
     "distributed_ddl_queue": DISTRIBUTED_DDL_QUEUE,
     "distribution_queue": DISTRIBUTION_QUEUE,
     "macros": MACROS,

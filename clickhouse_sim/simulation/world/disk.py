@@ -16,6 +16,7 @@ from replica.runtime.environment import Chance
 T = TypeVar("T")
 
 _DURATIONS = tuple(step / 10_000 for step in range(1, 21))
+_TOTAL_BYTES = 2**40
 
 
 class SimulatedDisk:
@@ -121,6 +122,9 @@ class SimulatedDisk:
 
     async def exists(self, path: str) -> bool:
         return await self._perform(f"exists {path}", lambda: self._image.exists(path))
+
+    async def space(self) -> tuple[int, int]:
+        return 0 if self._image.full else _TOTAL_BYTES, _TOTAL_BYTES
 
     def crash(self, *, lose_unsynced: bool) -> None:
         """Close the gate and settle what is under way: the process is dead, with `lose_unsynced` the power off."""

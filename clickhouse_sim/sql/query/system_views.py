@@ -36,12 +36,6 @@ _CLUSTER_COLUMNS = (
     "recovery_time Nullable(UInt64)"
 )
 _FIXED: dict[str, tuple[str, list[list[object]]]] = {
-    "disks": (
-        "name String, path String, free_space UInt64, total_space UInt64, unreserved_space UInt64, "
-        "keep_free_space UInt64, type String, is_encrypted UInt8, is_read_only UInt8, is_remote UInt8, "
-        "is_broken UInt8",
-        [["default", "", *[2**64 - 1] * 3, 0, "Local", 0, 0, 0, 0]],
-    ),
     "storage_policies": (
         "policy_name String, volume_name String, volume_priority UInt64, disks Array(String), volume_type String, "
         "max_data_part_size UInt64, move_factor Float32, prefer_not_to_merge UInt8",
