@@ -17,6 +17,8 @@ from replica.storage.file_names import ATTACHING_PREFIX, DELETING_PREFIX, DETACH
 from replica.storage.part_files import CHECKSUMS_FILE, load_part
 
 _PUT_AWAY = re.compile(r"(?P<reason>[a-z-]+)_(?P<part>.+?)(?:_try[0-9]+)?", re.ASCII)
+_REASONS = "broken broken-on-start covered-by-broken unexpected noquorum ignored clone attaching deleting restoring"
+_PREFIXES = tuple(f"{reason}_" for reason in _REASONS.split())
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,7 +31,8 @@ class DetachedName:
 
     @classmethod
     def parse(cls, folder: str) -> DetachedName:
-        part = PartName.try_parse(folder)
+        # With a numeric partition id, `broken_7_0_5_1` is also a valid name. A known reason wins, as in ClickHouse.
+        part = None if folder.startswith(_PREFIXES) else PartName.try_parse(folder)
         if part is not None:
             return cls(folder, part)
         match = _PUT_AWAY.fullmatch(folder)

@@ -183,5 +183,6 @@ async def test_a_start_of_a_replica_ends_what_a_crash_has_interrupted_in_detache
 def test_names_of_folders() -> None:
     assert str(DetachedName.parse("ignored_all_1_1_0").part) == "all_1_1_0"
     assert DetachedName.parse("ignored_all_1_1_0").reason == "ignored"
+    assert str(DetachedName.parse("broken_7_0_5_1").part) == "7_0_5_1"
     assert DetachedName.parse("attaching_0_1_1_0_3").reason == "attaching"
     assert DetachedName.parse("tmp_x").part is None
