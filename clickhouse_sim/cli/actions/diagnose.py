@@ -160,7 +160,7 @@ def _pending_work(diagnosis: Diagnosis) -> str:
 def run_check(table: str | None, stuck_after: float, origin: Origin, renderer: Renderer) -> int:
     """Return the exit code."""
     diagnosis = Diagnosis(origin.capture(table, Detail.DIAGNOSIS), stuck_after)
-    findings = diagnosis.findings()
+    findings = diagnosis.root_causes()
     print_findings(findings, renderer)
     for note in [*diagnosis.limits(), *_shard_notes(diagnosis), *_unchecked_notes(diagnosis)]:
         narrate(note)
@@ -173,5 +173,5 @@ def run_check(table: str | None, stuck_after: float, origin: Origin, renderer: R
     result = f"{counted(len(findings), 'finding')} ({counts})" if findings else "no findings"
     checked = [*_ddl_counts(diagnosis.snapshot), counted(len(diagnosis.tables), "table"), replicas]
     checked += [counted(len(diagnosis.send_queues), "send queue")] * bool(diagnosis.send_queues)
-    narrate(f"Checked {listed(checked)}: {result}.")
+    narrate(f"Checked {listed(checked, len(checked))}: {result}.")
     return exit_code(findings)

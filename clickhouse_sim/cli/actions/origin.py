@@ -81,7 +81,9 @@ class Origin:
         source = self.source()
         with told_if_slow(f"Reading {source.name}. To read less, name a table or a path."):
             snapshot = source.snapshot(table or "", detail)
-        if not (selected_states(snapshot) or snapshot.ddl_logs or send_queues(snapshot)):
+            if detail >= Detail.DIAGNOSIS:
+                source.confirm(snapshot)
+        if not (selected_states(snapshot) or snapshot.ddl_logs or snapshot.named_database or send_queues(snapshot)):
             require_tables(table, snapshot.tables, snapshot.unsearched)
         if self.is_local and detail is Detail.EVERYTHING:
             cluster = Cluster(ClusterFolder(self.folder))

@@ -54,9 +54,10 @@ def run_rehearsal(request: Request, origin: Origin, html: Path | None, *, as_jso
         if database := _chosen_database(diagnosis):
             if html:
                 raise click.UsageError("--html draws the timeline of a table. Omit it for a database.")
-            return _rehearse_database(database.path, request, statements, origin, as_json=as_json)
-        path = _chosen_table(diagnosis).waits.table.path
-        rehearsal = _chosen_table(Diagnosis(origin.capture(path, Detail.EVERYTHING), request.stuck_after))
+            return _rehearse_database(database, request, statements, origin, as_json=as_json)
+        rehearsal = _chosen_table(diagnosis)
+        if (path := rehearsal.waits.table.path) in diagnosis.snapshot.tables:
+            rehearsal = _chosen_table(Diagnosis(origin.capture(path, Detail.EVERYTHING), request.stuck_after))
     except UnknownTable as error:  # exit code 1 would read as a verdict
         raise click.UsageError(f"There are {error.message}.") from None
     steps = _steps(rehearsal, request, statements)
@@ -110,8 +111,14 @@ def _chosen_database(diagnosis: Diagnosis) -> Database | None:
     return next(iter(candidates), None)
 
 
-def _rehearse_database(path: str, request: Request, statements: list[str], origin: Origin, *, as_json: bool) -> int:
-    diagnosis = Diagnosis(origin.capture(path, Detail.EVERYTHING), request.stuck_after)
+def _rehearse_database(
+    chosen: Database, request: Request, statements: list[str], origin: Origin, *, as_json: bool
+) -> int:
+    """The name also selects the tables, which the remedy for a server without the database needs."""
+    path = chosen.path
+    is_missing = any(replica.is_running and not replica.server for replica in chosen.replicas)
+    scope = chosen.name if chosen.name and is_missing else path
+    diagnosis = Diagnosis(origin.capture(scope, Detail.EVERYTHING), request.stuck_after)
     if not (database := next((found for found in diagnosis.databases if found.path == path), None)):
         raise UnknownTable(f"no znodes found for database {path}")
     rehearsal = DatabaseRehearsal(diagnosis, database)

@@ -22,7 +22,7 @@ _EXAMPLES = 3
 _INDENT = 13
 _QUOTED = re.compile(r"(?<!\w)(['`])(?:\\.|(?!\1)[^\\])*\1")
 # Before a numbered step, before an alternative, and between a statement and a sentence.
-_NEW_LINE = re.compile(r"(?<=[.;:]) (?=\([0-9]+\) |If )|(?<=;) (?=[A-Z][a-z])")
+_NEW_LINE = re.compile(r"(?<=[.;:]) (?=\([0-9]+\) |If |For each )|(?<=;) (?=[A-Z][a-z])")
 _KEPT_SPACE = "\uffff"  # a noncharacter, at which textwrap does not break
 
 _Item = Explanation | Finding
@@ -45,7 +45,7 @@ def _print(items: Sequence[tuple[str, _Item]], renderer: Renderer) -> None:
     # One server that is down affects all its tables in the same way.
     groups: dict[str, list[_Item]] = defaultdict(list)
     for title, repeats in _across_replicas(items):
-        replicas = listed(each.replica for each in repeats if each.replica)
+        replicas = listed(dict.fromkeys(name for item in repeats for name in _replicas(item) if name))
         groups[title + f" on {replicas}" * bool(replicas)].append(repeats[0])
     for title, group in groups.items():
         for item in group if len(group) <= _EXAMPLES else group[:1]:
@@ -56,11 +56,37 @@ def _print(items: Sequence[tuple[str, _Item]], renderer: Renderer) -> None:
             )
 
 
+def _replicas(item: _Item) -> list[str]:
+    alike = (
+        (symptom.replica for symptom in item.also if symptom.kind == item.kind) if isinstance(item, Finding) else ()
+    )
+    return [item.replica, *alike]
+
+
+def _symptoms(finding: Finding) -> str:
+    """Name the folded findings that say something more than the title."""
+    places: dict[str, dict[str, None]] = defaultdict(dict)
+    for symptom in finding.also:
+        is_here = symptom.zookeeper_path == finding.zookeeper_path
+        if not (is_here and symptom.kind == finding.kind):
+            place = symptom.zookeeper_path if symptom.table in ("", finding.table) else symptom.table
+            places[symptom.kind][symptom.replica if is_here else place] = None
+    return "; ".join(
+        f"{kind} ({listed(named)})" if (named := [*filter(None, names)]) else kind for kind, names in places.items()
+    )
+
+
 def _record(item: _Item, renderer: Renderer) -> dict[str, object]:
     """In a format without nested values, the steps are JSON text."""
     record = asdict(item)
+    if isinstance(item, Finding):
+        del record["cause"]
     if renderer.format not in ("json", JSONL):
-        record |= {key: json.dumps(record[key], ensure_ascii=False) for key in ("steps", "alternatives")}
+        record |= {
+            key: json.dumps(record[key], ensure_ascii=False)
+            for key in ("steps", "alternatives", "also")
+            if key in record
+        }
     return record
 
 
@@ -85,7 +111,7 @@ def _fields(item: _Item, group: list[_Item]) -> dict[str, str]:
         else item.table
     }
     if isinstance(item, Finding):
-        fields["Evidence"] = item.evidence
+        fields |= {"Evidence": item.evidence, "Explains": _symptoms(item)}
     else:
         fields |= {"Why": item.explanation, "Entries": listed(item.entries), "Mutations": listed(item.mutations)}
         fields["Oldest"] = duration(item.age_seconds) if item.entries or item.mutations else ""

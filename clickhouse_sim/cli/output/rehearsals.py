@@ -67,6 +67,10 @@ def print_rehearsal(report: Report, *, as_json: bool) -> None:
     for case in report.other_cases:
         if not case.is_cured:
             lines += ["", f"With it, if {case.otherwise}:", *_run(replace(case.run, assumptions=[]))]
+        if case.other_run:
+            lines += ["", f"The remedy if {case.otherwise}:"]
+            lines += (f"  {number}. {step_text(step)}" for number, step in enumerate(case.other_steps, 1))
+            lines += ["", f"With that ({case.other_run.verdict.replace('-', ' ')}):", *_run(case.other_run)]
     write(printable("\n".join([*lines, "", f"{headline(report)}. {summary(report)}", ""])))
 
 
@@ -139,6 +143,8 @@ def _document(report: Report) -> dict[str, object]:
                 "is_cured_otherwise": case.is_cured,
                 "is_harmless_otherwise": case.run.is_harmless,
                 "otherwise": run(replace(case.run, assumptions=[])),
+                "other_steps": list(map(asdict, case.other_steps)),
+                "with_other_steps": run(case.other_run),
             }
             for case in report.other_cases
         ],

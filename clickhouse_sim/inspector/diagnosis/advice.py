@@ -2,16 +2,18 @@
 
 A kind has these keys, all optional:
 
-- `steps`: templates of `Step`. `replica` is "{replica}" unless given.
+- `steps`: templates of `Step`. `replica` is "{replica}" unless given. A string names a value that has the steps.
 - `before` and `note`: sentences that are printed before and after the steps.
 - `needs`: the values without which the steps are not safe, and are left out.
 - `collect`: what to collect if there are no steps, because no remedy is safe.
 - `alternatives`: each has a condition `when` ("If its disk is gone"), and may have `needs`, `steps` and a `note`.
+  With `each`, it is repeated for the further values in each element of that list.
 - `risk`, and `setting`, the limit involved.
 
 `{name}` stands for a value. In the statement of an `sql` step it is quoted: {table} as a name, an int as a number,
-`Sql` not at all, and anything else as a string. `{name:sql}` does the same elsewhere. A step that uses a list is
-repeated for each element. If a value is missing, None or "", the text shows <name> and there are no steps.
+`Sql` not at all, and anything else as a string. `{name:sql}` does the same elsewhere, and `{name:raw}` never quotes.
+A step that uses a list is repeated for each element. If a value is missing, None or "", the text shows <name> and
+there are no steps.
 {database} and {table_name} follow from {table}, and {partition} from {part}.
 With the value `replicates_ddl`, a remedy that drops or detaches a table is left out: it would act on every server.
 """
@@ -48,6 +50,7 @@ KINDS: dict[str, dict[str, Any]] = {
 }
 
 _MOST_REPEATS = 5
+_MOST_STEPS = 300
 _START = {"action": "sql", "value": "SYSTEM START {started} {table}"}
 _WHY_STARTS = (
     "One stop hides the others and no table lists them, so this starts every action that pending work needs. "
@@ -63,7 +66,6 @@ _RISK_OF_DDL = (
 )
 _UNKNOWN = {
     "other": "another replica",
-    "others": "the other replicas",
     "peers": "the other replicas",
     "recent_peers": "the other replicas",
 }
@@ -73,7 +75,7 @@ _SENTENCES = {
     Action.STOP: "stop {replica}.",
     Action.SET_ZNODE: "set the znode {target} to '{value}'.",
     Action.DELETE_ZNODE: "delete the znode {target} and everything below it.",
-    Action.REMOVE_PART: "move the directory {target} out of the table's directory on {replica}, and keep it.",
+    Action.REMOVE_PART: "move the directory {target} out of the directory of {value} on {replica}, and keep it.",
     Action.REPAIR: "{value}",
     Action.WAIT: "wait until {replica} has caught up.",
 }
@@ -96,7 +98,12 @@ class Advice(NamedTuple):
 
 
 def advice(
-    kind: str, table: TableName | None = None, path: str = "", replica: str = "", mutation: str = "", **values: object
+    kind: str,
+    table: TableName | list[TableName] | None = None,
+    path: str = "",
+    replica: str = "",
+    mutation: str = "",
+    **values: object,
 ) -> Advice:
     """`replica` is the one to act on, which need not be the one that waits."""
     return _advice(kind, [{"table": table, "path": path, "replica": replica, "mutation": mutation, **values}], {})
@@ -135,16 +142,20 @@ def _advice(kind: str, cases: Sequence[Values], names: Mapping[str, TableName], 
     keys, prose = KINDS[kind], _Filler(cases[0]).fill
     text, steps = _plan(keys.get("steps", ()), fitting(keys), names, starts)
     starts = starts if text else ()
-    others = list(filter(fitting, keys.get("alternatives", ())))
+    others = [
+        (option, variant)
+        for option in keys.get("alternatives", ())
+        for variant in _variants(option.get("each"), fitting(option))
+    ]
     if "collect" in keys and not text:
         text = f"there is no safe remedy{' without more facts' * bool(others)}. Collect {prose(keys['collect'])}"
     sentences = [prose(keys.get("before", "")), text[:1].upper() + text[1:]]
     sentences += [_WHY_STARTS if starts else "", prose(keys.get("note", ""))]
     alternatives = []
-    for each in others:
-        text, other_steps = _plan(each.get("steps", ()), fitting(each), names)
-        condition = _Filler(fitting(each)[0]).fill(each["when"])
-        sentences += [condition + (":" if text.startswith("(") else ","), text, prose(each.get("note", ""))]
+    for option, variant in others:
+        text, other_steps = _plan(option.get("steps", ()), variant, names)
+        condition = _Filler(variant[0]).fill(option["when"])
+        sentences += [condition + (":" if text.startswith("(") else ","), text, prose(option.get("note", ""))]
         if other_steps:
             alternatives.append(Alternative(condition, other_steps))
     remedy = " ".join(filter(None, sentences)).removesuffix(";")
@@ -160,16 +171,29 @@ def _advice(kind: str, cases: Sequence[Values], names: Mapping[str, TableName], 
 
 
 def _has_statement(remedy: Mapping[str, Any], beginnings: tuple[str, ...]) -> bool:
-    return any(step.get("value", "").startswith(beginnings) for step in remedy.get("steps", ()))
+    steps = remedy.get("steps", ())
+    return not isinstance(steps, str) and any(step.get("value", "").startswith(beginnings) for step in steps)
+
+
+def _variants(name: str | None, cases: list[Values]) -> list[list[Values]]:
+    """Return the cases of each alternative that a template gives."""
+    if name is None:
+        return [cases] if cases else []
+    lists = ((case, found) for case in cases if isinstance(found := case.get(name), list))
+    distinct = {repr(element): {**case, **element} for case, found in lists for element in found}
+    return [[case] for case in distinct.values()]
 
 
 def _plan(
-    templates: Sequence[Mapping[str, str]],
+    templates: str | Sequence[Mapping[str, str]],
     cases: Sequence[Values],
     names: Mapping[str, TableName],
     starts: Starts = (),
 ) -> tuple[str, tuple[Step, ...]]:
     """Return the text and the steps. There are no steps if a value is unknown."""
+    if isinstance(templates, str):
+        given = next((found for case in cases if isinstance(found := case.get(templates), list)), [])
+        return steps_text(given), tuple(given)
     steps: list[Step] = []
     shown: list[Step | str] = []
     is_concrete = True
@@ -185,10 +209,20 @@ def _plan(
             if step not in steps:
                 steps.append(step)
                 shown.append(step)
-    sentences = list(_sentences(shown))
+    return _numbered(shown), tuple(steps) if is_concrete else ()
+
+
+def steps_text(steps: Sequence[Step]) -> str:
+    if (rest := len(steps) - _MOST_STEPS) > 0:
+        return _numbered([*steps[:_MOST_STEPS], f"continue with {rest:,} more steps, which --format jsonl lists."])
+    return _numbered(steps)
+
+
+def _numbered(steps: Sequence[Step | str]) -> str:
+    sentences = list(_sentences(steps))
     if len(sentences) > 1:
         sentences = [f"({number}) {each[0].upper()}{each[1:]}" for number, each in enumerate(sentences, 1)]
-    return " ".join(sentences), tuple(steps) if is_concrete else ()
+    return " ".join(sentences)
 
 
 def _expand(template: Mapping[str, str], case: Values, names: Mapping[str, TableName]) -> Iterator[tuple[Step, bool]]:
@@ -230,7 +264,8 @@ def _sentences(steps: Sequence[Step | str]) -> Iterator[str]:
         if isinstance(each, Step):
             is_empty_znode = each.action is Action.SET_ZNODE and not each.value
             sentence = "create the empty znode {target}." if is_empty_znode else _SENTENCES[each.action]
-            yield sentence.format(replica=each.replica, target=each.target, value=each.value)
+            value = each.value or ("the table" if each.action is Action.REMOVE_PART else "")
+            yield sentence.format(replica=each.replica, target=each.target, value=value)
         else:
             yield each
 
@@ -244,7 +279,7 @@ class _Filler:
 
     def fill(self, template: str, is_sql: bool = False) -> str:
         return "".join(
-            text + (self._value(name, is_sql or spec == "sql") if name else "")
+            text + (self._value(name, spec == "sql" or (is_sql and spec != "raw")) if name else "")
             for text, name, spec, _ in Formatter().parse(template)
         )
 

@@ -7,8 +7,6 @@ cover by design, by the user's selection, or because the release has no such thi
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import suppress
-from urllib.parse import urlsplit
 
 from clickhouse_sim.inspector.diagnosis.advice import advice
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity, finding
@@ -44,7 +42,7 @@ def gaps(snapshot: Snapshot, tables: list[Table]) -> Iterator[Finding]:
     for path in snapshot.paths(Structure.SHARED_MERGE_TREE):
         if is_below(path, scope) or is_named([("", name_of(path))], scope.rpartition(".")[2]):
             yield unknown("table-not-checked", path, f"{path} is a SharedMergeTree table, which cannot be checked.")
-    yield from _unlisted(snapshot, tables)
+    yield from _unlisted(tables)
 
 
 def _needed(snapshot: Snapshot) -> tuple[str, ...]:
@@ -52,27 +50,16 @@ def _needed(snapshot: Snapshot) -> tuple[str, ...]:
     return _NEEDED + ("database_replicas", "tables") * has_databases
 
 
-def _unlisted(snapshot: Snapshot, tables: list[Table]) -> Iterator[Finding]:
+def _unlisted(tables: list[Table]) -> Iterator[Finding]:
     """Report active replicas that their server does not list. It shows a user only the tables granted to it."""
-    placed = [
-        (table, replica, host) for table in tables for replica in table.replicas if (host := table.host(replica))
-    ]
-    servers = {(host.host, host.port): replica.server.server for _, replica, host in placed if replica.server}
-    for report in (server for server in snapshot.servers if server.rows and server.name not in servers.values()):
-        # A server with replicas of other names only shares the machine.
-        names = {row["replica_name"] for row in report.rows.get("replicas", ())}
-        with suppress(ValueError):
-            machine = urlsplit(report.name).hostname
-            own = {(host.host, host.port): replica.name for _, replica, host in placed if host.host == machine}
-            if len(own) == 1 and (not names or names & set(own.values())):
-                servers.setdefault(min(own), report.name)
-    for table, replica, host in placed:
-        is_steady = replica.is_active and "" not in table.changed(replica)
-        if is_steady and not replica.server and (server := servers.get((host.host, host.port))):
-            evidence = (
-                f"{replica.name} is active, but system.replicas on its server, {server}, does not list the table."
-            )
-            yield finding(Severity.UNKNOWN, "table-not-listed", table, replica.name, evidence)
+    for table in tables:
+        for replica in table.replicas:
+            if replica.is_active and replica.report and "" not in table.changed(replica):
+                evidence = (
+                    f"{replica.name} is active, but system.replicas on its server, {replica.report.name}, does not "
+                    "list the table."
+                )
+                yield finding(Severity.UNKNOWN, "table-not-listed", table, replica.name, evidence)
 
 
 def unchecked(snapshot: Snapshot) -> list[str]:
@@ -112,6 +99,8 @@ def unchecked(snapshot: Snapshot) -> list[str]:
         phrases.append(f"the parts of the non-replicated {listed(map('.'.join, sorted(plain)))}")
     if detached := sorted({name for name, _ in _rows(snapshot, "detached_tables")} - replicated):
         phrases.append(f"any send queues of the detached {listed('.'.join(each) for each in detached)}")
+    if changing := sorted({path.partition("/replicas/")[0] for path in snapshot.unsettled}):
+        phrases.append(f"the replicas at {listed(changing, 2)} that were created, dropped or started during the read")
     if snapshot.scope:
         phrases.append(
             f"anything outside {snapshot.scope}"

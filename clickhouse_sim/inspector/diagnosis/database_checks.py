@@ -8,10 +8,12 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator
+from dataclasses import replace
 
 from clickhouse_sim.inspector.diagnosis.database_remedies import remedy_values
 from clickhouse_sim.inspector.diagnosis.ddl_problems import Problem, behind_it, task_label, unreadable
 from clickhouse_sim.inspector.diagnosis.findings import Severity
+from clickhouse_sim.inspector.diagnosis.restores import database_steps
 from clickhouse_sim.inspector.diagnosis.wording import duration, listed
 from clickhouse_sim.inspector.model.database_servers import DatabaseServer, may_have_rows
 from clickhouse_sim.inspector.model.ddl import Database, DatabaseReplica, Task
@@ -44,10 +46,10 @@ def database_problems(database: Database, snapshot: Snapshot, stuck_after: float
             continue
         if replica in database.unregistered:
             evidence = f"{replica.host} has the database {server.database}, but {replica.name} is not registered."
-            # A replica that joined after the znodes were read is read-only at first, too.
-            is_dropped = server.status["is_readonly"] and (server.error or not server.status["total_replicas"])
-            if is_dropped and not database.gaps:
-                yield problem(Severity.ERROR, "database-replica-dropped", replica, evidence)
+            if replica in database.dropped:
+                dropped = problem(Severity.ERROR, "database-replica-dropped", replica, evidence)
+                steps, choices = database_steps([database], lambda other: other.host)
+                yield replace(dropped, values={"restore": steps or None, "choices": choices})
             else:
                 yield problem(Severity.UNKNOWN, "database-replica-not-found", replica, evidence)
         yield from _set_aside(database, server)

@@ -25,7 +25,7 @@ def remedy_values(database: Database, replica: DatabaseReplica) -> dict[str, obj
         "database": server.database if server else database.name,
         "other": peers[0].host if peers else None,
         "is_stopped": not (replica.is_running or replica.is_dropped) or None,
-        "may_be_gone": not (server or replica.is_active) or None,
+        "may_be_gone": not replica.is_running or None,
     }
     if not (server and server.is_complete):
         return values
@@ -39,7 +39,7 @@ def remedy_values(database: Database, replica: DatabaseReplica) -> dict[str, obj
     arguments = (string_literal(server.status[key]) for key in ("zookeeper_path", "shard_name", "replica_name"))
     clause = ", ".join(map(" = ".join, settings.items()))
     engine = f"Replicated({', '.join(arguments)})" + f" SETTINGS {clause}" * bool(clause)
-    needs_rejoin = replica in database.unregistered or server.error_code == _RECOVERY_REFUSED
+    needs_rejoin = server.error_code == _RECOVERY_REFUSED
     # The last replica would take the definitions with it, and a name that another server uses cannot be registered.
     can_rejoin = peers and len(database.named(replica.name)) == 1 and server.database != "default"
     if needs_rejoin and can_rejoin and HIDDEN not in engine and not server.rows("detached_tables"):

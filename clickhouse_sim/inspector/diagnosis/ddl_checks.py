@@ -15,6 +15,7 @@ from clickhouse_sim.inspector.diagnosis.ddl_problems import Problem, behind_it, 
 from clickhouse_sim.inspector.diagnosis.findings import Severity
 from clickhouse_sim.inspector.diagnosis.wording import duration, listed
 from clickhouse_sim.inspector.model.ddl import DdlQueue, Status, Task
+from clickhouse_sim.inspector.model.hosts import report_of
 from clickhouse_sim.inspector.sources.snapshot import Snapshot
 from replica.protocol.quoting import abbreviated
 
@@ -43,6 +44,7 @@ def queue_problems(queue: DdlQueue, snapshot: Snapshot, stuck_after: float) -> I
 class _Checks:
     def __init__(self, queue: DdlQueue, snapshot: Snapshot, stuck_after: float) -> None:
         self._queue = queue
+        self._snapshot = snapshot
         self._now = snapshot.time
         self._stuck_after = stuck_after
         self._when_recent = Severity.UNKNOWN if snapshot.is_time_estimated else None
@@ -77,7 +79,9 @@ class _Checks:
             has_left = all(host not in self._members[_cluster(task)] for task in queued)
             evidence += " Later tasks for the same cluster no longer list it." * has_left
             severity = self._if_overdue(since, Severity.INFO if has_left else Severity.ERROR)
-            yield Problem(severity, "ddl-host-absent", path, host, evidence, queued)
+            report = report_of(self._snapshot, host.rpartition(":")[0])
+            values = {"is_stopped": not (is_connected or (report and report.rows)) or None}
+            yield Problem(severity, "ddl-host-absent", path, host, evidence, queued, values)
         if skipped := _unresolved(host, skipped, tasks):
             evidence = (
                 f"{host} has taken later tasks in {path}, but not {listed(map(task_label, skipped), 1)}. "

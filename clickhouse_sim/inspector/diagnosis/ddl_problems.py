@@ -23,7 +23,7 @@ _VERDICTS = {Severity.ERROR: Verdict.STUCK, Severity.WARNING: Verdict.STUCK, Sev
 class Problem:
     """`severity` is None for a normal wait. `tasks` are the affected ones, starting with the cause.
 
-    `values` fill in the remedy, and `aliases` are other names of the host.
+    `values` fill in the remedy, and `aliases` are other names of the host. `remedy` replaces that of the kind.
     """
 
     severity: Severity | None
@@ -34,6 +34,7 @@ class Problem:
     tasks: Sequence[Task] = ()
     values: Mapping[str, object] = field(default_factory=dict)
     aliases: Sequence[str] = ()
+    remedy: Advice | None = None
 
     def finding(self) -> Finding | None:
         if self.severity is None:
@@ -53,7 +54,7 @@ class Problem:
 
     def _advice(self) -> Advice:
         task = self.tasks[0].name if self.tasks else None
-        return advice(self.kind, None, self.path, self.host, "", task=task, **self.values)
+        return self.remedy or advice(self.kind, None, self.path, self.host, "", task=task, **self.values)
 
 
 def with_stalled_table(problem: Problem, tables: list[Waits]) -> Problem:

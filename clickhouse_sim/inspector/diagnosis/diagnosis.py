@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 
 from clickhouse_sim.inspector.diagnosis import (
     disk_checks,
@@ -13,23 +14,25 @@ from clickhouse_sim.inspector.diagnosis import (
     topology_checks,
 )
 from clickhouse_sim.inspector.diagnosis.advice import advice
-from clickhouse_sim.inspector.diagnosis.causes import STUCK_AFTER_SECONDS, reported_reason
+from clickhouse_sim.inspector.diagnosis.causes import STUCK_AFTER_SECONDS
 from clickhouse_sim.inspector.diagnosis.coverage import gaps, unchecked
 from clickhouse_sim.inspector.diagnosis.database_checks import database_problems
 from clickhouse_sim.inspector.diagnosis.ddl_checks import queue_problems
 from clickhouse_sim.inspector.diagnosis.ddl_problems import with_stalled_table
 from clickhouse_sim.inspector.diagnosis.explanations import Explanation, Question, explain
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity
+from clickhouse_sim.inspector.diagnosis.leftovers import leftovers
+from clickhouse_sim.inspector.diagnosis.missing_tables import rebuilds
+from clickhouse_sim.inspector.diagnosis.restores import lost_znodes, table_restores, unrestorable_databases
+from clickhouse_sim.inspector.diagnosis.restores import unregistered as unregistered
+from clickhouse_sim.inspector.diagnosis.root_causes import folded
 from clickhouse_sim.inspector.diagnosis.waits import Waits
 from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.model.absence import explain_absences
-from clickhouse_sim.inspector.model.database_servers import may_replicate_ddl
 from clickhouse_sim.inspector.model.ddl import decode_databases, decode_queues
 from clickhouse_sim.inspector.model.decoding import decode_tables
 from clickhouse_sim.inspector.model.servers import selected_states
 from clickhouse_sim.inspector.model.shards import send_queues, unfinished_moves
-from clickhouse_sim.inspector.model.table import Table
-from clickhouse_sim.inspector.sources.discovery import is_below
 from clickhouse_sim.inspector.sources.snapshot import Snapshot
 
 _CHECKS = (
@@ -49,12 +52,19 @@ _CHECKS = (
     part_checks.part_counts,
     disk_checks.registration,
     disk_checks.detached,
+    leftovers,
     table_checks.drops,
     table_checks.locks,
     table_checks.zero_copy_locks,
     table_checks.quorums,
     table_checks.unknown_ages,
     table_checks.growth,
+)
+# A table or replica shows these for a moment while it is created or dropped.
+_PASSING = (
+    *("replica-inactive", "replica-lost", "replica-readonly", "part-on-inactive-replica", "all-replicas-lost"),
+    *("table-detached", "table-definition-missing", "table-not-served", "table-not-listed", "zookeeper-unreachable"),
+    *("znodes-missing", "orphaned-table", "unreadable"),
 )
 
 
@@ -70,7 +80,18 @@ class Diagnosis:
             *(each for queue in self.ddl_queues for each in queue_problems(queue, snapshot, stuck_after)),
             *(each for database in self.databases for each in database_problems(database, snapshot, stuck_after)),
         ]
-        self.ddl_problems = [with_stalled_table(each, self.waits) for each in problems]
+        self.restores = list(table_restores(snapshot, self.tables).values())
+        self.rebuilds = rebuilds(snapshot, self.tables, self.databases, self.ddl_queues, stuck_after)
+        rejoins = {
+            (missing.database.path, missing.replica.name): rebuild.of_database(missing).advice()
+            for rebuild in self.rebuilds
+            for missing in rebuild.databases
+            if missing.replica
+        }
+        self.ddl_problems = [
+            replace(with_stalled_table(problem, self.waits), remedy=rejoins.get((problem.path, problem.host)))
+            for problem in problems
+        ]
         self.send_queues = send_queues(snapshot)
         moves = list(map(unfinished_moves, self.tables))
         self.moves = [each for own in moves for each in own]
@@ -92,7 +113,7 @@ class Diagnosis:
         return sorted(found, key=lambda each: each.verdict.rank)
 
     def findings(self) -> list[Finding]:
-        """Return the findings, the worst first."""
+        """Return the findings of each table, database and replica, the worst first. See also `root_causes`."""
         found = [
             each
             for waits in self.waits
@@ -103,11 +124,24 @@ class Diagnosis:
         found += filter(None, (each.finding() for each in self.shard_problems))
         found += topology_checks.split_shards(self.snapshot, self.tables)
         found += unregistered(self.snapshot, self.tables)
+        found += unrestorable_databases(self.snapshot)
+        found += (each for rebuild in self.rebuilds for each in rebuild.findings())
         found += gaps(self.snapshot, self.tables)
         found += disk_checks.non_replicated(self.snapshot)
+        found += disk_checks.free_space(self.snapshot)
         has_others = self.has_ddl or self.send_queues
         found += (each for each in source_findings(self.snapshot) if each.kind != "no-tables" or not has_others)
-        return sorted(found, key=lambda each: list(Severity).index(each.severity))
+        lasting = (each for each in found if not self._is_passing(each))
+        return sorted(lasting, key=lambda each: each.severity.rank)
+
+    def root_causes(self) -> list[Finding]:
+        """Return what `chsim check` prints: one finding for each root cause, with its symptoms in `also`."""
+        disasters = [rebuild.disaster() for rebuild in self.rebuilds]
+        disasters += lost_znodes(self.snapshot, self.restores, self.databases)
+        return folded(self.findings(), self.snapshot, self.waits, disasters)
+
+    def _is_passing(self, finding: Finding) -> bool:
+        return finding.kind in _PASSING and self.snapshot.is_unsettled(finding.zookeeper_path, finding.replica)
 
     def unchecked(self) -> list[str]:
         """Return a phrase for each kind of thing that was seen, or may exist, but was not checked."""
@@ -117,7 +151,10 @@ class Diagnosis:
         """Return what this source cannot show."""
         notes = []
         unasked = {
-            each.name for table in self.tables for each in table.replicas if each.is_active and not each.server
+            each.name
+            for table in self.tables
+            for each in table.replicas
+            if each.is_active and not (each.server or each.report or self.snapshot.is_unsettled(table.path))
         }
         if unasked:
             notes.append(
@@ -138,38 +175,6 @@ class Diagnosis:
         return notes
 
 
-def unregistered(snapshot: Snapshot, tables: list[Table]) -> Iterator[Finding]:
-    """Report the tables of servers that have no znodes here.
-
-    A server can stay writable for a while after its znodes are deleted. From here, that looks the same as a table
-    in another ZooKeeper, or one that was created after the znodes were read.
-    """
-    states = (replica.server for table in tables for replica in table.replicas)
-    matched = {(state.server, state.table_name) for state in states if state}
-    hidden = [*snapshot.unsearched, *(table.path for table in tables if table.node("replicas").gap)]
-    for state in selected_states(snapshot):
-        name, path, replica = state.table_name, state.status["zookeeper_path"], state.status["replica_name"]
-        if (state.server, name) in matched:
-            continue
-        is_hidden, absent = (
-            any(is_below(path, each) for each in hidden),
-            f"{path}/replicas/{replica} was not found",
-        )
-        if state.status["is_readonly"] and not path:
-            severity, kind, replica = Severity.ERROR, "table-not-loaded", state.server
-            evidence = f"The table is read-only on {state.server}.{reported_reason(state)}"
-        elif state.status["is_readonly"]:
-            severity, kind = Severity.ERROR, "replica-readonly" if is_hidden else "znodes-missing"
-            evidence = f"The table is read-only on {state.server}, and {absent}."
-        elif is_hidden:
-            continue  # already reported as unreadable
-        else:
-            severity, kind = Severity.UNKNOWN, "replica-not-found"
-            evidence = f"{state.server} has the table {'.'.join(name)}, but {absent}."
-        remedy = advice(kind, name, path, replica, replicates_ddl=may_replicate_ddl(snapshot, name[0]))
-        yield Finding(severity, kind, ".".join(name), path, replica, evidence, *remedy)
-
-
 def source_findings(snapshot: Snapshot) -> Iterator[Finding]:
     """Report what could not be read outside the tables."""
 
@@ -180,6 +185,8 @@ def source_findings(snapshot: Snapshot) -> Iterator[Finding]:
         yield unknown("unreadable", path, f"Cannot search {path} for tables: {reason}.")
     for server in snapshot.servers:
         if server.error:
-            yield unknown("server-unreachable", "", f"Cannot query {server.name}: {server.error}")
+            kind, evidence = "server-unreachable", f"Cannot query {server.name}: {server.error}"
+            help_ = advice(kind, replica=server.name)
+            yield Finding(Severity.UNKNOWN, kind, "", "", "", evidence, *help_, cause=(kind, server.name))
     if not snapshot.tables and not selected_states(snapshot):
         yield unknown("no-tables", "", "No replicated tables were found.")

@@ -1,8 +1,7 @@
-"""Checks of system.parts and system.detached_parts."""
+"""Checks of system.parts, system.detached_parts and system.disks."""
 
 from __future__ import annotations
 
-import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 
@@ -10,17 +9,18 @@ from clickhouse_sim.inspector.diagnosis.advice import advice
 from clickhouse_sim.inspector.diagnosis.causes import Cause, Verdict
 from clickhouse_sim.inspector.diagnosis.disks import absent_cause, unregistered_cause
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity, finding
+from clickhouse_sim.inspector.diagnosis.leftovers import Restoration, has_blocks, parts_with_rows
 from clickhouse_sim.inspector.diagnosis.missing_parts import blocks_in, may_be_dropped
 from clickhouse_sim.inspector.diagnosis.waits import Waits
 from clickhouse_sim.inspector.diagnosis.wording import listed
-from clickhouse_sim.inspector.model.entries import decode_part
+from clickhouse_sim.inspector.model.entries import decode_detached, decode_part
+from clickhouse_sim.inspector.model.hosts import replica_name
 from clickhouse_sim.inspector.model.table import Replica
 from clickhouse_sim.inspector.sources.discovery import TableName, is_named
 from clickhouse_sim.inspector.sources.snapshot import Row, Snapshot
 from replica.protocol.part_name import PartName
 
-# The reasons for which a server takes rows out of a table by itself (MergeTreePartInfo.h, `DETACH_REASONS`).
-_PUT_AWAY = re.compile(r"(broken(?:-on-start)?|covered-by-broken|unexpected|ignored|clone)_(.+?)(?:_try[0-9]+)?")
+_LEAST_FREE_BYTES = 16 * 2**20  # a part reserves at least 1 MiB
 
 
 def registration(waits: Waits) -> Iterator[Finding]:
@@ -44,15 +44,15 @@ def registration(waits: Waits) -> Iterator[Finding]:
 
 def detached(waits: Waits) -> Iterator[Finding]:
     """Report the parts that a server detached by itself and whose blocks are no longer in the table."""
+    restoration = Restoration(waits.table)
     for replica in waits.table.replicas:
         rows = replica.server.detached if replica.server else None
         if not (rows and replica.is_working and replica.is_complete):
             continue
-        filled = _parts_with_rows(waits, replica)
+        filled = parts_with_rows(waits, replica)
         found: dict[Severity, list[str]] = defaultdict(list)
-        for name, reason, part in _put_away(rows):
-            others = filled[part.partition_id]
-            is_back = all(any(each.min_block <= n <= each.max_block for each in others) for n in _ends(part))
+        for name, reason, part in _put_away(row for row in rows if not restoration.explains(row)):
+            is_back = has_blocks(part, filled[part.partition_id])
             is_dropped = reason == "clone" and may_be_dropped(waits.table, replica, part)  # while it was away
             if not (is_back or is_dropped or waits.queues[replica].queue.is_going_to_be_dropped(part)):
                 found[Severity.WARNING if _is_loss(waits, replica, part, reason) else Severity.INFO].append(name)
@@ -61,22 +61,6 @@ def detached(waits: Waits) -> Iterator[Finding]:
             if severity is Severity.INFO:
                 evidence += " They may belong to inserts that failed, or to data that was dropped later."
             yield finding(severity, "rows-detached", waits.table, replica.name, evidence)
-
-
-def _ends(part: PartName) -> tuple[int, int]:
-    """Blocks in between may be unused numbers."""
-    return part.min_block, part.max_block
-
-
-def _parts_with_rows(waits: Waits, replica: Replica) -> dict[str, list[PartName]]:
-    """Return by partition what the replica has or will get, without the empty parts that replace lost ones."""
-    known = (replica.server.parts if replica.server else None) or {}
-    found = defaultdict(list)
-    for part in {*waits.queues[replica].queue.virtual_parts, *known}:
-        row = known.get(part)
-        if not part.is_fake_drop_range and (row is None or (row["active"] and row["rows"])):
-            found[part.partition_id].append(part)
-    return found
 
 
 def _is_loss(waits: Waits, replica: Replica, part: PartName, reason: str) -> bool:
@@ -93,8 +77,9 @@ def _is_loss(waits: Waits, replica: Replica, part: PartName, reason: str) -> boo
 
 def _put_away(rows: Iterable[Row]) -> Iterator[tuple[str, str, PartName]]:
     for row in rows:
-        if (found := _PUT_AWAY.fullmatch(row["name"])) and (part := decode_part(found[2])):
-            yield row["name"], found[1], part
+        reason, part = decode_detached(row["name"])
+        if reason and part:
+            yield row["name"], reason, part
 
 
 def non_replicated(snapshot: Snapshot) -> Iterator[Finding]:
@@ -123,6 +108,19 @@ def non_replicated(snapshot: Snapshot) -> Iterator[Finding]:
                 )
                 help_ = advice("rows-detached", name, "", report.name)
                 yield Finding(Severity.WARNING, "rows-detached", ".".join(name), "", report.name, evidence, *help_)
+
+
+def free_space(snapshot: Snapshot) -> Iterator[Finding]:
+    """A server whose disk is full refuses inserts, which leave no trace in its queue."""
+    for report in snapshot.servers:
+        for row in report.rows.get("disks", ()):
+            if row["free_space"] < _LEAST_FREE_BYTES < row["total_space"]:
+                name = replica_name(report)
+                evidence = (
+                    f"The disk {row['name']} of {report.name} has {row['free_space']:,} bytes free, so inserts, "
+                    "merges and fetches that write to it fail."
+                )
+                yield Finding(Severity.ERROR, "disk-full", "", "", name, evidence, *advice("disk-full", replica=name))
 
 
 def _table(row: Row) -> TableName:

@@ -62,14 +62,19 @@ _EVERYTHING = Question()
 
 def explain(waits: Waits, question: Question = _EVERYTHING) -> list[Explanation]:
     """Return the explanations, the worst first. An entry with several causes is in the explanation of each."""
+    return [explanation for explanation, _ in explained_causes(waits, question)]
+
+
+def explained_causes(waits: Waits, question: Question = _EVERYTHING) -> list[tuple[Explanation, Cause]]:
+    """As `explain`, with one of the causes of each explanation."""
     groups: dict[tuple[Replica, str, str], list[_Wait]] = defaultdict(list)
     for replica in waits.table.replicas:
         if question.replica in (None, replica.name):
             for subject, cause in _waits(waits, replica, question):
                 for single in cause.separated:
                     groups[replica, single.kind, single.replica].append((subject, single))
-    found = (_explanation(waits.table, replica, group) for (replica, _, _), group in groups.items())
-    return sorted(found, key=lambda each: each.verdict.rank)
+    found = ((_explanation(waits.table, replica, group), group[0][1]) for (replica, _, _), group in groups.items())
+    return sorted(found, key=lambda pair: pair[0].verdict.rank)
 
 
 def sentence(replica: Replica, subject: DecodedEntry | Mutation | None, cause: Cause) -> str:

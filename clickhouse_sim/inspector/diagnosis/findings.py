@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from enum import StrEnum
+from typing import NamedTuple
 
 from clickhouse_sim.inspector.diagnosis.advice import table_advice
 from clickhouse_sim.inspector.diagnosis.steps import Alternative, Step
@@ -18,10 +19,33 @@ class Severity(StrEnum):
     UNKNOWN = "unknown"
     INFO = "info"
 
+    @property
+    def rank(self) -> int:
+        return list(Severity).index(self)
+
+
+@dataclass(frozen=True, slots=True)
+class Symptom:
+    """A finding that another one explains. The field names are those of the output."""
+
+    severity: Severity
+    kind: str
+    table: str
+    zookeeper_path: str
+    replica: str
+    evidence: str
+
+    @classmethod
+    def of(cls, found: Finding) -> Symptom:
+        return cls(found.severity, found.kind, found.table, found.zookeeper_path, found.replica, found.evidence)
+
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """The field names are those of the output. `kind` is a key of remedies/*.toml."""
+    """The field names are those of the output. `kind` is a key of remedies/*.toml.
+
+    `cause` is not output. It has the kind and the replica of the root cause, where they may differ from these.
+    """
 
     severity: Severity
     kind: str
@@ -34,6 +58,19 @@ class Finding:
     risk: str
     steps: tuple[Step, ...] = ()
     alternatives: tuple[Alternative, ...] = ()
+    also: tuple[Symptom, ...] = ()
+    cause: tuple[str, str] | None = None
+
+
+READ_ONLY_SHARD = ("", "")
+"""The place of a cause that is known only to be a read-only table on another server."""
+
+
+class Disaster(NamedTuple):
+    """One finding for many tables and databases. `places` has the path and the name of each affected replica."""
+
+    finding: Finding
+    places: set[tuple[str, str]]
 
 
 def finding(severity: Severity, kind: str, table: Table, replica: str, evidence: str, **values: object) -> Finding:

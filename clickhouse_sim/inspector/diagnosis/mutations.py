@@ -11,6 +11,16 @@ from itertools import islice
 from operator import itemgetter
 
 from clickhouse_sim.inspector.diagnosis.causes import MERGE_PATIENCE, Cause, Verdict, stuck_if
+from clickhouse_sim.inspector.diagnosis.mutation_errors import (
+    applied_by,
+    has_old_type,
+    is_beside_killed,
+    is_environmental,
+    suspects,
+    trial,
+    type_values,
+)
+from clickhouse_sim.inspector.diagnosis.remedy_values import mutation_limits_at_zero
 from clickhouse_sim.inspector.diagnosis.wording import duration, listed, mutation_label
 from clickhouse_sim.inspector.model.entries import DecodedEntry
 from clickhouse_sim.inspector.model.shards import has_pinned_parts
@@ -20,6 +30,7 @@ from replica.protocol.part_name import PartName
 from replica.protocol.plurals import counted
 
 _NAMED = 3
+_LONGEST_BACKOFF = 300  # the default of max_postpone_time_for_failed_mutations_ms, in seconds
 
 
 class MutationProgress:
@@ -91,6 +102,8 @@ class MutationProgress:
                 if each.is_active is not False
             ):
                 return Cause("no-leader", Verdict.STUCK, name, f"{root} No active replica is a leader.")
+            if limits := mutation_limits_at_zero(table):
+                return Cause("mutation-not-assigned", Verdict.STUCK, name, f"{root} {limits[0]} is 0.")
             is_late = idle >= stuck_after * MERGE_PATIENCE or min(idle, self._seconds_without_merges) >= stuck_after
             if has_pinned_parts(table):
                 root += " A move between shards has pinned a part, which cannot be mutated meanwhile."
@@ -115,28 +128,47 @@ class MutationProgress:
         return table.age(max((node.stat.ctime / 1000 for node in merged), default=0))
 
 
-def with_mutations(table: Table, entry: LogEntry, cause: Cause) -> Cause:
-    """Add to the cause of a failing MUTATE_PART the mutations that it applies."""
+def with_mutations(table: Table, entry: LogEntry, cause: Cause, stuck_after: float) -> Cause:
+    """Add to the cause of a failing MUTATE_PART or merge the mutation that makes it fail."""
     if (
         entry.new_part is None
         or table.node("mutations").gap
         or len(table.node("mutations").children) > len(table.mutations)
     ):
         return cause
-    partition, start, end = (
-        entry.new_part.partition_id,
-        entry.source_parts[0].data_version,
-        entry.new_part.data_version,
-    )
-    applied = [each for each in table.mutations if start < each.entry.block_numbers.get(partition, -1) <= end]
-    if not applied:
-        return replace(cause, kind="mutation-killed", root=f"{cause.root} Its mutation no longer exists.")
-    noun = "mutation" if len(applied) == 1 else "these mutations, oldest first:"
-    root = f"{cause.root} The entry applies {noun} {listed(map(mutation_label, applied))}."
-    case = "is_plain_and_alone" if len(applied) == 1 else "is_one_of_several"
-    return replace(
-        cause, root=root, mutation=applied[0].id, values={case: applied[0].entry.alter_version < 0 or None}
-    )
+    replica = next(replica for replica in table.replicas if replica.name == cause.replica)
+    types = type_values(replica, table.node("columns").text, cause.server_text)
+    applied, found = applied_by(table, entry), suspects(table, entry, cause.server_text)
+    own_columns = table.node(f"replicas/{replica.name}/columns")  # an ALTER waits for the mutation of an earlier one
+    if has_old_type(own_columns.text, types):
+        age = table.age(own_columns.stat.mtime / 1000)
+        root = f"{cause.root} The column got that type back {duration(age)} ago, so the next attempt should succeed."
+        if age >= max(stuck_after, _LONGEST_BACKOFF):
+            return Cause("not-started", Verdict.STUCK, cause.replica, root)
+        return replace(cause, kind="entry-failing", verdict=Verdict.WAITING, root=root)
+    if not found:
+        return replace(
+            cause, kind="mutation-killed", root=f"{cause.root} Its mutation no longer exists.", values=types
+        )
+    root = cause.root
+    if applied:
+        noun = "mutation" if len(applied) == 1 else "these mutations, oldest first:"
+        root += f" The entry applies {noun} {listed(map(mutation_label, applied))}."
+    if found != applied:
+        names = (mutation.id if mutation in applied else mutation_label(mutation) for mutation in found)
+        root += f" The exception fits only mutation {listed(names)}."
+    changes = [mutation.id for mutation in found if mutation.entry.alter_version >= 0]
+    if is_environmental(cause.server_text):
+        values: dict[str, object] = {"may_be_valid": [{"mutation": mutation.id} for mutation in found]}
+    elif len(found) == 1 and not changes and not is_beside_killed(table, found[0]):
+        values = {"killed": found[0].id, "retyped": []}
+    elif len(found) == 1 and changes and types.get("old type"):
+        values = {"killed": found[0].id, "retyped": [types["column"]], **types}
+    else:
+        plain = (mutation for mutation in found if mutation.id not in changes)
+        trials = [{"mutation": each.id, "trial": trial(each) or "<its condition and values>"} for each in plain]
+        values = {"trials": trials, "changes": [{"mutation": name} for name in changes], **types}
+    return replace(cause, kind="mutation-failing", root=root, mutation=found[0].id, values=values)
 
 
 def lock_cause(table: Table, lock: Lock, stuck_after: float) -> Cause:

@@ -2,22 +2,33 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterator
+from dataclasses import replace
 from itertools import combinations
 
+from clickhouse_sim.inspector.diagnosis.advice import Sql
+from clickhouse_sim.inspector.diagnosis.causes import Verdict
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity, finding
-from clickhouse_sim.inspector.diagnosis.remedy_values import has_log_gap, missing_part_values
+from clickhouse_sim.inspector.diagnosis.remedy_values import has_log_gap, is_recent_release, missing_part_values
 from clickhouse_sim.inspector.diagnosis.waits import Waits
-from clickhouse_sim.inspector.diagnosis.wording import listed
+from clickhouse_sim.inspector.diagnosis.wording import duration, listed
 from clickhouse_sim.inspector.model.table import Replica, Table
 from clickhouse_sim.inspector.sources.snapshot import name_of
 from replica.api.errors import ChecksumDoesntMatch, ClickHouseError
+from replica.protocol.log_entry import MERGE_TYPES
 from replica.protocol.part_name import PartName
 from replica.protocol.plurals import counted
 from replica.storage.checksums import PartHeader, compare
 
-_PARTS_TO_DELAY_INSERT = 1000
+_LIMITS = {
+    "parts_to_delay_insert": 1000,
+    "parts_to_throw_insert": 3000,
+    "max_parts_in_total": 100_000,
+    "max_avg_part_size_for_too_many_parts": 2**30,
+}
+_OLD_LIMITS = {"parts_to_delay_insert": 150, "parts_to_throw_insert": 300, "max_avg_part_size_for_too_many_parts": 0}
+_LOSS_IS_NEWS_SECONDS = 86_400
 
 
 def only_on_inactive(waits: Waits) -> Iterator[Finding]:
@@ -109,10 +120,49 @@ def _sides(table: Table, part: PartName) -> dict[str, object]:
 def part_counts(waits: Waits) -> Iterator[Finding]:
     table = waits.table
     for replica in table.replicas:
-        count, partition = replica.parts.largest_partition()
-        if count >= _PARTS_TO_DELAY_INSERT:
-            evidence = f"Partition {partition} has {count:,} active parts."
-            yield finding(Severity.WARNING, "too-many-parts", table, replica.name, evidence)
-    if (lost := table.node("lost_part_count").text[:20]).isdecimal() and int(lost):
-        evidence = f"The table has lost {counted(int(lost), 'part')} since it was created."
-        yield finding(Severity.INFO, "parts-were-lost", table, "", evidence)
+        yield from _too_many_parts(waits, replica)
+    counter = table.node("lost_part_count")
+    if (lost := counter.text[:20]).isdecimal() and int(lost):
+        age = table.age(counter.stat.mtime / 1000)
+        evidence = (
+            f"The table has lost {counted(int(lost), 'part')} since it was created, the last {duration(age)} ago."
+        )
+        is_recent = age < _LOSS_IS_NEWS_SECONDS and not table.snapshot.is_time_estimated
+        yield finding(Severity.WARNING if is_recent else Severity.INFO, "parts-were-lost", table, "", evidence)
+
+
+def _too_many_parts(waits: Waits, replica: Replica) -> Iterator[Finding]:
+    """Apply the limits of MergeTreeData.cpp, `delayInsertOrThrowIfNeeded`."""
+    table, server = waits.table, replica.server
+    # Releases before 23.1 do not create this znode.
+    is_old = not is_recent_release(replica) or table.snapshot.node(f"{table.path}/async_blocks") is None
+    known = {name: server.setting(name) if server else None for name in _LIMITS}
+    defaults = _LIMITS | (_OLD_LIMITS if is_old else {})
+    delay, throw, total, large = (defaults[name] if value is None else value for name, value in known.items())
+    parts = server.active_parts if server and server.parts is not None else replica.parts
+    partition, count = next(iter(Counter(part.partition_id for part in parts).most_common(1)), ("", 0))
+    rows = server.active_parts.items() if server else ()
+    if 0 < large * count < sum(row["bytes_on_disk"] for part, row in rows if part.partition_id == partition):
+        count = 0
+    held = f"Partition {partition} has {count:,} active parts"
+    if len(parts) >= total:
+        severity, name, limit, held = (
+            Severity.ERROR,
+            "max_parts_in_total",
+            total,
+            f"The table has {len(parts):,} active parts",
+        )
+    elif 0 < throw <= count:
+        severity, name, limit = Severity.ERROR, "parts_to_throw_insert", throw
+    elif 0 < delay <= count:
+        severity, name, limit = Severity.WARNING, "parts_to_delay_insert", delay
+    else:
+        return
+    effect = "refuses inserts with TOO_MANY_PARTS" if severity is Severity.ERROR else "delays inserts"
+    source = " by the default of its release; the setting was not read" if known[name] is None else ""
+    evidence = f"{held}, so {replica.name} {effect}: {name} is {limit:,}{source}."
+    values = {"limit": Sql(name), "raised": 2 * max(limit, len(parts))}
+    found = finding(severity, "too-many-parts", table, replica.name, evidence, **values)
+    causes = (waits.cause(replica, entry) for entry in replica.queue if entry.type in MERGE_TYPES)
+    stuck = next((cause for cause in causes if cause.verdict is Verdict.STUCK), None)
+    yield replace(found, cause=(stuck.kind, stuck.replica)) if stuck else found

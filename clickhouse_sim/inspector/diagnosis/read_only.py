@@ -6,6 +6,7 @@ import re
 from dataclasses import replace
 
 from clickhouse_sim.inspector.diagnosis.causes import Cause, replica_cause
+from clickhouse_sim.inspector.diagnosis.rebuilds import rebuild_values
 from clickhouse_sim.inspector.diagnosis.rebuilt_queue import RebuiltQueue
 from clickhouse_sim.inspector.diagnosis.server_reasons import INTERSECTS
 from clickhouse_sim.inspector.diagnosis.wording import listed
@@ -23,6 +24,8 @@ _REASONS = {
 def why_unavailable(table: Table, replica: Replica, queue: RebuiltQueue) -> Cause | None:
     """As `replica_cause`, but a read-only table gets the kind of its reason if that is known."""
     cause = replica_cause(replica)
+    if cause and replica.report:
+        return replace(cause, values=rebuild_values(table, replica))
     if not (cause and cause.kind == "replica-readonly" and replica.server):
         return cause
     status = replica.server.status

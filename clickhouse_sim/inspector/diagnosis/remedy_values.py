@@ -5,9 +5,9 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 
-from clickhouse_sim.inspector.diagnosis.missing_parts import may_be_dropped
+from clickhouse_sim.inspector.diagnosis.missing_parts import blocks_in, may_be_dropped
 from clickhouse_sim.inspector.diagnosis.rebuilt_queue import RebuiltQueue, with_full_range
-from clickhouse_sim.inspector.model.table import Replica, Table
+from clickhouse_sim.inspector.model.table import Replica, Table, own_setting
 from clickhouse_sim.inspector.sources.snapshot import name_of
 from replica.protocol.part_name import PartName
 from replica.protocol.part_set import PartSet
@@ -18,6 +18,8 @@ _TABLE_CHILDREN = re.compile(
     "|lost_part_count|metadata|mutations|part_moves_shard|pinned_part_uuids|quorum|replicas|table_shared_id|temp"
     "|alter_partition_version|lightweight_updates"
 )
+
+_MERGE_LIMITS = ("max_replicated_merges_in_queue", "max_bytes_to_merge_at_max_space_in_pool")
 
 
 def is_recent_release(replica: Replica) -> bool:
@@ -51,6 +53,11 @@ def _has_whole_log(table: Table, name: str) -> bool | None:
     return not any(has_log_gap(table, each) for each in table.replicas if each.name == name) or None
 
 
+def may_pull_log(table: Table, replica: Replica) -> bool:
+    """Whether SYSTEM START PULLING REPLICATION LOG is safe. After a gap, the replica would skip trimmed entries."""
+    return replica.is_working and is_recent_release(replica) and not has_log_gap(table, replica)
+
+
 def _peers(table: Table, name: str) -> list[str]:
     return [each.name for each in table.replicas if each.name != name and each.is_working]
 
@@ -62,6 +69,10 @@ def _peers_by_age(table: Table, name: str, *, is_recent: bool) -> list[str]:
         for replica in table.replicas
         if replica.name in peers and is_recent_release(replica) == is_recent
     ]
+
+
+def _stopped(table: Table, name: str) -> list[str]:
+    return [replica.name for replica in table.replicas if replica.name == name and not replica.is_running]
 
 
 def _cloning(table: Table, name: str) -> list[Replica]:
@@ -96,6 +107,31 @@ def _best(table: Table, _: str) -> str | None:
         return None
     candidates = (each for each in table.replicas if _follows_the_log(table, each) and not each.intersections)
     return next((each.name for each in candidates if _has_all_rows(table, each, table.replicas)), None)
+
+
+def _set_to_zero(table: Table, names: tuple[str, ...]) -> list[str]:
+    """Return the settings that the table's definition has at 0 on every working replica. One replica would do."""
+    definitions = [
+        replica.server.definition if replica.server else None for replica in table.replicas if replica.is_working
+    ]
+    return [name for name in names if definitions and all(own_setting(row, name) == 0 for row in definitions)]
+
+
+def mutation_limits_at_zero(table: Table) -> list[str]:
+    """Return the settings because of which no replica assigns a mutation."""
+    return _set_to_zero(table, ("max_replicated_merges_in_queue", "max_replicated_mutations_in_queue"))
+
+
+def _fullest(table: Table, name: str) -> str:
+    """Return the replica with the most rows, or with the most block numbers unless all rows were read."""
+    is_read = all(replica.server and replica.server.parts is not None for replica in table.replicas)
+
+    def size(replica: Replica) -> int:
+        if is_read and replica.server:
+            return sum(row["rows"] for row in replica.server.active_parts.values())
+        return blocks_in(replica.parts)
+
+    return max(table.replicas, key=size).name if table.replicas else name
 
 
 def _is_metadata_older(table: Table, name: str) -> bool | None:
@@ -153,10 +189,20 @@ def missing_part_values(
 
 TABLE_VALUES: dict[str, Callable[[Table, str], object]] = {
     "replicas": lambda table, _: [each.name for each in table.replicas],
-    "others": lambda table, name: [each.name for each in table.replicas if each.name != name] if name else None,
     "active": lambda table, _: _peers(table, "") or None,
+    "pullers": lambda table, _: [replica.name for replica in table.replicas if may_pull_log(table, replica)],
     "any": lambda table, name: next(iter(_peers(table, "")), name),  # for a statement that acts on all replicas
-    "inactive": lambda table, _: [each.name for each in table.replicas if each.is_active is False],
+    "inactive": lambda table, _: [
+        each.name for each in table.replicas if each.is_active is False and not each.is_running
+    ],
+    "stopped": lambda table, name: _stopped(table, name) or None,
+    "not_running": _stopped,
+    "running": lambda table, name: [each.name for each in table.replicas if each.name == name and each.is_running],
+    "is_registered": lambda table, _: True,
+    "fullest": _fullest,
+    "merge_limits": lambda table, _: _set_to_zero(table, _MERGE_LIMITS),
+    "mutation_limits": lambda table, _: mutation_limits_at_zero(table),
+    "not_fullest": lambda table, name: [each.name for each in table.replicas if each.name != _fullest(table, name)],
     "peers": lambda table, name: _peers(table, name) or None,
     "recent_peers": lambda table, name: _peers_by_age(table, name, is_recent=True) if _peers(table, name) else None,
     "old_peers": lambda table, name: _peers_by_age(table, name, is_recent=False),

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from clickhouse_sim.inspector.diagnosis.causes import Verdict, replica_cause
-from clickhouse_sim.inspector.diagnosis.explanations import cause_advice, explain, sentence
+from clickhouse_sim.inspector.diagnosis.explanations import cause_advice, explained_causes, sentence
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity, finding
 from clickhouse_sim.inspector.diagnosis.remedy_values import has_log_gap, log_end
 from clickhouse_sim.inspector.diagnosis.waits import Waits
@@ -42,11 +42,14 @@ def availability(waits: Waits) -> Iterator[Finding]:
             backlog = (
                 f"It has {entry_count(len(replica.queue))} queued and {len(replica.uncopied):,} to copy from the log."
             )
-            state = finding(Severity.ERROR, cause.kind, table, replica.name, f"{cause.root} {backlog}")
-            if (reason := waits.unavailable[replica]) and reason.kind != cause.kind:
-                # Monitoring keeps its one kind for a read-only table. The remedy depends on the reason.
+            reason = waits.unavailable[replica] or cause
+            state = finding(
+                Severity.ERROR, cause.kind, table, replica.name, f"{cause.root} {backlog}", **reason.values
+            )
+            if reason.kind != cause.kind:  # the remedy for a read-only table depends on the reason
                 yield finding(Severity.ERROR, reason.kind, table, replica.name, reason.root)
                 state = replace(state, remedy=f"See the finding {reason.kind}.", risk="", steps=(), alternatives=())
+                state = replace(state, cause=(reason.kind, replica.name))
             yield state
 
 
@@ -96,18 +99,29 @@ def lag(waits: Waits) -> Iterator[Finding]:
                 f"{replica.name} is {duration(waits.table.age(oldest.time))} behind. "
                 f"It has yet to fetch {listed(each.new_part for each in missing)}."
             )
-            yield finding(Severity.WARNING, "replica-lagging", waits.table, replica.name, evidence)
+            found = finding(Severity.WARNING, "replica-lagging", waits.table, replica.name, evidence)
+            cause = waits.cause(replica, oldest)
+            yield found if cause.verdict is Verdict.WAITING else replace(found, cause=(cause.kind, cause.replica))
 
 
 def queues(waits: Waits) -> Iterator[Finding]:
     elsewhere = {*_REPORTED_ELSEWHERE, *(cause.kind for cause in waits.unavailable.values() if cause)}
-    for each in explain(waits):
+    for each, cause in explained_causes(waits):
         if each.entries and each.verdict is not Verdict.WAITING and each.cause not in elsewhere:
             severity = Severity.ERROR if each.verdict is Verdict.STUCK else Severity.UNKNOWN
             severity = Severity.WARNING if each.cause == "running-too-long" else severity
             evidence = f"{each.explanation} This affects {entry_count(len(each.entries))}."
             help_ = each.setting, each.remedy, each.risk, each.steps, each.alternatives
-            yield Finding(severity, each.cause, each.table, each.zookeeper_path, each.replica, evidence, *help_)
+            yield Finding(
+                severity,
+                each.cause,
+                each.table,
+                each.zookeeper_path,
+                each.replica,
+                evidence,
+                *help_,
+                cause=(cause.kind, cause.replica),
+            )
 
 
 def mutations(waits: Waits) -> Iterator[Finding]:
@@ -125,6 +139,7 @@ def mutations(waits: Waits) -> Iterator[Finding]:
                     replica.name,
                     evidence,
                     *help_,
+                    cause=(cause.kind, cause.replica),
                 )
                 break
 

@@ -152,11 +152,16 @@ def running_cause(
 
 def _seconds_since(table: Table, entry: DecodedEntry, time: str) -> float:
     """Return -1 if unknown. Older snapshots have the server's local time, so the entry's age is the upper limit."""
-    try:
-        started = datetime.fromisoformat(f"{time[:19]}+00:00").timestamp()
-    except ValueError:
-        return -1
+    started = unix_time(time)
     return table.age(max(started, entry.time)) if started > 0 else -1
+
+
+def unix_time(text: str) -> float:
+    """Convert a time in a system table. Return 0 if it is not one."""
+    try:
+        return datetime.fromisoformat(f"{text[:19]}+00:00").timestamp()
+    except ValueError:
+        return 0
 
 
 def _kind(patterns: dict[str, str], text: str) -> str:

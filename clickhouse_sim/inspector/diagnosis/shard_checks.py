@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from clickhouse_sim.inspector.diagnosis.advice import Advice, advice
 from clickhouse_sim.inspector.diagnosis.causes import MERGE_PATIENCE, Verdict
@@ -20,6 +21,8 @@ from replica.protocol.quoting import abbreviated
 
 _VERDICTS = {Severity.UNKNOWN: Verdict.UNKNOWN, None: Verdict.WAITING}
 _MANY_ERRORS = 10  # about a minute of backoff
+_MANY_FILES = 1000  # a queue that keeps up has a few
+_READ_ONLY = re.compile(r"\bCode: 242\b")
 _AT_SOURCE = (MoveState.SYNC_SOURCE, MoveState.SOURCE_DROP)
 _AT_DESTINATION = (MoveState.SYNC_DESTINATION, MoveState.DESTINATION_FETCH, MoveState.DESTINATION_ATTACH)
 _ON_BOTH = (MoveState.DESTINATION_ATTACH, MoveState.SOURCE_DROP_PRE_DELAY, MoveState.SOURCE_DROP)
@@ -37,11 +40,22 @@ class ShardProblem:
     evidence: str
     age: float = 0
     part: PartName | None = None
+    is_running: bool = False
+    cause: tuple[str, str] | None = None
 
     def finding(self) -> Finding | None:
         if self.severity is None:
             return None
-        return Finding(self.severity, self.kind, self._name, self.path, self.replica, self.evidence, *self._advice())
+        return Finding(
+            self.severity,
+            self.kind,
+            self._name,
+            self.path,
+            self.replica,
+            self.evidence,
+            *self._advice(),
+            cause=self.cause,
+        )
 
     def explanation(self, question: Question) -> Explanation | None:
         is_asked = question.is_general or (self.part is not None and question.part == self.part)
@@ -58,7 +72,7 @@ class ShardProblem:
         return ".".join(self.table or [self.path])
 
     def _advice(self) -> Advice:
-        return advice(self.kind, self.table, self.path, self.replica)
+        return advice(self.kind, self.table, self.path, self.replica, is_stopped=not self.is_running or None)
 
 
 def queue_problems(queue: SendQueue) -> Iterator[ShardProblem]:
@@ -74,13 +88,20 @@ def queue_problems(queue: SendQueue) -> Iterator[ShardProblem]:
     if not row["data_files"]:
         return
     held = f"{server} holds {counted(row['data_files'], 'file')} of acknowledged rows for {queue.destination}."
+    least = Severity.WARNING
+    if queue.reached_limit:
+        least = Severity.ERROR
+        held += f" It refuses inserts, because bytes_to_throw_insert is {queue.reached_limit:,}."
     if row["is_blocked"]:
-        yield problem(Severity.WARNING, "send-queue-stopped", f"{held} Its sends are stopped.")
+        yield problem(least, "send-queue-stopped", f"{held} Its sends are stopped.")
     if row["last_exception"]:
-        severity = Severity.ERROR if row["error_count"] >= _MANY_ERRORS else Severity.WARNING
+        severity = Severity.ERROR if row["error_count"] >= _MANY_ERRORS else least
         reason = abbreviated(" ".join(row["last_exception"].split()), 400)
         failed = f"After {counted(row['error_count'], 'failure')}, the last error is: {reason}"
-        yield problem(severity, "send-queue-failing", f"{held} {failed}")
+        cause = ("replica-readonly", "") if _READ_ONLY.search(row["last_exception"]) else None
+        yield replace(problem(severity, "send-queue-failing", f"{held} {failed}"), cause=cause)
+    elif not row["is_blocked"] and (queue.reached_limit or row["data_files"] >= _MANY_FILES):
+        yield problem(least, "send-queue-backlog", f"{held} Its last send did not fail, so sends are too slow.")
     elif not row["is_blocked"]:
         yield problem(None, "send-queue-pending", f"{held} Its last send did not fail.")
 
@@ -106,7 +127,10 @@ def move_problems(moves: Sequence[Move], tables: Sequence[Table], stuck_after: f
             severity, kind = Severity.WARNING, "part-move-stuck"
         if move.last_exception and not replica:
             evidence += f" The last error is: {abbreviated(' '.join(move.last_exception.split()), 400)}"
-        yield ShardProblem(severity, kind, table.table_name, table.path, replica, evidence, age, move.part_name)
+        is_running = any(other.name == replica and other.is_running for each in tables for other in each.replicas)
+        yield ShardProblem(
+            severity, kind, table.table_name, table.path, replica, evidence, age, move.part_name, is_running
+        )
 
 
 def _absent_replicas(source: Table, move: PartMove, tables: Sequence[Table]) -> list[str]:

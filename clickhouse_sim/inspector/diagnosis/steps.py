@@ -12,7 +12,7 @@ class Action(StrEnum):
     STOP = "stop"
     SET_ZNODE = "set-znode"  # write `value` to the znode `target`, and create it if necessary
     DELETE_ZNODE = "delete-znode"  # delete the znode `target` and everything below it
-    REMOVE_PART = "remove-part"  # move the directory of the part `target` away from the stopped replica's table
+    REMOVE_PART = "remove-part"  # move the directory of the part `target` out of the stopped replica's table `value`
     REPAIR = "repair"  # remove the cause `target`, such as disk-full, outside the database; `value` says how
     WAIT = "wait"  # wait until the replica has executed the entries that it can
 

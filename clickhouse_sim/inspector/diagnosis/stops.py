@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from clickhouse_sim.inspector.diagnosis.remedy_values import has_log_gap, is_recent_release
+from clickhouse_sim.inspector.diagnosis.remedy_values import is_recent_release, may_pull_log
 from clickhouse_sim.inspector.model.table import Replica, Table
 from replica.api.commands import Action
 from replica.protocol.log_entry import MERGE_TYPES, PART_PRODUCING_TYPES, MergeType
@@ -25,8 +25,8 @@ def startable_actions(table: Table) -> Iterator[tuple[str, Action]]:
         actions = [Action.FETCHES, Action.MERGES, Action.TTL_MERGES, Action.REPLICATION_QUEUES]
         if is_recent_release(replica):  # in 18.16, START REPLICATED SENDS stops them
             actions.append(Action.REPLICATED_SENDS)
-            if not has_log_gap(table, replica):  # after a gap, it would skip trimmed entries
-                actions.append(Action.PULLING_REPLICATION_LOG)
+        if may_pull_log(table, replica):
+            actions.append(Action.PULLING_REPLICATION_LOG)
         yield from ((replica.name, action) for action in actions)
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 
 from clickhouse_sim.inspector.diagnosis.alter_order import AlterOrder
 from clickhouse_sim.inspector.diagnosis.causes import (
@@ -15,6 +16,7 @@ from clickhouse_sim.inspector.diagnosis.causes import (
 )
 from clickhouse_sim.inspector.diagnosis.disks import Disk, absent_cause, unregistered_cause
 from clickhouse_sim.inspector.diagnosis.log_copying import uncopied_cause
+from clickhouse_sim.inspector.diagnosis.mutation_errors import converted_column
 from clickhouse_sim.inspector.diagnosis.mutations import MutationProgress, with_mutations
 from clickhouse_sim.inspector.diagnosis.part_sources import DATA_IS_MISSING, PartSources
 from clickhouse_sim.inspector.diagnosis.read_only import why_unavailable
@@ -128,6 +130,8 @@ class Waits:
             return locked
         if reported and reported.kind == "source-unreachable" and (shared := self._misdirected(entry.entry)):
             return shared
+        if reported and reported.kind == "source-unreachable":
+            reported = replace(reported, values={"addresses": self._addresses(replica, entry.entry)})
         if reported and reported.kind == "ttl-pool-full" and entry.type in MERGE_TYPES and self._is_late(entry):
             return ttl_pool_cause(self.table, replica, reported)
         if reported and entry.type in MERGE_TYPES and lacks_source(reported):
@@ -136,8 +140,8 @@ class Waits:
             return refined
         if reported and reported.kind == "postponed":
             return self._alters.named_by_server(replica, reported) or reported
-        if reported and reported.kind == "mutation-failing":
-            reported = with_mutations(self.table, entry.entry, reported)
+        if reported and _fails_by_mutation(entry, reported):
+            reported = with_mutations(self.table, entry.entry, reported, self.stuck_after)
         if reported and reported.kind == "other-replica-merges":
             return self._sources.delegated(entry.entry, reported)
         if reported and (row := replica.reported(entry)) and replica.server:
@@ -162,6 +166,13 @@ class Waits:
     def _misdirected(self, entry: LogEntry) -> Cause | None:
         holders = self.table.holders(entry.new_part) if entry.new_part else ()
         return next(filter(None, map(self.shared_addresses.get, holders)), None)
+
+    def _addresses(self, replica: Replica, entry: LogEntry) -> list[str]:
+        """Return the replicas that the entry can fetch from, each with the address that it announces."""
+        holders = self.table.holders(entry.new_part) if entry.new_part else []
+        others = [other for other in holders or self.table.replicas if other is not replica]
+        hosts = ((other.name, host) for other in others if other.is_active and (host := self.table.host(other)))
+        return [f"{name} at {host.host}:{host.port}" for name, host in hosts] or ["the other replicas"]
 
     def _already_on_disk(
         self, replica: Replica, decoded: DecodedEntry, entry: LogEntry, reported: Cause | None
@@ -225,6 +236,12 @@ class Waits:
             return self._sources.missing_part(replica, entry.new_part)
         return None
 
+    def _has_free_pool(self, replica: Replica) -> bool:
+        reports = (
+            each for each in self.table.snapshot.servers if replica.server and each.name == replica.server.server
+        )
+        return any(report.rows.get("merges") == [] for report in reports)
+
     def _unexplained(self, replica: Replica, decoded: DecodedEntry, entry: LogEntry) -> Cause:
         is_overdue, row = self._is_late(decoded), replica.reported(decoded)
         if entry.type in INSERT_TYPES and (stopped := self._stop_of(replica, decoded)):
@@ -235,6 +252,8 @@ class Waits:
                 f"{replica.name} has not {state} it in {duration(self.table.age(decoded.time))} and gives no reason."
             )
             is_idle = not self.queues[replica].queue.future_parts
+            if not row["num_tries"] and self._has_free_pool(replica):  # then a merge needs no more patience
+                is_overdue = self.is_overdue(decoded.time)
             return Cause(kind, stuck_if(is_overdue and is_idle), replica.name, root)
         verdict = Verdict.UNKNOWN if is_overdue or self.table.snapshot.is_time_estimated else Verdict.WAITING
         if replica.server:
@@ -249,6 +268,11 @@ class Waits:
             root += f": part {entry.new_part} is available on {listed(holders)}"
         root += ". It may be running, failing, throttled or stopped."
         return Cause("no-visible-cause", verdict, replica.name, root)
+
+
+def _fails_by_mutation(entry: DecodedEntry, reported: Cause) -> bool:
+    is_merge = entry.type == EntryType.MERGE_PARTS and reported.kind == "entry-failing"
+    return reported.kind == "mutation-failing" or (is_merge and bool(converted_column(reported.server_text)))
 
 
 def _generation(decoded: DecodedEntry) -> tuple[int, int]:

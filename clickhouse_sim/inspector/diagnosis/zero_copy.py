@@ -45,7 +45,9 @@ class ZeroCopyLocks:
         self._shared: dict[str, list[_Lock]] = defaultdict(list)
         self._gaps: dict[str, str] = {}
         # remote_fs_zero_copy_path_compatible_mode also keeps them inside the table.
-        inside = [name for name in table.snapshot.nodes[table.path].children if name.startswith("zero_copy_")]
+        inside = [
+            name for name in table.snapshot.nodes.get(table.path, Node()).children if name.startswith("zero_copy_")
+        ]
         outside = [path for path in table.snapshot.zero_copy_paths(table.path) if path in table.snapshot.nodes]
         legacy = [path for name in inside if (path := child_of(table.path, f"{name}/shared")) in table.snapshot.nodes]
         for directory in (*outside, *legacy):

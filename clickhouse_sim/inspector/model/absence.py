@@ -8,10 +8,9 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator
-from contextlib import suppress
-from urllib.parse import urlsplit
 
 from clickhouse_sim.inspector.model.ddl import DdlLog
+from clickhouse_sim.inspector.model.hosts import Layout, macros, report_of, responding
 from clickhouse_sim.inspector.model.servers import without_definition
 from clickhouse_sim.inspector.model.table import Absence, Replica, Table
 from clickhouse_sim.inspector.sources.discovery import TableName
@@ -22,14 +21,20 @@ _Endpoint = tuple[str, int]
 
 
 def explain_absences(snapshot: Snapshot, tables: list[Table], logs: list[DdlLog]) -> None:
-    """Set `absence` or `is_detached` of the inactive replicas about which something else is known."""
+    """Set `absence`, `is_detached` or `report` of the replicas without rows about which something else is known."""
     placed = [(table, each, _endpoint(table, each)) for table in tables for each in table.replicas]
     inactive = [(each, at) for _, each, at in placed if at and each.is_active is False and not each.server]
-    if not inactive:
+    if all(each.server for _, each, _ in placed) or not (inactive or snapshot.servers):
         return
     servers = _servers(snapshot, placed)
+    reports = {report.name: report for report in snapshot.servers}
+    # An active replica has a current address, so a server that has another one is only its namesake.
+    addresses = {replica.server.server: at for _, replica, at in placed if replica.server and replica.is_active}
+    for _, replica, endpoint in placed:
+        if endpoint in servers and replica.is_active and not replica.server:
+            server = servers[endpoint]
+            replica.report = reports[server] if addresses.get(server, endpoint) == endpoint else None
     neighbours = {at: table.name for table, each, at in placed if at and each.is_active}
-    of_chsim = {each for table, each, _ in placed if table.is_chsim(each)}
     unidentified: dict[TableName | None, set[_Endpoint]] = defaultdict(set)
     for replica, at in inactive:
         if at not in servers:
@@ -48,8 +53,8 @@ def explain_absences(snapshot: Snapshot, tables: list[Table], logs: list[DdlLog]
             continue
         elif at in servers:
             replica.is_detached = True
-            report = next(each for each in snapshot.servers if each.name == servers[at])
-            replica.absence = without_definition(replica, report) if replica in of_chsim else None
+            replica.report = reports[servers[at]]
+            replica.absence = without_definition(replica, replica.report)
         elif at in neighbours:
             evidence = (
                 f"{replica.name} is not active, but its server is, for {neighbours[at]}. "
@@ -64,29 +69,39 @@ def _endpoint(table: Table, replica: Replica) -> _Endpoint | None:
 
 
 def _servers(snapshot: Snapshot, placed: list[tuple[Table, Replica, _Endpoint | None]]) -> dict[_Endpoint, str]:
-    """Name the servers that responded: by their other tables, or by a host name that only one of them has."""
+    """Name the servers that responded: by their other tables, their host name or their replica name."""
     found = {at: replica.server.server for _, replica, at in placed if at and replica.server}
     endpoints = {at for _, _, at in placed if at}
-    for report in snapshot.servers:
-        with suppress(ValueError):
-            host = urlsplit(report.name).hostname
-            same = [at for at in endpoints if at[0] == host and host not in ("localhost", "127.0.0.1", "::1")]
-            if len(same) == 1 and not report.error and report.name not in found.values():
-                found.setdefault(same[0], report.name)
-    # The other tables may be outside the selection. A server normally uses one replica name for all of them.
-    unknown = [each for each in snapshot.servers if each.name not in found.values()]
+    for host, port in endpoints - found.keys():
+        report = report_of(snapshot, host)
+        is_alone = [name for name, _ in endpoints].count(host) == 1
+        if report and is_alone and report.rows and report.name not in found.values():
+            found[host, port] = report.name
+    # A server normally uses one replica name for all its tables, but each shard may use the same names.
+    layout, reports = Layout(snapshot), {report.name: report for report in responding(snapshot)}
+    places: dict[str, set[_Endpoint | None]] = defaultdict(set)
     for _, replica, at in placed:
+        places[replica.name].add(at)
+    for table, replica, at in placed:
         if at and at not in found:
-            namesakes = [each for each in unknown if _lacks_only_table(each, replica)]
-            if len(namesakes) == 1 and all(other == at for _, each, other in placed if each.name == replica.name):
+            namesakes = [report for report in reports.values() if _lacks_only_table(report, replica)]
+            if len(places[replica.name]) > 1:  # or the server has changed its address
+                peers = [reports[other.server.server] for other in table.replicas if other.server]
+                namesakes = [report for report in namesakes if _is_in_shard(report, table, peers, layout)]
+            if len(namesakes) == 1:
                 found[at] = namesakes[0].name
     return found
+
+
+def _is_in_shard(report: ServerReport, table: Table, peers: list[ServerReport], layout: Layout) -> bool:
+    is_in_path = macros(report).get("shard") in table.path.split("/")
+    return is_in_path or any(layout.are_replicas(report, peer) for peer in peers)
 
 
 def _lacks_only_table(report: ServerReport, replica: Replica) -> bool:
     rows = report.rows.get("replicas", ())
     has_table = any((row["database"], row["table"]) == replica.table_name for row in rows)
-    return not has_table and any(row["replica_name"] == replica.name for row in rows)
+    return not has_table and replica.name in {macros(report).get("replica"), *(row["replica_name"] for row in rows)}
 
 
 def _dropped_on(snapshot: Snapshot, replica: Replica) -> set[str]:

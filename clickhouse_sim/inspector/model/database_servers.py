@@ -81,6 +81,12 @@ class DatabaseServer:
         }
 
 
+def replicated_databases(report: ServerReport) -> set[str]:
+    """Return the names of a server's Replicated databases. Releases before 25.8 have no system.database_replicas."""
+    names = {row["name"] for row in report.rows.get("databases", ()) if row["engine_full"].startswith("Replicated")}
+    return names | {row["database"] for row in report.rows.get("database_replicas", ())}
+
+
 def may_replicate_ddl(snapshot: Snapshot, database: str) -> bool:
     """Return whether a database may be Replicated. Only the servers know its engine."""
     listed = [server.rows["database_replicas"] for server in snapshot.servers if "database_replicas" in server.rows]

@@ -10,11 +10,13 @@ from dataclasses import dataclass, field
 from urllib.parse import unquote
 
 from clickhouse_sim.inspector.model.database_servers import DatabaseServer
+from clickhouse_sim.inspector.model.hosts import macros, report_of
 from clickhouse_sim.inspector.sources.secrets import unescaped
 from clickhouse_sim.inspector.sources.selection import is_selected_database
 from clickhouse_sim.inspector.sources.shapes import TASK
 from clickhouse_sim.inspector.sources.snapshot import (
     Node,
+    Row,
     ServerReport,
     Snapshot,
     Structure,
@@ -110,7 +112,7 @@ class DdlQueue(DdlLog):
 class DatabaseReplica:
     """`name` is shard|replica, and `moved` is when `log_ptr` last changed. None means unknown.
 
-    Remedies call its server `host`. `member` is that server's report if it belongs to the local cluster.
+    Remedies call its server `host`. `member` is that server's report, even if it does not have the database.
     """
 
     name: str
@@ -129,7 +131,7 @@ class DatabaseReplica:
 
     @property
     def is_running(self) -> bool:
-        return bool(self.is_active or self.server or (self.member and not self.member.is_down))
+        return bool(self.is_active or self.server or (self.member and self.member.rows))
 
 
 @dataclass(slots=True)
@@ -146,6 +148,22 @@ class Database(DdlLog):
     @property
     def all_replicas(self) -> list[DatabaseReplica]:
         return [*self.replicas, *self.unregistered]
+
+    @property
+    def dropped(self) -> list[DatabaseReplica]:
+        """Those that have lost their znodes. A replica that joined after the znodes were read is read-only too."""
+        servers = ((replica, replica.server) for replica in self.unregistered if replica.server and not self.gaps)
+        return [
+            replica
+            for replica, server in servers
+            if server.status["is_readonly"] and (server.error or not server.status["total_replicas"])
+        ]
+
+    def definition_on(self, report: ServerReport) -> Row | None:
+        """Return the database's row in system.databases of a server."""
+        names = {each.server.database for each in self.all_replicas if each.server and each.member is report}
+        rows = report.rows.get("databases", ())
+        return next((row for row in rows if row["name"] in names or f"('{self.path}'," in row["engine_full"]), None)
 
     def named(self, name: str) -> list[DatabaseReplica]:
         """Find replicas by shard|replica or host, or failing that by the name without the shard."""
@@ -192,16 +210,22 @@ def decode_databases(snapshot: Snapshot) -> list[Database]:
     ]
     for server in sorted(servers, key=lambda server: server.status["is_readonly"]):
         _attach(server, found, snapshot)
-    members = {report.name: report for report in snapshot.servers}
     for database in found:
         hosts = [replica.host for replica in database.all_replicas]
         for replica in database.all_replicas:
-            replica.member = members.get(replica.host)
+            replica.member = replica.server.report if replica.server else _member(snapshot, replica)
             if replica.member and replica.member.is_down:
                 replica.is_active = False  # its session has yet to expire
             if not replica.host or hosts.count(replica.host) > 1:
                 replica.host = replica.name
     return found
+
+
+def _member(snapshot: Snapshot, replica: DatabaseReplica) -> ServerReport | None:
+    shard, _, name = replica.name.partition("|")
+    expected = {"shard": shard, "replica": name}.items()
+    namesakes = [report for report in snapshot.servers if expected <= macros(report).items()]
+    return report_of(snapshot, replica.host) or (namesakes[0] if len(namesakes) == 1 else None)
 
 
 def _attach(server: DatabaseServer, databases: list[Database], snapshot: Snapshot) -> None:

@@ -12,6 +12,8 @@ from replica.protocol.log_entry import EntryType, LogEntry, ReplaceRange
 from replica.protocol.part_name import PartName
 
 _MONTH_RANGE = re.compile(r"\b([0-9]{6})[0-9]{2}_\1[0-9]{2}(?=_-?[0-9]+_-?[0-9]+_[0-9]+)")
+# Why a server takes rows out of a table by itself (MergeTreePartInfo.h, `DETACH_REASONS`).
+_REASON = re.compile(r"(broken(?:-on-start)?|covered-by-broken|unexpected|ignored|clone)_(.+?)(?:_try[0-9]+)?")
 _ESSENTIALS = re.compile(
     r"format version: [0-9]+\n(create_time: .*\nsource replica: .*\n)(block_id: .*\n)?(?>\w+: .*\n)*+"
     r"((?:get|drop|detach)\n.+\n|attach\n.+\n.+\n|merge\n(?:.+\n)+?into\n.+\n|mutate\n.+\nto\n.+\n)"
@@ -75,6 +77,13 @@ def decode_entry(name: str, data: bytes, stat: Stat) -> DecodedEntry:
 def decode_part(name: str) -> PartName | None:
     """The month syntax of tables without PARTITION BY, `20180105_20180131_0_2_1`, is read as `201801_0_2_1`."""
     return PartName.try_parse(name) or PartName.try_parse(_MONTH_RANGE.sub(r"\1", name))
+
+
+def decode_detached(name: str) -> tuple[str, PartName | None]:
+    """Return the reason and the part of a directory in detached/. The reason is "" if it has no prefix."""
+    if (found := _REASON.fullmatch(name)) and (part := decode_part(found[2])):
+        return found[1], part
+    return "", decode_part(name)
 
 
 def _simplified(text: str) -> str:

@@ -7,7 +7,8 @@ from collections.abc import Iterator
 
 from clickhouse_sim.inspector.model.entries import decode_part
 from clickhouse_sim.inspector.model.table import Absence, Replica, ServerState, Table
-from clickhouse_sim.inspector.sources.discovery import TableName, is_below, is_named
+from clickhouse_sim.inspector.sources.discovery import TableName
+from clickhouse_sim.inspector.sources.selection import is_selected_table
 from clickhouse_sim.inspector.sources.snapshot import ServerReport, Snapshot
 from replica.protocol.part_set import PartSet
 
@@ -17,7 +18,11 @@ def server_states(report: ServerReport) -> Iterator[ServerState]:
     states = {
         (row["database"], row["table"]): ServerState(report.name, row) for row in report.rows.get("replicas", ())
     }
+    settings = report.rows.get("replicated_merge_tree_settings") or report.rows.get("merge_tree_settings", [])
+    defaults = {row["name"]: row["value"] for row in settings}
+    definitions = {(row["database"], row["name"]): row for row in report.rows.get("tables", ())}
     for each in states.values():
+        each.defaults, each.definition = defaults, definitions.get(each.table_name)
         each.parts = {} if "parts" in report.rows else None
         each.detached = [] if "detached_parts" in report.rows else None
     for table, rows in report.rows.items():
@@ -36,26 +41,22 @@ def server_states(report: ServerReport) -> Iterator[ServerState]:
                         state.parts[part] = row
                     else:
                         state.parts = None
+                case "parts_columns":
+                    state.column_types.setdefault(row["column"], set()).add(row["type"])
                 case "detached_parts" if state.detached is not None:
                     state.detached.append(row)
     for each in states.values():
         if each.status["is_readonly"] and not each.parts:  # a table that failed to load lists nothing
             each.parts, each.detached = None, each.detached or None
+        each.active_parts = {part: row for part, row in (each.parts or {}).items() if row["active"]}
         yield each
 
 
 def selected_states(snapshot: Snapshot) -> list[ServerState]:
     """Return the states of the tables in the snapshot's scope, whether or not their znodes exist."""
-    scope, paths = snapshot.scope or "/", set(snapshot.tables)
-    return [
-        state
-        for report in snapshot.servers
-        for state in server_states(report)
-        if _path(state) in paths
-        or is_below(_path(state), scope)
-        or is_named([state.table_name], scope)
-        or state.table_name[0] == snapshot.named_database
-    ]
+    paths = set(snapshot.tables)
+    states = (state for report in snapshot.servers for state in server_states(report))
+    return [state for state in states if is_selected_table(snapshot, state.status, paths)]
 
 
 def attach_servers(tables: list[Table], reports: list[ServerReport]) -> None:
@@ -89,11 +90,12 @@ def attach_servers(tables: list[Table], reports: list[ServerReport]) -> None:
                     replica.on_disk = _outermost(names)
             elif replica.name in running and table.is_chsim(replica):
                 replica.is_detached = replica.is_active is False
+                replica.report = running[replica.name]
                 replica.absence = without_definition(replica, running[replica.name])
 
 
 def without_definition(replica: Replica, report: ServerReport) -> Absence | None:
-    """Only for a chsim server: ClickHouse also omits the tables that it is still loading."""
+    """Old releases do not list their detached tables, so there the two cases look the same."""
     if not replica.is_detached or "detached_tables" not in report.rows:
         return None
     rows = (*report.rows["detached_tables"], *report.rows["replicas"])

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import re
-from collections import defaultdict
-from collections.abc import Sequence
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-from clickhouse_sim.inspector.model.table import Table
+from clickhouse_sim.inspector.model.table import Table, own_setting
 from clickhouse_sim.inspector.sources.discovery import TableName, is_named
-from clickhouse_sim.inspector.sources.snapshot import Row, Snapshot
+from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport, Snapshot
 from replica.api.errors import CannotParseText
 from replica.protocol.part_move import PartMove, parse_pins
 
@@ -18,10 +18,11 @@ _SHARD = re.compile(r"/shard([0-9]+)_[^/]*/?$")
 
 @dataclass(frozen=True, slots=True)
 class SendQueue:
-    """A server's row of system.distribution_queue."""
+    """A server's row of system.distribution_queue. `reached_limit` is an exceeded bytes_to_throw_insert."""
 
     server: str
     row: Row
+    reached_limit: int = 0
 
     @property
     def table_name(self) -> TableName:
@@ -44,9 +45,7 @@ class Move:
 
 def send_queues(snapshot: Snapshot) -> list[SendQueue]:
     """Return those that the snapshot's scope selects."""
-    found = (
-        SendQueue(each.name, row) for each in snapshot.servers for row in each.rows.get("distribution_queue", ())
-    )
+    found = (queue for report in snapshot.servers for queue in _send_queues(report))
     return [
         each
         for each in found
@@ -54,6 +53,18 @@ def send_queues(snapshot: Snapshot) -> list[SendQueue]:
         or is_named([each.table_name], snapshot.scope)
         or each.table_name[0] == snapshot.named_database
     ]
+
+
+def _send_queues(report: ServerReport) -> Iterator[SendQueue]:
+    rows = report.rows.get("distribution_queue", ())
+    definitions = {(row["database"], row["name"]): row for row in report.rows.get("tables", ())}
+    sizes: Counter[TableName] = Counter()
+    for row in rows:
+        sizes[row["database"], row["table"]] += row["data_compressed_bytes"]
+    for row in rows:
+        name = row["database"], row["table"]
+        limit = own_setting(definitions.get(name), "bytes_to_throw_insert") or 0
+        yield SendQueue(report.name, row, limit if sizes[name] > limit else 0)
 
 
 def unfinished_moves(table: Table) -> list[Move]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import re
 from bisect import bisect_left
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -10,7 +11,7 @@ from functools import cached_property
 
 from clickhouse_sim.inspector.model.entries import DecodedEntry
 from clickhouse_sim.inspector.sources.discovery import TableName
-from clickhouse_sim.inspector.sources.snapshot import Node, Row, Snapshot
+from clickhouse_sim.inspector.sources.snapshot import Node, Row, ServerReport, Snapshot
 from replica.api.errors import ClickHouseError
 from replica.protocol.mutation_entry import MutationEntry
 from replica.protocol.part_name import PartName
@@ -27,6 +28,7 @@ class ServerState:
 
     `parts` has the rows of system.parts (`active`, `rows`), and `detached` those of system.detached_parts (`name`,
     `partition_id`, `reason`). Each is None if it was not read, which says nothing about the disk.
+    `definition` is the row of system.tables, and `defaults` are the server's values of table settings.
     """
 
     server: str
@@ -36,10 +38,32 @@ class ServerState:
     running: dict[str, Row] = field(default_factory=dict)
     parts: dict[PartName, Row] | None = None
     detached: list[Row] | None = None
+    definition: Row | None = None
+    defaults: dict[str, str] = field(default_factory=dict)
+    active_parts: dict[PartName, Row] = field(default_factory=dict)
+    column_types: dict[str, set[str]] = field(default_factory=dict)  # in the active parts, if a mutation fails
 
     @property
     def table_name(self) -> TableName:
         return self.status["database"], self.status["table"]
+
+    @property
+    def replica(self) -> str:
+        return str(self.status["replica_name"])
+
+    def setting(self, name: str) -> int | None:
+        """Return the effective value of a numeric table setting."""
+        own = own_setting(self.definition, name)
+        if own is None and self.defaults.get(name, "").isdecimal():
+            return int(self.defaults[name])
+        return own
+
+
+def own_setting(definition: Row | None, name: str) -> int | None:
+    """Return a number from the SETTINGS clause in a row of system.tables."""
+    clause = definition["create_table_query"].partition(" SETTINGS ")[2] if definition else ""
+    found = re.search(rf"\b{name} = ([0-9]{{1,20}})\b", clause)
+    return int(found[1]) if found else None
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,7 +79,8 @@ class Replica:
     """`registered` maps all parts to their znode paths, including outdated ones; `parts` has the active ones.
 
     `uncopied` are the log entries from `log_pointer` on. `is_complete` is false if any of this could not be read.
-    `on_disk` has the parts of a stopped replica, if its disk was read and it will attach the table.
+    `on_disk` has the parts of a stopped replica, if its disk was read and it will attach the table. `report` is that
+    of its server if the server responds without the table.
     """
 
     name: str
@@ -77,6 +102,7 @@ class Replica:
     is_complete: bool = True
     server: ServerState | None = None
     on_disk: PartSet | None = None
+    report: ServerReport | None = None
 
     @property
     def is_running(self) -> bool:

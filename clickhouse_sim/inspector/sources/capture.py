@@ -76,12 +76,12 @@ async def locate(reader: Reader, scope: str, detail: Detail, servers: Iterable[S
     now, root = time.time(), (scope.rstrip("/") if scope.startswith("/") else "") or "/"
     found = await search(reader, root)
     structures = found.structures | await zero_copy_above(reader, root)
-    snapshot = Snapshot(now, unsearched=found.unsearched, scope=scope, structures=structures)
+    snapshot = Snapshot(now, servers=list(servers), unsearched=found.unsearched, scope=scope, structures=structures)
     databases = snapshot.paths(Structure.DATABASE)
     if scope[:1] in ("", "/"):
         snapshot.ddl_logs = sorted([*snapshot.paths(Structure.DDL_QUEUE), *databases])
     elif detail >= Detail.DIAGNOSIS:
-        snapshot.ddl_logs = await select_databases(reader, databases, scope, servers)
+        snapshot.ddl_logs = await select_databases(reader, databases, scope, snapshot.servers)
     snapshot.tables = await select_tables(reader, found.tables, scope, found.unsearched, snapshot.named_database)
     return snapshot
 
@@ -101,7 +101,7 @@ class _Capture:
         replicas = _paths(f"{path}/replicas", await self._read(f"{path}/replicas"))
         await concurrently(self._pointers_and_queue, replicas)
         await concurrently(self._parts, replicas)
-        await concurrently(lambda name: self._shared(path, name), set(names) - {"replicas", "log"})
+        await concurrently(lambda name: self._shared(path, name), sorted(set(names) - {"replicas", "log"}))
         entries = await self._read(f"{path}/log")
         if self._detail is not Detail.EVERYTHING:
             pointers = (self._nodes.get(f"{replica}/log_pointer", Node()).text for replica in replicas)
@@ -129,7 +129,7 @@ class _Capture:
             await self.tree(f"{path}/{name}")
 
     async def _pointers_and_queue(self, replica: str) -> None:
-        await concurrently(self.tree, _paths(replica, set(await self._read(replica)) - {"queue", "parts"}))
+        await concurrently(self.tree, _paths(replica, sorted(set(await self._read(replica)) - {"queue", "parts"})))
         await self.tree(f"{replica}/queue")
 
     async def _parts(self, replica: str) -> None:

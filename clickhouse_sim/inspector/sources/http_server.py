@@ -17,7 +17,6 @@ from clickhouse_sim.inspector.errors import InvalidSource
 from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport
 from clickhouse_sim.inspector.sources.system_tables import (
     CLICKHOUSE_COLUMNS,
-    DEFINITIONS,
     REQUIRED,
     database_names,
     server_report,
@@ -27,15 +26,13 @@ from replica.protocol.quoting import string_literal
 # In system.replicas, this column makes ClickHouse query ZooKeeper, so it is read only for read-only tables.
 _EXPENSIVE = "zookeeper_exception"
 _MOST_READONLY = 50
-_TIMES = ("last_attempt_time", "last_postpone_time")
+_TIMES = ("last_attempt_time", "last_postpone_time", "modification_time")
 # A table that fails to attach only logs the reason (ReplicatedMergeTreeAttachThread.cpp), but it is counted here.
 _LOAD_ERRORS = (
     "SELECT name, last_error_message FROM system.errors WHERE NOT remote AND name IN "
     "('TOO_MANY_UNEXPECTED_DATA_PARTS', 'INCOMPATIBLE_COLUMNS', 'METADATA_MISMATCH') ORDER BY last_error_time DESC"
 )
 _TIMEOUT_SECONDS = 20
-# The selected columns need no access to the parts' files, and the server filters by engine before it lists parts.
-_CONDITIONS = {"parts": " WHERE engine LIKE 'Replicated%'"}
 _MOST_PARTS = 500_000
 _UNKNOWN_TABLE = re.compile(r"Code: 60\b")
 
@@ -82,13 +79,10 @@ class HttpServer:
 
     def _tables(self, connection: http.client.HTTPConnection, unread: dict[str, str]) -> dict[str, list[Row]]:
         """Add to `unread` each optional table that the server has but does not return, with the reason."""
-        tables = {}
+        tables: dict[str, list[Row]] = {}
         for table in CLICKHOUSE_COLUMNS:
             try:
-                if table not in DEFINITIONS:
-                    tables[table] = self._rows(connection, table, _CONDITIONS.get(table, ""))
-                elif names := sorted(database_names(tables.get("database_replicas", ()))):
-                    condition = f" WHERE {DEFINITIONS[table]} IN ({', '.join(map(string_literal, names))})"
+                if (condition := _condition(table, tables)) is not None:
                     tables[table] = self._rows(connection, table, condition)
             except (_QueryFailed, TimeoutError) as error:
                 if table in REQUIRED:
@@ -165,6 +159,29 @@ class HttpServer:
         password = unquote(self._url.password or "") or os.environ.get("CHSIM_CLICKHOUSE_PASSWORD", "")
         token = base64.b64encode(f"{user or 'default'}:{password}".encode()).decode()
         return {"Authorization": f"Basic {token}"} if user or password else {}
+
+
+def _condition(table: str, read: dict[str, list[Row]]) -> str | None:
+    """Return what follows FROM, given the tables that were `read` before, or None if the table is not needed."""
+
+    def among(column: str, names: set[str]) -> str:
+        return f" WHERE {column} IN ({', '.join(map(string_literal, sorted(names)))})"
+
+    match table:
+        case "parts":  # the selected columns need no file, and the server filters by engine before it lists parts
+            return " WHERE engine LIKE 'Replicated%'"
+        case "tables":  # listing a database such as MySQL would query another server
+            names = database_names(read.get("database_replicas", ()))
+            names |= {row["database"] for row in (*read["replicas"], *read.get("distribution_queue", ()))}
+            return among("database", names) if names else None
+        case "merge_tree_settings" if "replicated_merge_tree_settings" in read:
+            return None
+        case "parts_columns":
+            names = {row["table"] for row in read.get("mutations", ()) if row.get("latest_fail_reason")}
+            return (
+                among("`table`", names) + " AND active GROUP BY database, `table`, `column`, type" if names else None
+            )
+    return ""
 
 
 def _names(replicas: list[Row]) -> set[tuple[str, ...]]:

@@ -1,4 +1,4 @@
-"""Find the znodes that changed while a snapshot was taken.
+"""Read again what may have changed while a snapshot was taken.
 
 Servers are queried after the znodes are read. A difference between the two is real only if the znodes are the same
 before and after the queries.
@@ -6,9 +6,28 @@ before and after the queries.
 
 from __future__ import annotations
 
+from collections import defaultdict
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+from typing import NamedTuple
+
 from clickhouse_sim.inspector.sources.readers import Reader, concurrently
-from clickhouse_sim.inspector.sources.snapshot import Node, Snapshot, child_of
+from clickhouse_sim.inspector.sources.selection import is_selected_table
+from clickhouse_sim.inspector.sources.snapshot import NOT_RECORDED, Node, Row, ServerReport, Snapshot, child_of
 from coordinator.api import NoNode, RequestRefused
+
+RESTORED_IDS = "deduplication_hashes"
+RESTORED = "_restored_"
+"""A chsim server puts this before the old name in the deduplication id of a part that RESTORE REPLICA attaches."""
+
+Registrations = dict[str, dict[str, bool] | None]
+"""By table, whether each replica is active and not lost. None is a table without znodes."""
+
+
+class _Membership(NamedTuple):
+    is_registered: bool
+    is_listed: bool
+    is_working: bool
 
 
 async def changed_znodes(reader: Reader, snapshot: Snapshot) -> list[str]:
@@ -52,3 +71,113 @@ async def _changed_parts(reader: Reader, nodes: dict[str, Node], replica: str) -
     if await child_changes(parts) > len(names):  # a part may have come and gone
         return [replica]
     return [f"{parts}/{name}" for name in sorted(names)]
+
+
+def suspect_tables(snapshot: Snapshot) -> list[str]:
+    """Return the tables that look as one does while it is created or dropped, which takes several steps."""
+    paths, rows = set(snapshot.tables), _replica_rows(snapshot.servers)
+    names = {name for own in rows.values() for name in own}
+    stopped = {server.name for server in snapshot.servers if server.is_down}
+    selected = {
+        table for table, own in rows.items() for row in own.values() if is_selected_table(snapshot, row, paths)
+    }
+    suspects = selected - paths
+    for table in snapshot.tables:
+        replicas = _registered(snapshot, table)
+        stat = snapshot.nodes.get(child_of(table, "replicas"), Node()).stat
+        if not replicas or (names and stat.cversion > stat.num_children):
+            suspects.add(table)
+        for name, seen in _members(replicas, rows[table]).items():
+            is_hidden = name in names and not seen.is_listed
+            if name not in stopped and (is_hidden or not seen.is_working):
+                suspects.add(table)
+    return sorted(suspects)
+
+
+async def registrations(reader: Reader, tables: list[str]) -> Registrations:
+    """Read the replicas of the tables again. One that cannot be read is left out. Raises SessionLost."""
+    found: Registrations = {}
+
+    async def read(table: str) -> None:
+        with suppress(RequestRefused):
+            names = []
+            with suppress(NoNode):
+                names = await reader.children(child_of(table, "replicas"))
+            active = {name: await _is_active(reader, child_of(table, f"replicas/{name}")) for name in names}
+            found[table] = active if await reader.exists(table) else None
+
+    await concurrently(read, tables)
+    return found
+
+
+def unsettled_znodes(snapshot: Snapshot, servers: list[ServerReport], *reads: Registrations) -> list[str]:
+    """Return the replicas that have come, gone or started since the snapshot, and the tables whose members changed.
+
+    `servers` are later reports, and `reads` are from before and after them. A replica that keeps failing is the same
+    in all of them.
+    """
+    failed = {server.name for server in (*snapshot.servers, *servers) if server.error or server.is_down}
+    earlier = _replica_rows(server for server in snapshot.servers if server.name not in failed)
+    later = _replica_rows(server for server in servers if server.name not in failed)
+    absent, found = _Membership(False, False, False), set()
+    for table, replicas in (item for read in reads for item in read.items()):
+        if replicas is None and table in snapshot.nodes:
+            found.add(table)
+        before, after = _members(_registered(snapshot, table), earlier[table]), _members(replicas or {}, later[table])
+        for name in before.keys() | after.keys():
+            was, now = before.get(name, absent), after.get(name, absent)
+            if (was.is_registered, was.is_listed) != (now.is_registered, now.is_listed):
+                found |= {table, child_of(table, f"replicas/{name}")}
+            elif now.is_working and not was.is_working:
+                found.add(child_of(table, f"replicas/{name}"))
+    return sorted(found)
+
+
+async def _is_active(reader: Reader, replica: str) -> bool:
+    active, lost = await reader.get_many([f"{replica}/is_active", f"{replica}/is_lost"])
+    return active is not None and not (lost and lost[0] == b"1")
+
+
+def _registered(snapshot: Snapshot, table: str) -> dict[str, bool]:
+    """Return whether each replica is active and not lost. A new one is lost until it has cloned another."""
+    nodes, replicas = snapshot.nodes, child_of(table, "replicas")
+    return {
+        name: f"{replicas}/{name}/is_active" in nodes and nodes.get(f"{replicas}/{name}/is_lost", Node()).text != "1"
+        for name in nodes.get(replicas, Node()).children
+    }
+
+
+def _replica_rows(servers: Iterable[ServerReport]) -> dict[str, dict[str, Row]]:
+    """Return the rows of system.replicas by table path and replica name."""
+    found: dict[str, dict[str, Row]] = defaultdict(dict)
+    for row in (row for server in servers for row in server.rows.get("replicas", ()) if row["zookeeper_path"]):
+        found[row["zookeeper_path"].rstrip("/")][row["replica_name"]] = row
+    return found
+
+
+def _members(registered: Mapping[str, bool], rows: Mapping[str, Row]) -> dict[str, _Membership]:
+    members = {}
+    for name in {*registered, *rows}:
+        row = rows.get(name)
+        is_working = registered.get(name, False) and not (row and row["is_readonly"])
+        members[name] = _Membership(name in registered, row is not None, is_working)
+    return members
+
+
+async def add_restored_ids(reader: Reader, snapshot: Snapshot) -> None:
+    """Add the ids of restored parts, for the tables that have detached parts. Raises SessionLost."""
+    detached = {
+        (row["database"], row["table"])
+        for server in snapshot.servers
+        for row in server.rows.get("detached_parts", ())
+    }
+    rows = _replica_rows(snapshot.servers)
+    paths = {
+        table for table, own in rows.items() for row in own.values() if (row["database"], row["table"]) in detached
+    }
+    for ids in (child_of(table, RESTORED_IDS) for table in snapshot.tables if table in paths):
+        if ids in snapshot.nodes and snapshot.nodes[ids].gap == NOT_RECORDED:
+            with suppress(RequestRefused):
+                names = [name for name in await reader.children(ids) if RESTORED in name]
+                snapshot.nodes.update((f"{ids}/{name}", Node(b"")) for name in names)
+                snapshot.nodes[ids].children = names

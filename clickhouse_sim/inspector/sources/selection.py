@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Container
 from dataclasses import replace
 
-from clickhouse_sim.inspector.sources.discovery import is_below
+from clickhouse_sim.inspector.sources.discovery import is_below, is_named
 from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport, Snapshot, Structure, child_of
 from clickhouse_sim.inspector.sources.system_tables import DEFINITIONS, database_names
 
@@ -33,6 +33,16 @@ def only_selected(snapshot: Snapshot, names: Container[object]) -> Snapshot:
     return selected
 
 
+def is_selected_table(snapshot: Snapshot, replica: Row, paths: Container[str]) -> bool:
+    """Whether a row of system.replicas is in the snapshot's scope. `paths` are the snapshot's tables."""
+    path, scope = replica["zookeeper_path"].rstrip("/"), snapshot.scope or "/"
+    if path in paths or is_below(path, scope):
+        return True
+    return (
+        is_named([(replica["database"], replica["table"])], scope) or replica["database"] == snapshot.named_database
+    )
+
+
 def is_selected_database(snapshot: Snapshot, replica: Row) -> bool:
     """Whether a row of system.database_replicas is in the snapshot's scope, even if its znodes do not exist."""
     path, scope = replica["zookeeper_path"], snapshot.scope or "/"
@@ -41,7 +51,9 @@ def is_selected_database(snapshot: Snapshot, replica: Row) -> bool:
 
 def _reduced(server: ServerReport, names: Container[object], databases: set[str]) -> ServerReport:
     def is_kept(row: Row, column: str = "database") -> bool:
-        return column not in row or row[column] in databases or (row[column], row.get("table")) in names
+        return (
+            column not in row or row[column] in databases or (row[column], row.get("table", row.get("name"))) in names
+        )
 
     kept = {
         table: [row for row in rows if is_kept(row, DEFINITIONS.get(table, "database"))]

@@ -79,14 +79,24 @@ class Snapshot:
     ddl_logs: list[str] = field(default_factory=list)
     is_partial: bool = False
     changed: list[str] | None = None  # the result of `changed_znodes`; None if the znodes were read only once
+    unsettled: list[str] = field(default_factory=list)  # the result of `unsettled_znodes`
 
     def paths(self, structure: Structure) -> list[str]:
         return [path for path, found in self.structures.items() if found is structure]
 
+    def is_unsettled(self, table: str, replica: str = "") -> bool:
+        """Whether the replica, or else any replica of the table, was created, dropped or started during the read."""
+        return (child_of(table, f"replicas/{replica}") if replica else table) in self.unsettled
+
     @property
     def named_database(self) -> str | None:
-        """The scope, if it is the name of a Replicated database."""
-        return self.scope.strip('`"') if self.ddl_logs and self.scope[:1] not in ("", "/") else None
+        """The scope, if it is the name of a Replicated database, which may have lost its znodes."""
+        name = self.scope.strip('`"')
+        rows = (row for server in self.servers for row in server.rows.get("database_replicas", ()))
+        is_database = self.scope[:1] not in ("", "/") and (
+            self.ddl_logs or any(row["database"] == name for row in rows)
+        )
+        return name if is_database else None
 
     def zero_copy_paths(self, table: str) -> list[str]:
         """Return the directories that can hold the table's zero-copy locks, which are outside of it."""

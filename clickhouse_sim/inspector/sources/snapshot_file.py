@@ -38,6 +38,7 @@ def snapshot_lines(snapshot: Snapshot) -> Iterator[bytes]:
         "structures": snapshot.structures,
         "is_partial": snapshot.is_partial,
         "changed": snapshot.changed,
+        "unsettled": snapshot.unsettled,
         "servers": [asdict(server) for server in snapshot.servers],
     }
     for record in chain([header], (to_record(path, snapshot.nodes[path]) for path in sorted(snapshot.nodes))):
@@ -133,6 +134,7 @@ def _own(header: Row, content: Iterable[Any]) -> Snapshot:
         },
         is_partial=bool(header.get("is_partial", True)),
         changed=None if header.get("changed") is None else sorted(map(str, header["changed"])),
+        unsettled=list(map(str, header.get("unsettled", ()))),
     )
     _add_nodes(snapshot, content)
     if len(snapshot.nodes) != header["znodes"]:

@@ -1,4 +1,4 @@
-"""A running cluster and a snapshot file, behind the same two methods."""
+"""A running cluster and a snapshot file, behind the same methods."""
 
 from __future__ import annotations
 
@@ -12,10 +12,18 @@ from clickhouse_sim.inspector import znodes
 from clickhouse_sim.inspector.sources.capture import Detail, capture, locate
 from clickhouse_sim.inspector.sources.discovery import databases_named, is_below
 from clickhouse_sim.inspector.sources.readers import PacedReader, Reader, SnapshotReader
-from clickhouse_sim.inspector.sources.recheck import changed_znodes
+from clickhouse_sim.inspector.sources.recheck import (
+    add_restored_ids,
+    changed_znodes,
+    registrations,
+    suspect_tables,
+    unsettled_znodes,
+)
 from clickhouse_sim.inspector.sources.snapshot import ServerReport, Snapshot, Structure
 
 T = TypeVar("T")
+
+_SETTLING_SECONDS = 1.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,12 +44,26 @@ class LiveSource:
     def snapshot(self, scope: str = "", detail: Detail = Detail.DIAGNOSIS) -> Snapshot:
         snapshot = self.read(lambda reader: capture(reader, scope, detail))
         if detail is not Detail.LOG:
-            snapshot.servers = self.servers()
-            if databases_named(scope, snapshot.paths(Structure.DATABASE), snapshot.servers) - set(snapshot.ddl_logs):
+            database, snapshot.servers = snapshot.named_database, self.servers()
+            unread = databases_named(scope, snapshot.paths(Structure.DATABASE), snapshot.servers) - set(
+                snapshot.ddl_logs
+            )
+            if unread or snapshot.named_database != database:
                 snapshot = self.read(lambda reader: capture(reader, scope, detail, snapshot.servers))
                 snapshot.servers = self.servers()
             snapshot.changed = self.read(lambda reader: changed_znodes(reader, snapshot))
+        if detail is Detail.DIAGNOSIS and any(server.rows.get("detached_parts") for server in snapshot.servers):
+            self.read(lambda reader: add_restored_ids(reader, snapshot))
         return snapshot
+
+    def confirm(self, snapshot: Snapshot) -> None:
+        """Read the suspect tables again after a pause, and set `snapshot.unsettled`."""
+        if suspects := suspect_tables(snapshot):
+            self.read(lambda reader: asyncio.sleep(_SETTLING_SECONDS))
+            before = self.read(lambda reader: registrations(reader, suspects))
+            servers = self.servers()
+            after = self.read(lambda reader: registrations(reader, suspects))
+            snapshot.unsettled = unsettled_znodes(snapshot, servers, before, after)
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,6 +93,9 @@ class RecordedSource:
             structures=found.structures | self.recorded.structures,
             ddl_logs=found.ddl_logs,
         )
+
+    def confirm(self, snapshot: Snapshot) -> None:
+        """The file has the result of the second read."""
 
 
 Source = LiveSource | RecordedSource

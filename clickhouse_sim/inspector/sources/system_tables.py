@@ -11,6 +11,7 @@ from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport
 
 _NAME = {"database": str, "table": str}
 _RUNNING = {**_NAME, "result_part_name": str, "elapsed": float, "progress": float}
+_SETTING: dict[str, type] = {"name": str, "value": str}
 
 COLUMNS: dict[str, dict[str, type]] = {
     "replicas": {
@@ -32,47 +33,79 @@ COLUMNS: dict[str, dict[str, type]] = {
     "mutations": {**_NAME, "mutation_id": str, "is_done": int, "latest_fail_reason": str, "parts_to_do_names": list},
     "merges": {**_RUNNING, "merge_type": str, "is_mutation": int},
     "replicated_fetches": _RUNNING,
-    "parts": {**_NAME, "name": str, "active": int, "rows": int},
-    "detached_parts": {**_NAME, "name": str, "partition_id": str, "reason": str},
+    "parts": {**_NAME, "name": str, "active": int, "rows": int, "bytes_on_disk": int},
+    "detached_parts": {**_NAME, **dict.fromkeys(("name", "partition_id", "reason", "modification_time"), str)},
     "detached_tables": dict[str, type](_NAME),
     "distribution_queue": {
         **_NAME,
         **dict.fromkeys(("data_path", "last_exception"), str),
-        **dict.fromkeys(("is_blocked", "error_count", "data_files", "broken_data_files"), int),
+        **dict.fromkeys(
+            ("is_blocked", "error_count", "data_files", "data_compressed_bytes", "broken_data_files"), int
+        ),
     },
     "database_replicas": {
         **dict.fromkeys(("database", "zookeeper_path", "shard_name", "replica_name", "zookeeper_exception"), str),
         **dict.fromkeys(("is_readonly", "is_session_expired", "log_ptr", "total_replicas"), int),
     },
     "databases": {"name": str, "engine_full": str},
-    "tables": {**dict.fromkeys(("database", "name", "uuid", "engine", "create_table_query"), str), "total_rows": int},
+    "tables": {
+        **dict.fromkeys(("database", "name", "uuid", "engine", "create_table_query"), str),
+        **dict.fromkeys(("dependencies_database", "dependencies_table"), list),
+        "total_rows": int,
+    },
+    "disks": {"name": str, "free_space": int, "total_space": int},
+    "macros": {"macro": str, "substitution": str},
+    "replicated_merge_tree_settings": _SETTING,
 }
 CLICKHOUSE_COLUMNS: dict[str, dict[str, type]] = {
     **COLUMNS,
     "dropped_tables": dict(_NAME),  # the model drops tables at once
     "clusters": {"cluster": str, "shard_num": int, "host_name": str, "port": int, "is_local": int},
+    "merge_tree_settings": _SETTING,  # for releases without replicated_merge_tree_settings
+    "parts_columns": {**_NAME, "column": str, "type": str},  # only of tables with a failing mutation
 }
 REQUIRED = ("replicas", "replication_queue")
 DEFINITIONS = {"databases": "name", "tables": "database"}
-"""These are kept only for Replicated databases. Each has the column that names the database."""
+"""Each has the column that names the database."""
+SHARD_MACROS = ("shard", "layer", "cluster", "installation")
+"""The replicas of a shard agree in these."""
+_LIMITS = (
+    "parts_to_delay_insert",
+    "parts_to_throw_insert",
+    "max_parts_in_total",
+    "max_avg_part_size_for_too_many_parts",
+)
 SET_ASIDE = ("_broken_tables", "_broken_replicated_tables")
 """Recovery moves tables to the databases with these suffixes."""
 
 _PASSWORD = re.compile(r":[^:@/\s]*@")  # in the old names of send queues: user:password@host:port
+_SHARED_ENGINES = ("Replicated", "Distributed", "MaterializedView")  # every replica of a shard normally has these
 _DEFAULTS = {"is_leader": 1}  # a snapshot without the column must not look leaderless
 
 
 def server_report(name: str, tables: Mapping[str, Iterable[Mapping[str, Any]]]) -> ServerReport:
     """Convert rows to `COLUMNS`, with defaults for the columns that a release lacks.
 
-    A table that was not read stays absent, so that it is not taken for an empty one.
+    A table that was not read stays absent, so that it is not taken for an empty one. Definitions, macros and
+    settings are kept only if the diagnosis uses them.
     """
     read = {table: columns for table, columns in CLICKHOUSE_COLUMNS.items() if table in tables}
-    rows = {table: list(tables[table]) for table in read}
-    kept = database_names(rows.get("database_replicas", ()))
-    for table in DEFINITIONS.keys() & rows.keys():
-        rows[table] = [row for row in rows[table] if row[DEFINITIONS[table]] in kept]
-    return ServerReport(name, {table: [_typed(row, read[table]) for row in rows[table]] for table in read})
+    whole = database_names(tables.get("database_replicas", ()))
+
+    def is_needed(table: str, row: Mapping[str, Any]) -> bool:
+        match table:
+            case "databases":
+                return row["name"] in whole or row.get("engine_full", "").startswith("Replicated")
+            case "tables":
+                return row["database"] in whole or row["engine"].startswith(_SHARED_ENGINES)
+            case "macros":
+                return row["macro"] in (*SHARD_MACROS, "replica")
+            case "merge_tree_settings" | "replicated_merge_tree_settings":
+                return row["name"] in _LIMITS
+        return True
+
+    rows = {table: [_typed(row, read[table]) for row in tables[table] if is_needed(table, row)] for table in read}
+    return ServerReport(name, rows)
 
 
 def database_names(replicas: Iterable[Mapping[str, Any]]) -> set[str]:

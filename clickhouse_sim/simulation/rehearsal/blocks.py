@@ -15,7 +15,6 @@ from typing import NamedTuple
 import pyarrow as pa
 
 from replica.api.commands import ColumnDefinition
-from replica.protocol.log_entry import EntryType, LogEntry
 from replica.protocol.part_name import PartName
 from replica.runtime.environment import PartFiles
 from replica.schema import TableSchema
@@ -32,18 +31,17 @@ class BlockRange(NamedTuple):
 
 
 class Blocks:
-    """The rows of the placeholders. `entries` show which numbers between a merge's sources were never used."""
+    """The rows of the placeholders. `merges` has the sources of each merge, between which no number has rows."""
 
-    def __init__(self, parts: Iterable[PartName], entries: Iterable[LogEntry], schema: TableSchema) -> None:
+    def __init__(self, parts: Iterable[PartName], merges: Iterable[Iterable[PartName]], schema: TableSchema) -> None:
         spans = {_span(part) for part in parts}
-        merges = [sorted(map(_span, each.source_parts)) for each in entries if each.type is EntryType.MERGE_PARTS]
         self.ranges = _cut(spans)
         self._schema = schema
         self._images: dict[tuple[int, ...], PartImage] = {}
         gaps = {
             BlockRange(before.partition, before.last + 1, after.first - 1)
             for sources in merges
-            for before, after in pairwise(sources)
+            for before, after in pairwise(sorted(map(_span, sources)))
         }
         # A gap that is not exactly one unnamed range has a part that the merge missed, and its rows count.
         self._unused = {row for row, each in enumerate(self.ranges) if each in gaps and each not in spans}

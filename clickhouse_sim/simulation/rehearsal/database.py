@@ -99,6 +99,10 @@ class DatabaseRehearsal:
         self._snapshot = snapshot = diagnosis.snapshot
         self._name = database.name or name_of(database.path)
         self._symptoms = _symptoms(diagnosis, database)
+        missing = (
+            found for rebuild in diagnosis.rebuilds for found in rebuild.databases if found.database is database
+        )
+        self._emptied = [found.replica for found in missing if found.replica]
         self._metadata = snapshot.node(path := f"{database.path}/metadata") or Node(gap="it does not exist")
         self._stored = {unquote(name): snapshot.nodes[f"{path}/{name}"].text for name in self._metadata.children}
 
@@ -111,18 +115,25 @@ class DatabaseRehearsal:
             try:
                 self._compare(report, confirmed)
             except _FAILURES as error:
-                report.reasons = [f"The database cannot be simulated: {error}"]
+                reason = (
+                    f"a definition needs a string that snapshots hide ({error})" if HIDDEN in str(error) else error
+                )
+                report.reasons = [f"The database cannot be simulated: {reason}"]
         return report
 
     def _unloadable(self) -> Iterator[str]:
         if not self.findings:
             yield "The database is not stalled, so there is nothing to cure. For a recent stall, lower --stuck-after."
+        elif not self.database.replicas:
+            yield "The database has no znodes to load. Its tables can be rehearsed, each by its name."
         elif self.database.gaps or self._metadata.gap or not all(self._stored.values()):
             yield f"Some znodes are missing or unreadable: {listed(self.database.gaps or ['metadata'], 2)}."
         elif unread := [
             replica.host
             for replica in self.database.all_replicas
-            if replica.is_running and not (replica.server and replica.server.is_complete)
+            if replica.is_running
+            and not (replica.server and replica.server.is_complete)
+            and replica not in self._emptied
         ]:
             yield (
                 f"The snapshot does not have the database's tables and settings on {listed(unread)}. Read each "
@@ -171,6 +182,8 @@ class DatabaseRehearsal:
         if server:
             tables = {row["name"]: _metadata_text(row) for row in server.rows("tables")}
             return Machine(replica, definition, tables, [name for name in server.only_copies(()) if name in tables])
+        if replica in self._emptied:
+            return Machine(replica, definition, self._stored, has_lost_volume=True)
         machine = Machine(replica, definition, self._stored, is_known=replica.log_ptr == self.database.max_log_ptr)
         if not machine.is_known and any(task.number == 1 for task in self.database.tasks):
 
@@ -272,7 +285,7 @@ class DatabaseRehearsal:
             ]
             if unloaded := unloaded + [row["table"] for row in server.rows("detached_tables")]:
                 yield f"Only rows in attached MergeTree tables are tracked, not {listed(unloaded)} on {host}."
-        if not kinds:
+        if not kinds or machine.has_lost_volume:
             return
         if not machine.is_known or (not server and "database-replica-lost" in kinds):
             yield (

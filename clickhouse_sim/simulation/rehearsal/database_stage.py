@@ -19,6 +19,7 @@ from clickhouse_sim.inspector.sources.discovery import is_below
 from clickhouse_sim.inspector.sources.snapshot import Snapshot, child_of, parent_of
 from clickhouse_sim.simulation.harness.cluster import SimulatedCluster
 from clickhouse_sim.simulation.model.standard_table import TABLE
+from clickhouse_sim.simulation.rehearsal.operations import operate
 from clickhouse_sim.simulation.rehearsal.outcome import diagnose_cluster
 from clickhouse_sim.simulation.rehearsal.statements import Identifiers, NotRehearsed
 from clickhouse_sim.simulation.scenarios.sql import Link, start_ddl_workers
@@ -43,11 +44,13 @@ _EMPTY = Tree().nodes()["/"]._replace(data=b"")
 _OWN_ZNODES = ("log", "metadata", "replicas", "max_log_ptr", "logs_to_keep")
 _MARKER = "rehearsed-rows"
 _PATIENCE_SECONDS = 60  # the default ten retries before a recovery take less than half of it
+_MOST_WAITS = 5
 _REHEARSED = (
     commands.CreateDatabase
     | commands.DropDatabase
     | commands.SyncDatabaseReplica
     | commands.DropDatabaseReplica
+    | commands.RestoreDatabaseReplica
     | commands.DropReplica
     | commands.SyncReplica
     | commands.RestartReplica
@@ -66,6 +69,7 @@ class Machine:
     tables: Mapping[str, str] = field(default_factory=dict)
     with_rows: list[str] = field(default_factory=list)
     is_known: bool = True
+    has_lost_volume: bool = False
 
     @property
     def name(self) -> str:
@@ -141,7 +145,9 @@ class DatabaseStage(SimulatedCluster):
         }
         processor.tree = Tree.from_nodes(kept | dict(self._znodes(values)))
         for name, machine in self.machines.items():
-            if machine.replica.is_running:
+            if machine.has_lost_volume:
+                self.replace_machine(name)
+            elif machine.replica.is_running:
                 self.start(name)
 
     async def _start_empty(self, machine: Machine) -> DatabaseWorker:
@@ -179,11 +185,11 @@ class DatabaseStage(SimulatedCluster):
 
     async def execute(self, step: Step) -> None:
         if step.action is Action.SET_ZNODE:
-            await (await self.observer()).set(step.target, step.value.encode())
+            await operate(self, await self.observer(), step)
             return
         machine = next(machine for machine in self.machines.values() if machine.replica.host == step.replica)
-        if step.action is Action.START:
-            self.start(machine.name)
+        if step.action is not Action.SQL:
+            await operate(self, await self.observer(), replace(step, replica=machine.name))
             await self.settle()
             return
         session = self._sessions[machine.name]
@@ -204,10 +210,12 @@ class DatabaseStage(SimulatedCluster):
         await self._link(machine.name).run(step.value, session)
 
     async def settle(self) -> None:
-        """Wait until no replica advances in the log."""
-        before = None
-        while before != (before := self._positions()):
+        """Wait until no replica advances in the log. Each failed attempt to join adds an entry, hence the limit."""
+        for _ in range(_MOST_WAITS):
+            before = self._positions()
             await asyncio.sleep(_PATIENCE_SECONDS)
+            if self._positions() == before:
+                return
 
     def _positions(self) -> list[int]:
         servers = map(self.server, self.world.running)

@@ -22,6 +22,7 @@ class Unknown(StrEnum):
     LOADED_PARTS = "loaded-parts"  # of a running replica
     STORED_PARTS = "stored-parts"  # of a stopped one
     TABLE_AT_START = "table-at-start"
+    DETACHED_TABLE = "detached-table"  # on a running server that does not list its detached tables
     DEFINITION = "definition"
     OTHER_STOPS = "other-stops"
     PARTS_TO_FETCH = "parts-to-fetch"  # the only copies of their rows
@@ -55,6 +56,11 @@ _TEXTS = {
         "The server of {replica} is stopped, and attaches the table when it starts.",
         "{replica} has detached or dropped the table",
         "SELECT is_readonly, zookeeper_exception FROM system.replicas WHERE {where}",
+    ),
+    Unknown.DETACHED_TABLE: (
+        "{replica} has detached the table, and still has its definition and its parts.",
+        "{replica} has lost its disk",
+        "SHOW CREATE TABLE {table} -- it fails with code 390 if the disk is lost",
     ),
     Unknown.DEFINITION: (
         "CREATE TABLE on {replica} has the table's columns, keys, path and replica name.",
@@ -106,6 +112,7 @@ class Fact:
             check = "; ".join(f"{check} PART {string_literal(part)}" for part in self.parts)
         values = {
             "check": check,
+            "table": sql_name(name),
             "names": listed(self.parts),
             "replica": self.replica,
             "subject": self.subject,

@@ -5,12 +5,14 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
+from itertools import permutations
 
 from clickhouse_sim.inspector.diagnosis.causes import STUCK_AFTER_SECONDS, Verdict
 from clickhouse_sim.inspector.diagnosis.mutations import lock_cause
 from clickhouse_sim.inspector.diagnosis.rebuilt_queue import with_full_range
+from clickhouse_sim.inspector.diagnosis.restore_order import outermost
 from clickhouse_sim.inspector.diagnosis.waits import Waits
-from clickhouse_sim.inspector.model.entries import DecodedEntry, decode_part
+from clickhouse_sim.inspector.model.entries import DecodedEntry, decode_detached, decode_part
 from clickhouse_sim.inspector.model.table import Replica, Table
 from clickhouse_sim.inspector.sources.capture import ID_DIRECTORIES
 from clickhouse_sim.inspector.sources.discovery import TableName
@@ -23,7 +25,7 @@ from coordinator.api import Create
 from coordinator.core.tree import Node, Tree
 from replica.api.commands import CreateTable
 from replica.metadata.table_structure import TableStructure
-from replica.protocol.log_entry import MERGE_TYPES, AlterMetadata, LogEntry, MergeType
+from replica.protocol.log_entry import MERGE_TYPES, AlterMetadata, EntryType, LogEntry, MergeType
 from replica.protocol.part_name import PartName
 from replica.protocol.part_set import PartSet
 from replica.protocol.znodes import Host, ReplicaContents, TableZnodes, table_creation
@@ -47,7 +49,7 @@ class Incident:
     except what an entry drops or a quorum has rejected. `stored` has the rows that some replica has in its table.
     `damaged` has the rows that are only in damaged parts, each with one such replica and part. `damaged_copies` are
     all parts that are known or taken to be damaged. `unverified` has the active parts whose files were not read, each
-    with the rows that no other replica has.
+    with the rows that no other replica has. The servers of the replicas `without_table` have empty disks.
     """
 
     def __init__(self, waits: Waits, other_parts: Iterable[PartName] = (), false_fact: Fact | None = None) -> None:
@@ -70,6 +72,8 @@ class Incident:
             each.name: _disk(waits, each) | self.unregistered[each.name] | self._late[each.name]
             for each in table.replicas
         }
+        self.without_table = {each.name for each in table.replicas if _lacks_definition(each, false_fact)}
+        self.disks |= {name: set() for name in self.without_table}
         self.detached = {each.name: dict(_detached(each)) for each in table.replicas}
         self.locks = [
             each for each in table.locks if lock_cause(table, each, waits.stuck_after).verdict is Verdict.STUCK
@@ -82,7 +86,8 @@ class Incident:
             older = _strangers(named, false_fact.subject)
             self.detached.setdefault(false_fact.replica, {}).update((str(part), part) for part in older)
             named += older
-        self.blocks = Blocks(named, entries, self._structure.schema)
+        merges = [entry.source_parts for entry in entries if entry.type is EntryType.MERGE_PARTS]
+        self.blocks = Blocks(named, [*merges, *_unlogged_merges(table)], self._structure.schema)
         self.stops = stops_of(self.waits)
         if false_fact and false_fact.kind is Unknown.OTHER_STOPS:
             self.stops.update(hidden_stops(waits))
@@ -95,11 +100,12 @@ class Incident:
         self.damaged, self.unverified = self._only_copies(verified)
         if false_fact and false_fact.kind in (Unknown.LOADED_PARTS, Unknown.STORED_PARTS):
             self._empty_disk(next(replica for replica in table.replicas if replica.name == false_fact.replica))
-        self.znodes = dict(self._znodes())
+        self.znodes = dict(self._znodes()) if table.path in table.snapshot.nodes else {}
         for name, part in ((name, part) for name, parts in self._late.items() for part in parts):
             header = self.blocks.image(part).header.to_bytes()
             self.znodes[self.paths.replica(name).part(str(part))] = _EMPTY._replace(data=header)
-        self._add_optional_znodes()
+        if self.znodes:
+            self._add_optional_znodes()
         for member in table.replicas:  # DROP TABLE would leave the znodes of a replica that another server created
             self.znodes.pop(self.paths.replica(member.name).creator_info, None)
 
@@ -201,7 +207,9 @@ class Incident:
             for row in self._rows(_made(each.entry) if each.entry else ())
             if each.time >= dropped_at.get(row, 0)
         }
-        kept = self._rows(part for each in current for part in (*each.registered, *self.disks[each.name]))
+        kept = self._rows(part for each in current for part in each.registered)
+        # A power loss can undo a drop on the disk.
+        kept |= self._rows(part for each in current for part in self.disks[each.name]) - dropped_at.keys()
         dropped = [entry.drop_range for entry in _decoded(pending) if entry.drop_range]
         dropped += filter(None, map(decode_part, self.waits.failed_quorums))
         return (kept | promised) - self._rows(dropped)
@@ -295,6 +303,24 @@ class Incident:
         return max(1, EPOCH - self.table.age(real))
 
 
+def _unlogged_merges(table: Table) -> Iterator[list[PartName]]:
+    """Without a log, take the parts of one replica for the sources of a part of another if the row counts agree."""
+    if table.path in table.snapshot.nodes:
+        return
+    disks = [replica.server.active_parts for replica in table.replicas if replica.server]
+    for merged, unmerged in permutations(disks, 2):
+        candidates = outermost(unmerged)
+        for part, row in merged.items():
+            sources = candidates.covered_by(part)
+            if sum(unmerged[source]["rows"] for source in sources) == row["rows"]:
+                yield sources
+
+
+def _lacks_definition(replica: Replica, false_fact: Fact | None) -> bool:
+    is_known = replica.absence is not None and replica.absence.kind == "table-definition-missing"
+    return is_known or false_fact == Fact(Unknown.DETACHED_TABLE, replica.name)
+
+
 def _decoded(entries: Iterable[DecodedEntry]) -> list[LogEntry]:
     return [each.entry for each in entries if each.entry]
 
@@ -365,7 +391,8 @@ def _unregistered(waits: Waits, replica: Replica) -> set[PartName]:
 
 def _detached(replica: Replica) -> Iterator[tuple[str, PartName]]:
     for row in (replica.server and replica.server.detached) or ():
-        if part := decode_part(row["name"]):
-            yield str(part), part  # without the month syntax
+        reason, part = decode_detached(row["name"])
+        if part:
+            yield row["name"] if reason else str(part), part  # without the month syntax
         elif "/" not in row["name"] and (part := DetachedName.parse(row["name"]).part):
             yield row["name"], part

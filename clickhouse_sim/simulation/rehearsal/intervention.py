@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from dataclasses import replace
 
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
@@ -12,6 +12,7 @@ from clickhouse_sim.inspector.diagnosis.wording import listed, mutation_label
 from clickhouse_sim.inspector.model.entries import decode_part
 from clickhouse_sim.inspector.sources.discovery import is_below
 from clickhouse_sim.simulation.rehearsal.facts import Fact, Unknown
+from clickhouse_sim.simulation.rehearsal.operations import operate
 from clickhouse_sim.simulation.rehearsal.outcome import Outcome
 from clickhouse_sim.simulation.rehearsal.stage import Stage
 from clickhouse_sim.simulation.rehearsal.statements import Identifiers, NotRehearsed, PlaceholderLink
@@ -21,6 +22,9 @@ from replica.api.errors import MetadataMismatch
 from replica.protocol.part_name import PartName
 from replica.storage.file_names import DETACHED, MERGE_PREFIX
 
+_DETACHED_OR_LOST = (
+    "the snapshot does not show whether {} has detached the table or lost it. Without --sql, both cases are rehearsed"
+)
 _PART_ZNODE = re.compile(r"(.*/replicas/[^/]+/parts)/([^/]+)(?:/columns|/checksums)?")
 # Any other step may remove a replica's copy of some rows.
 _KEEPING_ACTIONS = (Action.SQL, Action.START, Action.STOP, Action.REPAIR, Action.WAIT)
@@ -39,10 +43,12 @@ _KEEPING_COMMANDS = (
 class Intervention:
     """`facts` are what the steps rely on and the snapshot does not show. `doubts` rule out a cure.
 
-    `assumptions` explain why a failure is taken to persist.
+    `assumptions` explain why a failure is taken to persist. The definitions and types in the `proposed` steps are
+    known to be right, because they come from the servers.
     """
 
-    def __init__(self, stage: Stage) -> None:
+    def __init__(self, stage: Stage, proposed: Collection[Step] = ()) -> None:
+        self._proposed = proposed
         self.facts: list[Fact] = []
         self.assumptions: list[str] = []
         self.doubts: list[str] = []
@@ -51,6 +57,7 @@ class Intervention:
         self._world, self._incident, self._failures = stage.world, stage.incident, stage.failures
         self._replicas = {replica.name: replica for replica in stage.incident.table.replicas}
         self._killed: set[str] = set()
+        self._kept_alters: list[str] = []
         self._attached: set[str] = set()
         self._refusals: list[NotRehearsed] = []
         self._identifiers = Identifiers()
@@ -68,6 +75,14 @@ class Intervention:
         match step.action:
             case Action.SET_ZNODE | Action.DELETE_ZNODE if not is_below(step.target, self._incident.table.path):
                 raise NotRehearsed("it changes a znode outside the table")
+            case Action.SQL if step in self._proposed and step.value.startswith("CREATE DATABASE "):
+                pass  # every server of the stage has it
+            case Action.SQL if step in self._proposed and step.value.startswith("CREATE TABLE "):
+                await self._create_table(name)
+            case Action.SQL if step in self._proposed and " MODIFY COLUMN " in step.value:
+                self._restore_type()
+            case Action.REPAIR if step.target == "table-definition":
+                await self._create_table(name)
             case Action.SQL:
                 await self._run_sql(name, step.value)
             case Action.START if name not in self._world.images:
@@ -76,25 +91,33 @@ class Intervention:
                 if not (self._replicas[name].is_running or self._replicas[name].on_disk is not None):
                     self.facts += [Fact(Unknown.TABLE_AT_START, name), Fact(Unknown.STORED_PARTS, name)]
                 self._restarted(name)
-                self._stage.start(name)
+                await self._operate(step)
                 await self._stage.wait_for_tables()
             case Action.STOP if is_running:
-                await self._world.stop(name)
+                await self._operate(step)
                 if holder := self._stage.lock_holders.pop(self._replicas[name].session, None):
                     await holder.close()
             case Action.SET_ZNODE if found := _PART_ZNODE.fullmatch(step.target):
                 # Old releases need children of the znode, and may use the month syntax. The model takes neither.
                 await self._stage.set_znode(f"{found[1]}/{decode_part(found[2])}", b"")
-            case Action.SET_ZNODE:
-                await self._stage.set_znode(step.target, step.value.encode())
-            case Action.DELETE_ZNODE:
-                await self._stage.delete_znode(step.target)
-            case Action.REMOVE_PART:
-                self._world.images[name].remove(f"{self._stage.folder}/{decode_part(step.target)}")
             case Action.REPAIR:
                 self._failures.lift(lambda each: each.replica == name and each.kind == step.target)
             case Action.WAIT:
                 await self._stage.settle()
+            case _:
+                await self._operate(step)
+
+    async def _operate(self, step: Step) -> None:
+        await operate(self._stage, self._stage.session, step, self._stage.folder)
+
+    async def _create_table(self, replica: str) -> None:
+        if replica not in self._world.running:
+            raise NotRehearsed(f"{replica} is not running")
+        if self._is_assumed_detached(replica):
+            raise NotRehearsed(_DETACHED_OR_LOST.format(replica))
+        self._rely_on_files()
+        definition = replace(self._incident.definition(replica), metadata_version=0)
+        await self._stage.client("operator").execute(replica, definition)
 
     async def _run_sql(self, replica: str, sql: str) -> None:
         if replica not in self._world.running:
@@ -111,8 +134,12 @@ class Intervention:
         match command:
             case commands.RestartReplica() | commands.DetachTable() | commands.DropTable():
                 self._restarted(replica)
+            case commands.CreateTable() if self._is_assumed_detached(replica):
+                raise NotRehearsed(_DETACHED_OR_LOST.format(replica))
             case commands.CreateTable() if not self._holds(Fact(Unknown.DEFINITION, replica)):
                 raise MetadataMismatch("The definition differs from that in ZooKeeper")
+            case commands.AttachTable() if self._is_assumed_detached(replica):
+                self.facts.append(Fact(Unknown.DETACHED_TABLE, replica))
             case commands.AttachPartition():
                 self._prepare_attach(replica, command)
                 self._check_mutations(replica, command)
@@ -122,6 +149,13 @@ class Intervention:
             case commands.SwitchAction(action=commands.Action.REPLICATED_SENDS, stop=False):
                 if self._failures.lift(lambda each: each.kind == "source-unreachable"):
                     self.doubts.append("The snapshot does not show whether stopped sends cause the failed fetches.")
+
+    def _is_assumed_detached(self, replica: str) -> bool:
+        """Return whether the table is detached in this run only because the server does not list such tables."""
+        report, attached = self._replicas[replica].report, Fact(Unknown.DETACHED_TABLE, replica)
+        if not report or "detached_tables" in report.rows:
+            return False
+        return replica not in self._incident.without_table and attached not in self.facts
 
     def _rely_on_files(self) -> None:
         """Damage appears only now, because an earlier restart would find it in the model but not in ClickHouse."""
@@ -146,6 +180,8 @@ class Intervention:
 
     def review(self, outcome: Outcome, model: Diagnosis) -> None:
         """Add the facts, assumptions and doubts that only the final state shows."""
+        for mutation in dict.fromkeys(self._kept_alters):
+            self.doubts.append(f"Killing mutation {mutation} keeps its ALTER, which may still be unable to run.")
         if outcome.is_cured and not self._incident.false_fact:
             self.facts += self._unread_files()
         if not outcome.is_cured:
@@ -196,9 +232,14 @@ class Intervention:
         )
         for each in self._failures.lift(lambda each: mutation in each.mutations):
             if is_alter:
-                self.doubts.append(f"Killing mutation {mutation} keeps its ALTER, which may still be unable to run.")
+                self._kept_alters.append(mutation)
             elif len(each.mutations) > 1:
                 self.doubts.append(f"The snapshot does not show which of {', '.join(each.mutations)} fails.")
+
+    def _restore_type(self) -> None:
+        """The remedy names the type that the parts have, so nothing is left to convert."""
+        self._kept_alters.clear()
+        self._failures.lift(lambda failure: failure.kind == "mutation-killed")
 
     def _prepare_attach(self, replica: str, command: commands.AttachPartition) -> None:
         if part := PartName.try_parse(command.part):

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from clickhouse_sim.inspector.diagnosis.causes import Verdict
+from clickhouse_sim.inspector.diagnosis.mutation_errors import suspects
 from clickhouse_sim.inspector.diagnosis.server_reasons import own_failure
 from clickhouse_sim.inspector.diagnosis.stops import STOP_KINDS, startable_actions
 from clickhouse_sim.inspector.diagnosis.waits import Waits
@@ -14,7 +15,7 @@ from clickhouse_sim.inspector.model.table import Replica
 from clickhouse_sim.inspector.sources.snapshot import name_of
 from clickhouse_sim.simulation.rehearsal.blocks import Blocks, rows_in
 from replica.api.commands import Action
-from replica.protocol.log_entry import EntryType, LogEntry
+from replica.protocol.log_entry import EntryType
 from replica.runtime.environment import Disk
 from replica.storage.file_names import FETCH_PREFIX, MERGE_PREFIX, MUTATION_PREFIX
 
@@ -40,7 +41,7 @@ _ENVIRONMENTAL = {"disk-full": (FETCH_PREFIX, MERGE_PREFIX, MUTATION_PREFIX), "s
 class Failure:
     """Work that fails on a replica. `work` has the prefixes of the temporary directories that it writes.
 
-    `rows` are those of the failing part, or None for all parts. `mutations` are those that a MUTATE_PART applies.
+    `rows` are those of the failing part, or None for all parts. `mutations` are those that may cause it.
     """
 
     replica: str
@@ -105,17 +106,8 @@ def _failures(waits: Waits, replica: Replica, blocks: Blocks) -> Iterator[tuple[
             yield Failure(replica.name, own.kind, _ENVIRONMENTAL[own.kind], None), text
         else:
             rows = frozenset(blocks.rows(entry.new_part))
-            yield Failure(replica.name, kind, (_WORK[entry.type],), rows, _applied(waits, entry)), text
-
-
-def _applied(waits: Waits, entry: LogEntry) -> tuple[str, ...]:
-    if entry.type is not EntryType.MUTATE_PART or entry.new_part is None:
-        return ()
-    start, end = entry.source_parts[0].data_version, entry.new_part.data_version
-    partition = entry.new_part.partition_id
-    return tuple(
-        each.id for each in waits.table.mutations if start < each.entry.block_numbers.get(partition, 0) <= end
-    )
+            mutations = tuple(found.id for found in suspects(waits.table, entry, text)) if entry.source_parts else ()
+            yield Failure(replica.name, kind, (_WORK[entry.type],), rows, mutations), text
 
 
 class Failures:

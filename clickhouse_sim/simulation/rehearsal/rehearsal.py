@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from typing import Any
@@ -45,10 +45,13 @@ from replica.protocol.znodes import checked_replica_name, checked_table_path
 
 # Merges and cleanup change these in any run.
 _SIZES = ("too-many-parts", "znode-growth")
+# It reports the past. A new loss shows in the rows.
+_HISTORY = "parts-were-lost"
 # These follow from waiting entries and mutations, which are compared one by one.
 _CONSEQUENCES = ("mutation-stuck", "replica-lagging")
 # The steps are not meant to cure these as well, but must not make them worse.
 _SECOND_FAULTS = (Unknown.LOADED_PARTS, Unknown.REMAINING_PARTS)
+_UNREGISTERED = ("znodes-missing", "table-missing")
 _LATER_WORK = "Later work, such as a new merge, meets no other SYSTEM STOP. Run `chsim check` again."
 
 
@@ -98,7 +101,10 @@ class Run:
 
 @dataclass(frozen=True, slots=True)
 class OtherCase:
-    """The worst run of a cure with one unknown fact taken to be false. The texts are those of `Fact.texts`."""
+    """The worst run of a cure with one unknown fact taken to be false. The texts are those of `Fact.texts`.
+
+    If the remedy has `other_steps` for this case, `other_run` is their worst run.
+    """
 
     fact: Fact
     assumed: str
@@ -106,6 +112,8 @@ class OtherCase:
     query: str
     run: Run
     is_cured: bool
+    other_steps: Sequence[Step] = ()
+    other_run: Run | None = None
 
 
 @dataclass(slots=True)
@@ -133,8 +141,12 @@ class Rehearsal:
 
     def __init__(self, waits: Waits, findings: list[Finding]) -> None:
         self.waits = waits
-        self.explanations = [each for each in explain(waits) if each.verdict is not Wait.WAITING]
+        explanations = explain(waits) if waits.table.path in waits.table.snapshot.nodes else []
+        self.explanations = [each for each in explanations if each.verdict is not Wait.WAITING]
         self.findings = _problems(findings, waits.table.path)
+        self._sizes = [
+            found.kind for found in findings if found.zookeeper_path == waits.table.path and found.kind in _SIZES
+        ]
 
     def proposed_steps(self) -> list[Step]:
         """Return the remedies of `chsim why`, followed by those that only `chsim check` has."""
@@ -166,7 +178,7 @@ class Rehearsal:
             report.reasons = report.reasons or ["There is no safe remedy to propose. Give statements with --sql."]
             return
         runs = [self._play(incident, report.steps, seed) for seed in seeds]
-        report.with_steps = worst = min(runs, key=lambda each: list(Verdict).index(each.verdict))
+        report.with_steps = worst = _worst(runs)
         if report.is_reproduced:
             report.verdict = worst.verdict
         if worst.verdict is Verdict.NONE:
@@ -188,6 +200,10 @@ class Rehearsal:
                 worst.assumptions.append(_LATER_WORK)
             report.reasons = list(map(_reason, failed))
             report.verdict = Verdict.INCONCLUSIVE if failed else Verdict.CURED
+
+    def _remedy_steps(self) -> set[Step]:
+        steps = {step for found in self.findings for choice in found.alternatives for step in choice.steps}
+        return steps.union(*(found.steps for found in self.findings))
 
     def _unread_disks(self) -> Iterator[Fact]:
         """Any step that removes a copy of a part relies on the other copies."""
@@ -215,7 +231,15 @@ class Rehearsal:
         worst = min(runs, key=lambda run: (is_cure(run), not run.outcome.harms_rows, run.is_harmless))
         if fact.kind is Unknown.REMAINING_PARTS:
             fact = replace(fact, parts=_with_lost_rows(fact.parts, incident, worst.outcome) or fact.parts)
-        return OtherCase(fact, *fact.texts(incident.table, incident.name), worst, is_cure(worst))
+        case = OtherCase(fact, *fact.texts(incident.table, incident.name), worst, is_cure(worst))
+        if fact.kind is Unknown.DETACHED_TABLE:
+            detached = (
+                found for found in self.findings if (found.kind, found.replica) == ("table-detached", fact.replica)
+            )
+            if rebuild := next((choice.steps for found in detached for choice in found.alternatives), None):
+                runs = (self._play(incident, rebuild, seed) for seed in seeds)
+                return replace(case, other_steps=rebuild, other_run=_worst(runs))
+        return case
 
     def record(self, report: Report) -> Recording:
         """Repeat the report's last run for a timeline."""
@@ -238,6 +262,9 @@ class Rehearsal:
             yield f"The table cannot be loaded: {error.message}."
         if table.gaps:
             yield f"Some znodes cannot be read or decoded: {listed(table.gaps, 2)}."
+        names = {replica.name for replica in table.replicas}
+        if strangers := {found.replica for found in self.findings if found.kind in _UNREGISTERED} - {"", *names}:
+            yield f"The table has znodes, but none for {listed(sorted(strangers))}, and only its replicas are loaded."
         if not table.replicas:
             yield "The table has no replicas."
         queued = (each for replica in table.replicas for each in replica.queue)
@@ -265,7 +292,7 @@ class Rehearsal:
         asyncio.get_running_loop().set_exception_handler(note_bug)
         stage, failed = Stage(incident, tape, recording), ""
         await stage.load()
-        intervention = Intervention(stage)
+        intervention = Intervention(stage, self._remedy_steps())
         await asyncio.sleep(tape.choose("pause of the operator", range(1, 20)))
         for number, step in enumerate(steps or (), 1):
             try:
@@ -314,10 +341,15 @@ class Rehearsal:
         causes = (replica_cause(each) for table in model.tables for each in table.replicas if each.name in working)
         if cause := next(filter(None, causes), None):
             return f"The model cannot run a replica that works in the snapshot. {cause.root}"
+        if outcome.is_cured and self._sizes and not (self.findings or self.explanations):
+            return f"The model cannot reproduce {self._sizes[0]}, because its parts have no real sizes or limits."
         if outcome.is_cured and not (self.findings or self.explanations):
             return "The table is not stalled, so there is nothing to cure. For a recent stall, lower --stuck-after."
         if outcome.is_cured:
-            return "The model cannot reproduce the stall: without intervention, the table becomes healthy."
+            kinds = listed(
+                _unique([*(found.kind for found in self.findings), *(each.cause for each in self.explanations)])
+            )
+            return f"The model cannot reproduce the stall: unlike the real table, it is healthy and has no {kinds}."
         vanished = _unique(list(self._vanished(model, findings)))
         return f"The model cannot reproduce {listed(vanished)}: it ends without intervention." if vanished else ""
 
@@ -344,7 +376,12 @@ class Rehearsal:
 
 def rehearsals_of(diagnosis: Diagnosis) -> list[Rehearsal]:
     findings = diagnosis.findings()
-    return [Rehearsal(waits, findings) for waits in diagnosis.waits]
+    lost = (Waits(restore.as_table(), 0) for restore in diagnosis.restores if not restore.exists)
+    return [Rehearsal(waits, findings) for waits in (*diagnosis.waits, *lost)]
+
+
+def _worst(runs: Iterable[Run]) -> Run:
+    return min(runs, key=lambda run: list(Verdict).index(run.verdict))
 
 
 def _started_once(steps: Sequence[Step]) -> Iterator[Step]:
@@ -378,7 +415,7 @@ def _problems(findings: list[Finding], path: str) -> list[Finding]:
     return [
         each
         for each in findings
-        if each.zookeeper_path == path and each.severity is not Severity.INFO and each.kind not in _SIZES
+        if each.zookeeper_path == path and each.severity is not Severity.INFO and each.kind not in (*_SIZES, _HISTORY)
     ]
 
 

@@ -9,7 +9,6 @@ from itertools import islice
 from typing import cast
 
 from clickhouse_sim.inspector.model.table import Replica
-from clickhouse_sim.inspector.sources.snapshot import child_of, parent_of
 from clickhouse_sim.simulation.harness.client import SimulatedClient
 from clickhouse_sim.simulation.harness.cluster import SimulatedCluster
 from clickhouse_sim.simulation.harness.recording import Recording
@@ -17,6 +16,7 @@ from clickhouse_sim.simulation.rehearsal.blocks import rows_in
 from clickhouse_sim.simulation.rehearsal.facts import Fact, Unknown
 from clickhouse_sim.simulation.rehearsal.incident import Incident
 from clickhouse_sim.simulation.rehearsal.obstacles import FailingDisk, Failures
+from clickhouse_sim.simulation.rehearsal.operations import delete_znode, set_znode
 from clickhouse_sim.simulation.world.disk import SimulatedDisk
 from clickhouse_sim.simulation.world.gate import Gate
 from clickhouse_sim.simulation.world.tape import Tape
@@ -159,6 +159,8 @@ class Stage(SimulatedCluster):
         catalog = Catalog(SimulatedDisk(name, image, Gate(), self._tape, self.world.trace))
         if incident.name[0] != DEFAULT_DATABASE:
             await catalog.add(commands.CreateDatabase(incident.name[0]))
+        if name in incident.without_table:
+            return
         await catalog.add(incident.definition(name))
         if replica.is_detached or incident.false_fact == Fact(Unknown.TABLE_AT_START, name):
             await catalog.mark_detached(incident.definition(name), detached=True)
@@ -220,14 +222,7 @@ class Stage(SimulatedCluster):
             return []
 
     async def set_znode(self, path: str, value: bytes) -> None:
-        if await self.session.exists(path):
-            await self.session.set(path, value)
-            return
-        if not await self.session.exists(parent_of(path)):
-            await self.set_znode(parent_of(path), b"")
-        await self.session.create(path, value)
+        await set_znode(self.session, path, value)
 
     async def delete_znode(self, path: str) -> None:
-        for name in await self.session.children(path):
-            await self.delete_znode(child_of(path, name))
-        await self.session.delete(path)
+        await delete_znode(self.session, path)

@@ -88,6 +88,16 @@ def unfetched(site):
     site.sql("r2", "INSERT INTO d.t (k) VALUES (2)")
 
 
+def keeper_lost(site):
+    """r2 has missed a table. Restoring it first would set that table aside on r1."""
+    site.fill()
+    site.stop("r2")
+    site.ddl("CREATE TABLE d.newer (k Int8) ENGINE = MergeTree ORDER BY k")
+    site.delete_znode("/any")
+    site.start("r2")
+    site.sleep(60)
+
+
 def attach(site):
     site.fill()
     site.sql("r1", "DETACH TABLE d.m PERMANENTLY")
@@ -111,7 +121,8 @@ CASES = {
     "refused": (refused, "database-recovery-failing", False, "cured"),
     "refused with rows": (lambda site: refused(site, own_rows=True), "database-recovery-failing", True, "no-verdict"),
     "dropped": (dropped, "database-replica-dropped", False, "cured"),
-    "dropped with rows": (unfetched, "database-replica-dropped", True, "no-verdict"),
+    "dropped with rows": (unfetched, "database-replica-dropped", False, "cured"),
+    "Keeper lost": (keeper_lost, "database-replica-dropped", True, None),
 }
 
 
@@ -126,14 +137,14 @@ def executed(case):
 
     def test(site):
         build(site)
-        site.expect(kind)
+        site.expect(*[kind] * (2 if case == "Keeper lost" else 1))
         if case != "dropped with rows":
             site.settle()
-        snapshot, (finding,) = site.everything(), site.found()
+        snapshot, finding = site.everything(), site.found()[0]
         assert bool(finding.steps) == (not is_alternative or "gone" in case)
         site.execute(finding.alternatives[0].steps if is_alternative else finding.steps)
         site.expect()
-        site.sql("r1", "SYSTEM START FETCHES d.t; CREATE VIEW d.later AS SELECT k FROM d.t")
+        site.sql("r1", "SYSTEM START FETCHES d.t; CREATE VIEW d.later AS SELECT k FROM d.t WHERE k = 1")
         for name in site.running:
             site.until(lambda name=name: site.sql(name, "SELECT * FROM d.later") == [(1,)], "the rows")
         return snapshot
@@ -246,6 +257,8 @@ def test_a_healthy_database_is_clean_by_each_of_its_names(file):
         site.join("r3", database="e")
         site.sql("r2", "DROP DATABASE d SYNC")
         site.settle()
+        assert [(found.kind, found.replica) for found in site.diagnosis().root_causes()] == [("table-missing", "r2")]
+        site.stop("r2")
         return site.everything()
 
     save(snapshot := on_site(test), file)

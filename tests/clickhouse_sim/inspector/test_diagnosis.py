@@ -123,7 +123,7 @@ FINDINGS = {
 }
 
 REMEDIES = {
-    "stuck mutation-failing": "MODIFY COLUMN <column> <old type>",
+    "stuck mutation-failing": "AND mutation_id = '0000000000'",
     "stuck mutation-killed": "MODIFY COLUMN <column> <old type>",
     "stuck wait-cycle": "always_fetch_merged_part = 0",
     "stuck mutation-not-assigned": "SYSTEM START MERGES db.t",
@@ -328,6 +328,7 @@ def test_a_server_whose_znodes_are_gone_is_not_healthy(tmp_path, scope, is_table
     tree = Tree().remove("replicas/r2").report("r2", "replicas", is_readonly=is_readonly)
     other = Tree("/tables/02/other", "other")
     other.servers, tree.servers = tree.servers, {}
+    other.report("r2", "replicas")
     whole, part = tmp_path / "whole.jsonl", tmp_path / "part.jsonl"
     save(other.snapshot() if is_table_gone else other.snapshot(tree), whole)
     assert chsim("snapshot", *scope, "--snapshot", whole, "-o", part).exit_code == 0

@@ -150,7 +150,7 @@ CHECKS = {
     "broken and lost": (with_detached("broken_all_1_1_0", lost=""), "warning rows-detached"),
     "broken and replaced by an empty part": (
         with_detached("broken-on-start_all_0_0_0", lost="1", rows=0),
-        "info parts-were-lost, warning rows-detached",
+        "warning parts-were-lost, warning rows-detached",
     ),
     "broken and fetched again": (with_detached("broken_all_0_0_0_try1", lost=""), ""),
     "broken before its commit": (with_detached("broken-on-start_all_1_1_0"), "info rows-detached"),
@@ -204,11 +204,13 @@ def test_check(name):
     assert kinds(tree.snapshot()) == expected
 
 
-@pytest.mark.parametrize(("scheme", "kind"), [("grpc", "table-definition-missing"), ("http", "table-detached")])
-def test_a_deleted_catalog_file_over_http(scheme, kind):
+@pytest.mark.parametrize(
+    ("rows", "kind"), [({"detached_tables": []}, "table-definition-missing"), ({}, "table-detached")]
+)
+def test_a_deleted_catalog_file_over_http(rows, kind):
     tree, other = Tree().stop("r2"), Tree("/tables/01/u", "u").report("r2", "replicas")
-    tree.put("replicas/r2/host", Host("r2", 9009, 9000, "db", "t", scheme).to_text())
-    other.servers = {"http://server:8123": other.servers["r2"] | {"detached_tables": []}}
+    tree.put("replicas/r2/host", Host("r2", 9009, 9000, "db", "t", "http").to_text())
+    other.servers = {"http://server:8123": other.servers["r2"] | rows}
     assert kinds(tree.snapshot(other)) == f"error {kind}"
 
 

@@ -13,6 +13,10 @@ from tests.support.inspected import HEAD, Tree, chsim, get, mutate, records
 from tests.support.paths import ROOT
 
 
+def templates(remedy):
+    return () if isinstance(remedy.get("steps"), str) else remedy.get("steps", ())
+
+
 def ahead(*replicas):
     tree = Tree()
     for name in replicas:
@@ -143,7 +147,5 @@ def test_the_files_have_only_known_keys_and_define_each_kind_once():
         assert set(keys) <= {"setting", "before", "needs", "steps", "collect", "note", "alternatives", "risk"}, kind
         assert "collect" in keys or "needs" not in keys, kind
         for remedy in (keys, *keys.get("alternatives", ())):
-            assert remedy is keys or set(remedy) <= {"when", "needs", "steps", "note"}, kind
-            assert all(set(step) <= {"action", "replica", "target", "value"} for step in remedy.get("steps", ())), (
-                kind
-            )
+            assert remedy is keys or set(remedy) <= {"when", "needs", "each", "steps", "note"}, kind
+            assert all(set(step) <= {"action", "replica", "target", "value"} for step in templates(remedy)), kind

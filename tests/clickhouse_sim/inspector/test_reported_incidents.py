@@ -17,18 +17,18 @@ from tests.support.znode_trees import Log, diagnose
 
 FOLDER = ROOT / "tests/data/inspector/reported"
 
-# Every kind that is reported, the cause first; a part of its evidence; a part of its remedy.
+# The kind of each finding, the cause first; a part of its evidence; a part of its remedy.
 REPORTED = {
     # https://github.com/ClickHouse/ClickHouse/issues/80946, on 18.16
     "shard-macro": (["replicas-on-different-paths"], "r2 at /clickhouse/tables/02/t", "no safe remedy"),
     # https://github.com/ClickHouse/ClickHouse/issues/8473, on 18.16
-    "same-host": (["replica-address-shared", "replica-lagging"], "r1 and r2 announce", "interserver_http_host"),
+    "same-host": (["replica-address-shared"], "r1 and r2 announce", "interserver_http_host"),
     # https://github.com/ClickHouse/ClickHouse/issues/9946, on 18.16
     "quorum-dropped": (["quorum-part-gone"], "all_2_2_0", "Delete the znode /clickhouse/tables/01/t/quorum/status"),
     # https://github.com/ClickHouse/ClickHouse/issues/27178, on 18.16
     "truncate-offline": (["ddl-task-running", "replica-inactive"], "r2 is not active", "the table's findings"),
     # https://github.com/ClickHouse/ClickHouse/issues/10368, on 18.16
-    "middle-source-lost": (["part-lost", "replica-lagging"], "needs part all_1_1_0", "DETACH PARTITION ID 'all'"),
+    "middle-source-lost": (["part-lost"], "needs part all_1_1_0", "DETACH PARTITION ID 'all'"),
     # https://github.com/ClickHouse/ClickHouse/issues/21333, in the model
     "always-fetch": (["wait-cycle"], "none of them makes it", "SETTING always_fetch_merged_part = 0"),
     # https://github.com/ClickHouse/ClickHouse/issues/24092, constructed
@@ -38,7 +38,7 @@ REPORTED = {
     # https://github.com/ClickHouse/ClickHouse/issues/89693, constructed
     "ddl-no-local-address": (["ddl-host-absent"], "has taken none of the tasks", "Then restart it"),
     # https://github.com/tuist/tuist/pull/9582, constructed
-    "modify-not-null": (["mutation-failing", "mutation-stuck"], "convert NULL", "MODIFY COLUMN <column> <old type>"),
+    "modify-not-null": (["mutation-failing"], "convert NULL", "MODIFY COLUMN v <old type>"),
 }
 
 

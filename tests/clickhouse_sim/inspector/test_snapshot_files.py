@@ -150,7 +150,8 @@ def test_queue_gives_no_false_all_clear(saved, tree):
 )
 def test_selecting_tables(saved, table, count, tmp_path):
     source = saved(*(Tree(*each).stop("r1") for each in [("/a/01", "t"), ("/a/02", "t"), ("/ab/01", "u")]))
-    assert len(records("check", table, source)) == count
+    (outage,) = records("check", table, source)
+    assert len([outage, *outage["also"]]) == count
     chsim("snapshot", table, source, "-o", tmp_path / "part")
     assert len(load(tmp_path / "part").tables) == count
 
@@ -158,7 +159,7 @@ def test_selecting_tables(saved, table, count, tmp_path):
 def test_one_outage_in_many_tables_is_one_paragraph(saved):
     source = saved(*(Tree(f"/t/{number}", "\x1b[2J").stop("r1") for number in range(20)))
     text = chsim("check", source, "--format", "pretty").stdout
-    assert (text.count("Remedy"), "19 more" in text, "\x1b" in text) == (1, True, False)
+    assert (text.count("Remedy"), "16 more" in text, "\x1b" in text) == (1, True, False)
 
 
 @pytest.mark.parametrize("command", ["why", "check"])
@@ -167,7 +168,9 @@ def test_one_failure_on_many_replicas_is_one_paragraph(saved, command, second, t
     tree, entry = Tree().mutation(), mutate("all_0_0_0", "all_0_0_0_5")
     tree.queue("r1", entry, last_exception="Division by zero", num_tries=12)
     source = saved(tree.queue("r2", entry, last_exception=second, num_tries=13))
-    assert re.findall("mutation-failing on (.*)", chsim(command, source, "--format", "pretty").stdout) == titles
+    assert re.findall("mutation-failing on (.*)", chsim(command, source, "--format", "pretty").stdout) == (
+        titles if command == "why" else ["r1 and r2"]
+    )
 
 
 def test_a_quoted_name_in_a_remedy_is_not_wrapped(saved):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import shutil
 import socket
 import time
 from collections.abc import Awaitable, Callable
@@ -53,6 +54,10 @@ class RealSite(Site):
     def stop(self, replica: str) -> None:
         self.servers[replica].stop()
         self._running.discard(replica)
+
+    def lose_volume(self, replica: str) -> None:
+        shutil.rmtree(self._folder / replica / "data")
+        self.start(replica)
 
     def sql(self, replica: str, text: str, **settings: int) -> list[tuple[Any, ...]]:
         return [tuple(line.split("\t")) for line in self.servers[replica].query(text, settings).splitlines()]

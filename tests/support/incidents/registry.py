@@ -18,10 +18,22 @@ from tests.support.incidents.site import Site
 
 Builder = Callable[[Site], object]
 
+IN_THE_LOOP = {
+    *(("disk-full", ""), ("send-queue-stopped", ""), ("mutation-failing", ""), ("mutation-failing", "If SELECT")),
+    *(("table-definition-missing", ""), ("table-definition-missing", "If its disk is gone")),
+    *(("parts-were-lost", "If the lost rows"), ("server-unreachable", "If it is down")),
+    ("rows-detached", "For each part whose rows the table has"),
+}
+"""The kinds and conditions of the remedies that the pinned seeds of tests/remedies execute instead."""
+
 
 def lacks(feature: str) -> str:
     """Return a reason for `Incident.not_on_18`."""
     return f"ClickHouse 18.16 has no {feature}"
+
+
+def begins_as(template: str, condition: str) -> bool:
+    return bool(re.match(".+".join(map(re.escape, re.split(r"\{\w+\}", template))), condition))
 
 
 @dataclass(frozen=True)
@@ -62,8 +74,7 @@ class Incident:
             found = table_advice(self.kind, table, self.fills["replica"], self.fills)
         if not self.when:
             return found.steps
-        pattern = ".+".join(map(re.escape, re.split(r"\{\w+\}", self.when)))
-        return next((each.steps for each in found.alternatives if re.match(pattern, each.condition)), ())
+        return next((each.steps for each in found.alternatives if begins_as(self.when, each.condition)), ())
 
     def verify(self, site: Site) -> None:
         """Build the incident, execute its remedy, and check the diagnosis and the rows."""
@@ -121,6 +132,7 @@ def untested() -> list[str]:
         if kind.startswith("database-"):  # test_database_replicas.py executes these
             continue
         tested = [each.when for each in incidents().values() if each.kind == kind]
+        tested += (when for looped, when in IN_THE_LOOP if looped == kind)
         # conformance/clickhouse_18/test_ddl_queue.py executes these two.
         if "steps" in keys and "" not in tested and kind not in ("ddl-task-running", "ddl-host-absent"):
             missing.append(kind)

@@ -12,11 +12,13 @@ from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.diagnosis.explanations import Question
 from clickhouse_sim.inspector.diagnosis.steps import Action, Step
 from clickhouse_sim.inspector.sources.capture import Detail, capture
+from clickhouse_sim.inspector.sources.recheck import add_restored_ids
 from clickhouse_sim.inspector.sources.snapshot import ServerReport, Snapshot
 from clickhouse_sim.inspector.sources.system_tables import COLUMNS, server_report
 from clickhouse_sim.simulation.model.standard_table import FOLDER
 from clickhouse_sim.simulation.scenarios.sql import wait
 from clickhouse_sim.simulation.world.clock import EPOCH
+from clickhouse_sim.simulation.world.disk_image import DiskImage
 from coordinator.api import Session
 from replica.api.commands import InsertStatus, ListTables
 from replica.api.errors import ClickHouseError
@@ -53,6 +55,10 @@ class Site(ABC):
 
     @abstractmethod
     def stop(self, replica: str) -> None: ...
+
+    @abstractmethod
+    def lose_volume(self, replica: str) -> None:
+        """Start a stopped server with an empty disk."""
 
     @abstractmethod
     def sql(self, replica: str, text: str, **settings: int) -> list[tuple[Any, ...]]:
@@ -155,6 +161,7 @@ class Site(ABC):
     def snapshot(self) -> Snapshot:
         snapshot = self.with_session(lambda session: capture(session, "", Detail.DIAGNOSIS))
         snapshot.time, snapshot.servers = self.now(), self.reports()
+        self.with_session(lambda session: add_restored_ids(session, snapshot))
         for edit in self.edits:
             edit(snapshot)
         return snapshot
@@ -227,6 +234,10 @@ class ModelSite(Site):
     def stop(self, replica: str) -> None:
         if replica in self.running:
             wait(self.cluster.stop(replica))
+
+    def lose_volume(self, replica: str) -> None:
+        self.cluster.world.images[replica] = DiskImage()
+        self.start(replica)
 
     def sql(self, replica: str, text: str, **settings: int) -> list[tuple[Any, ...]]:
         assignments = "".join(f"SET {name} = {value}; " for name, value in settings.items())

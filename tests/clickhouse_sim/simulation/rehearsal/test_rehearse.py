@@ -429,7 +429,7 @@ def test_a_running_server_without_the_table_is_known_by_its_other_tables(rehears
         "replicas": [{"database": "db", "table": "u", "zookeeper_path": "/u", "replica_name": "r2"}]
     }
     report = rehearse(tree, "db.t")
-    assert (report["steps"][0]["value"], report["verdict"]) == ("ATTACH TABLE db.t", "cured")
+    assert (report["steps"][0]["value"], conditions(report)) == ("ATTACH TABLE db.t", {("detached-table", "r2")})
 
 
 def test_the_exception_of_a_source_that_went_offline_is_not_imposed(rehearse):

@@ -7,36 +7,22 @@ from tests.support.incidents.cases.replicas import without_servers
 from tests.support.incidents.registry import incident, lacks
 
 NO_KILL = lacks("KILL MUTATION")
-OLD_TYPE = {"replica": "r1", "mutation": "0000000000", "column": Sql("v"), "old type": Sql("String")}
+OLD_TYPE = {"replica": "r1", "changes": [{"mutation": "0000000000"}], "column": Sql("v"), "old type": Sql("String")}
 
 
-@incident("mutation-failing", [1, 2], not_on_18=NO_KILL)
-def failing_delete(site):
+@incident("mutation-failing", [1, 2], when="If that is not possible", not_on_18=NO_KILL)
+def valid_mutation_out_of_memory(site):
     site.filled()
-    site.sql("r1", "ALTER TABLE t DELETE WHERE toUInt8(v) = 1")
+    site.sql("r1", "ALTER TABLE t DELETE WHERE throwIf(k = 1, 'MEMORY_LIMIT_EXCEEDED')")
 
 
-@incident("mutation-failing", [2], when="If the exception matches", not_on_18=NO_KILL)
-def failing_delete_before_another(site):
-    site.filled()
-    site.sql("r1", "SYSTEM STOP MERGES default.t")
-    site.sql("r2", "SYSTEM STOP MERGES default.t")
-    for name in site.running:
-        site.sql(name, "ALTER TABLE t MODIFY SETTING max_replicated_mutations_in_queue = 0")
-    site.sql("r1", "ALTER TABLE t DELETE WHERE toUInt8(v) = 1")
-    site.sql("r1", "ALTER TABLE t DELETE WHERE k = 1")
-    for name in site.running:
-        site.sql(name, "ALTER TABLE t RESET SETTING max_replicated_mutations_in_queue")
-        site.sql(name, "SYSTEM START MERGES default.t")
-
-
-@incident("mutation-failing", [1, 2], when="If a MODIFY COLUMN", fills=OLD_TYPE, not_on_18=NO_KILL)
+@incident("mutation-failing", [1, 2], when="If mutation {mutation} cannot", fills=OLD_TYPE, not_on_18=NO_KILL)
 def failing_conversion(site):
     site.filled()
     site.sql("r1", "ALTER TABLE t MODIFY COLUMN v UInt8", alter_sync=0)
 
 
-@incident("mutation-killed", [1, 2], fills=OLD_TYPE, not_on_18=NO_KILL)
+@incident("mutation-killed", [1, 2], not_on_18=NO_KILL)
 def killed_conversion(site):
     failing_conversion(site)
     site.sleep(10)

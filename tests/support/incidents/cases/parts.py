@@ -1,10 +1,10 @@
 """Parts that are missing, lost or in conflict."""
 
 from contextlib import suppress
-from unittest.mock import patch
+
+import pytest
 
 from benchmarks.processes import NotMeasured
-from clickhouse_sim.inspector.diagnosis import part_checks
 from replica.api.errors import ClickHouseError
 from tests.support.incidents.cases.replicas import NO_DROP_REPLICA, skip_log, stopped_server
 from tests.support.incidents.registry import incident, lacks
@@ -106,8 +106,10 @@ def quorum_without_its_second_replica(site):
 
 
 @incident("too-many-parts", list(range(12)))
+@incident("too-many-parts", list(range(12)), when="If merges were not", not_on_18=lacks("MODIFY SETTING"))
 def unmerged_parts(site):
-    site.stack.enter_context(patch.object(part_checks, "_PARTS_TO_DELAY_INSERT", 12))
-    site.create("r1")
+    site.create("r1", parts_to_throw_insert=12)
     site.sql("r1", "SYSTEM STOP MERGES default.t")
     site.insert("r1", *range(12))
+    with pytest.raises((ClickHouseError, NotMeasured), match="Too many parts"):
+        site.sql("r1", "INSERT INTO t VALUES (12, '')")

@@ -90,13 +90,6 @@ def wrong_address(site):
     site.insert("r1", 3)
 
 
-@incident("disk-full", [1, 2, 3], not_on_18=NO_QUOTA)
-def full_disk(site):
-    site.filled()
-    fill_disk(site)
-    site.insert("r1", 3)
-
-
 @incident("merge-too-large", [1, 2], not_on_18=NO_QUOTA)
 def no_space_to_merge(site):
     """A simulated disk is either full or unlimited."""

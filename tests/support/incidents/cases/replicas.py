@@ -2,6 +2,9 @@
 
 from unittest.mock import patch
 
+import pytest
+
+from benchmarks.processes import NotMeasured
 from clickhouse_sim.inspector.diagnosis import table_checks
 from tests.support.cluster import ROOT
 from tests.support.incidents.registry import incident, lacks
@@ -33,7 +36,7 @@ def stopped_server(site):
     site.insert("r1", 3)
 
 
-@incident("table-detached", [1, 2, 3], not_on_18="only the local cluster shows which server lacks a table")
+@incident("table-detached", [1, 2, 3])
 def detached_table(site):
     site.filled()
     site.sql("r2", "DETACH TABLE t")
@@ -46,6 +49,41 @@ def detached_table_in_znodes(site):
     without_servers(site)
 
 
+def without_detached_tables(site):
+    """Diagnose as on a release before 24.8."""
+    site.edits.append(lambda snapshot: [server.rows.pop("detached_tables", None) for server in snapshot.servers])
+
+
+@incident("table-detached", [1, 2, 3], when="If {probe} fails")
+def lost_volume(site):
+    stopped_server(site)
+    site.lose_volume("r2")
+    without_detached_tables(site)
+
+
+@incident("table-missing", [1, 2, 3])
+def lost_volume_and_dropped_replica(site):
+    lost_volume(site)
+    site.delete_znode("replicas/r2")
+
+
+@incident("replica-inactive", list(range(12)), when="If it exits at startup")
+def many_broken_parts(site):
+    """ClickHouse 18.16 exits if over ten merged parts are broken. The model is only stopped."""
+    site.create(clauses="PARTITION BY k")
+    site.insert("r1", *range(12))
+    site.settle()
+    site.optimize()
+    site.settle()
+    site.stop("r2")
+    for key in range(12):
+        site.remove_part("r2", f"{key}_0_0_0")
+        (site.folder("r2") / f"{key}_0_0_1" / "checksums.txt").write_bytes(b"damaged")
+    if site.is_real:
+        with pytest.raises(NotMeasured):
+            site.start("r2")
+
+
 @incident("replica-lost", [1, 2, 3])
 def lost_while_stopped(site):
     stopped_server(site)
@@ -53,7 +91,7 @@ def lost_while_stopped(site):
     site.delete_znode("log/log-0000000000")
 
 
-@incident("replica-lost", [1, 2, 3], when="If it is running")
+@incident("replica-lost", [1, 2, 3])
 def lost_while_running(site):
     site.filled()
     site.set_znode("replicas/r2/is_lost", "1")
@@ -205,19 +243,37 @@ def mutation_of_a_missed_alter(site):
     site.start("r2")
 
 
-@incident("znodes-missing", [1, 2, 3], when="If {replica} has no znodes", not_on_18=NO_RESTORE)
+@incident("znodes-missing", [1, 2, 3], not_on_18=NO_RESTORE)
 def replica_znodes_deleted(site):
     stopped_server(site)
     site.delete_znode("replicas/r2")
     site.start("r2")
 
 
-@incident("znodes-missing", [1, 2], when="If {replica} has no znodes", replica="r1", not_on_18=NO_RESTORE)
+@incident("znodes-missing", [1, 2], when="If no replica that was not read", not_on_18=NO_RESTORE)
 def table_znodes_deleted(site):
-    site.filled("r1")
+    site.filled()
     site.stop("r1")
+    site.stop("r2")
     site.delete_znode(ROOT)
     site.start("r1")
+
+
+@incident("rows-detached", [1, 2, 3], when="For each part whose rows the table lacks", not_on_18=NO_RESTORE)
+def emptiest_replica_restored_first(site):
+    stopped_server(site)
+    site.stop("r1")
+    site.delete_znode(ROOT)
+    for name in ("r2", "r1"):
+        site.start(name)
+        site.sql(name, "SYSTEM RESTART REPLICA t; SYSTEM RESTORE REPLICA t")
+
+
+@incident("table-missing", [1, 2, 3], when="If {probe} succeeds", then="znodes-missing", not_on_18=NO_RESTORE)
+def detached_and_dropped(site):
+    detached_table(site)
+    site.sql("r1", "SYSTEM DROP REPLICA 'r2' FROM TABLE t")
+    without_detached_tables(site)
 
 
 @incident("znodes-missing", [1, 2, 3], when="If only some", fills={"replica": "r2"}, not_on_18=NO_RESTORE)

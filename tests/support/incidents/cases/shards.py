@@ -20,10 +20,17 @@ def two_shards(site, settings=""):
     site.sql("r1", "CREATE TABLE d AS t ENGINE = Distributed(default, default, t, v = 'second')")
 
 
-@incident("send-queue-stopped", [1], not_on_18=NO_QUEUE_TABLE)
-def sends_stopped(site):
+@incident("send-queue-backlog", [1], transient=True, not_on_18=NO_QUEUE_TABLE)
+def sends_are_slow(site):
+    """Stopped sends stand in for slow ones, until the remedy."""
+
+    def as_slow(snapshot):
+        for row in (row for server in snapshot.servers for row in server.rows["distribution_queue"]):
+            row |= {"is_blocked": 0, "data_files": 750_000 * row["data_files"]}
+
     two_shards(site)
     site.sql("r1", "SYSTEM STOP DISTRIBUTED SENDS d; INSERT INTO d VALUES (1, 'first'), (1, 'second')")
+    site.edits.append(as_slow)
 
 
 @incident("send-queue-failing", [1], not_on_18=NO_QUEUE_TABLE)

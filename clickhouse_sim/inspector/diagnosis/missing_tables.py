@@ -1,0 +1,158 @@
+"""Find the replicated tables, Replicated databases and materialized views that a running server lacks.
+
+The server either still has a registration in ZooKeeper, or another replica of its shard has the table.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from clickhouse_sim.inspector.diagnosis.rebuilds import (
+    MissingDatabase,
+    MissingTable,
+    Rebuild,
+    has_lost_table,
+    in_replicated_database,
+    name_in,
+)
+from clickhouse_sim.inspector.model.database_servers import replicated_databases
+from clickhouse_sim.inspector.model.ddl import Database, DdlQueue
+from clickhouse_sim.inspector.model.hosts import Layout, labels, replica_name, responding, table_names
+from clickhouse_sim.inspector.model.table import ServerState, Table
+from clickhouse_sim.inspector.sources.discovery import TableName
+from clickhouse_sim.inspector.sources.snapshot import Node, ServerReport, Snapshot
+
+
+def rebuilds(
+    snapshot: Snapshot, tables: list[Table], databases: list[Database], queues: Sequence[DdlQueue], stuck_after: float
+) -> list[Rebuild]:
+    """Return one for each server that lacks something."""
+    tasks = (task for queue in queues for task in queue.tasks if set(task.hosts) - task.finished.keys())
+    pending = {task.target[2] for task in tasks if task.target}
+    layout, reports, found = Layout(snapshot), responding(snapshot), []
+    for report in reports:
+        peers = {other.name: other for other in reports if layout.are_replicas(report, other)}
+        search = _Search(snapshot, report, peers, pending, stuck_after)
+        if not snapshot.scope.startswith("/"):  # a path leaves out a database's tables, which must be rebuilt with it
+            for database in databases:
+                search.add_database(database)
+        for table in tables:
+            search.add_table(table)
+        # While its old session lasts, the steps would cover only some of its tables.
+        if not any(replica.is_active and replica.report is report for table in tables for replica in table.replicas):
+            found.append(search.result())
+    return [rebuild for rebuild in found if rebuild.tables or rebuild.databases or rebuild.views]
+
+
+class _Search:
+    """`peers` are the other servers of the shard, and `pending` the names in unfinished ON CLUSTER statements."""
+
+    def __init__(
+        self,
+        snapshot: Snapshot,
+        report: ServerReport,
+        peers: dict[str, ServerReport],
+        pending: set[str],
+        stuck_after: float,
+    ) -> None:
+        self._snapshot, self._report, self._peers = snapshot, report, peers
+        self._pending, self._stuck_after = pending, stuck_after
+        self._rebuild = Rebuild(snapshot, report, replica_name(report), server_names=labels(snapshot))
+        self._listed = table_names(report, "replicas") | table_names(report, "dropped_tables")
+        self._paths = {row["zookeeper_path"].rstrip("/") for row in report.rows["replicas"]}
+
+    def add_database(self, database: Database) -> None:
+        report = self._report
+        if not {"databases", "database_replicas"} & report.rows.keys() or database.definition_on(report):
+            return
+        active = [(peer, peer.member) for peer in database.replicas if peer.is_active and peer.member]
+        if not active:
+            return
+        peer, member = min(active, key=lambda pair: pair[1].name not in self._peers)
+        row = database.definition_on(member)
+        if row is None or row["name"] in replicated_databases(report):
+            return
+        name, own = row["name"], next((replica for replica in database.replicas if replica.member is report), None)
+        if own:
+            is_missing = own.is_active is False
+        else:
+            # A new replica would create a table that has lost its znodes again, and empty.
+            is_writable = not any(
+                table["is_readonly"] for table in member.rows["replicas"] if table["database"] == name
+            )
+            has_rows = any(part["database"] == name for part in member.rows.get("parts", ()))
+            is_missing = member.name in self._peers and is_writable and self._is_due(database.path, name, has_rows)
+        if is_missing:
+            self._rebuild.databases.append(MissingDatabase(database, name, row["engine_full"], own, peer, member))
+
+    def add_table(self, table: Table) -> None:
+        """Call it after `add_database`, since a Replicated database brings its tables."""
+        states = {replica.server.server: replica.server for replica in table.replicas if replica.server}
+        peer = next((state for server, state in states.items() if server in self._peers), None)
+        own = next((replica for replica in table.replicas if replica.report is self._report), None)
+        name = own.table_name if own else peer and peer.table_name
+        if not name or self._snapshot.is_unsettled(table.path, own.name if own else ""):
+            return
+        is_in_database = in_replicated_database(self._snapshot, name)
+        if own:
+            is_rejoining = any(name[0] == missing.name for missing in self._rebuild.databases)
+            is_missing = has_lost_table(own) and (is_rejoining or not is_in_database)
+        elif is_in_database or self._has(table, name):
+            is_missing = False
+        else:
+            is_missing = self._is_due(
+                table.path, ".".join(name), any(replica.registered for replica in table.replicas)
+            )
+        if is_missing:
+            self._rebuild.tables.append(MissingTable(table, name, own))
+            self._rebuild.name = own.name if own else self._rebuild.name
+        state = states.get(self._report.name)
+        # A view on some replicas only can be intended, unless this one was created again.
+        is_recreated = state and state.definition and self._may_be_recreated(table, state)
+        if peer and not is_in_database and (is_missing or is_recreated):
+            self._add_views(peer, state)
+
+    def _has(self, table: Table, name: TableName) -> bool:
+        is_registered = any(replica.name == self._rebuild.name for replica in table.replicas)
+        return is_registered or name in self._listed or table.path in self._paths
+
+    def _may_be_recreated(self, table: Table, state: ServerState) -> bool:
+        """Whether a replica was dropped, or this one joined when a peer already had rows."""
+        own = table.node(f"replicas/{state.replica}").stat.czxid
+        first = min(
+            (table.node(f"block_numbers/{name}").stat.czxid for name in table.node("block_numbers").children),
+            default=own,
+        )
+        return self._has_lost_a_replica(table.path) or first < own
+
+    def _add_views(self, peer: ServerState, own: ServerState | None) -> None:
+        rows = {name_in(row): row for row in self._peers[peer.server].rows.get("tables", ())}
+        for view in sorted(_views(peer) - _views(own)):
+            if ".".join(view) not in self._pending:
+                self._rebuild.views[view] = rows.get(view)
+
+    def _is_due(self, path: str, name: str, has_rows: bool) -> bool:
+        """Whether the server should have it by now. It may be created on one server after another."""
+        age = self._snapshot.time - self._snapshot.nodes[path].stat.ctime / 1000
+        is_in_use = has_rows or age >= self._stuck_after or self._has_lost_a_replica(path)
+        return is_in_use and name not in self._pending
+
+    def _has_lost_a_replica(self, path: str) -> bool:
+        stat = self._snapshot.nodes.get(f"{path}/replicas", Node()).stat
+        return stat.cversion > stat.num_children
+
+    def result(self) -> Rebuild:
+        rebuild, snapshot = self._rebuild, self._snapshot
+        if rebuild.name not in map(replica_name, snapshot.servers):  # only the znodes have its name
+            rebuild.server_names[self._report.name] = rebuild.name
+        if not self._report.rows["replicas"]:
+            rows = (row for peer in self._peers.values() for row in peer.rows.get("tables", ()))
+            found = {name_in(row): row for row in rows if row["engine"] == "Distributed"}
+            rebuild.distributed = [row for name, row in found.items() if not in_replicated_database(snapshot, name)]
+        return rebuild
+
+
+def _views(state: ServerState | None) -> set[TableName]:
+    if not (state and state.definition):
+        return set()
+    return set(zip(state.definition["dependencies_database"], state.definition["dependencies_table"], strict=False))

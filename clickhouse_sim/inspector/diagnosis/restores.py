@@ -1,0 +1,209 @@
+"""Tables and Replicated databases that servers have and ZooKeeper does not, and the steps that restore them."""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Sequence
+
+from clickhouse_sim.inspector.diagnosis.advice import advice
+from clickhouse_sim.inspector.diagnosis.causes import reported_reason
+from clickhouse_sim.inspector.diagnosis.findings import READ_ONLY_SHARD, Disaster, Finding, Severity
+from clickhouse_sim.inspector.diagnosis.restore_order import Naming, TableRestore
+from clickhouse_sim.inspector.diagnosis.steps import Action, Step
+from clickhouse_sim.inspector.diagnosis.wording import listed
+from clickhouse_sim.inspector.model.database_servers import may_replicate_ddl
+from clickhouse_sim.inspector.model.ddl import Database, DatabaseReplica
+from clickhouse_sim.inspector.model.hosts import Layout, labels, responding, table_names
+from clickhouse_sim.inspector.model.servers import selected_states
+from clickhouse_sim.inspector.model.table import ServerState, Table
+from clickhouse_sim.inspector.sources.discovery import is_below, sql_name
+from clickhouse_sim.inspector.sources.snapshot import Snapshot, Structure
+from replica.protocol.quoting import backquote_if_needed
+from replica.storage.file_names import escape_for_file_name
+
+_DATABASE_PATH = re.compile(r"Replicated\('(/[^'{]*)'")
+
+
+def _unregistered_states(snapshot: Snapshot, tables: list[Table]) -> Iterator[ServerState]:
+    matched = {
+        (state.server, state.table_name) for table in tables for each in table.replicas if (state := each.server)
+    }
+    for state in selected_states(snapshot):
+        is_unsettled = snapshot.is_unsettled(state.status["zookeeper_path"], state.replica)
+        if (state.server, state.table_name) not in matched and not is_unsettled and not _is_newer(snapshot, state):
+            yield state
+
+
+def _is_newer(snapshot: Snapshot, state: ServerState) -> bool:
+    """Whether a Replicated database created the table after its znodes were read."""
+    database, name = state.table_name
+    report = next(report for report in snapshot.servers if report.name == state.server)
+    for row in (row for row in report.rows.get("database_replicas", ()) if row["database"] == database):
+        end = snapshot.nodes.get(f"{row['zookeeper_path']}/max_log_ptr")
+        if end and end.text.isdecimal() and row["log_ptr"] > int(end.text):
+            return snapshot.node(f"{row['zookeeper_path']}/metadata/{escape_for_file_name(name)}") is None
+    return False
+
+
+def _is_hidden(snapshot: Snapshot, tables: list[Table], path: str) -> bool:
+    hidden = [*snapshot.unsearched, *(table.path for table in tables if table.node("replicas").gap)]
+    return any(is_below(path, prefix) for prefix in hidden)
+
+
+def table_restores(snapshot: Snapshot, tables: list[Table]) -> dict[str, TableRestore]:
+    """Return them by path. One read-only replica shows that the others have lost their znodes too."""
+    by_path: dict[str, list[ServerState]] = defaultdict(list)
+    for state in _unregistered_states(snapshot, tables):
+        by_path[state.status["zookeeper_path"]].append(state)
+    layout, names = Layout(snapshot), labels(snapshot)
+    reports = {report.name: report for report in responding(snapshot)}
+    attached = {name: table_names(report, "replicas") for name, report in reports.items()}
+    detached = {name: table_names(report, "detached_tables") for name, report in reports.items()}
+
+    def unattached(state: ServerState) -> Iterator[str]:
+        for name, report in reports.items():
+            may_have_it = "detached_tables" not in report.rows or state.table_name in detached[name]
+            is_peer = layout.are_replicas(reports[state.server], report)
+            if is_peer and may_have_it and state.table_name not in attached[name]:
+                yield names[name]
+
+    return {
+        path: TableRestore(snapshot, path, states, path.rstrip("/") in snapshot.tables, list(unattached(states[0])))
+        for path, states in by_path.items()
+        if path and any(state.status["is_readonly"] for state in states) and not _is_hidden(snapshot, tables, path)
+    }
+
+
+def _table_values(restores: Sequence[TableRestore], name_of: Naming) -> dict[str, list[Step] | None]:
+    """While a replica is unread, the first choice is to make it readable."""
+    known, doubtful, preparation = [], [], []
+    for restore in restores:
+        if restore.is_order_known:
+            known += restore.steps(name_of)
+        else:
+            doubtful += restore.steps(name_of)
+            preparation += [Step(Action.START, report.name) for report in restore.snapshot.servers if report.is_down]
+            attach = f"ATTACH TABLE {sql_name(restore.states[0].table_name)}"
+            preparation += [Step(Action.SQL, name, value=attach) for name in restore.unattached]
+    if known:
+        return {"restore": known}
+    return {"restore": list(dict.fromkeys(preparation)) or None, "restore_if_all_read": doubtful}
+
+
+def unregistered(snapshot: Snapshot, tables: list[Table]) -> Iterator[Finding]:
+    """Report the tables of servers that have no znodes here.
+
+    A server can stay writable for a while after its znodes are deleted. From here, that looks the same as a table
+    in another ZooKeeper, or one that was created after the znodes were read.
+    """
+    restores = table_restores(snapshot, tables)
+    plans = {path: _table_values([restore], lambda state: state.replica) for path, restore in restores.items()}
+    for state in _unregistered_states(snapshot, tables):
+        name, path, replica = state.table_name, state.status["zookeeper_path"], state.replica
+        is_hidden, absent = _is_hidden(snapshot, tables, path), f"{path}/replicas/{replica} was not found"
+        if state.status["is_readonly"] and not path:
+            severity, kind, replica = Severity.ERROR, "table-not-loaded", state.server
+            evidence = f"The table is read-only on {state.server}.{reported_reason(state)}"
+        elif state.status["is_readonly"]:
+            severity, kind = Severity.ERROR, "replica-readonly" if is_hidden else "znodes-missing"
+            evidence = f"The table is read-only on {state.server}, and {absent}."
+        elif is_hidden:
+            continue  # already reported as unreadable
+        else:
+            severity, kind = Severity.UNKNOWN, "replica-not-found"
+            evidence = f"{state.server} has the table {'.'.join(name)}, but {absent}."
+        values = {"replicates_ddl": may_replicate_ddl(snapshot, name[0]), **plans.get(path, {})}
+        yield Finding(
+            severity, kind, ".".join(name), path, replica, evidence, *advice(kind, name, path, replica, "", **values)
+        )
+
+
+def database_steps(
+    databases: Sequence[Database], name_of: Callable[[DatabaseReplica], str]
+) -> tuple[list[Step], list[dict[str, object]]]:
+    """Return the steps that restore the dropped replicas, and choices where the first would decide the tables."""
+
+    def steps(replicas: Sequence[DatabaseReplica]) -> list[Step]:
+        names = ((name_of(replica), replica.server.database) for replica in replicas if replica.server)
+        return [
+            Step(Action.SQL, host, value=f"SYSTEM RESTORE DATABASE REPLICA {backquote_if_needed(name)}")
+            for host, name in names
+        ]
+
+    plan: list[Step] = []
+    choices: list[dict[str, object]] = []
+    for database in databases:
+        versions: dict[frozenset[tuple[str, str]], list[DatabaseReplica]] = defaultdict(list)
+        for replica in database.dropped:
+            versions[_definitions(replica)].append(replica)
+        if database.replicas or len(versions) == 1:
+            plan += steps(database.dropped)
+            continue
+        for definitions, (first, *_) in versions.items():
+            differing = {name for other in versions for name, _ in definitions ^ other}
+            rest = [replica for replica in database.dropped if replica is not first]
+            choices.append(
+                {"first": name_of(first), "differing": listed(sorted(differing)), "choice": steps([first, *rest])}
+            )
+    return plan, choices
+
+
+def _definitions(replica: DatabaseReplica) -> frozenset[tuple[str, str]]:
+    """A server may have another name for the database."""
+    rows = replica.server.rows("tables") if replica.server else ()
+    return frozenset((row["name"], row["uuid"] + row["create_table_query"].partition(" (")[2]) for row in rows)
+
+
+def unrestorable_databases(snapshot: Snapshot) -> Iterator[Finding]:
+    """Report lost databases on releases before 25.8, which lack system.database_replicas and cannot restore one."""
+    if snapshot.scope or snapshot.unsearched or snapshot.is_partial:
+        return
+    servers: dict[str, list[str]] = defaultdict(list)
+    for report in (report for report in responding(snapshot) if "database_replicas" not in report.rows):
+        for row in report.rows.get("databases", ()):
+            if found := _DATABASE_PATH.match(row["engine_full"]):
+                servers[found[1].rstrip("/")].append(report.name)
+    for path, names in servers.items():
+        if not any(known.endswith(path) or path.endswith(known) for known in snapshot.paths(Structure.DATABASE)):
+            kind, evidence = "database-znodes-missing", f"{path} was not found, although {listed(names)} use it."
+            yield Finding(Severity.ERROR, kind, "", path, "", evidence, *advice(kind, path=path))
+
+
+def lost_znodes(
+    snapshot: Snapshot, restores: Sequence[TableRestore], databases: list[Database]
+) -> Iterator[Disaster]:
+    """Yield one finding for all that must be restored. Tables go first, or a database may create them empty."""
+    databases = [database for database in databases if database.dropped]
+    if not (restores or databases):
+        return
+    names = labels(snapshot)
+
+    def server_of(state: ServerState) -> str:
+        return names[state.server]
+
+    def host_of(replica: DatabaseReplica) -> str:
+        return names[replica.member.name] if replica.member else replica.host
+
+    places = {
+        (database.path, replica.name): host_of(replica) for database in databases for replica in database.dropped
+    }
+    places |= {(each.path, state.replica): server_of(state) for each in restores for state in each.states}
+    lost = [*dict.fromkeys(".".join(restore.states[0].table_name) for restore in restores)]
+    lost += (f"the database {database.name}" for database in databases)
+    servers = listed(sorted(set(places.values())))
+    comparisons = list(filter(None, (restore.comparison(server_of) for restore in restores)))
+    evidence = " ".join([f"There are no znodes for {listed(lost)} on {servers}.", *comparisons[:3]])
+    rejoins, choices = database_steps(databases, host_of)
+    if restores:
+        plan = _table_values(restores, server_of)
+        if all(restore.is_order_known for restore in restores):
+            plan["restore"] = [*(plan["restore"] or ()), *rejoins]
+        kind, path, first = "znodes-missing", restores[0].path, restores[0].in_order[0]
+        help_ = advice(kind, first.table_name, path, server_of(first), "", **plan)
+        head = Finding(Severity.ERROR, kind, ".".join(first.table_name), path, first.replica, evidence, *help_)
+    else:
+        kind, path, replica = "database-replica-dropped", databases[0].path, databases[0].dropped[0]
+        help_ = advice(kind, restore=rejoins or None, choices=choices)
+        head = Finding(Severity.ERROR, kind, "", path, replica.name, evidence, *help_)
+    yield Disaster(head, {*places, READ_ONLY_SHARD})

@@ -1,0 +1,138 @@
+"""Fold the findings that have one root cause into one, so that `chsim check` prints each remedy once."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Hashable, Iterable, Sequence
+from dataclasses import replace
+
+from clickhouse_sim.inspector.diagnosis.advice import steps_text
+from clickhouse_sim.inspector.diagnosis.findings import Disaster, Finding, Severity, Symptom
+from clickhouse_sim.inspector.diagnosis.steps import Alternative, Step
+from clickhouse_sim.inspector.diagnosis.stops import STOP_KINDS
+from clickhouse_sim.inspector.diagnosis.waits import Waits
+from clickhouse_sim.inspector.model.hosts import LOOPBACK, host_of
+from clickhouse_sim.inspector.sources.snapshot import Snapshot
+
+_WAITS_FOR_REPLICA = ("part-on-inactive-replica", "part-move-replica-inactive")
+# These say that a replica does not work, and take the root of its reason.
+_NEEDS_REPLICA = (
+    *_WAITS_FOR_REPLICA,
+    "replica-readonly",
+    *("table-detached", "table-definition-missing", "table-missing", "znodes-missing", "replica-not-found"),
+    *("database-replica-inactive", "database-replica-dropped"),
+)
+_SERVER_IS_DOWN = ("database-replica-inactive", "database-replica-lost", "ddl-host-absent", "server-unreachable")
+_OF_SERVER = ("replica-inactive", "disk-full", "zookeeper-unreachable", "table-not-listed")
+_OF_TABLE = ("mutation-failing", "mutation-killed", "no-leader", "part-lost", "wait-cycle")
+# Their steps can be merged in any order.
+_ADDITIVE = (*STOP_KINDS, "too-many-parts", "source-unreachable")
+
+
+def folded(
+    findings: Sequence[Finding], snapshot: Snapshot, tables: Sequence[Waits], disasters: Iterable[Disaster]
+) -> list[Finding]:
+    """Return one finding for each root cause, with the others in its `also`.
+
+    The worst come first, and among them those of a whole server, without which other remedies can fail.
+    """
+    roots = _Roots(snapshot, tables, disasters)
+    groups: dict[Hashable, list[Finding]] = defaultdict(list)
+    for finding in sorted(findings, key=_is_consequence):
+        root = roots.of(finding)
+        group = groups[root]
+        is_separate = bool(group) and not isinstance(root, Finding) and not _is_consequence(finding)
+        if is_separate and finding.kind not in _ADDITIVE and finding.steps != group[0].steps:
+            group = groups[root, finding.steps]
+        group.append(finding)
+    merged = (
+        _with_symptoms(root, group) if isinstance(root, Finding) else _merged(group) for root, group in groups.items()
+    )
+    return sorted(merged, key=lambda finding: (finding.severity.rank, finding.kind not in _OF_SERVER))
+
+
+def _is_consequence(finding: Finding) -> bool:
+    has_other_cause = finding.cause is not None and finding.cause[0] != finding.kind
+    return has_other_cause or finding.kind in (*_SERVER_IS_DOWN, *_WAITS_FOR_REPLICA)
+
+
+class _Roots:
+    def __init__(self, snapshot: Snapshot, tables: Sequence[Waits], disasters: Iterable[Disaster]) -> None:
+        self._disasters = {place: disaster.finding for disaster in disasters for place in disaster.places}
+        self._reasons: dict[tuple[str, str], str] = {}
+        self._servers: dict[Hashable, set[tuple[str, int]]] = defaultdict(set)  # by each name that a finding may use
+        self._down: set[tuple[str, int]] = set()
+        for waits in tables:
+            for replica, cause in waits.unavailable.items():
+                place = waits.table.path, replica.name
+                if cause:
+                    self._reasons[place] = cause.kind
+                if host := waits.table.host(replica):
+                    for name in {place, replica.name, host.host}.difference(LOOPBACK):
+                        self._servers[name].add((host.host, host.port))
+                    if cause and cause.kind == "replica-inactive":
+                        self._down.add((host.host, host.port))
+        unreachable = [report for report in snapshot.servers if report.error]
+        for report in unreachable:
+            is_the_only = len(unreachable) == 1 and host_of(report) in LOOPBACK
+            self._servers[report.name] = self._down if is_the_only else self._servers[host_of(report)]
+
+    def of(self, finding: Finding) -> Hashable:
+        """Return a value that is equal for findings with one root cause. For a disaster, it is its finding."""
+        kind, replica = finding.cause or (finding.kind, finding.replica)
+        place = finding.zookeeper_path, replica
+        if kind in _NEEDS_REPLICA:
+            if place in self._disasters:
+                return self._disasters[place]
+            kind = self._reasons.get(place, kind)
+        server = self._server(place)
+        if kind in _SERVER_IS_DOWN and server in self._down:
+            kind = "replica-inactive"
+        if kind in _OF_SERVER:
+            return kind, server or replica
+        if kind == "source-unreachable":
+            return kind
+        if kind in (*STOP_KINDS, "too-many-parts"):
+            return "stop", finding.zookeeper_path
+        if kind in _OF_TABLE:
+            return kind, finding.zookeeper_path
+        return kind, place, finding.table
+
+    def _server(self, place: tuple[str, str]) -> tuple[str, int] | None:
+        """A database calls a server shard|replica, and the DDL queue host:port."""
+        name = place[1]
+        for alias in (place, name, name.rpartition("|")[2], name.rpartition(":")[0]):
+            if len(found := self._servers.get(alias, ())) == 1:
+                return next(iter(found))
+        return None
+
+
+def _with_symptoms(head: Finding, symptoms: Sequence[Finding]) -> Finding:
+    severity: Severity = min((finding.severity for finding in (head, *symptoms)), key=lambda severity: severity.rank)
+    return replace(head, severity=severity, also=tuple(map(Symptom.of, symptoms)))
+
+
+def _continued(remedy: str, sentence: str) -> str:
+    """A remedy that ends with a statement has no final semicolon."""
+    return f"{remedy}{'' if remedy.endswith(('.', ';')) else ';'} {sentence}"
+
+
+def _merged(group: Sequence[Finding]) -> Finding:
+    """Add to the first finding the steps and alternatives that only the others have."""
+    head, *others = group
+    steps = dict.fromkeys(step for finding in others if finding.kind in _ADDITIVE for step in finding.steps)
+    further = [step for step in steps if step not in head.steps]
+    remedy = head.remedy
+    if unsaid := [step for step in further if step.value not in remedy]:
+        remedy = _continued(remedy, f"Also: {steps_text(unsaid)}")
+    choices: dict[str, list[Step]] = {choice.condition: list(choice.steps) for choice in head.alternatives}
+    for finding in (finding for finding in others if finding.zookeeper_path != head.zookeeper_path):
+        for choice in finding.alternatives:
+            if choice.condition in choices and not set(choice.steps) <= set(choices[choice.condition]):
+                choices[choice.condition] += choice.steps
+    alternatives = tuple(Alternative(condition, tuple(steps)) for condition, steps in choices.items())
+    if alternatives != head.alternatives:
+        remedy = _continued(remedy, "The other tables and databases need such steps too, which --format jsonl lists.")
+    return _with_symptoms(
+        replace(head, remedy=remedy, steps=(*head.steps, *further), alternatives=alternatives), others
+    )
