@@ -43,7 +43,7 @@ class Rows:
     deleted: set[int] = field(default_factory=set)
     optional: set[int] = field(default_factory=set)
     destroyed: set[int] = field(default_factory=set)  # by a fault, with their last copy
-    undeleted: set[int] = field(default_factory=set)  # their DELETE was lost with Keeper before any replica ran it
+    undeleted: set[int] = field(default_factory=set)  # their DELETE was lost with Keeper, and no disk shows it
 
 
 class _Misnamed:

@@ -158,7 +158,7 @@ class Operator:
             server, name = server_of(step.replica), step.value.split("'")[1]
             keys = keys_in(cluster.world.images[server], f"{table_folder(*table)}/{DETACHED}/{name}")
             rows = cluster.rows_of(table, server)
-            absent = (keys & rows.acknowledged) - rows.deleted - keys_on_disk(cluster, server, table)
+            absent = (keys & rows.acknowledged) - rows.deleted - rows.optional - keys_on_disk(cluster, server, table)
             if bool(absent) == are_missing:
                 yield step
 

@@ -1,7 +1,5 @@
 """Pinned seeds of the closed loop, and earlier faults of the diagnosis that it must catch."""
 
-from functools import cache
-
 import pytest
 
 from clickhouse_sim.inspector.diagnosis import mutation_errors, mutations, part_checks
@@ -12,19 +10,15 @@ from tests.support.incidents.registry import IN_THE_LOOP, begins_as
 
 pytestmark = pytest.mark.slow
 
-SEEDS = (21, 37, 41, 42, 79, 108, 130, 169, 188, 190, 200, 1011, 1157)
-
-played = cache(play)
+SEEDS = (21, 37, 41, 42, 79, 108, 130, 169, 188, 190, 200, 1011, 1157, 3204)
 
 
-@pytest.mark.parametrize("seed", SEEDS)
-def test_following_the_remedies_cures_the_cluster(seed):
-    result = played(seed)
-    assert result.outcome in (Outcome.CURED, Outcome.NEEDS_FACT), "\n".join([*result.log, result.reason])
-
-
-def test_the_seeds_execute_the_remedies_that_have_no_scripted_incident():
-    executed = {remedy for seed in SEEDS for remedy in played(seed).executed}
+@pytest.mark.timeout(300)
+def test_the_seeds_are_cured_by_the_remedies_that_have_no_scripted_incident():
+    executed = set()
+    for result in map(play, SEEDS):
+        assert result.outcome in (Outcome.CURED, Outcome.NEEDS_FACT), f"seed {result.seed}: {result.reason}"
+        executed |= result.executed
 
     def is_executed(kind, when):
         return any(kind == done and (begins_as(when, text) if when else not text) for done, text in executed)
