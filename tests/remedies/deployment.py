@@ -1,4 +1,4 @@
-"""A simulated cluster with a drawn layout and workload, and the record of what its clients were told."""
+"""A simulated cluster with a random layout and workload, and the inserts and deletes that it acknowledged."""
 
 from __future__ import annotations
 

@@ -15,7 +15,7 @@ from clickhouse_sim.inspector.diagnosis.server_reasons import unix_time
 from clickhouse_sim.inspector.diagnosis.steps import Action, Step
 from clickhouse_sim.inspector.diagnosis.waits import Waits
 from clickhouse_sim.inspector.diagnosis.wording import listed
-from clickhouse_sim.inspector.model.entries import decode_detached, decode_part
+from clickhouse_sim.inspector.model.entries import decode_detached, decode_part, outermost
 from clickhouse_sim.inspector.model.table import Replica, Table
 from clickhouse_sim.inspector.sources.discovery import sql_name
 from clickhouse_sim.inspector.sources.recheck import RESTORED, RESTORED_IDS
@@ -30,10 +30,8 @@ class Restoration:
 
     def __init__(self, table: Table) -> None:
         self._table = table
-        self.attached = PartSet()
-        for name in table.node(RESTORED_IDS).children:
-            if (part := decode_part(name.partition(RESTORED)[2])) and not self.attached.intersecting(part):
-                self.attached.add(part)
+        names = (name.partition(RESTORED)[2] for name in table.node(RESTORED_IDS).children)
+        self.attached = outermost(filter(None, map(decode_part, names)))
 
     def has_rows_of(self, part: PartName) -> bool:
         return bool(self.attached.containing(part)) or blocks_in(self.attached.covered_by(part)) == part.blocks_count
@@ -99,14 +97,14 @@ def _finding(
 ) -> Finding:
     """`found` has the replicas and directories of each part."""
     names = {replica.name: replica.table_name for replica in table.replicas}  # those of inner tables can differ
-    outermost = PartSet()
+    chosen = PartSet()
     attach, drop = [], []
     for part, places in sorted(found.items(), key=lambda item: (-item[0].level, -item[0].mutation, item[0])):
         for replica, name in places:
             alter = f"ALTER TABLE {sql_name(names[replica] or ('', table.path))}"
             statement = f"{alter} DROP DETACHED PART {string_literal(name)} SETTINGS allow_drop_detached = 1"
             drop.append(Step(Action.SQL, replica, value=statement))
-            if not decode_detached(name)[0] and not outermost.intersecting(part) and outermost.add(part):
+            if not decode_detached(name)[0] and not chosen.intersecting(part) and chosen.add(part):
                 attach.append(Step(Action.SQL, replica, value=f"{alter} ATTACH PART {string_literal(name)}"))
     holders = sorted({replica for places in found.values() for replica, _ in places})
     evidence = f"detached/ on {listed(holders)} has {listed(sorted(found))} from before the znodes were created."

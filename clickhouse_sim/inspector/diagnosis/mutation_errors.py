@@ -1,4 +1,4 @@
-"""Tell from an exception which of the mutations of an entry fails. The entry applies all of them at once."""
+"""Identify the failing mutation by the exception, since one entry can apply several mutations."""
 
 from __future__ import annotations
 

@@ -6,13 +6,14 @@ detached/ (StorageReplicatedMergeTree.cpp, `restoreMetadataInZooKeeper`). So the
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from dataclasses import dataclass
 from functools import cached_property
 
 from clickhouse_sim.inspector.diagnosis.missing_parts import blocks_in
 from clickhouse_sim.inspector.diagnosis.steps import Action, Step
 from clickhouse_sim.inspector.diagnosis.wording import listed
+from clickhouse_sim.inspector.model.entries import outermost
 from clickhouse_sim.inspector.model.table import Replica, ServerState, Table
 from clickhouse_sim.inspector.sources.discovery import sql_name
 from clickhouse_sim.inspector.sources.snapshot import Snapshot
@@ -147,12 +148,3 @@ class TableRestore:
 
 def _rows(state: ServerState) -> int:
     return sum(row["rows"] for row in state.active_parts.values())
-
-
-def outermost(parts: Iterable[PartName]) -> PartSet:
-    """Return the parts that no other one contains. Of two that intersect, the first stays."""
-    found = PartSet()
-    for part in parts:
-        if not found.intersecting(part):
-            found.add(part)
-    return found

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass
 
@@ -10,6 +11,7 @@ from coordinator.api import Stat
 from replica.api.errors import ClickHouseError
 from replica.protocol.log_entry import EntryType, LogEntry, ReplaceRange
 from replica.protocol.part_name import PartName
+from replica.protocol.part_set import PartSet
 
 _MONTH_RANGE = re.compile(r"\b([0-9]{6})[0-9]{2}_\1[0-9]{2}(?=_-?[0-9]+_-?[0-9]+_[0-9]+)")
 # Why a server takes rows out of a table by itself (MergeTreePartInfo.h, `DETACH_REASONS`).
@@ -90,3 +92,12 @@ def _simplified(text: str) -> str:
     text = _MONTH_RANGE.sub(r"\1", text)
     found = _ESSENTIALS.match(text)
     return "".join(["format version: 3\n", *found.groups("block_id: \n")]) if found else text
+
+
+def outermost(parts: Iterable[PartName]) -> PartSet:
+    """Return the parts that no other one contains. Of two that intersect, the first stays."""
+    found = PartSet()
+    for part in parts:
+        if not found.intersecting(part):
+            found.add(part)
+    return found

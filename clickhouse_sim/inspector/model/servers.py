@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator
 
-from clickhouse_sim.inspector.model.entries import decode_part
+from clickhouse_sim.inspector.model.entries import decode_part, outermost
 from clickhouse_sim.inspector.model.table import Absence, Replica, ServerState, Table
 from clickhouse_sim.inspector.sources.discovery import TableName
 from clickhouse_sim.inspector.sources.selection import is_selected_table
@@ -87,7 +87,7 @@ def attach_servers(tables: list[Table], reports: list[ServerReport]) -> None:
             elif replica.name in down and table.is_chsim(replica):
                 replica.is_active = False
                 if replica.table_name and (names := down[replica.name].get(replica.table_name)) is not None:
-                    replica.on_disk = _outermost(names)
+                    replica.on_disk = _loaded_parts(names)
             elif replica.name in running and table.is_chsim(replica):
                 replica.is_detached = replica.is_active is False
                 replica.report = running[replica.name]
@@ -107,12 +107,9 @@ def without_definition(replica: Replica, report: ServerReport) -> Absence | None
     return Absence("table-definition-missing", evidence)
 
 
-def _outermost(names: list[str]) -> PartSet:
-    parts = PartSet()
-    for part in sorted(filter(None, map(decode_part, names)), key=lambda found: (-found.level, -found.mutation)):
-        if not parts.intersecting(part):
-            parts.add(part)
-    return parts
+def _loaded_parts(names: list[str]) -> PartSet:
+    parts = filter(None, map(decode_part, names))
+    return outermost(sorted(parts, key=lambda part: (-part.level, -part.mutation)))
 
 
 def _path(state: ServerState) -> str:

@@ -10,9 +10,8 @@ from itertools import permutations
 from clickhouse_sim.inspector.diagnosis.causes import STUCK_AFTER_SECONDS, Verdict
 from clickhouse_sim.inspector.diagnosis.mutations import lock_cause
 from clickhouse_sim.inspector.diagnosis.rebuilt_queue import with_full_range
-from clickhouse_sim.inspector.diagnosis.restore_order import outermost
 from clickhouse_sim.inspector.diagnosis.waits import Waits
-from clickhouse_sim.inspector.model.entries import DecodedEntry, decode_detached, decode_part
+from clickhouse_sim.inspector.model.entries import DecodedEntry, decode_detached, decode_part, outermost
 from clickhouse_sim.inspector.model.table import Replica, Table
 from clickhouse_sim.inspector.sources.capture import ID_DIRECTORIES
 from clickhouse_sim.inspector.sources.discovery import TableName
