@@ -12,7 +12,7 @@ from clickhouse_sim.verify.explain.statement_causes import swapped_between, was_
 from clickhouse_sim.verify.history.attempts import Attempt
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.statements import Hit
-from clickhouse_sim.verify.oracle.deduplication import OWN_TOKEN, is_replicated
+from clickhouse_sim.verify.oracle.deduplication import is_replicated, token_step
 from clickhouse_sim.verify.oracle.dropped_inserts import dropped_inserts
 from clickhouse_sim.verify.oracle.retries import repeated_inserts, retry_of
 from clickhouse_sim.verify.report import Cause
@@ -188,7 +188,8 @@ def cause_in_other_shard(seen: Observation, clean: Observation, tables: set[str]
             if was_stored and (cause := moved_retry(seen, original, again)):
                 if not again.changed_key and (also := _changed_retry(original, again)):
                     why = sentences(cause.explanation, also.explanation)
-                    return Cause(cause.kind, why, sentences(cause.remedy, also.remedy or OWN_TOKEN))
+                    remedy = sentences(cause.remedy, also.remedy or token_step(seen, again.table))
+                    return Cause(cause.kind, why, remedy)
                 return cause
     return None
 

@@ -10,14 +10,14 @@ from clickhouse_sim.verify.report import Cause
 from replica.api.commands import Mutate, SyncReplica
 
 
-def unread_error(hit: Hit) -> Cause | None:
-    """Explain a statement that the program did not repeat, if its error came under status 200."""
+def unread_error(hit: Hit, ignored: Cause) -> Cause:
+    """Add to the cause of an `ignored` error that it came under status 200, if it did."""
     if not hit.injection.fault.needs_sent_status:
-        return None
+        return ignored
     return Cause(
         "error-under-200",
         f"The program continued without {hit.place}, which failed after HTTP status 200 had been sent.",
-        "Retry if the whole response has the header X-ClickHouse-Exception-Code or the text DB::Exception.",
+        f"Check the whole response for X-ClickHouse-Exception-Code and DB::Exception. {ignored.remedy}",
     )
 
 

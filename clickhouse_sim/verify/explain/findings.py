@@ -35,7 +35,7 @@ from clickhouse_sim.verify.explain.statement_causes import (
     unreplicated_source,
 )
 from clickhouse_sim.verify.history.observation import Observation
-from clickhouse_sim.verify.oracle.deduplication import OWN_TOKEN
+from clickhouse_sim.verify.oracle.deduplication import token_step
 from clickhouse_sim.verify.oracle.dropped_inserts import dropped_inserts, unconfirmed_loss
 from clickhouse_sim.verify.oracle.judgement import Judgement
 from clickhouse_sim.verify.report import Cause, Difference
@@ -50,12 +50,6 @@ _REMOVED_ROWS = Cause(
     "deleted-before-retry",
     "An insert was deduplicated against rows that are no longer in the table.",
     "Give each batch its own insert_deduplication_token that is new after every statement that removes rows.",
-)
-_EQUAL_BLOCKS = Cause(
-    "equal-batches",
-    "These rows are stored only if deduplication is off. Two blocks had the same token or the same rows, perhaps "
-    "only in one partition, in the target of a view or in the flush of a Buffer table.",
-    f"{OWN_TOKEN} A token does not pass through Buffer. If one copy is intended, state the rows with --expect.",
 )
 _MISSING_RETRY = ("dropped-in-outage", "early-checkpoint", "error-under-200", "ignored-error", "unknown-status")
 _CHANGED_RETRY = ("changed-token", "changed-value", "changed-order", "changed-columns", "random-sharding-key")
@@ -73,7 +67,8 @@ def cause_of(seen: Observation, clean: Observation, judgement: Judgement) -> Cau
     if not (judgement.reason or seen.conditions.schedule):
         cause = deleted_before_retry(seen, {difference.table for difference in found}) or deleted_before_retry(seen)
         if seen.may_have_dropped_rows:
-            return cause or next((cause for cause, _ in dropped_inserts(seen, retries_expected=False)), _EQUAL_BLOCKS)
+            cause = cause or next((cause for cause, _ in dropped_inserts(seen, retries_expected=False)), None)
+            return cause or _equal_blocks(seen)
         return cause or next((cause for cause, _ in dropped_inserts(seen, retries_expected=True)), _REMOVED_ROWS)
     if judgement.is_due_to_order and (read := seen.history.reordered()):
         return unordered_read(read)
@@ -89,6 +84,16 @@ def cause_of(seen: Observation, clean: Observation, judgement: Judgement) -> Cau
     if judgement.is_due_to_lag:
         return still_running(seen, clean, after_sync=True) or stale_cause(seen)
     return cause
+
+
+def _equal_blocks(seen: Observation) -> Cause:
+    token = token_step(seen, *(attempt.table for attempt in seen.attempts))
+    return Cause(
+        "equal-batches",
+        "These rows are stored only if deduplication is off. Two blocks had the same token or the same rows, perhaps "
+        "only in one partition, in the target of a view or in the flush of a Buffer table.",
+        f"{token} A token does not pass through Buffer. If one copy is intended, state the rows with --expect.",
+    )
 
 
 def _with_timing(cause: Cause, seen: Observation) -> Cause:
@@ -149,7 +154,7 @@ def _loss(seen: Observation, clean: Observation, found: Sequence[Difference]) ->
                 continue  # the insert was stored, although the program did not learn of it
         if cause := abandoned_statement(seen, hit) or cause_of_loss(seen, clean, hit):
             if cause.kind == "ignored-error":
-                cause = unread_error(hit) or cause
+                cause = unread_error(hit, cause)
             return with_safe_retry(cause, seen, clean, hit) if cause.kind in _MISSING_RETRY else cause
     return None
 

@@ -20,11 +20,13 @@ TOKEN_AFTER_DELETE = (
 _NAMED_TABLES = 2
 
 
-def token_step(seen: Observation, table: str) -> str:
+def token_step(seen: Observation, *tables: str) -> str:
     """A token from the input would make ClickHouse drop the rows that the program deletes and inserts again."""
-    inserts = [attempt.statement for attempt in seen.attempts if attempt.table == table]
-    earlier = seen.history.statements[: max(inserts, default=0)]
-    return TOKEN_AFTER_DELETE if any(statement.mutates(table) for statement in earlier) else OWN_TOKEN
+    inserts = [attempt for attempt in seen.attempts if attempt.table in tables]
+    reached = {*tables, *seen.tables_written(inserts)}
+    earlier = seen.history.statements[: max((attempt.statement for attempt in inserts), default=0)]
+    has_deleted = any(statement.mutates(table) for statement in earlier for table in reached)
+    return TOKEN_AFTER_DELETE if has_deleted else OWN_TOKEN
 
 
 def deduplication_steps(seen: Observation, attempt: Attempt) -> list[str]:

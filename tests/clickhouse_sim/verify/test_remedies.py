@@ -613,6 +613,14 @@ CASES = [
         f"while 'DB::Exception' in run({ALL}, send_progress_in_http_headers=1): pass",
     ),
     Case(
+        "error-under-200",
+        "--faults error-under-200 --statement 2",
+        f"put('stage', 1, 2, 3, 4); run('{SWAP}', send_progress_in_http_headers=1)",
+        "DB::Exception. After an error, do not retry the swap",
+        NEW_NAMES.format("ON CLUSTER default"),
+        fixed_options="--faults lost-response --statement 3",
+    ),
+    Case(
         "still-running",
         "--faults late-request",
         f"attempts(lambda: once('SELECT count() FROM events') != '0' or once({ALL}, deduplicate_insert='disable'))",

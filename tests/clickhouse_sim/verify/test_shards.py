@@ -49,6 +49,16 @@ def test_a_small_insert_does_not_pass_by_luck(verify, program, tables):
     assert finding(verify(f"{SHARDS} --faults lost-response --key events=id", program, tables)) == RANDOM
 
 
+def test_a_retry_on_another_shard_gets_no_token_from_the_input_after_a_delete(verify):
+    program = (
+        f"{PIPELINE}run('DELETE FROM local ON CLUSTER default WHERE 1')\n"
+        "while insert(EVENTS[:2], async_insert=0, insert_deduplication_token=uuid.uuid4()): pass"
+    )
+    result = verify(f"{SHARDS} --faults lost-response --position 1", program, schema("rand()"))
+    assert finding(result) == RANDOM
+    assert "new after every DELETE" in failures(result)[0]["cause"]["remedy"]
+
+
 def test_a_retry_that_changes_its_sharding_key_is_not_saved_by_a_token(verify):
     program = "name = 'a'\nwhile insert([{'id': 1, 'name': name}], insert_deduplication_token='a'): name += 'aa'"
     options = f"{SHARDS} --faults lost-response --key local=id"
