@@ -21,7 +21,7 @@ from clickhouse_sim.verify.history.schedule import Conditions, Injection
 from clickhouse_sim.verify.history.statements import History, Hit
 from clickhouse_sim.verify.history.tables import Contents, Roles, Tables
 from clickhouse_sim.verify.options import Options
-from clickhouse_sim.verify.oracle.deduplication import OWN_TOKEN
+from clickhouse_sim.verify.oracle.deduplication import OWN_TOKEN, TOKEN_AFTER_DELETE
 from clickhouse_sim.verify.oracle.judgement import Judgement
 from clickhouse_sim.verify.report import Difference, Verdict
 from clickhouse_sim.verify.reports.text_report import report_lines
@@ -32,6 +32,7 @@ from replica.api.commands import (
     DropPartition,
     InsertOptions,
     InsertStatus,
+    Mutate,
     PartOutcome,
     RowSource,
     ViewOutcome,
@@ -120,6 +121,15 @@ def test_a_window_of_one_server_does_not_survive_a_failover(routing, step):
     seen = run(is_replicated=False, routing=routing)
     seen.history.add("r2", "SELECT 1")
     assert safe_retry(seen).startswith(step)
+
+
+@pytest.mark.parametrize(
+    ("mutated", "token"), [("events", TOKEN_AFTER_DELETE), ("totals", TOKEN_AFTER_DELETE), ("other", OWN_TOKEN)]
+)
+def test_the_token_for_equal_blocks_is_new_after_a_delete_in_any_table_that_they_reach(mutated, token):
+    seen = replace(run(has_view=True), may_have_dropped_rows=True)
+    seen.history.statements[0].commands.append(Mutate("default", mutated, "DELETE WHERE 1"))
+    assert cause_of(seen, run(), Judgement(Verdict.LOST)).remedy.startswith(token)
 
 
 def test_a_token_does_not_help_across_partitions():
