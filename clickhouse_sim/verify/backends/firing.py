@@ -240,9 +240,8 @@ class Firing(ABC):
         if is_error and self._has_timed_out(hit):
             self._history.unseen = hit
             return None  # a failover now would come between two statements that succeed
-        await self._await_next_second(hit)
         if fault.changes_result:
-            return None  # see `Results`
+            return await self._await_next_second(hit)  # see `Results`
         primary, stays = balancer.primary, fault.outlasts_client and not self._conditions.leaves_requests
         if not stays:
             self._spread_connections()
@@ -251,6 +250,7 @@ class Firing(ABC):
         if is_error and not (stays or fault.is_silent):
             await self._fail_over(statement)
         hit.next_server = balancer.primary
+        await self._await_next_second(hit)  # after the failover, because the client may time out and continue
         if fault.ends_program and self._conditions.is_concurrent and len(self.hits) == 1:
             await self._let_others_overtake()
         self._listener.on_fault(injection)

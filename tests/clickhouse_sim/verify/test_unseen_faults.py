@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from clickhouse_sim.verify.backends.firing import Firing
-from tests.clickhouse_sim.verify.programs import finding
+from tests.clickhouse_sim.verify.programs import PASSED, finding
 
 pytestmark = pytest.mark.slow
 
@@ -51,3 +51,24 @@ def test_a_run_is_repeated_if_the_client_left_first(
     program = f"TIMEOUT, MISHANDLES_ERRORS = {str(timeout)!r}, {mishandles_errors}{PROGRAM}"
     found, cause = finding(verify("--faults proxy-504-after --position 1", program))
     assert (found, cause == "short-timeout") == (verdict, verdict == "inconclusive")
+
+
+def test_no_failover_follows_a_statement_that_succeeded_while_a_fault_waited(verify, tmp_path, monkeypatch):
+    timeout, hit = tmp_path / "timeout", Firing._hit
+
+    async def outlast_next_statement(faults, hit):
+        timeout.touch()
+        while not any(later.ended for later in faults._history.statements[hit.statement.number :]):
+            await asyncio.sleep(0.01)
+
+    async def signalled_hit(*arguments, **options):
+        try:
+            await hit(*arguments, **options)
+        finally:
+            timeout.unlink(missing_ok=True)
+
+    monkeypatch.setattr(Firing, "_await_next_second", outlast_next_statement)
+    monkeypatch.setattr(Firing, "_hit", signalled_hit)
+    asks_again = PROGRAM.replace("connection.close()", "connection.close(); server = sql('SELECT hostName()')")
+    program = f"TIMEOUT, MISHANDLES_ERRORS = {str(timeout)!r}, False{asks_again}"
+    assert finding(verify("--faults proxy-504-after --position 1", program)) == PASSED
