@@ -166,7 +166,9 @@ def _gave_up(seen: Observation) -> Cause:
         else "The program exited with an error"
     )
     failed = [statement for statement in seen.history.statements if statement.error]
-    if not (seen.exit.status or (failed and failed[-1].stale)):
+    if seen.exit.status:
+        failed = [statement for statement in failed if statement.start == seen.history.restarts]
+    elif not (failed and failed[-1].stale):
         failed = []  # a later start has finished, despite that error
     if failed and failed[-1].refusal:
         why += f" after the server refused {failed[-1].label}: {failed[-1].summary().error} ({failed[-1].error})"

@@ -249,3 +249,13 @@ def test_an_outage_is_no_reason_to_retry_a_swap(retries_swap, advice):
         failed.fault, failed.facts = "outage", facts_of(sql)
     seen.history.hits.append(Hit(Injection(FAULTS["outage"]), seen.history.statements[1], None, 0, ""))
     assert advice in cause_of(seen, run(), Judgement(Verdict.GAVE_UP, gap="gave-up")).remedy
+
+
+@pytest.mark.parametrize("restarts", [0, 1])
+def test_only_a_refusal_in_the_last_start_explains_its_exit(restarts):
+    seen = replace(run(), exit=Exit(1, restarts=restarts))
+    refused = seen.history.add("r1", "SELECT * FROM versions")
+    refused.error, refused.refusal = "UNKNOWN_TABLE", "Table default.versions does not exist."
+    seen.history.restarts = restarts
+    cause = cause_of(seen, run(), Judgement(Verdict.GAVE_UP, gap="gave-up"))
+    assert ("UNKNOWN_TABLE" in cause.explanation) == (not restarts)
