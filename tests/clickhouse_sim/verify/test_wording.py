@@ -124,11 +124,18 @@ def test_a_window_of_one_server_does_not_survive_a_failover(routing, step):
 
 
 @pytest.mark.parametrize(
-    ("mutated", "token"), [("events", TOKEN_AFTER_DELETE), ("totals", TOKEN_AFTER_DELETE), ("other", OWN_TOKEN)]
+    ("mutated", "command", "token"),
+    [
+        ("events", "DELETE WHERE 1", TOKEN_AFTER_DELETE),
+        ("totals", "DELETE WHERE 1", TOKEN_AFTER_DELETE),
+        ("other", "DELETE WHERE 1", OWN_TOKEN),
+        ("events", "UPDATE at = 0 WHERE 1", OWN_TOKEN),
+    ],
 )
-def test_the_token_for_equal_blocks_is_new_after_a_delete_in_any_table_that_they_reach(mutated, token):
+def test_a_token_must_be_new_only_after_a_delete_in_a_table_that_the_insert_reaches(mutated, command, token):
     seen = replace(run(has_view=True), may_have_dropped_rows=True)
-    seen.history.statements[0].commands.append(Mutate("default", mutated, "DELETE WHERE 1"))
+    seen.history.statements[0].commands.append(Mutate("default", mutated, command))
+    seen.history.statements[0].facts = facts_of(f"ALTER TABLE {mutated} {command}")
     assert cause_of(seen, run(), Judgement(Verdict.LOST)).remedy.startswith(token)
 
 
