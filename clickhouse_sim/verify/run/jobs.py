@@ -6,6 +6,7 @@ import gc
 import os
 import signal
 import threading
+import time
 import traceback
 import warnings
 from collections.abc import Callable, Iterator
@@ -14,6 +15,7 @@ from contextlib import closing, contextmanager, suppress
 from functools import partial
 from multiprocessing.connection import Connection, Pipe, wait
 from multiprocessing.reduction import ForkingPickler
+from pathlib import Path
 from typing import NamedTuple, Protocol
 
 from clickhouse_sim.faults.catalog import Fault, fault_named
@@ -24,6 +26,7 @@ from clickhouse_sim.verify.run.tasks import Result, Task
 from clickhouse_sim.verify.run.variants import Patience
 
 _POLL_SECONDS = 0.02
+_BUSY_THREAD_SECONDS = 5.0
 _CANCEL = "cancel"
 
 ForkingPickler.register(Fault, lambda fault: (fault_named, (fault.name,)))  # some of their errors cannot be pickled
@@ -120,12 +123,13 @@ class ForkedJobs:
     def __init__(self, backends: Backends, run_task: RunTask, capacity: Capacity) -> None:
         self._tasks: dict[Connection, dict[int, Task]] = {}  # of each fork, by number
         self._pids: list[int] = []
-        backends.close()  # the thread of a cluster could hold a lock that the fork needs
+        backends.close()
+        _wait_for_quiet_threads()
         for _ in range(capacity.processes):
             ours, theirs = Pipe()
             self._tasks[ours] = {}
             with closing(theirs), warnings.catch_warnings():
-                warnings.simplefilter("ignore", DeprecationWarning)  # the remaining threads share no lock with it
+                warnings.simplefilter("ignore", DeprecationWarning)  # the remaining threads are asleep
                 if (pid := os.fork()) == 0:
                     _Fork(theirs, backends, run_task).main(list(self._tasks), capacity.jobs)
             self._pids.append(pid)
@@ -176,6 +180,34 @@ class ForkedJobs:
                 raise Disturbed("a process with clusters was killed, perhaps for lack of memory") from None
             tasks = self._tasks[connection]
             yield tasks[number] if isinstance(outcome, Result) and outcome.is_interim else tasks.pop(number), outcome
+
+
+def _wait_for_quiet_threads() -> None:
+    """Return when the other threads have ended or are asleep, so that a fork inherits no held lock. Raises Disturbed.
+
+    Joining them is not enough. After Python has finished with a thread, Arrow's allocator takes a lock to release
+    that thread's heap, and a fork at that moment blocks forever in its first allocation.
+    """
+    deadline, previous = time.monotonic() + _BUSY_THREAD_SECONDS, None
+    while True:
+        states = _states_of_other_threads()
+        if states == previous and set(states.values()) <= {"S"}:  # twice, because they are not read at one instant
+            return
+        if time.monotonic() > deadline:
+            raise Disturbed("another thread of its process was busy, which makes a fork unsafe")
+        previous = states
+        time.sleep(0.001)
+
+
+def _states_of_other_threads() -> dict[int, str]:
+    """Return Linux's letter for the state of each thread, or nothing on other systems."""
+    states = {}
+    with suppress(FileNotFoundError):
+        for thread in Path("/proc/self/task").iterdir():
+            with suppress(OSError):  # it has ended
+                states[int(thread.name)] = (thread / "stat").read_bytes().rpartition(b")")[2].split()[0].decode()
+    states.pop(threading.get_native_id(), None)
+    return states
 
 
 class _Fork:
