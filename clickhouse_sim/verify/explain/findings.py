@@ -33,6 +33,7 @@ from clickhouse_sim.verify.explain.statement_causes import (
     stale_cause,
     started_over,
     unreplicated_source,
+    updated_own_rows,
 )
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.oracle.deduplication import token_step
@@ -135,6 +136,7 @@ def _of_wrong_rows(seen: Observation, clean: Observation, found: Sequence[Differ
             local,
             started_over(seen, clean),
             restamped_retry(seen, clean, tables),
+            updated_own_rows(seen, clean, found[0].table),
             changed_rows(seen, found[0].table),
         ]
     causes += [left_behind(seen), local, started_over(seen, clean), scattered_rows(seen, found)]

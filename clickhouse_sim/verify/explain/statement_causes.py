@@ -150,6 +150,22 @@ def started_over(seen: Observation, clean: Observation) -> Cause | None:
     return None
 
 
+def updated_own_rows(seen: Observation, clean: Observation, table: str) -> Cause | None:
+    """Find an UPDATE whose repetition also reached the rows that the first attempt had inserted after it."""
+    deduplicated = {name for attempt in seen.attempts for name, _ in attempt.deduplicated()}
+    names = [name for name in deduplicated if seen.tables.shown(name) == table]
+    for first, again in _executed_twice(seen, clean, is_refilled=True):
+        if any(again.mutates(name) and not again.deletes_from(name) for name in names):
+            return Cause(
+                "repeated-mutation",
+                f"Statement {again.number} repeated {first.label} after the program had inserted its new rows. "
+                "The repeated insert was deduplicated, so it did not restore their values.",
+                "Exclude the new rows from the UPDATE, for example by their version or load id. If it computes "
+                "values from the current ones, also exclude the rows that it has changed.",
+            )
+    return None
+
+
 def _executed_twice(
     seen: Observation, clean: Observation, *, is_refilled: bool
 ) -> Iterator[tuple[Statement, Statement]]:
@@ -304,7 +320,7 @@ def deleted_before_retry(seen: Observation, tables: Set[str] | None = None) -> C
                 (each for each in history.attempts[: attempt.number - 1] if _has_id_of(attempt, each)), None
             )
             for removal in history.statements[original.statement if original else 0 : attempt.statement - 1]:
-                if removal.mutates(table):
+                if removal.deletes_from(table):
                     return Cause(
                         "deleted-before-retry",
                         f"Insert {attempt.number} was deduplicated after {removal.label} had removed its rows from "

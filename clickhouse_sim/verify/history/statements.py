@@ -206,6 +206,9 @@ class Statement:
     def mutates(self, table: str) -> bool:
         return any(isinstance(each, Mutate) and f"{each.database}.{each.table}" == table for each in self.commands)
 
+    def deletes_from(self, table: str) -> bool:
+        return self.mutates(table) and not self.facts.actions.isdisjoint({"Delete", "DELETE"})
+
     def repeats(self, other: Statement) -> bool:
         """Return True if this is certainly a retry of the other one. A retry with other rows is not recognized."""
         if not (sent := [each for each in other.attempts if each.options.row_source is RowSource.DATA]):

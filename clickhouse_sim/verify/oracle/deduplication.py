@@ -25,8 +25,7 @@ def token_step(seen: Observation, *tables: str) -> str:
     inserts = [attempt for attempt in seen.attempts if attempt.table in tables]
     reached = {*tables, *seen.tables_written(inserts)}
     earlier = seen.history.statements[: max((attempt.statement for attempt in inserts), default=0)]
-    deletes = (statement for statement in earlier if statement.facts.actions & {"Delete", "DELETE"})
-    has_deleted = any(statement.mutates(table) for statement in deletes for table in reached)
+    has_deleted = any(statement.deletes_from(table) for statement in earlier for table in reached)
     return TOKEN_AFTER_DELETE if has_deleted else OWN_TOKEN
 
 

@@ -59,6 +59,10 @@ def append():
     except OSError: {}; raise
 attempts(append)
 """
+CLOSES_OLD_VERSIONS = """
+run("ALTER TABLE events UPDATE name = 'closed' WHERE {}", mutations_sync=2)
+once(values("events", (1, 2, 3, 4)))
+"""
 STREAMS = """
 ids = []
 while True:
@@ -362,6 +366,13 @@ CASES = [
         f"attempts(lambda: (once('DELETE FROM events WHERE 1'), once({ALL})))",
         "after every DELETE",
         f"attempts(lambda: (once('DELETE FROM events WHERE 1'), once({ALL}, {TOKEN}=uuid.uuid4())))",
+    ),
+    Case(
+        "repeated-mutation",
+        "--faults lost-response --position 1 --restart",
+        CLOSES_OLD_VERSIONS.format("1"),
+        "Exclude the new rows",
+        CLOSES_OLD_VERSIONS.format("id NOT IN (1, 2, 3, 4)"),
     ),
     Case(
         "dropped-in-outage",
