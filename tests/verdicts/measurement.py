@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shlex
 import subprocess
 import sys
 import time
@@ -16,6 +17,7 @@ from tests.verdicts.reference import Truth
 
 _ROOT = Path(__file__).parents[2]
 SCHEMAS = _ROOT / "build" / "verdicts"  # they are kept, so that a printed command can be repeated
+TIME_LIMIT_SECONDS = 1200
 
 
 class Outcome(StrEnum):
@@ -36,7 +38,7 @@ OUTCOMES = {
 
 
 class NoVerdict(Exception):
-    """verify crashed, was interrupted or rejected its arguments."""
+    """verify crashed, was interrupted, rejected its arguments or exceeded the time limit."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,9 +57,12 @@ def measure(case: Case, schemas: Path) -> Result:
     schemas.mkdir(parents=True, exist_ok=True)
     _schema_path(case, schemas).write_text(_schema(case))
     started = time.monotonic()
-    process = subprocess.run(
-        verify_command(case, schemas, "--format", "json", "--fail-fast"), cwd=_ROOT, capture_output=True, text=True
-    )
+    command = verify_command(case, schemas, "--format", "json", "--fail-fast")
+    try:
+        process = subprocess.run(command, cwd=_ROOT, capture_output=True, text=True, timeout=TIME_LIMIT_SECONDS)
+    except subprocess.TimeoutExpired:
+        one_job = shlex.join(verify_command(case, schemas, "--jobs", "1"))
+        raise NoVerdict(f"stopped after {TIME_LIMIT_SECONDS} s. Try it with one job: {one_job}") from None
     try:
         runs = json.loads(process.stdout)["runs"]
     except ValueError:  # a traceback also exits with 1

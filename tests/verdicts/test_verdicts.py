@@ -101,6 +101,15 @@ def test_a_crash_of_verify_is_not_an_alarm(replace_verify):
     assert "    1 without a verdict\n" in printed.output
 
 
+def test_a_verification_that_does_not_end_has_no_verdict(replace_verify, monkeypatch):
+    replace_verify("import signal; signal.pause()")
+    monkeypatch.setattr(measurement, "TIME_LIMIT_SECONDS", 0)
+    printed = CliRunner().invoke(command.main, [UNSAFE])
+    assert printed.exit_code == 1
+    assert "stopped after 0 s" in printed.output
+    assert "    1 without a verdict\n" in printed.output
+
+
 @pytest.mark.slow
 def test_a_range_of_the_loaders_can_run_alone(replace_verify):
     replace_verify("""print('{"runs": []}'); raise SystemExit(3)""")
