@@ -44,8 +44,8 @@ from clickhouse_sim.verify.report import SEVERAL, Cause, Report, Run, Split, Var
 from clickhouse_sim.verify.run.baseline import Baseline
 from clickhouse_sim.verify.run.daemon import daemon_advice, daemon_assumptions
 from clickhouse_sim.verify.run.jobs import Backends, Disturbed
-from clickhouse_sim.verify.run.launcher import PLAIN
 from clickhouse_sim.verify.run.observe import Work, observe
+from clickhouse_sim.verify.run.process.launcher import PLAIN
 from clickhouse_sim.verify.run.scheduler import Progress, Scheduler, Watcher
 from clickhouse_sim.verify.run.shortcuts import Mode, Shortcuts
 from clickhouse_sim.verify.run.tasks import Result, Task, run_entry

@@ -55,7 +55,7 @@ REVIEWED: dict[str, list[tuple[str, str]]] = {
     "clickhouse_sim/simulation/world/loop.py": [("end_tasks", "on_task_error receives each error")],
     "clickhouse_sim/verify/backends/server/connection.py": [("run", "raised in the thread that uses the result")],
     "clickhouse_sim/verify/run/jobs.py": [("_run", "raised in the parent process")],
-    "clickhouse_sim/verify/run/warm/hook/sitecustomize.py": [
+    "clickhouse_sim/verify/run/process/warm/hook/sitecustomize.py": [
         ("_main", "the parent exits, and all starts are cold"),
         ("_import_modules", "the program imports that module itself"),
     ],

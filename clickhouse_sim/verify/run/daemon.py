@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from clickhouse_sim.verify.backends import Backend
 from clickhouse_sim.verify.history.statements import Statement
 from clickhouse_sim.verify.options import Options
-from clickhouse_sim.verify.run.program import StopCondition
+from clickhouse_sim.verify.run.process.program import StopCondition
 from replica.api.commands import RowSource
 
 _BACKOFF_SECONDS = 10.0

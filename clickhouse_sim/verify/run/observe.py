@@ -16,8 +16,8 @@ from clickhouse_sim.verify.history.tables import Stated
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.plan.places import Places
 from clickhouse_sim.verify.run.daemon import stop_condition
-from clickhouse_sim.verify.run.launcher import PLAIN, Launcher
-from clickhouse_sim.verify.run.program import Program
+from clickhouse_sim.verify.run.process.launcher import PLAIN, Launcher
+from clickhouse_sim.verify.run.process.program import Program
 
 _FUTILE_STARTS = 3
 

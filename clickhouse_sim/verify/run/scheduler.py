@@ -22,7 +22,7 @@ from clickhouse_sim.verify.run.baseline import Baseline
 from clickhouse_sim.verify.run.jobs import Backends, Disturbed, ForkedJobs, Jobs, Link, OneJob
 from clickhouse_sim.verify.run.machine import Load
 from clickhouse_sim.verify.run.observe import Work
-from clickhouse_sim.verify.run.shared_files import SharedFiles
+from clickhouse_sim.verify.run.process.shared_files import SharedFiles
 from clickhouse_sim.verify.run.shortcuts import Mode
 from clickhouse_sim.verify.run.tasks import Result, Task, Worker, run_entry
 from clickhouse_sim.verify.run.time_limit import Estimate, TimeLimit

@@ -11,10 +11,10 @@ from clickhouse_sim.verify.history.schedule import Conditions
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.oracle.clean_runs import judge_clean, judge_repetition
 from clickhouse_sim.verify.run.baseline import Baseline
-from clickhouse_sim.verify.run.launcher import PLAIN, Launcher
 from clickhouse_sim.verify.run.machine import Capacity, Machine
-from clickhouse_sim.verify.run.sharing import SharingMonitor
-from clickhouse_sim.verify.run.warm.starts import PARENTS, WarmStarts
+from clickhouse_sim.verify.run.process.launcher import PLAIN, Launcher
+from clickhouse_sim.verify.run.process.sharing import SharingMonitor
+from clickhouse_sim.verify.run.process.warm.starts import PARENTS, WarmStarts
 
 _FEWEST_CELLS = 20  # a smaller plan is done before processes and parents are ready
 _LEAST_SAVED_SECONDS = 0.03

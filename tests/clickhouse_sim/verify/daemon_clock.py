@@ -10,7 +10,8 @@ from types import SimpleNamespace
 
 from clickhouse_sim.verify.backends.model import trial
 from clickhouse_sim.verify.history import statements
-from clickhouse_sim.verify.run import daemon, observe, program
+from clickhouse_sim.verify.run import daemon, observe
+from clickhouse_sim.verify.run.process import program
 
 # The daemon asks for one tick after another until its sleep is over.
 SLEEP_ON_CLOCK = """

@@ -7,7 +7,7 @@ from unittest.mock import Mock
 import pytest
 
 from clickhouse_sim.verify.history.statements import History
-from clickhouse_sim.verify.run import checkpoints
+from clickhouse_sim.verify.run.process import checkpoints
 from tests.clickhouse_sim.verify.programs import PASSED, PIPELINE, STAGING, failures, finding
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("no_clock_tick")]

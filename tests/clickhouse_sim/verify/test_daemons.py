@@ -10,8 +10,8 @@ import psutil
 import pytest
 
 from clickhouse_sim.verify.backends.model import backend
-from clickhouse_sim.verify.run import program
-from clickhouse_sim.verify.run.program import Program
+from clickhouse_sim.verify.run.process import program
+from clickhouse_sim.verify.run.process.program import Program
 from tests.clickhouse_sim.verify.programs import finding
 
 pytestmark = pytest.mark.slow

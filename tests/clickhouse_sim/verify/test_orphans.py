@@ -13,7 +13,7 @@ import pytest
 
 from clickhouse_sim.cluster.processes import spawn
 from clickhouse_sim.terminal.interrupts import interrupted_once, terminated_as_interrupted
-from clickhouse_sim.verify.run.program import Program
+from clickhouse_sim.verify.run.process.program import Program
 
 LOADER = """
 import os, pathlib, subprocess, time, urllib.request

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from clickhouse_sim.verify.options import BadOptions
-from clickhouse_sim.verify.run.program import Program
+from clickhouse_sim.verify.run.process.program import Program
 
 COUNT = 'echo >> "$CHSIM_STATE_DIR/starts"; n=$(wc -l < "$CHSIM_STATE_DIR/starts"); echo start $n; '
 FOREVER = "while :; do sleep 0.02; done"

@@ -7,9 +7,9 @@ from contextlib import closing
 
 import pytest
 
-from clickhouse_sim.verify.run.launcher import Launcher
-from clickhouse_sim.verify.run.program import Program
-from clickhouse_sim.verify.run.sharing import SharingMonitor
+from clickhouse_sim.verify.run.process.launcher import Launcher
+from clickhouse_sim.verify.run.process.program import Program
+from clickhouse_sim.verify.run.process.sharing import SharingMonitor
 
 
 @pytest.fixture

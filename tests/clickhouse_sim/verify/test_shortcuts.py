@@ -13,7 +13,7 @@ import psutil
 import pytest
 
 from clickhouse_sim.verify.run import scheduler, shortcuts
-from clickhouse_sim.verify.run.warm import starts
+from clickhouse_sim.verify.run.process.warm import starts
 from tests.clickhouse_sim.verify.constructed import verified
 from tests.clickhouse_sim.verify.programs import PASSED, PRELUDE, TABLE, finding
 from tests.clickhouse_sim.verify.test_orphans import is_running, wait_until

@@ -10,9 +10,9 @@ from contextlib import ExitStack, closing
 import psutil
 import pytest
 
-from clickhouse_sim.verify.run.launcher import Launcher
-from clickhouse_sim.verify.run.program import Program
-from clickhouse_sim.verify.run.warm import starts
+from clickhouse_sim.verify.run.process.launcher import Launcher
+from clickhouse_sim.verify.run.process.program import Program
+from clickhouse_sim.verify.run.process.warm import starts
 from tests.clickhouse_sim.verify.test_orphans import is_running, wait_until
 
 LIBRARY = "import os, uuid; PID = os.getpid(); ID = uuid.uuid4().hex"

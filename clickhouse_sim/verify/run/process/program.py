@@ -20,11 +20,11 @@ from clickhouse_sim.cluster.processes import owner_only
 from clickhouse_sim.verify.history.observation import Exit
 from clickhouse_sim.verify.history.schedule import FileChange
 from clickhouse_sim.verify.options import BadOptions
-from clickhouse_sim.verify.run.checkpoints import CheckpointWatch
-from clickhouse_sim.verify.run.launcher import PLAIN, Launcher
-from clickhouse_sim.verify.run.processes import STATE_VARIABLE, ProcessFinder
-from clickhouse_sim.verify.run.shared_files import SharedFiles
-from clickhouse_sim.verify.run.watchdog import Watchdog, watchdog
+from clickhouse_sim.verify.run.process.checkpoints import CheckpointWatch
+from clickhouse_sim.verify.run.process.launcher import PLAIN, Launcher
+from clickhouse_sim.verify.run.process.processes import STATE_VARIABLE, ProcessFinder
+from clickhouse_sim.verify.run.process.shared_files import SharedFiles
+from clickhouse_sim.verify.run.process.watchdog import Watchdog, watchdog
 
 _OUTPUT_BYTES = 16_000  # a Java exception's message precedes a long stack trace
 _SETUP_LINES = 20

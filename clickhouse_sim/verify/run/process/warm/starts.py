@@ -11,9 +11,9 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from clickhouse_sim.verify.backends.balancer import ports_in
-from clickhouse_sim.verify.run.processes import STATE_VARIABLE
-from clickhouse_sim.verify.run.warm.hook import sitecustomize as hook
-from clickhouse_sim.verify.run.watchdog import folder_prefix, watchdog
+from clickhouse_sim.verify.run.process.processes import STATE_VARIABLE
+from clickhouse_sim.verify.run.process.warm.hook import sitecustomize as hook
+from clickhouse_sim.verify.run.process.watchdog import folder_prefix, watchdog
 
 PARENTS = 2  # a restart must get another hash seed, and other ids that a library makes at import
 

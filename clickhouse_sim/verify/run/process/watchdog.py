@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import IO
 
 from clickhouse_sim._imports import child_environment
-from clickhouse_sim.verify.run.processes import ProcessFinder
+from clickhouse_sim.verify.run.process.processes import ProcessFinder
 
 _SCRIPT = 'trap "" HUP INT TERM; pid=; while read -r line; do pid=$line; done; exec "$@" $pid'
 

@@ -16,8 +16,8 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from typing import TypeVar
 
-from clickhouse_sim.verify.run.seccomp import Call, filter_this_thread, held_call
-from clickhouse_sim.verify.run.watchdog import folder_prefix
+from clickhouse_sim.verify.run.process.seccomp import Call, filter_this_thread, held_call
+from clickhouse_sim.verify.run.process.watchdog import folder_prefix
 
 T = TypeVar("T")
 

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import IO
 
 from clickhouse_sim.verify.backends.balancer import ports_in
-from clickhouse_sim.verify.run.sharing import SharingMonitor
+from clickhouse_sim.verify.run.process.sharing import SharingMonitor
 
 
 @dataclass(frozen=True, slots=True)
