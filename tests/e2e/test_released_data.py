@@ -7,6 +7,7 @@ import subprocess
 import pytest
 
 from clickhouse_sim.ingest.partition_log import open_log
+from clickhouse_sim.inspector.sources import snapshot_file
 from clickhouse_sim.testing import ThrowawayCluster
 from tests.support.chsim import Chsim
 from tests.support.paths import DATA
@@ -115,6 +116,33 @@ def test_a_snapshot_with_a_replicated_database_and_reports_with_coverage(chsim, 
     merged = chsim.run("merge-reports", str(tmp_path / "report-1.json"), str(tmp_path / "report-2.json"))
     assert merged.returncode == 1
     assert "FAILED: 6 duplicated" in merged.stdout
+
+
+@pytest.mark.parametrize("release", ["123838c"])
+def test_queued_fetches_of_a_replacing_table(chsim):
+    chsim.records("up")
+    queued_fetches = "SYSTEM SYNC REPLICA yard.crate; SELECT kind AS x FROM yard.crate FINAL ORDER BY kind"
+    assert values(chsim, "r2", queued_fetches) == ["box", "box", "drum"]
+
+
+@pytest.mark.parametrize("release", ["123838c"])
+def test_a_snapshot_with_the_disks_and_tables_of_servers(chsim, tmp_path):
+    path = tmp_path / "snapshot.jsonl.gz"
+    queue = chsim.records("queue", "--snapshot", str(path))
+    assert sum("fetches are cancelled" in str(entry) for entry in queue) == 3
+    servers = snapshot_file.load(path).servers
+    assert [disk["name"] for server in servers for disk in server.rows["disks"]] == ["default", "default"]
+    assert [table["name"] for server in servers for table in server.rows["tables"]] == ["crate", "crate"]
+
+
+@pytest.mark.parametrize("release", ["123838c"])
+def test_reports_with_alike_cells(chsim, tmp_path):
+    reports = [str(tmp_path / "report-1.json"), str(tmp_path / "report-2.json")]
+    merged = chsim.run("merge-reports", *reports)
+    assert merged.returncode == 0
+    assert "PASSED: the same rows as without faults in 117 cells" in merged.stdout
+    coverage = json.loads(chsim.run("merge-reports", "--format", "json", *reports).stdout)["coverage"]
+    assert ("too-many-parts", "lost-request") in {(row["fault"], row["alike"]) for row in coverage}
 
 
 def test_the_ledger_of_a_killed_verification_is_cleaned_up(tmp_path):

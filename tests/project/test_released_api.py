@@ -21,6 +21,8 @@ from tests.support.sql_session import SqlSession
 # A new release adds its supported names and its data here, but no list of modules. If a released name is missing,
 # restore it in the code and leave its list alone.
 RECORDS = {
+    "123838c-api.txt": "a3c90147535ed77e",
+    "123838c-data.tar.gz": "54128b5f4e9c6f71",
     "431e004-api.txt": "944dea3b9e5fabad",
     "431e004-data.tar.gz": "ac3baf133aae984f",
     "431e004-modules.txt": "d3bed2a85fded328",
