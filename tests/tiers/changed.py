@@ -11,6 +11,9 @@ import click
 
 from tests.support.paths import ROOT
 
+# verify runs the model and reads its statements, so a change in either can change a verdict.
+_VERIFY = ["clickhouse_sim/verify", "verdicts"]
+
 # The tests of a path, besides the folder of the same name under tests/.
 ALSO_TESTED_BY = {
     "benchmarks": ["project"],
@@ -24,7 +27,7 @@ ALSO_TESTED_BY = {
     "clickhouse_sim/formats": ["conformance/chdb", "e2e/http"],
     "clickhouse_sim/inspector": ["e2e/test_inspector.py", "e2e/test_inspected_database.py", "e2e/pages", "remedies"],
     "clickhouse_sim/simulation": ["mutants", "remedies"],
-    "clickhouse_sim/sql": ["conformance/chdb", "e2e"],
+    "clickhouse_sim/sql": ["conformance/chdb", "e2e", *_VERIFY],
     "clickhouse_sim/testing": ["clickhouse_sim/verify"],
     "clickhouse_sim/timeline": ["e2e/pages", "clickhouse_sim/simulation/reports"],
     "clickhouse_sim/verify": ["verdicts"],
@@ -32,7 +35,7 @@ ALSO_TESTED_BY = {
     "coordinator": ["conformance/zookeeper", "clickhouse_sim/simulation", "e2e"],
     "examples": ["clickhouse_sim/verify", "project"],
     "pyproject.toml": ["."],
-    "replica": ["conformance", "clickhouse_sim/simulation", "e2e", "mutants"],
+    "replica": ["conformance", "clickhouse_sim/simulation", "e2e", "mutants", *_VERIFY],
     "scenarios": ["clickhouse_sim/simulation"],
 }
 

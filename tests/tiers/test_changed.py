@@ -40,7 +40,11 @@ def checkout(tmp_path):
         ("clickhouse_sim/verify/plan/table.py", "clickhouse_sim/verify verdicts"),
         ("clickhouse_sim/ingest/gateway/ledger.py docs/index.md", "clickhouse_sim/ingest project"),
         ("clickhouse_sim/_moved.py", "clickhouse_sim"),
-        ("replica/insert/commit.py tests/replica/queue/test_queue.py", "mutants replica"),
+        ("clickhouse_sim/sql/script.py", "clickhouse_sim/verify verdicts"),
+        (
+            "replica/insert/commit.py tests/replica/queue/test_queue.py",
+            "clickhouse_sim/verify mutants replica verdicts",
+        ),
         ("tests/replica/queue/test_queue.py tests/replica/test_deleted.py", "replica/queue/test_queue.py"),
         ("tests/support/rows.py", "replica/insert/test_insert.py replica/queue"),
         ("tests/data/flights/2013.csv", "replica/insert/test_insert.py replica/queue"),
