@@ -180,7 +180,7 @@ class _Verification:
         if not (judgement := judge_clean(second)).passed:
             if judgement.reason and judgement.reason.kind == "no-inserts":
                 judgement = remembers_progress(shortcuts.changed_file())
-            if self._add_clean(first, judge_rows(first, is_limited=False)):
+            if self._add_clean(first, judge_rows(first)):
                 self._add_clean(second, judgement)
             return None
         baseline = Baseline(options, first, second, self.work)

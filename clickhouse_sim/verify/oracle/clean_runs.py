@@ -76,7 +76,7 @@ def remembers_progress(changed_file: str) -> Judgement:
     return inconclusive("no-inserts", why, remedy)
 
 
-def judge_rows(seen: Observation, *, is_limited: bool) -> Judgement:
+def judge_rows(seen: Observation, *, is_limited: bool = False) -> Judgement:
     """Judge the rows by themselves. The user's own statement of the result overrules what batches suggest.
 
     With `is_limited`, the user has chosen the tables to compare.

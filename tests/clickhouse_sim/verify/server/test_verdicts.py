@@ -220,7 +220,7 @@ def test_a_select_that_the_replicas_deduplicate_is_stored_once(real):
     engine = "ReplicatedMergeTree('/once', '{replica}') PARTITION BY x ORDER BY x"
     with started(real.urls) as run:
         run.proxy.query(f"CREATE TABLE t ON CLUSTER default ENGINE = {engine} AS SELECT number % 4 x FROM numbers(8)")
-        assert judge_rows(run.finish(), is_limited=False).passed
+        assert judge_rows(run.finish()).passed
 
 
 def test_the_first_create_is_failed_over(verify, real):
