@@ -3,14 +3,20 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace
 
-from clickhouse_sim.verify.history.attempts import total_rows
+from clickhouse_sim.verify.history.attempts import Attempt
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.tables import Contents
 from clickhouse_sim.verify.oracle.comparison import Keys, differences, diverged, varying_columns
-from clickhouse_sim.verify.oracle.dropped_inserts import dropped_inserts, unconfirmed_loss
+from clickhouse_sim.verify.oracle.dropped_inserts import (
+    counted_losses,
+    dropped_inserts,
+    first_table,
+    is_sent_by_each_replica,
+    unconfirmed_loss,
+)
 from clickhouse_sim.verify.oracle.judgement import PASSED, Judgement, inconclusive, judge_stated, unfinished
 from clickhouse_sim.verify.oracle.shards import (
     select_on_each_replica,
@@ -18,7 +24,7 @@ from clickhouse_sim.verify.oracle.shards import (
     split_versions,
     unreplicated_shard,
 )
-from clickhouse_sim.verify.report import Difference, Verdict
+from clickhouse_sim.verify.report import Cause, Verdict
 from replica.api.commands import AlterTable, DropTable, Mutate, PartitionCommand, RenameTable
 from replica.api.errors import CannotReadAllData
 
@@ -76,19 +82,15 @@ def remembers_progress(changed_file: str) -> Judgement:
     return inconclusive("no-inserts", why, remedy)
 
 
-def judge_rows(seen: Observation, *, is_limited: bool = False) -> Judgement:
+def judge_rows(seen: Observation, deduplication: Judgement | None = None) -> Judgement:
     """Judge the rows by themselves. The user's own statement of the result overrules what batches suggest.
 
-    With `is_limited`, the user has chosen the tables to compare.
+    `deduplication` comes from a run that stored every block. Without that run, the verification cannot pass, and
+    only the evident losses are reported.
     """
-    dropped = [
-        each for each in dropped_inserts(seen, retries_expected=False) if _matters(each[1].table, seen, is_limited)
-    ]
-    if dropped:
-        tables = dict.fromkeys(each.table for _, each in dropped)
-        return Judgement(
-            Verdict.LOST, dropped[0][0], [_total(name, [each for _, each in dropped], seen) for name in tables]
-        )
+    deduplication = deduplication or _evident_loss(seen)
+    if deduplication.is_wrong:
+        return deduplication
     if cause := unreplicated_shard(seen):
         return Judgement(Verdict.LOST, cause)
     if shared := shared_path(seen) or select_on_each_replica(seen):
@@ -105,23 +107,37 @@ def judge_rows(seen: Observation, *, is_limited: bool = False) -> Judgement:
         return inconclusive(
             "no-rows", "All compared tables are empty after the run.", "Do not drop or expire the inserted rows."
         )
-    return PASSED
+    return deduplication
 
 
-def _matters(table: str, seen: Observation, is_limited: bool) -> bool:
-    """Rows that only pass through a table matter unless the user has described the result."""
+def suspect_inserts(seen: Observation) -> dict[Attempt, Cause]:
+    """Return the inserts that were deduplicated, unless the program or the user has shown that to be intended."""
+    dropped = dropped_inserts(seen, retries_expected=False)
+    return {attempt: cause for cause, attempt in dropped if not _is_stated(first_table(seen, attempt), seen)}
+
+
+def _is_stated(table: str, seen: Observation) -> bool:
+    """Any description of the result also covers the tables that rows only pass through."""
     contents = seen.tables.contents.get(table)
     if contents and contents.rows:
-        return table not in seen.stated.tables
-    return not (seen.stated.tables or is_limited)
+        return table in seen.stated.tables
+    return bool(seen.stated.tables)
 
 
-def _total(table: str, dropped: Sequence[Difference], seen: Observation) -> Difference:
-    own = [each for each in dropped if each.table == table]
-    parts = (part for each in seen.attempts for name, part in each.parts() if seen.tables.shown(name) == table)
-    sent = total_rows(parts)
-    lost = min(sent, sum(difference.lost for difference in own))
-    return Difference(table, (), own[0].columns, sent, sent - lost, lost, missing_sample=own[0].missing_sample)
+def _evident_loss(seen: Observation) -> Judgement:
+    """Judge by the inserts alone. Equal rows may change nothing in a merging engine, or in a staging table."""
+    evident = {}
+    for attempt, cause in suspect_inserts(seen).items():
+        contents = seen.tables.contents.get(first_table(seen, attempt))
+        if contents and contents.rows and (cause.kind == "reused-token" or not contents.unmerged):
+            evident[attempt] = cause
+    return _counted_loss(seen, evident)
+
+
+def _counted_loss(seen: Observation, dropped: Mapping[Attempt, Cause]) -> Judgement:
+    if not dropped:
+        return PASSED
+    return Judgement(Verdict.LOST, next(iter(dropped.values())), counted_losses(seen, list(dropped)))
 
 
 def has_removals(seen: Observation) -> bool:
@@ -150,21 +166,57 @@ def judge_removals(seen: Observation, undeduplicated: Observation, keys: Keys) -
 
 
 def judge_deduplication(seen: Observation, undeduplicated: Observation, keys: Keys) -> Judgement:
-    """As `judge_removals`, but deduplication must change nothing in a table that gets no insert twice on purpose."""
+    """Compare with a run that stored every block. A deduplicated insert is a loss only if a table then differs.
+
+    Two equal batches thus lose nothing in a Replacing table, unless another version came between them, or a view adds
+    them up. Where the program repeats an insert on purpose, only `judge_removals` applies.
+    """
     if not (failure := judge_clean(undeduplicated)).passed:
-        return failure
-    deliberate = (
-        attempt
-        for attempt in seen.attempts
-        for earlier in (seen.attempts[: attempt.number - 1] if attempt.token else ())
-        if (earlier.table, earlier.token) == (attempt.table, attempt.token) and attempt.has_rows_of(earlier)
-    )
-    exempt = seen.tables_written(deliberate)
-    if exempt & seen.staging_tables():  # the copies may have gone anywhere
-        return judge_removals(seen, undeduplicated, keys)
-    exempt |= seen.stated.tables
+        evident = _evident_loss(seen)
+        return evident if evident.is_wrong else failure
+    removals = judge_removals(seen, undeduplicated, keys)
+    if removals.is_wrong and has_removals(seen):
+        return removals
+    suspects = suspect_inserts(seen)
+    exempt = _tables_with_intended_copies(seen, suspects) | seen.stated.tables
     lost = [found for found in differences(undeduplicated.tables, seen.tables, keys) if found.table not in exempt]
-    return Judgement(Verdict.LOST, None, lost) if lost else judge_removals(seen, undeduplicated, keys)
+    if lost:
+        changed = {found.table for found in lost}
+        causes = [cause for attempt, cause in suspects.items() if changed & seen.tables_written([attempt])]
+        return Judgement(Verdict.LOST, next(iter(causes or suspects.values()), None), lost)
+    if removals.is_wrong:
+        return removals
+    unseen = {
+        attempt: cause
+        for attempt, cause in suspects.items()
+        if _escapes_comparison(attempt, cause, undeduplicated, keys)
+    }
+    return _counted_loss(seen, unseen)
+
+
+def _tables_with_intended_copies(seen: Observation, suspects: Collection[Attempt]) -> set[str]:
+    """Return the tables that may differ without deduplication, and that no suspect insert can have changed."""
+    intended = [attempt for _, attempt in dropped_inserts(seen, retries_expected=False) if attempt not in suspects]
+    for attempt in seen.attempts:
+        earlier = seen.attempts[: attempt.number - 1] if attempt.token else ()
+        same_token = (other for other in earlier if (other.table, other.token) == (attempt.table, attempt.token))
+        if any(map(attempt.has_rows_of, same_token)) or is_sent_by_each_replica(seen, attempt):
+            intended.append(attempt)
+    return _tables_reached(seen, intended) - _tables_reached(seen, suspects)
+
+
+def _tables_reached(seen: Observation, attempts: Iterable[Attempt]) -> set[str]:
+    """The rows of a staging table may have gone anywhere."""
+    written = seen.tables_written(attempts)
+    return {*written, *seen.tables.contents} if written & seen.staging_tables() else written
+
+
+def _escapes_comparison(dropped: Attempt, cause: Cause, undeduplicated: Observation, keys: Keys) -> bool:
+    """Return True if equal tables prove nothing: its rows were dropped again, or differ in a column left out."""
+    if any(attempt.table == dropped.table and attempt.deduplicated() for attempt in undeduplicated.attempts):
+        return True
+    table = undeduplicated.tables.shown(dropped.table)
+    return cause.kind == "reused-token" and table in keys and not set(dropped.block.column_names) <= set(keys[table])
 
 
 def _summands(contents: Contents) -> Contents:

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 
-from clickhouse_sim.verify.history.attempts import Attempt
+from clickhouse_sim.verify.history.attempts import Attempt, total_rows
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.oracle.comparison import SAMPLE_ROWS
 from clickhouse_sim.verify.oracle.deduplication import deduplication_steps, token_step
@@ -12,16 +13,15 @@ from clickhouse_sim.verify.report import Cause, Difference
 from replica.api.commands import InsertStatus
 
 
-def dropped_inserts(seen: Observation, *, retries_expected: bool) -> Iterator[tuple[Cause, Difference]]:
+def dropped_inserts(seen: Observation, *, retries_expected: bool) -> Iterator[tuple[Cause, Attempt]]:
     """Yield the inserts that were deduplicated although they were not retries.
 
     An insert that repeats both the token and the rows of an earlier one is taken to be deliberate.
     """
     attempts = seen.attempts
     for attempt in attempts:
-        parts = attempt.deduplicated()
-        if not parts or len({each.replica for each in seen.history.statement_of(attempt).attempts}) > 1:
-            continue  # with ON CLUSTER, each replica sends the same rows
+        if not attempt.deduplicated() or is_sent_by_each_replica(seen, attempt):
+            continue
         others = [each for each in attempts if each is not attempt and each.token == attempt.token]
         if attempt.token:
             others = [each for each in others if each.number < attempt.number or not each.deduplicated()]
@@ -43,21 +43,40 @@ def dropped_inserts(seen: Observation, *, retries_expected: bool) -> Iterator[tu
         if attempt.outcome and not attempt.options.insert_deduplicate:
             setting = attempt.outcome.deduplication.removeprefix("on: ")
             why += f". Its insert_deduplicate = 0 is overridden by {setting}"
-        shown = seen.tables.shown
-        table = shown(parts[0][0])
-        lost = sum(part.removed_rows or part.rows for name, part in parts if shown(name) == table)
-        rows = sum(part.rows for name, part in attempt.parts() if shown(name) == table)
-        if attempt.is_flushed_as_one:  # the parts are those of the whole flush
-            lost, rows = min(lost, attempt.block.num_rows), min(rows, attempt.block.num_rows)
-        columns = tuple(attempt.block.column_names)
-        sample = attempt.sample(SAMPLE_ROWS) if lost == rows else ()  # otherwise it could show stored rows
         remedy = token_step(seen, attempt.table)
         if kind == "equal-batches":
             remedy += " If one copy is intended, state the rows with --expect."
-        yield (
-            Cause(kind, f"Insert {attempt.number} was acknowledged but dropped: {why}.", remedy),
-            Difference(table, (), columns, rows, rows - lost, lost, missing_sample=sample),
-        )
+        yield Cause(kind, f"Insert {attempt.number} was acknowledged but dropped: {why}.", remedy), attempt
+
+
+def is_sent_by_each_replica(seen: Observation, attempt: Attempt) -> bool:
+    """With ON CLUSTER, each replica inserts the same rows."""
+    return len({copy.replica for copy in seen.history.statement_of(attempt).attempts}) > 1
+
+
+def first_table(seen: Observation, dropped: Attempt) -> str:
+    """Return the first table in which an insert was deduplicated."""
+    return seen.tables.shown(dropped.deduplicated()[0][0])
+
+
+def counted_losses(seen: Observation, dropped: Sequence[Attempt]) -> list[Difference]:
+    """Count the rows that each table was sent and those that it dropped, whatever its engine does with them."""
+    shown = seen.tables.shown
+    found: dict[str, Difference] = {}
+    for attempt in dropped:
+        table = first_table(seen, attempt)
+        lost = sum(part.removed_rows or part.rows for name, part in attempt.deduplicated() if shown(name) == table)
+        rows = sum(part.rows for name, part in attempt.parts() if shown(name) == table)
+        if attempt.is_flushed_as_one:  # the parts are those of the whole flush
+            lost, rows = min(lost, attempt.block.num_rows), min(rows, attempt.block.num_rows)
+        if table not in found:
+            sent = total_rows(part for other in seen.attempts for name, part in other.parts() if shown(name) == table)
+            sample = attempt.sample(SAMPLE_ROWS) if lost == rows else ()  # otherwise it could show stored rows
+            found[table] = Difference(table, (), tuple(attempt.block.column_names), sent, sent, missing_sample=sample)
+        total = found[table]
+        lost = min(total.expected, total.lost + lost)
+        found[table] = replace(total, found=total.expected - lost, lost=lost)
+    return list(found.values())
 
 
 def reliance_on_flush(seen: Observation) -> Cause | None:

@@ -21,9 +21,10 @@ from clickhouse_sim.verify.oracle.clean_runs import (
     judge_removals,
     judge_repetition,
     judge_rows,
+    suspect_inserts,
 )
 from clickhouse_sim.verify.oracle.comparison import differences, resolved_keys
-from clickhouse_sim.verify.oracle.judgement import Judgement, judge_stated
+from clickhouse_sim.verify.oracle.judgement import PASSED, Judgement, judge_stated
 from clickhouse_sim.verify.oracle.keys import automatic_keys, with_repeatable_columns
 from clickhouse_sim.verify.oracle.limits import is_sequential, later_statements
 from clickhouse_sim.verify.oracle.table_choice import selected, without_scratch
@@ -75,20 +76,25 @@ class Baseline:
     def judgements(self, backend: Backend, launcher: Launcher) -> tuple[Judgement, Judgement]:
         """Judge both runs. This may take one in which every block is stored, and one in which a daemon lingers."""
         repetition = judge_repetition(self.clean, self.again, self.keys)
-        is_limited = bool(self._options.tables)
-        judgement = judge_rows(self.clean, is_limited=is_limited)
         has_extra_inserts = repetition.passed and len(self.clean.attempts) > len(self.again.attempts)
-        if has_extra_inserts and not judgement.passed and judge_rows(self.again, is_limited=is_limited).passed:
+        if has_extra_inserts and _is_plainly_right(self.again) and not _is_plainly_right(self.clean):
             return CLIENT_TIMEOUT, repetition  # one that the server did not notice
-        if repetition.passed and (self.clean.may_have_dropped_rows or has_removals(self.clean)):
-            judge = judge_deduplication if self.clean.may_have_dropped_rows else judge_removals
-            removals = judge(self.clean, self.observe(backend, launcher, Conditions(deduplicates=False)), self.keys)
-            judgement = max(removals, judgement, key=lambda found: found.verdict.severity)
+        judgement = judge_rows(self.clean, self._deduplication(backend, launcher) if repetition.passed else None)
         if repetition.passed and judgement.passed and self.clean.exit.stopped_at:
             longer = self.observe(backend, launcher, Conditions(lingers=True))
             repetition = judge_lingering(self.clean, longer, self.keys)
             self.warnings += later_statements(self.clean, longer, self._options)
         return judgement, judge_stated(self.again) if repetition.passed else repetition
+
+    def _deduplication(self, backend: Backend, launcher: Launcher) -> Judgement:
+        """Judge what deduplication has done to the first run."""
+        if self.clean.may_have_dropped_rows or suspect_inserts(self.clean):
+            judge = judge_deduplication
+        elif has_removals(self.clean):
+            judge = judge_removals
+        else:
+            return PASSED
+        return judge(self.clean, self.observe(backend, launcher, Conditions(deduplicates=False)), self.keys)
 
     def observe(self, backend: Backend, launcher: Launcher, conditions: Conditions) -> Observation:
         return self.work.counted(self._observe(backend, launcher, conditions, lambda: None))
@@ -135,6 +141,10 @@ class Baseline:
         tables, scratch = without_scratch(seen.tables, *self._raw)
         leftovers = Tables({name: seen.tables.contents[name] for name in scratch if not names}, {})
         return replace(seen, tables=selected(tables, names, strict=strict), leftovers=leftovers)
+
+
+def _is_plainly_right(seen: Observation) -> bool:
+    return judge_rows(seen).passed and not suspect_inserts(seen)
 
 
 def _reloaded_on_one_server(clean: Observation) -> set[str]:

@@ -64,7 +64,7 @@ class Session:
     """One run. Its methods raise ClickHouseError, and `files` survive a restart. A program may set `times_out`."""
 
     def __init__(self, options, conditions, places):
-        self.times_out = False
+        self.times_out, self._deduplicates = False, conditions.deduplicates
         self.history, self.files = History(conditions.vocabulary), {}
         self.rows, self._ids, self._requests, self._is_killed = {}, set(), [], False
         balancer = SimpleNamespace(primary="r1", topology=TOPOLOGY, running=["r1"])
@@ -93,7 +93,8 @@ class Session:
             await reach(Point.BEFORE_WRITE)
             await reach(Point.BEFORE_COMMIT, table)
             block_id = f"{table} {token or ids}"
-            status = InsertStatus.DUPLICATE if block_id in self._ids else InsertStatus.STORED
+            is_duplicate = self._deduplicates and block_id in self._ids
+            status = InsertStatus.DUPLICATE if is_duplicate else InsertStatus.STORED
             attempt.outcome = BlockOutcome(
                 0, len(ids), (PartOutcome("all", status, len(ids), block_id=block_id),), ""
             )
@@ -181,6 +182,15 @@ class Session:
         return Exit(status, restarts=history.restarts, has_used_state=bool(self.files))
 
 
+def _contents(table, ids):
+    """A table named `latest…` is a Replacing table, in which the ids 10 to 19 are versions of one row, and so on."""
+    stored = Contents(("id",), {"r1": Counter((str(row),) for row in ids)}, Roles())
+    if not table.startswith("latest"):
+        return stored
+    latest = {row // 10: (str(row),) for row in ids}
+    return Contents(("id",), {"r1": Counter(latest.values())}, Roles(), stored)
+
+
 def verified(monkeypatch, program, **options):
     """Return the report, and every run with faults. Only `--delay`, `--jobs` and `--cold` have other defaults."""
     runs = []
@@ -188,10 +198,7 @@ def verified(monkeypatch, program, **options):
     def observe(backend, options, conditions, first=None, places=None, check=None, launcher=None):
         session = Session(options, conditions, places)
         exit = asyncio.run(session.run(program, options.restart))
-        contents = {
-            f"default.{table}": Contents(("id",), {"r1": Counter((str(row),) for row in rows)}, Roles())
-            for table, rows in session.rows.items()
-        }
+        contents = {f"default.{table}": _contents(table, rows) for table, rows in session.rows.items()}
         seen = Observation(conditions, TOPOLOGY, session.history, exit, Tables(contents, {}))
         if conditions.schedule:
             runs.append(seen)

@@ -122,7 +122,7 @@ def test_an_own_id_covers_only_the_rows_in_its_partition(verify):
     program = f"{PIPELINE}put('events', 1, 2, {ASYNC}); put('events', 2, 3, {ASYNC})"
     result = verify(f"{ONE_FAULT} 25.8", program, f"{REPLICATED} PARTITION BY id")
     assert finding(result) == ("lost", "equal-batches")
-    assert failures(result)[0]["differences"][0]["missing_sample"] == []
+    assert failures(result)[0]["differences"][0]["missing_sample"] == ["2\tn2"]
 
 
 @pytest.mark.parametrize(("token", "expected"), [("", ("duplicated", "id-not-found")), ("a", PASSED)])
