@@ -14,7 +14,7 @@ from clickhouse_sim.verify.oracle.keys import attempt_columns
 from clickhouse_sim.verify.oracle.limits import ended_lag
 from clickhouse_sim.verify.report import Cause
 from clickhouse_sim.verify.run.time_limit import TimeLimit
-from clickhouse_sim.verify.run.variants import DAEMON, VARIANTS, Knowledge, Outcome, Search, Variant, up_to
+from clickhouse_sim.verify.run.variants import DAEMON, VARIANTS, Knowledge, Lesson, Outcome, Search, Variant, up_to
 
 
 class Superseded(Exception):
@@ -57,21 +57,35 @@ class Experiment:
         )
 
     def _search(self, conditions: Conditions, variants: Sequence[Variant]) -> Outcome:
+        """Run with the conditions, and then with each variant that the runs so far call for."""
+        known = self.known
         seen, judgement = self._run(conditions)
-        search = Search(self.known, conditions, seen, judgement, [seen])
+        search = Search(known.clean, known.traits, known.longest_backoff, conditions, seen, judgement, [seen])
         for variant in variants:
-            for varied in variant.runs(search) if variant.explains or not search.judgement.is_wrong else ():
-                if variant.is_recheck and search.passed and not conditions.variant:
-                    self.on_recheck(search.seen)
-                try:
-                    other = self._search(replace(varied, variant=variant.name), up_to(variant.within))
-                except Superseded:
-                    continue
-                search.runs.append(other[0])
-                search.seen, search.judgement = variant.decides(search, other)
+            if search.judgement.is_wrong and not variant.explains:
+                continue
+            search.patience, search.patience_of_others = known.patience, known.of_others()
+            for varied in variant.trigger(search):
+                self._run_variant(search, variant, varied)
                 if search.judgement.is_wrong:
                     break
         return search.outcome
+
+    def _run_variant(self, search: Search, variant: Variant, conditions: Conditions) -> None:
+        """Make one run of a variant, and apply all its effects on the search and on what is known."""
+        known = self.known
+        known.learn(Lesson(variant.needs(search)))
+        if is_superseded := variant.is_superseded:
+            known.is_superseded = lambda: is_superseded(search, known.of_others())  # `_run` clears it
+        if variant.is_recheck and search.passed and not search.conditions.variant:
+            self.on_recheck(search.seen)
+        try:
+            other = self._search(replace(conditions, variant=variant.name), up_to(variant.within))
+        except Superseded:
+            return
+        known.learn(variant.learns(search, other))
+        search.seen, search.judgement = variant.decides(search, other)
+        search.runs.append(other[0])
 
     def _run(self, conditions: Conditions) -> Outcome:
         patience = self.known.patience
@@ -99,8 +113,9 @@ class Experiment:
         compared = dict(self.keys)
         for table, column in attempt_columns(self.given, self.keys, self.known.clean, seen):
             compared[table] = tuple(name for name in compared[table] if name != column)
-            self.known.notes.append(
+            note = (
                 f"`{column}` of {table} got new values after a fault and was not compared in those runs. "
                 "If it must not change, add it to --key."
             )
+            self.known.learn(Lesson(note=note))
         return compared

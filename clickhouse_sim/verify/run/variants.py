@@ -63,32 +63,54 @@ class Patience:
         )
 
 
+@dataclass(frozen=True, slots=True)
+class Lesson:
+    """What a variant adds to the `Knowledge` of a program."""
+
+    patience: Patience = field(default_factory=Patience)  # merged with the one so far
+    ends_backoff: bool = False  # the longer wait for a retry was in vain, so later runs do not get it
+    note: str = ""  # for the report
+
+
 @dataclass(slots=True)
 class Knowledge:
-    """What is known of the program. Variants update `patience` and `notes`.
-
-    `of_others` returns the patience of all tasks that have ended, also since this one began. The current run
-    is abandoned once it `is_superseded`.
-    """
+    """What one task knows of the program. Only `Experiment` changes it, and variants get a `Search` instead."""
 
     clean: Observation
     traits: Traits
     longest_backoff: float
     patience: Patience
     notes: list[str] = field(default_factory=list)
-    of_others: Callable[[], Patience] = Patience
-    is_superseded: Callable[[], bool] | None = None
+    of_others: Callable[[], Patience] = Patience  # of all tasks that have ended, also since this one began
+    is_superseded: Callable[[], bool] | None = None  # the current run is abandoned once this returns True
+
+    def learn(self, lesson: Lesson) -> None:
+        """Add a lesson. This is the only place where `patience` and `notes` change."""
+        self.patience = self.patience.merged(lesson.patience)
+        if lesson.ends_backoff:
+            self.patience = replace(self.patience, backoff=0.0)
+        if lesson.note:
+            self.notes.append(lesson.note)
 
 
 @dataclass(slots=True)
 class Search:
-    """The runs that began with `conditions`. Among them, `seen` and `judgement` are of the one that decides."""
+    """The facts on which a variant decides. `Experiment` keeps them up to date, and variants only read them."""
 
-    known: Knowledge
+    # The program, as in `Knowledge`.
+    clean: Observation
+    traits: Traits
+    longest_backoff: float
+
+    # The runs that began with `conditions`. Among them, `seen` and `judgement` are of the one that decides.
     conditions: Conditions
     seen: Observation
     judgement: Judgement
     runs: list[Observation]
+
+    # What this task and the others had learned before the current variant.
+    patience: Patience = field(default_factory=Patience)
+    patience_of_others: Patience = field(default_factory=Patience)
 
     @property
     def outcome(self) -> Outcome:
@@ -100,7 +122,7 @@ class Search:
 
     @property
     def is_resent(self) -> bool:
-        return self.known.traits.is_resent(self.seen)
+        return self.traits.is_resent(self.seen)
 
     @property
     def basis(self) -> Conditions:
@@ -122,21 +144,30 @@ def _instead(search: Search, other: Outcome) -> Outcome:
     return other
 
 
+def _no_patience(search: Search) -> Patience:
+    return Patience()
+
+
+def _no_lesson(search: Search, other: Outcome) -> Lesson:
+    return Lesson()
+
+
 @dataclass(frozen=True, slots=True)
 class Variant:
-    """`runs` yields the conditions that a search calls for, and sees the outcome of each before it yields the next.
-
-    Each run gets the variants up to the one named `within`. `decides` then chooses the outcome that counts. Once rows
-    are wrong, only a variant that `explains` them runs. The next stage does not wait for one that `is_recheck`.
-    """
+    """One way to repeat a run. Its functions only read their arguments, and `Experiment` acts on their results."""
 
     name: str
     description: str
-    runs: Callable[[Search], Iterable[Conditions]]
-    within: str = ""
-    decides: Callable[[Search, Outcome], Outcome] = _worse
-    explains: bool = False
-    is_recheck: bool = False
+    # Yields the conditions that a search calls for. The search has the outcome of each run before the next is taken.
+    trigger: Callable[[Search], Iterable[Conditions]]
+    within: str = ""  # each of its runs gets the variants up to this one
+    decides: Callable[[Search, Outcome], Outcome] = _worse  # the outcome that counts after such a run
+    needs: Callable[[Search], Patience] = _no_patience  # added before such a run, and kept for later ones
+    learns: Callable[[Search, Outcome], Lesson] = _no_lesson  # added after it
+    # Given the patience of the other tasks, returns True if they have shown what the run would.
+    is_superseded: Callable[[Search, Patience], bool] | None = None
+    explains: bool = False  # it also runs once rows are wrong
+    is_recheck: bool = False  # the next stage does not wait for it
 
 
 # --- the clock -----------------------------------------------------------------------------------------------------
@@ -150,12 +181,15 @@ def _busy_machine(search: Search) -> Iterator[Conditions]:
 
 def _all_waits(search: Search) -> Iterator[Conditions]:
     """A fault may skip the wait if the block ids are fixed, or if it had no effect and the program only retried."""
-    traits, skipped = search.known.traits, search.seen.history.skipped_waits
+    traits, skipped = search.traits, search.seen.history.skipped_waits
     if not (search.passed and skipped) or traits.has_fixed_ids(search.seen, skipped):
         return
     if not (traits.only_retries(search.seen) and all(hit.is_without_effect for hit in skipped)):
-        search.known.patience = replace(search.known.patience, always_waits=True)
         yield search.conditions
+
+
+def _patience_for_all_waits(search: Search) -> Patience:
+    return Patience(always_waits=True)
 
 
 def _second_chance(search: Search) -> Iterator[Conditions]:
@@ -171,26 +205,30 @@ def _no_wait(search: Search) -> Iterator[Conditions]:
 def _after_no_wait(search: Search, other: Outcome) -> Outcome:
     """The retry may be equal only by chance."""
     hurried, judgement = other
-    if judgement.passed and not search.known.traits.has_fixed_ids(hurried, hurried.history.hits):
+    if judgement.passed and not search.traits.has_fixed_ids(hurried, hurried.history.hits):
         judgement = inconclusive(
             "short-timeout",
             "The program's writes vary between runs, and it times out in less than a second. Its retry came too soon "
             "to show whether it takes a new timestamp.",
             "Raise the client's timeout to two seconds for the verification.",
         )
-    if judgement.is_wrong or search.judgement.is_wrong:
-        search.known.notes.append(
-            "The program timed out while a fault waited for the next second. If a finding does not repeat, "
-            "raise the client's timeout to two seconds."
-        )
     if judgement.verdict.severity < search.judgement.verdict.severity:
         return search.outcome
     return replace(hurried, conditions=search.seen.conditions), judgement
 
 
+def _lesson_of_no_wait(search: Search, other: Outcome) -> Lesson:
+    if not (other[1].is_wrong or search.judgement.is_wrong):
+        return Lesson()
+    return Lesson(
+        note="The program timed out while a fault waited for the next second. If a finding does not repeat, "
+        "raise the client's timeout to two seconds."
+    )
+
+
 def _same_second(search: Search) -> Iterator[Conditions]:
     """A retry may need a new timestamp."""
-    seen, traits, history = search.seen, search.known.traits, search.seen.history
+    seen, traits, history = search.seen, search.traits, search.seen.history
     faults = {hit.injection.fault for hit in seen.hits if hit.injection.fault.effect is not Effect.DELAY}
     if not (search.passed and search.conditions.next_second and faults):
         return
@@ -228,21 +266,33 @@ def _next_second(search: Search) -> Iterator[Conditions]:
     if seen.exit.restarts >= len(seen.hits) and search.is_resent:
         return  # a new process without a checkpoint does not know when the error came
     if any(hit.injection.fault.name in _RECOVERY_FAULTS for hit in seen.hits):
-        if search.known.traits.only_retries(seen):
+        if search.traits.only_retries(seen):
             schedule = _first_and_last(schedule)
         yield replace(search.basis, schedule=schedule, next_second=True, always_waits=True)
 
 
 def _after_other_second(search: Search, other: Outcome) -> Outcome:
     seen, judgement = other
-    if seen.history.has_left_early and not judgement.is_wrong:
-        search.known.notes.append(
-            "The program times out in less than a second, so its retries may all have come within one. If they use "
-            "the time, as in a query id, raise the client's timeout to two seconds."
-        )
-    elif not judgement.passed or set(seen.history.exits) > set(search.seen.history.exits):
+    if _could_not_wait(other):
+        return search.outcome
+    if not judgement.passed or set(seen.history.exits) > set(search.seen.history.exits):
         return seen, replace(judgement, is_due_to_clock=True)
     return search.outcome
+
+
+def _lesson_of_other_second(search: Search, other: Outcome) -> Lesson:
+    if not _could_not_wait(other):
+        return Lesson()
+    return Lesson(
+        note="The program times out in less than a second, so its retries may all have come within one. If they use "
+        "the time, as in a query id, raise the client's timeout to two seconds."
+    )
+
+
+def _could_not_wait(outcome: Outcome) -> bool:
+    """Return True if the program timed out before the next second, and no wrong rows came of that."""
+    seen, judgement = outcome
+    return seen.history.has_left_early and not judgement.is_wrong
 
 
 def _first_and_last(schedule: Schedule) -> Schedule:
@@ -257,21 +307,25 @@ def _first_and_last(schedule: Schedule) -> Schedule:
 
 
 def _long_backoff(search: Search) -> Iterator[Conditions]:
-    known = search.known
     kinds = {(search.passed, failed.shape) for failed in _not_retried(search.seen)}
-    if not (known.patience.backoff or kinds <= known.patience.waited_in_vain):
-        known.patience = replace(known.patience, backoff=known.longest_backoff)
+    if not (search.patience.backoff or kinds <= search.patience.waited_in_vain):
         yield search.conditions
 
 
-def _after_long_backoff(search: Search, other: Outcome) -> Outcome:
-    known, abandoned = search.known, _not_retried(other[0])
-    if len(abandoned) >= len(_not_retried(search.seen)) and other[1].passed == search.passed:
-        seconds = f"{known.longest_backoff:.0f} s"
-        known.notes.append(f"The daemon did not send this again, unchanged, within {seconds}: {abandoned[0].text}")
-        in_vain = known.patience.waited_in_vain | {(search.passed, failed.shape) for failed in abandoned}
-        known.patience = replace(known.patience, backoff=0.0, waited_in_vain=in_vain)
-    return other
+def _patience_for_long_backoff(search: Search) -> Patience:
+    return Patience(backoff=search.longest_backoff)
+
+
+def _lesson_of_long_backoff(search: Search, other: Outcome) -> Lesson:
+    """Keep the longer wait only if it has brought a retry or another result."""
+    seen, judgement = other
+    abandoned = _not_retried(seen)
+    if len(abandoned) < len(_not_retried(search.seen)) or judgement.passed != search.passed:
+        return Lesson()
+    in_vain = frozenset((search.passed, failed.shape) for failed in abandoned)
+    seconds = f"{search.longest_backoff:.0f} s"
+    note = f"The daemon did not send this again, unchanged, within {seconds}: {abandoned[0].text}"
+    return Lesson(Patience(waited_in_vain=in_vain), ends_backoff=True, note=note)
 
 
 def _not_retried(seen: Observation) -> list[Statement]:
@@ -284,31 +338,49 @@ def _not_retried(seen: Observation) -> list[Statement]:
 
 def _later_stop(search: Search) -> Iterator[Conditions]:
     """This is tried once for each shape and kind of failure."""
-    seen, patience = search.seen, search.known.patience
+    seen, patience = search.seen, search.patience
     if patience.lingers or not seen.exit.stopped_at or seen.exit.timed_out_at or search.judgement.gap:
         return
     if seen.conditions.backoff >= LATER_STOP_SECONDS and _not_retried(seen):
         return  # it has just waited as long
-    kinds = set()
-    unnoticed = seen.history.outwaited if search.conditions.trusts_record else []  # errors cover their kind
-    for failed in (hit.statement for hit in seen.hits if hit.injection not in unnoticed):
-        kinds.add((search.passed, failed.shape, "restart" if seen.exit.restarts else failed.error == NO_RESPONSE))
-
-    def is_known() -> bool:
-        others = search.known.of_others()
-        return kinds <= (patience.lingered if others.lingers else patience.lingered | others.lingered)
-
-    if not is_known():
-        search.known.patience = replace(patience, lingered=patience.lingered | kinds)
-        search.known.is_superseded = is_known
+    if not _has_lingered(search, search.patience_of_others):
         yield replace(search.conditions, lingers=True)
 
 
+def _has_lingered(search: Search, others: Patience) -> bool:
+    """Return True if a later stop was tried for each of the run's failures. Other tasks count until one needs it."""
+    tried = search.patience.lingered
+    if not others.lingers:
+        tried |= others.lingered
+    return _kinds_of_failures(search) <= tried
+
+
+def _kinds_of_failures(search: Search) -> frozenset[object]:
+    seen = search.seen
+    unnoticed = set(seen.history.outwaited if search.conditions.trusts_record else ())  # errors cover their kind
+    return frozenset(
+        (search.passed, hit.statement.shape, "restart" if seen.exit.restarts else hit.statement.error == NO_RESPONSE)
+        for hit in seen.hits
+        if hit.injection not in unnoticed
+    )
+
+
+def _patience_for_later_stop(search: Search) -> Patience:
+    return Patience(lingered=_kinds_of_failures(search))
+
+
 def _after_later_stop(search: Search, other: Outcome) -> Outcome:
-    if other[1].verdict is search.judgement.verdict and _data_inserts(other[0]) <= _data_inserts(search.seen):
-        return search.outcome
-    search.known.patience = replace(search.known.patience, lingers=True)
-    return other
+    return other if _has_used_the_time(search, other) else search.outcome
+
+
+def _lesson_of_later_stop(search: Search, other: Outcome) -> Lesson:
+    return Lesson(Patience(lingers=_has_used_the_time(search, other)))
+
+
+def _has_used_the_time(search: Search, other: Outcome) -> bool:
+    """Return True if the later stop has changed the verdict, or let the daemon insert more."""
+    seen, judgement = other
+    return judgement.verdict is not search.judgement.verdict or _data_inserts(seen) > _data_inserts(search.seen)
 
 
 def _data_inserts(seen: Observation) -> int:
@@ -372,7 +444,7 @@ def _if_not_right(search: Search, other: Outcome) -> Outcome:
 
 def _isolated_reader(search: Search) -> Iterator[Conditions]:
     """If it reads stale rows there, let later connections follow it: they may be what corrects its result."""
-    conditions, clean = search.conditions, search.known.clean.history
+    conditions, clean = search.conditions, search.clean.history
     has_several = len({statement.connection for statement in clean.statements}) > 1
     if not (conditions.is_only_lag and conditions.fails_over and has_several):
         return
@@ -386,8 +458,10 @@ def _isolated_reader(search: Search) -> Iterator[Conditions]:
 
 def _one_late_write(search: Search) -> Iterable[Conditions]:
     """Placements in which the same reads miss a write share its run."""
+    if not search.conditions.is_only_lag:
+        return ()
     found: dict[object, Conditions] = {}
-    for seen in search.runs if search.conditions.is_only_lag else ():
+    for seen in search.runs:
         isolated, isolates_later = seen.conditions.isolated, seen.conditions.isolates_later
         placed = replace(search.conditions, isolated=isolated, isolates_later=isolates_later)
         for number in seen.history.late_writes():
@@ -501,17 +575,24 @@ def _after_as_written(search: Search, other: Outcome) -> Outcome:
 
 def _cold_start(search: Search) -> Iterator[Conditions]:
     """The parents of warm starts have two hash seeds, under which a small set has the same order by chance."""
-    seen, conditions, known = search.seen, search.conditions, search.known
+    seen, conditions = search.seen, search.conditions
     if not (search.passed and seen.exit.saved_seconds) or conditions.is_probe or conditions.variant:
         return
-    if len(known.patience.cold_restarts | known.of_others().cold_restarts) >= _COLD_RESTARTS:
+    if len(search.patience.cold_restarts | search.patience_of_others.cold_restarts) >= _COLD_RESTARTS:
         return
     writes = [write for write in seen.history.statements if not write.is_read and write.start < seen.exit.restarts]
     ineffective = {hit.statement for hit in seen.hits if hit.is_without_effect}
     if any(write not in ineffective and (write.fault or not write.error) for write in writes):
         yield replace(conditions, schedule=conditions.schedule[-_COLD_FAULTS:], is_cold=True)
-        restarts = {(conditions.schedule, number) for number in range(search.runs[-1].exit.restarts)}
-        known.patience = replace(known.patience, cold_restarts=known.patience.cold_restarts | restarts)
+
+
+def _lesson_of_cold_start(search: Search, other: Outcome) -> Lesson:
+    """Count the cold restarts, unless they gave wrong rows."""
+    seen, judgement = other
+    if judgement.is_wrong:
+        return Lesson()
+    restarts = frozenset((search.conditions.schedule, number) for number in range(seen.exit.restarts))
+    return Lesson(Patience(cold_restarts=restarts))
 
 
 # The last variant of each group, for `within`.
@@ -519,17 +600,47 @@ BUSY, WAITS, DAEMON, LAG = "busy-machine", "no-wait", "later-stop", "initiator-e
 
 VARIANTS = (
     Variant(BUSY, "Again, if a fault came too late", _busy_machine, "", _instead),
-    Variant("all-waits", "With every fault in a new second", _all_waits, BUSY, _instead),
+    Variant(
+        "all-waits", "With every fault in a new second", _all_waits, BUSY, _instead, needs=_patience_for_all_waits
+    ),
     Variant("second-chance", "Again, after a timeout in that wait", _second_chance, BUSY, _instead),
-    Variant(WAITS, "Without waits for a new second", _no_wait, BUSY, _after_no_wait, explains=True),
-    Variant("long-backoff", "With longer for a retry", _long_backoff, WAITS, _after_long_backoff, explains=True),
-    Variant("cold-start", "With cold starts", _cold_start, "long-backoff", _if_not_right, is_recheck=True),
+    Variant(
+        WAITS,
+        "Without waits for a new second",
+        _no_wait,
+        BUSY,
+        _after_no_wait,
+        learns=_lesson_of_no_wait,
+        explains=True,
+    ),
+    Variant(
+        "long-backoff",
+        "With longer for a retry",
+        _long_backoff,
+        WAITS,
+        _instead,
+        needs=_patience_for_long_backoff,
+        learns=_lesson_of_long_backoff,
+        explains=True,
+    ),
+    Variant(
+        "cold-start",
+        "With cold starts",
+        _cold_start,
+        "long-backoff",
+        _if_not_right,
+        learns=_lesson_of_cold_start,
+        is_recheck=True,
+    ),
     Variant(
         DAEMON,
         "With a later stop of the daemon",
         _later_stop,
         WAITS,
         _after_later_stop,
+        needs=_patience_for_later_stop,
+        learns=_lesson_of_later_stop,
+        is_superseded=_has_lingered,
         explains=True,
         is_recheck=True,
     ),
@@ -545,8 +656,22 @@ VARIANTS = (
     Variant("failed-request", "With a late request that fails", _failed_request, LAG),
     Variant("reversed-order", "With reversed rows before a restart", _reversed_order, WAITS, _after_reversed_order),
     Variant("usual-order", "With rows in their usual order", _usual_order, WAITS, _after_usual_order, explains=True),
-    Variant("same-second", "With retries in the same second", _same_second, BUSY, _after_other_second),
-    Variant("next-second", "With retries in a later second", _next_second, BUSY, _after_other_second),
+    Variant(
+        "same-second",
+        "With retries in the same second",
+        _same_second,
+        BUSY,
+        _after_other_second,
+        learns=_lesson_of_other_second,
+    ),
+    Variant(
+        "next-second",
+        "With retries in a later second",
+        _next_second,
+        BUSY,
+        _after_other_second,
+        learns=_lesson_of_other_second,
+    ),
     Variant("as-written", "With all queries as they were sent", _as_written, WAITS, _after_as_written, explains=True),
 )
 

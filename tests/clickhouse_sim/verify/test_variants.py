@@ -1,7 +1,9 @@
 """The facts of a run that call for each variant, and the outcome that counts. The runs are constructed."""
 
 from collections import Counter
-from dataclasses import replace
+from dataclasses import fields, is_dataclass, replace
+from enum import Enum
+from types import ModuleType, NoneType
 
 import pytest
 
@@ -14,6 +16,7 @@ from clickhouse_sim.verify.history.statements import NO_RESPONSE, History, Hit
 from clickhouse_sim.verify.history.tables import Contents, Roles, Tables
 from clickhouse_sim.verify.plan.traits import Traits
 from clickhouse_sim.verify.reports.html_report import html_page
+from clickhouse_sim.verify.run import experiment
 from clickhouse_sim.verify.run.experiment import Experiment, Superseded
 from clickhouse_sim.verify.run.variants import VARIANTS, Knowledge, Patience
 from replica.api.commands import KillMutation
@@ -230,3 +233,118 @@ def test_reports_show_each_variant_as_run_or_not_needed(monkeypatch):
     assert "<td>more-lag</td><td>With all writes missing on other replicas</td><td>not needed</td>" in html_page(
         report
     )
+
+
+def skipped_wait(history, conditions):
+    history.skipped_waits = history.hits[:1]
+
+
+def not_retried(history, conditions):
+    history.statements.pop()
+
+
+def two_late_writes(history, conditions):
+    stale(history, conditions)
+    history.statements[0].write_numbers = {"default.stage": 1, "default.events": 2}
+
+
+def two_connections(history, conditions):
+    history.statements[1].connection, history.statements[1].reads = 2, {"default.stage"}
+
+
+def reordered_and_lost(history, conditions):
+    history.statements[1].is_reordered = True
+    return True
+
+
+def refused_rewrite(history, conditions):
+    read = history.statements[1]
+    read.is_rewritten, read.error, read.refusal = True, "SYNTAX_ERROR", "Syntax error"
+
+
+# For each variant, a fault and a run that call for it.
+CALLS = {
+    "busy-machine": ("proxy-502", unseen),
+    "all-waits": ("proxy-502", skipped_wait),
+    "second-chance": ("proxy-502", left_early),
+    "no-wait": ("proxy-502", left_early),
+    "long-backoff": ("proxy-502", not_retried),
+    "cold-start": ("proxy-502", resumed),
+    "later-stop": ("proxy-502", nothing),
+    "more-lag": ("proxy-502", reads_elsewhere),
+    "half-done-mutation": ("proxy-502", kills_mutation),
+    "no-lag": ("proxy-502", stale),
+    "initiator-executes": ("lag", remote_change),
+    "isolated-reader": ("lag", two_connections),
+    "one-late-write": ("lag", two_late_writes),
+    "failover": ("proxy-504-late", abandoned),
+    "earlier-end": ("proxy-504-late", overtaken),
+    "late-kill": ("proxy-504-late", kills_query),
+    "failed-request": ("proxy-504-late", noticed),
+    "reversed-order": ("proxy-502", resumed),
+    "usual-order": ("proxy-502", reordered_and_lost),
+    "same-second": ("lost-response", nothing),
+    "next-second": ("lost-response", nothing),
+    "as-written": ("proxy-502", refused_rewrite),
+}
+
+
+def state_of(value, visited):
+    """Return a copy of all data that can be reached from a value, which compares by content."""
+    if callable(value) or isinstance(value, str | int | float | Enum | ModuleType | NoneType):
+        return value
+    if id(value) in visited:
+        return id(value)
+    visited[id(value)] = value
+    if isinstance(value, dict):
+        return [(state_of(key, visited), state_of(item, visited)) for key, item in value.items()]
+    if isinstance(value, list | tuple | set | frozenset):
+        return [state_of(item, visited) for item in value]
+    names = [field.name for field in fields(value)] if is_dataclass(value) else getattr(value, "__dict__", ())
+    return id(value), {name: state_of(getattr(value, name), visited) for name in names}
+
+
+def guarded(variant, known):
+    """Return a variant whose functions fail if they change their arguments, `known` or their module's variables."""
+
+    def state(function, arguments):
+        variables = {name: value for name, value in function.__globals__.items() if not name.startswith("__")}
+        return state_of((arguments, known, variables), {})
+
+    def unchanged(function, arguments, call):
+        before = state(function, arguments)
+        result = call()
+        assert state(function, arguments) == before, f"{function.__name__} has changed something"
+        return result
+
+    def trigger(search):
+        runs = iter(unchanged(variant.trigger, search, lambda: variant.trigger(search)))
+        while conditions := unchanged(variant.trigger, search, lambda: next(runs, None)):
+            yield conditions
+
+    def guard(function):
+        return lambda *arguments: unchanged(function, arguments, lambda: function(*arguments))
+
+    functions = {field.name: getattr(variant, field.name) for field in fields(variant)}
+    guards = {name: guard(function) for name, function in functions.items() if callable(function)}
+    return replace(variant, **{**guards, "trigger": trigger})
+
+
+@pytest.mark.parametrize("variant", VARIANTS, ids=lambda variant: variant.name)
+def test_a_variant_changes_nothing_itself(monkeypatch, variant):
+    """The program is a daemon with warm starts."""
+    fault, change = CALLS[variant.name]
+    made, clean = [], constructed(Conditions(), two_connections)
+
+    def observe(conditions, limit):
+        made.append(conditions.variant)
+        if known.is_superseded:
+            assert not known.is_superseded()
+        seen = constructed(conditions, change)
+        return replace(seen, exit=replace(seen.exit, stopped_at=float("inf"), saved_seconds=0.1))
+
+    known = Knowledge(clean, Traits(clean, clean), 80.0, Patience())
+    monkeypatch.setattr(experiment, "VARIANTS", [guarded(variant, known)])
+    conditions = Conditions(routing="failover", next_second=variant.name != "next-second")
+    Experiment(observe, conditions, known, {}, {}).outcome((Injection(FAULTS[fault], 0, 3),))
+    assert variant.name in made
