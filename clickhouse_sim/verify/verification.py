@@ -47,10 +47,10 @@ from clickhouse_sim.verify.run.jobs import Backends, Disturbed
 from clickhouse_sim.verify.run.observe import Work, observe
 from clickhouse_sim.verify.run.process.launcher import PLAIN
 from clickhouse_sim.verify.run.scheduler import Progress, Scheduler, Watcher
+from clickhouse_sim.verify.run.search.tasks import Result, Task, run_entry
+from clickhouse_sim.verify.run.search.variants import VARIANTS
 from clickhouse_sim.verify.run.shortcuts import Mode, Shortcuts
-from clickhouse_sim.verify.run.tasks import Result, Task, run_entry
 from clickhouse_sim.verify.run.time_limit import TimeLimit
-from clickhouse_sim.verify.run.variants import VARIANTS
 
 __all__ = ["Interrupted", "Progress", "Watcher", "runs", "verify"]
 

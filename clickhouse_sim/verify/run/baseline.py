@@ -31,11 +31,11 @@ from clickhouse_sim.verify.oracle.table_choice import selected, without_scratch
 from clickhouse_sim.verify.plan.places import Places
 from clickhouse_sim.verify.plan.traits import Traits
 from clickhouse_sim.verify.run.daemon import longest_backoff
-from clickhouse_sim.verify.run.experiment import Experiment, Superseded
 from clickhouse_sim.verify.run.observe import Work, observe
 from clickhouse_sim.verify.run.process.launcher import Launcher
+from clickhouse_sim.verify.run.search.experiment import Experiment, Superseded
+from clickhouse_sim.verify.run.search.variants import Knowledge, Patience
 from clickhouse_sim.verify.run.time_limit import TimeLimit
-from clickhouse_sim.verify.run.variants import Knowledge, Patience
 
 
 class Baseline:

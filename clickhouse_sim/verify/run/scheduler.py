@@ -23,10 +23,10 @@ from clickhouse_sim.verify.run.jobs import Backends, Disturbed, ForkedJobs, Jobs
 from clickhouse_sim.verify.run.machine import Load
 from clickhouse_sim.verify.run.observe import Work
 from clickhouse_sim.verify.run.process.shared_files import SharedFiles
+from clickhouse_sim.verify.run.search.tasks import Result, Task, Worker, run_entry
+from clickhouse_sim.verify.run.search.variants import Patience
 from clickhouse_sim.verify.run.shortcuts import Mode
-from clickhouse_sim.verify.run.tasks import Result, Task, Worker, run_entry
 from clickhouse_sim.verify.run.time_limit import Estimate, TimeLimit
-from clickhouse_sim.verify.run.variants import Patience
 
 Progress = Callable[[str, int, int], None]
 """Takes the name of the next task, the number of decided cells and their total, which is 0 while it is unknown."""

@@ -7,7 +7,8 @@ from click.testing import CliRunner
 
 from clickhouse_sim.cli.main import main
 from clickhouse_sim.verify import verification
-from clickhouse_sim.verify.run import daemon, shortcuts, variants
+from clickhouse_sim.verify.run import daemon, shortcuts
+from clickhouse_sim.verify.run.search import variants
 from tests.clickhouse_sim.verify.programs import EXAMPLES, PRELUDE, TABLE
 from tests.support.paths import ROOT
 

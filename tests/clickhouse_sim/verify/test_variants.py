@@ -16,9 +16,9 @@ from clickhouse_sim.verify.history.statements import NO_RESPONSE, History, Hit
 from clickhouse_sim.verify.history.tables import Contents, Roles, Tables
 from clickhouse_sim.verify.plan.traits import Traits
 from clickhouse_sim.verify.reports.html_report import html_page
-from clickhouse_sim.verify.run import experiment
-from clickhouse_sim.verify.run.experiment import Experiment, Superseded
-from clickhouse_sim.verify.run.variants import VARIANTS, Knowledge, Patience
+from clickhouse_sim.verify.run.search import experiment
+from clickhouse_sim.verify.run.search.experiment import Experiment, Superseded
+from clickhouse_sim.verify.run.search.variants import VARIANTS, Knowledge, Patience
 from replica.api.commands import KillMutation
 from tests.clickhouse_sim.verify.constructed import TOPOLOGY, verified
 

@@ -20,10 +20,10 @@ from clickhouse_sim.verify.plan.stages import Group, Purpose
 from clickhouse_sim.verify.plan.sweeps import Decision, Tried, cover, culprit, unmasked
 from clickhouse_sim.verify.report import SEVERAL, Cause, Run
 from clickhouse_sim.verify.run.confirmation import confirming_servers
-from clickhouse_sim.verify.run.experiment import Experiment
 from clickhouse_sim.verify.run.observe import Work
+from clickhouse_sim.verify.run.search.experiment import Experiment
+from clickhouse_sim.verify.run.search.variants import Patience
 from clickhouse_sim.verify.run.time_limit import OutOfTime
-from clickhouse_sim.verify.run.variants import Patience
 
 _UNFINISHED = ("gave-up", "restart-failed", "timeout", "not-fired")
 
