@@ -25,7 +25,8 @@ PACKAGES = {
         verify.__init__ verify.options verify.coverage verify.report verify.reports verify.history verify.plan
         verify.oracle verify.explain verify.backends
         verify.run.process verify.run.daemon verify.run.observe verify.run.time_limit verify.run.confirmation
-        verify.run.search verify.run verify.verification verify.merging
+        verify.run.search.knowledge verify.run.search.triggers verify.run.search
+        verify.run verify.verification verify.merging
         cli.__init__ cli.output cli.actions cli.commands cli.main cli.entry testing __main__
     """,
 }

@@ -34,7 +34,7 @@ from clickhouse_sim.verify.run.daemon import longest_backoff
 from clickhouse_sim.verify.run.observe import Work, observe
 from clickhouse_sim.verify.run.process.launcher import Launcher
 from clickhouse_sim.verify.run.search.experiment import Experiment, Superseded
-from clickhouse_sim.verify.run.search.variants import Knowledge, Patience
+from clickhouse_sim.verify.run.search.knowledge import Knowledge, Patience
 from clickhouse_sim.verify.run.time_limit import TimeLimit
 
 

@@ -22,8 +22,8 @@ from clickhouse_sim.faults.catalog import Fault, fault_named
 from clickhouse_sim.verify.backends import Backend
 from clickhouse_sim.verify.options import BadOptions
 from clickhouse_sim.verify.run.machine import Capacity
+from clickhouse_sim.verify.run.search.knowledge import Patience
 from clickhouse_sim.verify.run.search.tasks import Result, Task
-from clickhouse_sim.verify.run.search.variants import Patience
 
 _POLL_SECONDS = 0.02
 _BUSY_THREAD_SECONDS = 5.0

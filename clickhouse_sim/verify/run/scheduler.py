@@ -23,8 +23,8 @@ from clickhouse_sim.verify.run.jobs import Backends, Disturbed, ForkedJobs, Jobs
 from clickhouse_sim.verify.run.machine import Load
 from clickhouse_sim.verify.run.observe import Work
 from clickhouse_sim.verify.run.process.shared_files import SharedFiles
+from clickhouse_sim.verify.run.search.knowledge import Patience
 from clickhouse_sim.verify.run.search.tasks import Result, Task, Worker, run_entry
-from clickhouse_sim.verify.run.search.variants import Patience
 from clickhouse_sim.verify.run.shortcuts import Mode
 from clickhouse_sim.verify.run.time_limit import Estimate, TimeLimit
 

@@ -8,7 +8,7 @@ from click.testing import CliRunner
 from clickhouse_sim.cli.main import main
 from clickhouse_sim.verify import verification
 from clickhouse_sim.verify.run import daemon, shortcuts
-from clickhouse_sim.verify.run.search import variants
+from clickhouse_sim.verify.run.search.triggers import clock
 from tests.clickhouse_sim.verify.programs import EXAMPLES, PRELUDE, TABLE
 from tests.support.paths import ROOT
 
@@ -28,7 +28,7 @@ def short_linger(request, monkeypatch):
 def no_hidden_timestamps(request, monkeypatch):
     """Saves a live test a second at each recovery. test_next_second.py has these runs, on its own clock."""
     if request.node.get_closest_marker("slow"):
-        monkeypatch.setattr(variants, "_RECOVERY_FAULTS", ())
+        monkeypatch.setattr(clock, "_RECOVERY_FAULTS", ())
 
 
 @pytest.fixture(autouse=True)

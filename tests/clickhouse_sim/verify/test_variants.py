@@ -18,7 +18,8 @@ from clickhouse_sim.verify.plan.traits import Traits
 from clickhouse_sim.verify.reports.html_report import html_page
 from clickhouse_sim.verify.run.search import experiment
 from clickhouse_sim.verify.run.search.experiment import Experiment, Superseded
-from clickhouse_sim.verify.run.search.variants import VARIANTS, Knowledge, Patience
+from clickhouse_sim.verify.run.search.knowledge import Knowledge, Patience
+from clickhouse_sim.verify.run.search.variants import VARIANTS
 from replica.api.commands import KillMutation
 from tests.clickhouse_sim.verify.constructed import TOPOLOGY, verified
 

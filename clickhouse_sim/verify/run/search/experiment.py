@@ -13,16 +13,8 @@ from clickhouse_sim.verify.oracle.judgement import inconclusive, judge_fault
 from clickhouse_sim.verify.oracle.keys import attempt_columns
 from clickhouse_sim.verify.oracle.limits import ended_lag
 from clickhouse_sim.verify.report import Cause
-from clickhouse_sim.verify.run.search.variants import (
-    DAEMON,
-    VARIANTS,
-    Knowledge,
-    Lesson,
-    Outcome,
-    Search,
-    Variant,
-    up_to,
-)
+from clickhouse_sim.verify.run.search.knowledge import Knowledge, Lesson, Outcome, Search
+from clickhouse_sim.verify.run.search.variants import DAEMON, VARIANTS, Variant, up_to
 from clickhouse_sim.verify.run.time_limit import TimeLimit
 
 

@@ -22,7 +22,7 @@ from clickhouse_sim.verify.report import SEVERAL, Cause, Run
 from clickhouse_sim.verify.run.confirmation import confirming_servers
 from clickhouse_sim.verify.run.observe import Work
 from clickhouse_sim.verify.run.search.experiment import Experiment
-from clickhouse_sim.verify.run.search.variants import Patience
+from clickhouse_sim.verify.run.search.knowledge import Patience
 from clickhouse_sim.verify.run.time_limit import OutOfTime
 
 _UNFINISHED = ("gave-up", "restart-failed", "timeout", "not-fired")

@@ -1,0 +1,106 @@
+"""The facts on which variants decide, and what a task learns from their runs."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, field, replace
+
+from clickhouse_sim.verify.history.observation import Observation
+from clickhouse_sim.verify.history.schedule import Conditions, Schedule
+from clickhouse_sim.verify.oracle.judgement import Judgement
+from clickhouse_sim.verify.plan.traits import Traits
+
+Outcome = tuple[Observation, Judgement]
+
+
+@dataclass(frozen=True, slots=True)
+class Patience:
+    """The waits that all later runs get, because an earlier one needed them. See `Conditions`.
+
+    `waited_in_vain` and `lingered` are the kinds of runs in which a daemon did not use more time.
+    `cold_restarts` identifies those of the variant `cold-start`.
+    """
+
+    always_waits: bool = False
+    backoff: float = 0.0
+    lingers: bool = False
+    waited_in_vain: frozenset[object] = frozenset()
+    lingered: frozenset[object] = frozenset()
+    cold_restarts: frozenset[tuple[Schedule, int]] = frozenset()
+
+    def merged(self, other: Patience) -> Patience:
+        return Patience(
+            self.always_waits or other.always_waits,
+            max(self.backoff, other.backoff),
+            self.lingers or other.lingers,
+            self.waited_in_vain | other.waited_in_vain,
+            self.lingered | other.lingered,
+            self.cold_restarts | other.cold_restarts,
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class Lesson:
+    """What a variant adds to the `Knowledge` of a program."""
+
+    patience: Patience = field(default_factory=Patience)  # merged with the one so far
+    ends_backoff: bool = False  # the longer wait for a retry was in vain, so later runs do not get it
+    note: str = ""  # for the report
+
+
+@dataclass(slots=True)
+class Knowledge:
+    """What one task knows of the program. Only `Experiment` changes it, and variants get a `Search` instead."""
+
+    clean: Observation
+    traits: Traits
+    longest_backoff: float
+    patience: Patience
+    notes: list[str] = field(default_factory=list)
+    of_others: Callable[[], Patience] = Patience  # of all tasks that have ended, also since this one began
+    is_superseded: Callable[[], bool] | None = None  # the current run is abandoned once this returns True
+
+    def learn(self, lesson: Lesson) -> None:
+        """Add a lesson. This is the only place where `patience` and `notes` change."""
+        self.patience = self.patience.merged(lesson.patience)
+        if lesson.ends_backoff:
+            self.patience = replace(self.patience, backoff=0.0)
+        if lesson.note:
+            self.notes.append(lesson.note)
+
+
+@dataclass(slots=True)
+class Search:
+    """The facts on which a variant decides. `Experiment` keeps them up to date, and variants only read them."""
+
+    # The program, as in `Knowledge`.
+    clean: Observation
+    traits: Traits
+    longest_backoff: float
+
+    # The runs that began with `conditions`. Among them, `seen` and `judgement` are of the one that decides.
+    conditions: Conditions
+    seen: Observation
+    judgement: Judgement
+    runs: list[Observation]
+
+    # What this task and the others had learned before the current variant.
+    patience: Patience = field(default_factory=Patience)
+    patience_of_others: Patience = field(default_factory=Patience)
+
+    @property
+    def outcome(self) -> Outcome:
+        return self.seen, self.judgement
+
+    @property
+    def passed(self) -> bool:
+        return self.judgement.passed
+
+    @property
+    def is_resent(self) -> bool:
+        return self.traits.is_resent(self.seen)
+
+    @property
+    def basis(self) -> Conditions:
+        """Those of the deciding run. A further one needs a late request that is executed."""
+        return replace(self.seen.conditions, drops_requests=False) if self.passed else self.seen.conditions

@@ -1,0 +1,1 @@
+"""The functions of each variant, by subject. They read a `Search` and change nothing."""

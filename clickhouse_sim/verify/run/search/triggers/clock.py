@@ -1,0 +1,167 @@
+"""Variants for a retry that may depend on the clock."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+
+from clickhouse_sim.faults.catalog import Effect
+from clickhouse_sim.verify.history.observation import Observation
+from clickhouse_sim.verify.history.schedule import Conditions, Injection, Schedule
+from clickhouse_sim.verify.history.statements import Statement
+from clickhouse_sim.verify.oracle.judgement import inconclusive
+from clickhouse_sim.verify.plan.order import LEADING
+from clickhouse_sim.verify.run.search.knowledge import Lesson, Outcome, Patience, Search
+
+_FIRST_WRITE_PHASE = 0.2  # the timestamp is taken shortly before, and must be in the same second
+# One for each state that a recovery can find. To wait at all faults would add a second to every cell.
+_RECOVERY_FAULTS = (
+    "lost-request",
+    "lost-response",
+    "late-request",
+    "session-lost-after-commit",
+    "kill-program-before-insert",
+)
+
+
+def busy_machine(search: Search) -> Iterator[Conditions]:
+    """Repeat the run, at most twice, while the client times out before its fault."""
+    for _ in range(2):
+        if search.seen.history.unseen:
+            yield search.conditions
+
+
+def all_waits(search: Search) -> Iterator[Conditions]:
+    """Repeat the run with a wait for the next second at the faults that skipped it.
+
+    A fault may skip the wait if the block ids are fixed, or if it had no effect and the program only retried.
+    """
+    traits, skipped = search.traits, search.seen.history.skipped_waits
+    if not (search.passed and skipped) or traits.has_fixed_ids(search.seen, skipped):
+        return
+    if not (traits.only_retries(search.seen) and all(hit.is_without_effect for hit in skipped)):
+        yield search.conditions
+
+
+def patience_for_all_waits(search: Search) -> Patience:
+    return Patience(always_waits=True)
+
+
+def second_chance(search: Search) -> Iterator[Conditions]:
+    """Repeat the run once if the program timed out while a fault waited for the next second."""
+    if search.passed and search.seen.history.has_left_early:  # a timeout of one second is rarely too short
+        yield search.conditions
+
+
+def no_wait(search: Search) -> Iterator[Conditions]:
+    """Repeat the run without waits for the next second if the program does not outlast them."""
+    if search.seen.history.has_left_early:
+        yield replace(search.conditions, next_second=False)
+
+
+def after_no_wait(search: Search, other: Outcome) -> Outcome:
+    """Take the run without waits unless it is better. A right one is a gap unless its block ids are fixed.
+
+    The retry may be equal only by chance.
+    """
+    hurried, judgement = other
+    if judgement.passed and not search.traits.has_fixed_ids(hurried, hurried.history.hits):
+        judgement = inconclusive(
+            "short-timeout",
+            "The program's writes vary between runs, and it times out in less than a second. Its retry came too soon "
+            "to show whether it takes a new timestamp.",
+            "Raise the client's timeout to two seconds for the verification.",
+        )
+    if judgement.verdict.severity < search.judgement.verdict.severity:
+        return search.outcome
+    return replace(hurried, conditions=search.seen.conditions), judgement
+
+
+def lesson_of_no_wait(search: Search, other: Outcome) -> Lesson:
+    if not (other[1].is_wrong or search.judgement.is_wrong):
+        return Lesson()
+    return Lesson(
+        note="The program timed out while a fault waited for the next second. If a finding does not repeat, "
+        "raise the client's timeout to two seconds."
+    )
+
+
+def same_second(search: Search) -> Iterator[Conditions]:
+    """Repeat the run with its retry in the same second, because a retry may need a new timestamp."""
+    seen, traits, history = search.seen, search.traits, search.seen.history
+    faults = {hit.injection.fault for hit in seen.hits if hit.injection.fault.effect is not Effect.DELAY}
+    if not (search.passed and search.conditions.next_second and faults):
+        return
+    if traits.only_resends(seen) and not (seen.exit.restarts and traits.sends_vary):
+        return
+    if traits.only_retries(seen) and (traits.only_appends or all(hit.is_without_effect for hit in seen.hits)):
+        return
+    adds_recovery = any(
+        fault.name in LEADING or (fault.effect is Effect.FAIL and not fault.lasts) for fault in faults
+    )
+    if search.conditions.trusts_record and not (adds_recovery or traits.sends_vary):
+        return  # the other faults lead to the same recoveries, and only the server reads the clock
+    writes = [statement for statement in history.statements if not statement.is_read]
+    slow = {hit.injection for hit in seen.hits if _seconds_to_recover(hit.statement, writes, seen) > 1}
+    if writes and len(slow) < len(seen.hits):
+        schedule = tuple(cell for cell in search.basis.schedule if cell not in slow)
+        phase = (_FIRST_WRITE_PHASE - (writes[0].started - history.started)) % 1
+        yield replace(search.basis, schedule=schedule, next_second=False, start_phase=phase)
+
+
+def _seconds_to_recover(failed: Statement, writes: list[Statement], seen: Observation) -> float:
+    """Return the time that it would have taken with cold starts."""
+    for write in writes:
+        if write.number > failed.number and not write.error:
+            return write.started - (failed.ended or 0.0) + (write.start - failed.start) * seen.exit.saved_seconds
+    return 0.0
+
+
+def next_second(search: Search) -> Iterator[Conditions]:
+    """Repeat the run with its retries in a later second.
+
+    A recovery can read the clock even if no write shows that.
+    """
+    seen, schedule = search.seen, search.seen.conditions.schedule
+    has_waited = seen.conditions.next_second and not any(hit.is_without_effect for hit in seen.history.skipped_waits)
+    if has_waited or not search.passed or search.judgement.is_due_to_clock:
+        return
+    if seen.exit.restarts >= len(seen.hits) and search.is_resent:
+        return  # a new process without a checkpoint does not know when the error came
+    if any(hit.injection.fault.name in _RECOVERY_FAULTS for hit in seen.hits):
+        if search.traits.only_retries(seen):
+            schedule = _first_and_last(schedule)
+        yield replace(search.basis, schedule=schedule, next_second=True, always_waits=True)
+
+
+def after_other_second(search: Search, other: Outcome) -> Outcome:
+    """Take the other run, and blame the clock, if it is not right or has an additional exit."""
+    seen, judgement = other
+    if _could_not_wait(other):
+        return search.outcome
+    if not judgement.passed or set(seen.history.exits) > set(search.seen.history.exits):
+        return seen, replace(judgement, is_due_to_clock=True)
+    return search.outcome
+
+
+def lesson_of_other_second(search: Search, other: Outcome) -> Lesson:
+    if not _could_not_wait(other):
+        return Lesson()
+    return Lesson(
+        note="The program times out in less than a second, so its retries may all have come within one. If they use "
+        "the time, as in a query id, raise the client's timeout to two seconds."
+    )
+
+
+def _could_not_wait(outcome: Outcome) -> bool:
+    """Return True if the program timed out before the next second, and no wrong rows came of that."""
+    seen, judgement = outcome
+    return seen.history.has_left_early and not judgement.is_wrong
+
+
+def _first_and_last(schedule: Schedule) -> Schedule:
+    """Keep the first and the last cell of each fault and shape."""
+    ends: set[Injection] = set()
+    for cells in (schedule, schedule[::-1]):
+        ends.update({(cell.fault, cell.shape, cell.table): cell for cell in cells}.values())
+    return tuple(cell for cell in schedule if cell in ends)
