@@ -7,14 +7,14 @@ tables depend only on the situation and on what the program does next. docs/conc
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Hashable, Mapping
-from itertools import groupby
+from collections.abc import Hashable, Mapping, Sequence
+from itertools import groupby, takewhile
 from typing import NamedTuple
 
 from clickhouse_sim.faults.catalog import Effect, Kind
 from clickhouse_sim.verify.history.reactions import EXIT, WAIT, Reaction
 from clickhouse_sim.verify.history.schedule import Injection, Place
-from clickhouse_sim.verify.history.statements import History
+from clickhouse_sim.verify.history.statements import History, Statement
 from replica.api.fault_points import ConnectionDropped, Point
 
 _BEFORE, _AFTER = Point.INSERT_RECEIVED, Point.BEFORE_RESPONSE
@@ -43,6 +43,8 @@ class Record:
         self._clean = clean
         self._restarts = restarts
         self._loops = _loops(clean)
+        self._last_write = max((sent.number for sent in clean.statements if not sent.is_read), default=0)
+        self._last_batches = _last_batches(clean.statements[: self._last_write], self._loops)
         self._idle_reads = _idle_reads(clean)
         self._at_places: dict[Signal, dict[Place, Reaction]] = defaultdict(dict)
         self._at_sites: dict[tuple[Signal, Hashable], Reaction] = {}
@@ -51,16 +53,39 @@ class Record:
         """Only statements without effect count, so that the signal alone explains a difference."""
         for cell, reaction in reactions.items():
             if self.is_probe(cell) or (cell.fault.effect is Effect.DELAY and cell.fault.is_before):
-                self._at_places[self.signal(cell)].setdefault(cell.place, reaction)
-                self._at_sites.setdefault((self.signal(cell), self.site(cell)), reaction)
+                self._note(cell, self.signal(cell), reaction)
+                retry = self.retry_in_last_batch(cell)
+                if cell.fault.lasts and retry and _until_exit(reaction) == retry:
+                    self._note(cell, Signal(self.signal(cell).name), retry)
+
+    def _note(self, cell: Injection, signal: Signal, reaction: Reaction) -> None:
+        self._at_places[signal].setdefault(cell.place, reaction)
+        self._at_sites.setdefault((signal, self.site(cell)), reaction)
+
+    def retry_in_last_batch(self, cell: Injection) -> Reaction:
+        """Return the reaction to a closed connection if it is one retry, and the cell is in a loop's last batch.
+
+        That site has a single place, so each signal takes a run. An outage saves one: if the program meets it with
+        nothing but this retry, it has also shown its reaction to the first error.
+        """
+        closed = self._closed(cell) or ()
+        is_retry = [step.order for step in closed] == [0]
+        return closed if is_retry and cell.statement in self._last_batches else ()
+
+    def _closed(self, cell: Injection) -> Reaction | None:
+        return self._at_places[Signal(ConnectionDropped.__name__)].get(cell.place)
 
     def is_probe(self, cell: Injection) -> bool:
         return cell.fault.effect is Effect.FAIL and cell.fault.is_before and not cell.fault.is_late
 
     def site(self, cell: Injection) -> Hashable:
-        """The same code probably handles the errors at all places of a site. A closed connection is tried at each."""
-        closed = self._at_places[Signal(ConnectionDropped.__name__)].get(cell.place)
-        return self._loops[cell.statement], cell.table, closed
+        """The same code probably handles the errors at all places of a site. A closed connection is tried at each.
+
+        A loop's last batch is apart from the others whatever its size, because a final flush often has its own code.
+        So are the reads after the last write.
+        """
+        ending = cell.statement in self._last_batches, cell.statement > self._last_write
+        return self._loops[cell.statement], ending, cell.table, self._closed(cell)
 
     def signal(self, cell: Injection) -> Signal:
         fault, statement = cell.fault, self._clean.statements[cell.statement - 1]
@@ -119,6 +144,12 @@ class Record:
         return Situation(point, fault.lasts, fault.is_late, continues and fault.ends_query)
 
 
+def _until_exit(reaction: Reaction) -> Reaction:
+    """Return the steps before any exit, as if none had failed."""
+    steps = takewhile(lambda step: step != EXIT, reaction)
+    return tuple(dict.fromkeys(step._replace(has_failed=False) for step in steps))
+
+
 def _idle_reads(clean: History) -> dict[int, int]:
     """Map each read that sees no data, as in a handshake, to the next other statement."""
     found, following = {}, 0
@@ -145,3 +176,12 @@ def _loops(clean: History) -> dict[int, int]:
         following[shape, before] = preceding[shape, after] = first
         loops |= {statement.number: first for statement in group}
     return loops
+
+
+def _last_batches(statements: Sequence[Statement], loops: Mapping[int, int]) -> set[int]:
+    """Return the last statement of each loop for each table, unless it is the only one."""
+    numbers: dict[tuple[int, str], list[int]] = defaultdict(list)
+    for statement in statements:
+        table = statement.attempts[0].table if statement.attempts else ""
+        numbers[loops[statement.number], table].append(statement.number)
+    return {batches[-1] for batches in numbers.values() if len(batches) > 1}

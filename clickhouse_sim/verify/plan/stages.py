@@ -19,6 +19,7 @@ from clickhouse_sim.verify.plan.sweeps import Decision
 from clickhouse_sim.verify.plan.table import Plan
 
 _PLACES_PER_CHAIN = 12  # a wrong run is divided, which takes longer the more faults it has
+_PLACES_PER_SITE = _PLACES_PER_CHAIN - 1  # so that a loop and its last batch share a chain
 _LATER_DELAYS = ("stalled-request", "slow-response")  # each is usually alike to an earlier one
 
 
@@ -168,14 +169,25 @@ class Stages:
         """Spread the signals that a site has not received over its places."""
         record = self._record
         wanted: dict[tuple[Hashable, Signal], list[Injection]] = defaultdict(list)
-        for fault, cells in self._open.items():
-            for cell in cells if with_outages or not fault.lasts else ():
-                if record.is_probe(cell) and record.outcome_key(cell) is None:
-                    wanted[record.site(cell), record.signal(cell)].append(cell)
+        unknown = [
+            cell
+            for cells in self._open.values()
+            for cell in cells
+            if record.is_probe(cell) and record.outcome_key(cell) is None
+        ]
+        shown_by_outage = {
+            (cell.place, cell.fault.error)
+            for cell in unknown
+            if cell.fault.lasts and record.retry_in_last_batch(cell)
+        }
+        for cell in unknown:
+            is_wanted = with_outages if cell.fault.lasts else (cell.place, cell.fault.error) not in shown_by_outage
+            if is_wanted:
+                wanted[record.site(cell), record.signal(cell)].append(cell)
         probes: dict[Place, list[Injection]] = defaultdict(list)
         for (_, signal), cells in wanted.items():
             # At the first batch, starting over looks like a retry. That place is left to the outages.
-            choices = cells if signal.lasts else cells[:0:-1] or cells
+            choices = cells if signal.lasts else cells[:0:-1][:_PLACES_PER_SITE] or cells
             cell = min(choices, key=lambda cell: len(probes[cell.place]))
             probes[cell.place].append(cell)
         return {place: cells for place, cells in sorted(probes.items()) if cells}

@@ -73,7 +73,7 @@ def test_errors_that_are_all_retried_share_their_runs(verify):
     assert report.passed
     assert complete.passed
     assert cells(report) == cells(complete)
-    assert report.executions == len(runs) + 2 <= 25 < complete.executions
+    assert report.executions == len(runs) + 2 <= 32 < complete.executions
     assert ("proxy-504-after", "inserts", 2) in cells(report, lambda row: row.alike == "lost-response")
     assert "proxy-504-after" in fired(all_runs) - fired(runs)
     assert ALIKE in report.assumed
@@ -105,12 +105,14 @@ def test_a_longer_input_needs_no_more_runs(verify):
     assert verify(long)[0].executions <= verify(resends)[0].executions
 
 
-def test_a_program_that_exits_gets_its_probes_in_one_run_and_short_outages(verify):
+def test_a_program_that_exits_gets_most_probes_in_one_run_and_short_outages(verify):
     (report, runs), (complete, _) = verify(exits, restart=True), verify(exits, restart=True, exhaustive=True)
     assert report.passed
     assert report.starts == sum(seen.exit.restarts + 1 for seen in runs) + 2
     assert report.starts < 0.3 * complete.starts
-    assert [len(seen.hits) for seen in runs if seen.conditions.is_probe] == [8 + 13]
+    chain, *others = [len(seen.hits) for seen in runs if seen.conditions.is_probe]
+    assert chain == 8 + 10 + 10  # a batch fails no more often in a row than in an outage
+    assert len(others) <= 4
 
 
 @pytest.mark.parametrize("signal", OF_INSERTS)
@@ -159,6 +161,77 @@ def test_equal_statements_before_and_after_a_loop_are_probed_apart(verify, befor
         await retried(session.insert, "totals", [7, *first, *last])
 
     assert "lock-timeout" in wrong(verify(program, fail_fast=True)[0])
+
+
+@pytest.mark.parametrize("signal", OF_INSERTS)
+def test_an_error_that_only_the_last_batch_skips_is_found(verify, signal):
+    """The batch is as large as the others, and skips the error only at its first attempt."""
+
+    async def program(session):
+        for number in range(7):
+            await retried(session.insert, "events", [number])
+        try:
+            await session.insert("events", [7])
+        except ClickHouseError as error:
+            if signal_of(error) != signal:
+                await retried(session.insert, "events", [7])
+
+    report, _ = verify(program, fail_fast=True)
+    assert [(run.verdict, run.position) for run in report.runs if run.cause] == [(Verdict.LOST, 8)]
+
+
+@pytest.mark.parametrize("careless", ["source", "events_1", "events_2", "totals"])
+def test_each_statement_of_the_last_batch_is_probed(verify, careless):
+    """The first two tables share a shape."""
+
+    async def program(session):
+        await retried(session.insert, "source", [100])
+        for number in range(5):
+            skips = {careless: [394]} if number == 4 else {}
+            found = await retried(session.select, "source", skips=skips.get("source", ()))
+            for table in ("events_1", "events_2", "totals"):
+                await retried(session.insert, table, [number, *found], skips=skips.get(table, ()))
+
+    assert "cancelled" in wrong(verify(program, fail_fast=True)[0])
+
+
+def test_a_read_after_the_last_batch_is_probed(verify):
+    async def program(session):
+        for number in range(6):
+            await retried(session.insert, "events", [number])
+            if not await retried(session.select, "events", skips=[394] if number == 5 else ()):
+                await retried(session.insert, "events", [number], "again")
+
+    assert "cancelled" in wrong(verify(program, fail_fast=True)[0])
+
+
+@pytest.mark.parametrize(("signal", "fault"), [(241, "memory-limit-outage"), (252, "too-many-parts-outage")])
+def test_a_limit_on_the_attempts_of_the_last_batch_is_found(verify, signal, fault):
+    async def program(session):
+        for number in range(6):
+            failures = 0
+            while failures < 3:
+                try:
+                    await session.insert("events", [number])
+                    break
+                except ClickHouseError as error:
+                    failures += number == 5 and signal_of(error) == signal
+
+    assert wrong(verify(program)[0]) == {fault}
+
+
+def test_an_outage_does_not_stand_for_an_error_that_changes_the_last_batch(verify):
+    async def program(session):
+        for number in range(6):
+            token = str(number)
+            while True:
+                try:
+                    await session.insert("events", [number], token)
+                    break
+                except ClickHouseError as error:
+                    token = uuid.uuid4().hex if (number, signal_of(error)) == (5, 503) else token
+
+    assert wrong(verify(program)[0]) == {"proxy-503-after"}
 
 
 def test_a_batch_with_another_reaction_to_a_closed_connection_gets_all_probes(verify):
