@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from clickhouse_sim.faults.catalog import Effect
-from clickhouse_sim.verify.explain.remedies import on_cluster, safe_retry, sentences
+from clickhouse_sim.faults.catalog import Effect, Kind
+from clickhouse_sim.verify.explain.remedies import on_cluster, safe_retry, sentences, start_over
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.statements import Hit, Statement
 from clickhouse_sim.verify.report import Cause
@@ -30,6 +30,8 @@ def still_running(seen: Observation, clean: Observation, *, after_sync: bool = F
         meanwhile = [other for other in seen.history.statements[first.number :] if other.started < first.ended]
         meanwhile = [other for other in meanwhile if not other.refusal]
         decisive = [other for other in meanwhile if other.reads or not (other.is_read or other.shape == first.shape)]
+        if first.kind is Kind.DDL:  # its effect also shows in system.tables, or to EXISTS
+            decisive = [other for other in meanwhile if other in decisive or (other.is_read and other.facts.tables)]
         if after_sync:
             decisive = [other for other in meanwhile if isinstance(other.last_command, SyncReplica)]
         if decisive:
@@ -46,6 +48,8 @@ def _after_late_request(seen: Observation, clean: Observation, late: Statement) 
     if late.is_insert:  # KILL QUERY does not reach queued rows
         retry = "Retry the insert until it succeeds, without checking for its rows or sending other writes first."
         return sentences(retry, *(safe_retry(seen, clean, attempt) for attempt in late.attempts[:1]))
+    if late.is_swap:
+        return start_over(seen)
     kill = f"Give the statement a query_id. After an error, first end it with KILL QUERY{on_cluster(seen)} … SYNC."
     if isinstance(late.last_command, Mutate):
         return f"{kill} A recorded mutation outlives its query, so make it safe to repeat, and retry it unchecked."
