@@ -36,11 +36,8 @@ class Machine(NamedTuple):
     def detect(cls, root: Path = Path("/")) -> Machine:
         cores, memory = float(len(_usable_cpus())), psutil.virtual_memory().available
         for group in _control_groups(root):
-            quota = _numbers(group / "cpu.max")
-            quota = quota or _numbers(group / "cpu.cfs_quota_us") + _numbers(group / "cpu.cfs_period_us")
-            if len(quota) == 2 and quota[0] > 0:
-                cores = min(cores, quota[0] / quota[1])
-            memory = min([memory, *_numbers(group / "memory.max"), *_numbers(group / "memory.limit_in_bytes")])
+            cores = min(cores, _quota(group))
+            memory = min(memory, _free_bytes(group, memory))
         return cls(cores, memory)
 
     def capacity(self, job_bytes: int, reserved_bytes: int = 0) -> Capacity:
@@ -55,17 +52,31 @@ class Machine(NamedTuple):
 class Load:
     """Decides when another run may start. On overloaded cores, a client's timeout could fire by accident."""
 
-    def __init__(self, cores: float) -> None:
+    def __init__(self, cores: float, root: Path = Path("/")) -> None:
         self._cores = cores
-        self._sample = time.monotonic(), _busy_seconds()
+        self._groups = [group for group in _control_groups(root) if _quota(group) < math.inf]
+        self._sample = self._read()
 
     def admits(self, running: float) -> bool:
         """One run more than there are cores always starts, so that there is progress beside other work."""
-        (since, before), now = self._sample, time.monotonic()
-        if running > self._cores and now - since < _SAMPLE_SECONDS:
+        if running > self._cores and time.monotonic() - self._sample.time < _SAMPLE_SECONDS:
             return False
-        self._sample = now, _busy_seconds()
-        return running <= self._cores or (self._sample[1] - before) / (now - since) < self._cores - _IDLE_CORES
+        before, self._sample = self._sample, self._read()
+        return running <= self._cores or self._idle_cores(before, self._sample) > _IDLE_CORES
+
+    def _read(self) -> _Sample:
+        return _Sample(time.monotonic(), [_busy_seconds(), *map(_used_seconds, self._groups)])
+
+    def _idle_cores(self, before: _Sample, after: _Sample) -> float:
+        """The host's cores must have idle time, and so must each quota of the container."""
+        limits = [len(_usable_cpus()), *map(_quota, self._groups)]
+        used = zip(limits, before.busy_seconds, after.busy_seconds, strict=True)
+        return min(limit - (end - start) / (after.time - before.time) for limit, start, end in used)
+
+
+class _Sample(NamedTuple):
+    time: float
+    busy_seconds: list[float]  # of the usable cores, then of each control group with a quota
 
 
 def _usable_cpus() -> set[int]:
@@ -85,6 +96,37 @@ def _control_groups(root: Path) -> Iterator[Path]:
             _, controllers, path = line.split(":", 2)
             group = Path(path.lstrip("/"))
             yield from (root / "sys/fs/cgroup" / controllers / folder for folder in (group, *group.parents))
+
+
+def _quota(group: Path) -> float:
+    """Return the cores that a control group may use."""
+    quota = _numbers(group / "cpu.max")
+    quota = quota or _numbers(group / "cpu.cfs_quota_us") + _numbers(group / "cpu.cfs_period_us")
+    return quota[0] / quota[1] if len(quota) == 2 and quota[0] > 0 else math.inf
+
+
+def _used_seconds(group: Path) -> float:
+    if nanoseconds := _numbers(group / "cpuacct.usage"):
+        return nanoseconds[0] / 1e9
+    return _statistics(group / "cpu.stat").get("usage_usec", 0) / 1e6
+
+
+def _free_bytes(group: Path, unlimited: int) -> int:
+    """Above `memory.high`, a group is throttled. The kernel can reclaim its page cache."""
+    names = ("memory.max", "memory.high", "memory.limit_in_bytes")
+    if not (limits := [limit for name in names for limit in _numbers(group / name)]):
+        return unlimited
+    used = sum(_numbers(group / "memory.current") or _numbers(group / "memory.usage_in_bytes"))
+    stat = _statistics(group / "memory.stat")
+    cache = sum(stat.get(f"total_{name}", stat.get(name, 0)) for name in ("inactive_file", "active_file"))
+    return max(0, min(limits) - max(0, used - cache))
+
+
+def _statistics(path: Path) -> dict[str, int]:
+    try:
+        return {name: int(value) for name, value in map(str.split, path.read_text().splitlines())}
+    except (OSError, ValueError):
+        return {}
 
 
 def _numbers(path: Path) -> list[int]:

@@ -15,11 +15,20 @@ from clickhouse_sim.verify.run.machine import Load, Machine
 MB, GB = 2**20, 2**30
 
 
+def write_groups(root, groups, files):
+    for name, text in {"proc/self/cgroup": groups, **{f"sys/fs/cgroup/{k}": v for k, v in files.items()}}.items():
+        (root / name).parent.mkdir(parents=True, exist_ok=True)
+        (root / name).write_text(f"{text}\n")
+
+
 @pytest.mark.parametrize(
     ("groups", "files", "expected"),
     [
         ("0::/a/b", {"a/cpu.max": "150000 100000", "a/b/cpu.max": "max 100000", "a/b/memory.max": GB}, (1.5, GB)),
         ("0::/", {"cpu.max": "max 100000", "memory.max": "max"}, (8, 32 * GB)),
+        ("0::/", {"memory.max": 4 * GB, "memory.high": 3 * GB}, (8, 3 * GB)),
+        ("0::/", {"memory.max": 4 * GB, "memory.current": 3 * GB, "memory.stat": f"inactive_file {GB}"}, (8, 2 * GB)),
+        ("1:memory:/", {"memory/memory.limit_in_bytes": 4 * GB, "memory/memory.usage_in_bytes": GB}, (8, 3 * GB)),
         (
             "2:cpu,cpuacct:/docker/1\n1:memory:/docker/1",
             {
@@ -35,9 +44,7 @@ MB, GB = 2**20, 2**30
 def test_a_container_limits_the_machine(tmp_path, monkeypatch, groups, files, expected):
     monkeypatch.setattr(machine, "_usable_cpus", lambda: set(range(8)))
     monkeypatch.setattr(machine.psutil, "virtual_memory", lambda: SimpleNamespace(available=32 * GB))
-    for name, text in {"proc/self/cgroup": groups, **{f"sys/fs/cgroup/{k}": v for k, v in files.items()}}.items():
-        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
-        (tmp_path / name).write_text(f"{text}\n")
+    write_groups(tmp_path, groups, files)
     assert Machine.detect(tmp_path) == expected
 
 
@@ -57,12 +64,25 @@ def test_capacity(cores, memory, job_bytes, capacity):
 
 
 @pytest.mark.parametrize(("running", "busy_cores", "admits"), [(2, 2, True), (3, 2, False), (12, 1, True)])
-def test_further_runs_start_only_on_idle_cores(monkeypatch, running, busy_cores, admits):
+def test_further_runs_start_only_on_idle_cores(tmp_path, monkeypatch, running, busy_cores, admits):
     now = 0.0
     monkeypatch.setattr(machine, "time", SimpleNamespace(monotonic=lambda: now))
     monkeypatch.setattr(machine, "_busy_seconds", lambda: now * busy_cores)
-    load, now = Load(2), 1.0
+    monkeypatch.setattr(machine, "_usable_cpus", lambda: {0, 1})
+    load, now = Load(2, tmp_path), 1.0
     assert load.admits(running) is admits
+
+
+@pytest.mark.parametrize(("host", "container", "admits"), [(30, 1, True), (2, 2, False), (64, 1, False)])
+def test_a_quota_is_compared_with_the_containers_own_use(tmp_path, monkeypatch, host, container, admits):
+    now = 0.0
+    monkeypatch.setattr(machine, "time", SimpleNamespace(monotonic=lambda: now))
+    monkeypatch.setattr(machine, "_busy_seconds", lambda: now * host)
+    monkeypatch.setattr(machine, "_usable_cpus", lambda: set(range(64)))
+    write_groups(tmp_path, "0::/", {"cpu.max": "200000 100000", "cpu.stat": "usage_usec 0"})
+    load, now = Load(2, tmp_path), 1.0
+    write_groups(tmp_path, "0::/", {"cpu.stat": f"usage_usec {container * 10**6}"})
+    assert load.admits(3) is admits
 
 
 def sweep(fault, purpose=Purpose.CELLS, places=(1, 2, 3)):
