@@ -205,6 +205,8 @@ class Report:
     variants: list[VariantRuns] = field(default_factory=list)
     jobs: int = 1
     warm_starts: bool = False
+    why_serial: str = ""  # completes "because", if runs with faults went one at a time
+    why_cold: str = ""  # likewise, if all their starts were cold
 
     @property
     def verdict(self) -> Verdict:

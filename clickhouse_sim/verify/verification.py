@@ -34,7 +34,13 @@ from clickhouse_sim.verify.history.schedule import Conditions, Injection, parse_
 from clickhouse_sim.verify.history.tables import Stated
 from clickhouse_sim.verify.options import BadOptions, Options, without_password
 from clickhouse_sim.verify.oracle import limits
-from clickhouse_sim.verify.oracle.clean_runs import judge_clean, judge_repetition, judge_rows, remembers_progress
+from clickhouse_sim.verify.oracle.clean_runs import (
+    judge_clean,
+    judge_repetition,
+    judge_rows,
+    remembers_progress,
+    with_other_addresses,
+)
 from clickhouse_sim.verify.oracle.clock_values import Clock, clock_notes
 from clickhouse_sim.verify.oracle.judgement import Judgement, inconclusive
 from clickhouse_sim.verify.plan.stages import Purpose, Stages
@@ -167,11 +173,13 @@ class _Verification:
         self.progress("no fault", 0, 0)
         started = time.time()
         first = self._observe(backend, None)
-        if first.exit.status and shortcuts.give_up():  # a watched program cannot use sudo, for example
+        elsewhere = shortcuts.take_addresses()
+        if first.exit.status and (first.attempts or not elsewhere) and shortcuts.give_up():
             first = self._observe(backend, None)
+            report.notes.append("The first run failed. It was repeated unwatched, since watching rules out sudo.")
         self._describe(first)
         if not (judgement := judge_clean(first)).passed:
-            self._add_clean(first, judgement)
+            self._add_clean(first, with_other_addresses(judgement, first, elsewhere))
             return None
         shortcuts.prepare(backend)
         tick = (first.settled_at // _CLOCK_TICK_SECONDS + 1) * _CLOCK_TICK_SECONDS  # timestamps must differ
@@ -179,7 +187,7 @@ class _Verification:
         second = self._observe(backend, first.stated)
         if not (judgement := judge_clean(second)).passed:
             if judgement.reason and judgement.reason.kind == "no-inserts":
-                judgement = remembers_progress(shortcuts.changed_file())
+                judgement = remembers_progress(shortcuts.changed_file(), shortcuts.take_addresses())
             if self._add_clean(first, judge_rows(first)):
                 self._add_clean(second, judgement)
             return None
@@ -245,12 +253,14 @@ class _Verification:
         with self.backends.borrowed() as backend:
             mode = self.shortcuts.choose(baseline, backend, sum(map(len, plan.own.values())))
         report.hint = self.shortcuts.hint
+        report.why_serial, report.why_cold = self.shortcuts.why_serial, self.shortcuts.why_cold
         report.notes += self.shortcuts.notes
         try:
             results = yield from self._collect(plan, baseline, mode)
         except Disturbed as event:
             self.restarted = f"verify started over, one at a time and cold, because {event}. {_IF_DISTURBED}"
             report.notes.append(self.restarted)
+            report.why_serial, report.why_cold = report.why_serial or str(event), report.why_cold or str(event)
             self._tabulate(plan, Stages(options, plan, baseline.clean.history), {})
             self._observe_again(baseline)  # it takes up the files that the cancelled copies have left
             results = yield from self._collect(plan, baseline, Mode(baseline.run_seconds))

@@ -57,7 +57,7 @@ REVIEWED: dict[str, list[tuple[str, str]]] = {
     "clickhouse_sim/verify/run/jobs.py": [("_run", "raised in the parent process")],
     "clickhouse_sim/verify/run/process/warm/hook/sitecustomize.py": [
         ("_main", "the parent exits, and all starts are cold"),
-        ("_import_modules", "the program imports that module itself"),
+        ("run", "the program imports that module itself"),
     ],
 }
 

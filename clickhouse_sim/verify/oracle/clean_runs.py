@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 
 from clickhouse_sim.verify.history.attempts import Attempt
@@ -27,6 +27,8 @@ from clickhouse_sim.verify.oracle.shards import (
 from clickhouse_sim.verify.report import Cause, Verdict
 from replica.api.commands import AlterTable, DropTable, Mutate, PartitionCommand, RenameTable
 from replica.api.errors import CannotReadAllData
+
+_NAMED_ADDRESSES = 5
 
 CLIENT_TIMEOUT = inconclusive(
     "client-timeout",
@@ -73,9 +75,39 @@ def judge_clean(seen: Observation) -> Judgement:
     return PASSED
 
 
-def remembers_progress(changed_file: str) -> Judgement:
+def with_other_addresses(judgement: Judgement, seen: Observation, addresses: Sequence[str]) -> Judgement:
+    """Begin the cause of a first run without inserts with the `addresses` that the program used instead."""
+    if seen.attempts or not addresses or not (cause := judgement.reason):
+        return judgement
+    why = (
+        f"The program opened a connection to {_listed(addresses)} and sent no insert to verify. If that is a "
+        "ClickHouse server, it may have received the rows: check it. The program was not started again."
+    )
+    if cause.kind != "no-inserts":
+        why += f" {cause.explanation}"
+    remedy = (
+        "Take the server's address from $CLICKHOUSE_URL, or $CLICKHOUSE_HOST and its ports, and let no .env or "
+        "configuration file override them."
+    )
+    if cause.kind == "no-inserts":
+        remedy += " If that address is the program's source, fill it with --setup."
+    elif seen.history.statements:  # it has found verify, so its own error is the likelier cause
+        remedy = f"{cause.remedy} {remedy}"
+    else:
+        remedy += " If that address is the program's source, see the output."
+    return replace(judgement, reason=Cause(cause.kind, why, remedy))
+
+
+def _listed(addresses: Sequence[str]) -> str:
+    others = len(addresses) - _NAMED_ADDRESSES
+    return ", ".join(addresses[:_NAMED_ADDRESSES]) + (f" and {others} more" if others > 0 else "")
+
+
+def remembers_progress(changed_file: str, addresses: Sequence[str] = ()) -> Judgement:
     """Judge a second run that has inserted nothing. `changed_file` is one that the first wrote, if known."""
     why = "The second run without faults inserted nothing, so the first has used up the input or left a checkpoint."
+    if addresses:
+        why = f"The program opened a connection to {_listed(addresses)}. {why}"
     if changed_file:
         why += f" It changed {changed_file}."
     remedy = "Keep any checkpoint in $CHSIM_STATE_DIR, which is empty in each run. Use --setup to refill the input."

@@ -49,6 +49,10 @@ def report_lines(report: Report, *, verbose: bool = False) -> Iterator[str]:
         if not first.confirm and (other := next((run for run in others if run.confirm), None)):
             yield f"  {_CONFIRM} {other.confirm}"
     yield ""
+    if verbose and report.why_serial and not report.hint:
+        yield f"Runs went one at a time, because {_flat(report.why_serial)}."
+    if verbose and report.why_cold:
+        yield f"Starts were cold, because {_flat(report.why_cold)}."
     yield from remarks(report)
     yield conclusion(report)
 

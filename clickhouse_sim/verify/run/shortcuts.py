@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import os
 from contextlib import ExitStack, closing, suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from clickhouse_sim.verify.backends import Backend
 from clickhouse_sim.verify.history.observation import Observation
@@ -14,13 +15,14 @@ from clickhouse_sim.verify.run.baseline import Baseline
 from clickhouse_sim.verify.run.machine import Capacity, Machine
 from clickhouse_sim.verify.run.process.launcher import PLAIN, Launcher
 from clickhouse_sim.verify.run.process.sharing import SharingMonitor
-from clickhouse_sim.verify.run.process.warm.starts import PARENTS, WarmStarts
+from clickhouse_sim.verify.run.process.warm.starts import PARENTS, NothingToGain, OnlyCold, WarmStarts
 
 _FEWEST_CELLS = 20  # a smaller plan is done before processes and parents are ready
 _LEAST_SAVED_SECONDS = 0.03
 _CLUSTER_BYTES = 15 * 2**20
 _COPIES_OF_ROWS = 20  # in replicas, histories and compared tables
 _ONE = Capacity(1, 1)
+_SMALL_PLAN = "the plan is small"
 _IF_HARMLESS = "If copies can run at once, add --jobs 8."
 
 
@@ -44,9 +46,15 @@ class Mode:
 
 @dataclass
 class Shortcuts:
-    """`hint` says why runs are not concurrent, unless the user has asked for that. `notes` are for the report."""
+    """Watches and records the runs without faults, and then chooses the `Mode`.
+
+    `why_serial` and `why_cold` complete "because", and are empty if the shortcut is used. `hint` and `notes` repeat
+    the reasons that a user would not expect.
+    """
 
     options: Options
+    why_serial: str = ""
+    why_cold: str = ""
     hint: str = ""
     notes: list[str] = field(default_factory=list)
 
@@ -55,12 +63,22 @@ class Shortcuts:
         self._resources = ExitStack()
         self._monitor: SharingMonitor | None = None
         self._warm: WarmStarts | None = None
+        self._why_unwatched = ""
         self._is_small = bool(options.schedule or options.positions or options.statements)
-        is_serial = options.jobs == 1 or (options.jobs is None and (self._is_small or _fixed_address(options)))
-        if not is_serial:
-            with suppress(OSError):
-                self._monitor = self._resources.enter_context(closing(SharingMonitor()))
-        if not (options.cold or self._is_small):
+        self._is_serial = options.jobs == 1 or (
+            options.jobs is None and (self._is_small or bool(_fixed_address(options)))
+        )
+        # Watching takes sudo from a program, unless the user is root. These options are the way around that.
+        if not (options.jobs == 1 and options.cold and os.geteuid()):
+            try:
+                self._monitor = self._resources.enter_context(closing(SharingMonitor(options.workdir)))
+            except OSError as error:
+                self._why_unwatched = f"verify cannot see here what copies of the program share ({error.strerror})"
+        if options.cold:
+            self.why_cold = "--cold was given"
+        elif self._is_small:
+            self.why_cold = _SMALL_PLAN
+        else:
             self._warm = self._resources.enter_context(closing(WarmStarts()))
 
     def close(self) -> None:
@@ -72,38 +90,62 @@ class Shortcuts:
             return Launcher(self._monitor, [self._warm.recording()])
         return Launcher(self._monitor)
 
+    def take_addresses(self) -> list[str]:
+        """See `SharingMonitor`. There are none if the program is not watched."""
+        return self._monitor.take_addresses() if self._monitor else []
+
     def give_up(self) -> bool:
-        """Call if the first run has failed. Return True if it was observed in a way that may have caused that."""
-        was_observed = bool(self._monitor or self._warm)
+        """Call if the first run has failed. Return True if it was watched, which may have caused that."""
+        if self._monitor is None:
+            return False
         self._monitor = self._warm = None
-        return was_observed
+        self._why_unwatched = "the program failed while verify watched it"
+        self.why_cold = self.why_cold or self._why_unwatched
+        return True
 
     def changed_file(self) -> str:
         return self._monitor.changed_file() if self._monitor else ""
 
     def prepare(self, backend: Backend) -> None:
         """Call after the first run. The parents then import while the second one runs."""
+        if self._monitor and self._monitor.has_timer:
+            self._monitor = None
+            self._why_unwatched = "the program has a timer signal, which could interrupt a call that verify watches"
         if self._warm and not self.options.faults:
-            self._warm.prepare(backend.environment())
+            with suppress(OnlyCold):  # `choose` reports it
+                self._warm.prepare(backend.environment(), self._monitor_for_faults())
 
     def choose(self, baseline: Baseline, backend: Backend, cells: int) -> Mode:
         is_worthwhile = cells >= _FEWEST_CELLS and not self._is_small
-        launcher, seconds = self.launcher(), baseline.run_seconds
-        if is_worthwhile and (warm := self._warm_launcher(baseline, backend)):
-            launcher, seconds = warm, max(0.0, seconds - warm.saved_seconds)
+        launcher, seconds = Launcher(self._monitor_for_faults()), baseline.run_seconds
+        if self._warm and not is_worthwhile:
+            self.why_cold = _SMALL_PLAN
+        elif self._warm:
+            try:
+                launcher = self._warm_launcher(self._warm, baseline, backend)
+                seconds = max(0.0, seconds - launcher.saved_seconds)
+            except OnlyCold as reason:
+                self.why_cold = str(reason)
+                if not isinstance(reason, NothingToGain):
+                    self.notes.append(f"All starts were cold, which is slower, because {reason}.")
         machine, clean = Machine.detect(), baseline.again
         rows = sum(attempt.block.nbytes for attempt in clean.attempts)
         parents = PARENTS * clean.exit.memory_bytes if launcher.saved_seconds else 0
         capacity = machine.capacity(clean.exit.memory_bytes + _CLUSTER_BYTES + _COPIES_OF_ROWS * rows, parents)
-        if jobs := self.options.jobs:
+        if self.options.jobs == 1:
+            self.why_serial = "--jobs 1 was given"
+        elif jobs := self.options.jobs:
             capacity = Capacity(jobs, min(jobs, capacity.processes))
         elif not is_worthwhile:
-            capacity = _ONE
+            self.why_serial = _SMALL_PLAN
         elif obstacle := self._obstacle(capacity):
-            self.hint, capacity = f"Runs go one at a time, because {obstacle}", _ONE
-        if capacity.jobs == 1:
-            launcher = Launcher(None, launcher.variables, launcher.saved_seconds)
+            self.why_serial, self.hint = obstacle.removesuffix("."), f"Runs go one at a time, because {obstacle}"
+        if self.why_serial:
+            capacity, launcher = _ONE, replace(launcher, monitor=None)
         return Mode(seconds, launcher, capacity, machine.cores)
+
+    def _monitor_for_faults(self) -> SharingMonitor | None:
+        return None if self._is_serial else self._monitor
 
     def _obstacle(self, capacity: Capacity) -> str:
         if obstacle := _fixed_address(self.options):
@@ -113,23 +155,24 @@ class Shortcuts:
         if self.options.setup:
             return f"--setup may fill a source that they share. {_IF_HARMLESS}"
         if self._monitor is None:
-            return f"verify cannot see here what copies of the program share. {_IF_HARMLESS}"
+            return f"{self._why_unwatched}. {_IF_HARMLESS}"
         if shared := self._monitor.shared():
             return f"the program {shared}. {_IF_HARMLESS}"
         return "there is memory for only one." if capacity.jobs == 1 else ""
 
-    def _warm_launcher(self, baseline: Baseline, backend: Backend) -> Launcher | None:
-        """Return it only if a warm run does the same as a cold one, and sooner."""
-        if not (self._warm and self._warm.prepare(backend.environment())):
-            return None
-        problem = "the program's libraries could not be imported ahead of it"
-        if variables := self._warm.variables(self.options.timeout):
-            seen = baseline.observe(backend, Launcher(self._monitor, variables), Conditions())
-            if not (problem := _difference(baseline, seen)):
-                saved = min(map(_startup_seconds, (baseline.clean, baseline.again))) - _startup_seconds(seen)
-                return Launcher(self._monitor, variables, saved) if saved > _LEAST_SAVED_SECONDS else None
-        self.notes.append(f"All starts were cold, which is slower, because {problem}.")
-        return None
+    def _warm_launcher(self, warm: WarmStarts, baseline: Baseline, backend: Backend) -> Launcher:
+        """Raises OnlyCold unless a warm run does the same as a cold one, and sooner."""
+        monitor = self._monitor_for_faults()
+        warm.prepare(backend.environment(), monitor)
+        variables = warm.variables(self.options.timeout)
+        seen = baseline.observe(backend, Launcher(monitor, variables), Conditions())
+        if difference := _difference(baseline, seen):
+            raise OnlyCold(difference)
+        saved = min(map(_startup_seconds, (baseline.clean, baseline.again))) - _startup_seconds(seen)
+        if saved <= _LEAST_SAVED_SECONDS:
+            details = "".join(f"; importing {package}" for package in warm.left_out())
+            raise NothingToGain(f"a warm start was no quicker{details}")
+        return Launcher(monitor, variables, saved)
 
 
 def _fixed_address(options: Options) -> str:

@@ -1,22 +1,28 @@
-"""What two starts of a program must do for their copies to count as sharing something."""
+"""What two runs of a program must do for their copies to count as sharing something."""
 
+import os
+import re
+import signal
 import socket
 import sqlite3
 import sys
 from contextlib import closing
+from string import digits
 
+import psutil
 import pytest
 
 from clickhouse_sim.verify.run.process.launcher import Launcher
 from clickhouse_sim.verify.run.process.program import Program
 from clickhouse_sim.verify.run.process.sharing import SharingMonitor
+from tests.clickhouse_sim.verify.test_orphans import wait_until
 
 
 @pytest.fixture
 def shared(tmp_path):
     def shared(script, starts=2, environment=None):
         command = script if isinstance(script, list) else ["sh", "-c", script]
-        with closing(SharingMonitor()) as monitor:
+        with closing(SharingMonitor(tmp_path)) as monitor:
             for _ in range(starts):
                 exit = Program(command, environment or {}, 60, folder=tmp_path, launcher=Launcher(monitor)).run()
                 assert exit.status == 0, exit.output
@@ -45,6 +51,56 @@ def python(code):
 )
 def test_files(shared, script, found):
     assert shared(script) == found
+
+
+@pytest.mark.parametrize(
+    ("script", "found"),
+    [
+        ("mkdir -p cache/_logs; rm -f cache/_logs/*; touch cache/_logs/$$-debug-0.log", ""),
+        ("mkdir -p hsperfdata_etl; rm -f hsperfdata_etl/*; touch hsperfdata_etl/$$", ""),
+        ("[ -e target ] || (mkdir -p target/debug; touch target/CACHEDIR.TAG); echo 1 >> target/debug/load.d", ""),
+        ("mkdir -p spool; rm -f spool/*; touch spool/$$", "changes ./spool/"),
+        ("mkdir -p .cache/etl; echo 1 >> .cache/etl/offset", "changes ./.cache/etl/offset"),
+        ("[ -e CACHEDIR.TAG ] || touch CACHEDIR.TAG; echo 1 >> offset", "changes ./offset"),
+        ("[ -e v ] || (mkdir v; touch v/CACHEDIR.TAG v/pyvenv.cfg); echo 1 >> v/offset", "changes ./v/offset"),
+    ],
+)
+def test_only_the_files_of_a_runtime_are_housekeeping(shared, script, found):
+    assert shared(script).rstrip(digits) == found
+
+
+@pytest.mark.parametrize(("flags", "found"), [(os.O_WRONLY | os.O_APPEND, "changes ./log"), (os.O_RDONLY, "")])
+def test_openat2_works_and_is_watched(shared, tmp_path, flags, found):
+    (tmp_path / "log").touch()
+    script = f"""
+import ctypes, os, struct
+file = ctypes.CDLL(None).syscall(437, -100, b"log", struct.pack("3Q", {flags}, 0, 0), ctypes.c_size_t(24))
+os.write(file, b".") if {flags} else os.read(file, 1)
+"""
+    assert shared(python(script)) == found
+
+
+@pytest.mark.parametrize(
+    ("code", "has_timer"),
+    [("setitimer(ITIMER_REAL, 60, 60)", True), ("setitimer(ITIMER_REAL, 60)", False), ("alarm(60)", False)],
+)
+def test_a_periodic_signal_is_noticed(code, has_timer):
+    with closing(SharingMonitor()) as monitor:
+        Program(python(f"from signal import *; {code}"), {}, 60, launcher=Launcher(monitor)).run()
+        assert monitor.has_timer is has_timer
+
+
+@pytest.mark.skipif(tuple(map(int, re.findall(r"\d+", os.uname().release)[:2])) < (5, 19), reason="needs Linux 5.19")
+def test_a_signal_does_not_interrupt_a_call_that_is_being_inspected(shared, tmp_path, monkeypatch):
+    def signal_the_caller(monitor, call):
+        if call.name.startswith("rename"):
+            os.kill(call.thread, signal.SIGUSR1)
+            wait_until(lambda: psutil.Process(call.thread).status() != psutil.STATUS_RUNNING)
+
+    monkeypatch.setattr(SharingMonitor, "_inspect", signal_the_caller)
+    (tmp_path / "new").touch()
+    shared(python("import os, signal; signal.signal(signal.SIGUSR1, print); os.replace('new', 'offset')"), starts=1)
+    assert (tmp_path / "offset").exists()
 
 
 def test_one_start_shares_nothing(shared):

@@ -3,19 +3,24 @@
 import json
 import os
 import signal
+import socket
 import subprocess
 import sys
 from contextlib import suppress
 from dataclasses import replace
+from pathlib import Path
 from xml.etree import ElementTree
 
 import psutil
 import pytest
 
+from clickhouse_sim.cli.actions.verify import report_text
+from clickhouse_sim.verify import verification
+from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.run import scheduler, shortcuts
 from clickhouse_sim.verify.run.process.warm import starts
 from tests.clickhouse_sim.verify.constructed import verified
-from tests.clickhouse_sim.verify.programs import PASSED, PRELUDE, TABLE, finding
+from tests.clickhouse_sim.verify.programs import EXAMPLES, PASSED, PRELUDE, TABLE, finding
 from tests.clickhouse_sim.verify.test_orphans import is_running, wait_until
 
 pytestmark = pytest.mark.usefixtures("no_clock_tick")
@@ -51,6 +56,7 @@ def test_a_program_that_shares_nothing_gets_both(verify):
     ("options", "code", "hint"),
     [
         ("--jobs 1 --cold", "", ""),
+        ("--cold", "import signal; signal.setitimer(signal.ITIMER_REAL, 600, 600)", "has a timer signal"),
         ("--setup true --cold", "", "because --setup"),
         ("--cold", "open('{folder}/log', 'a').write('.')", "because the program changes {folder}/log"),
     ],
@@ -60,6 +66,39 @@ def test_the_report_says_why_runs_went_one_at_a_time(verify, tmp_path, options, 
     assert (report["exit_code"], report["jobs"], report["warm_starts"]) == (0, 1, False)
     assert hint.format(folder=tmp_path) in report["hint"]
     assert bool(hint) == bool(report["hint"])
+    assert report["why_serial"] in (report["hint"] or "--jobs 1 was given")
+    assert report["why_serial"]
+    assert report["why_cold"] == "--cold was given"
+
+
+@pytest.mark.slow
+def test_the_report_says_why_starts_were_cold(tmp_path):
+    command = ["env", f"PYTHONPATH={EXAMPLES}", sys.executable, "-c", PRELUDE + "retry(EVENTS)"]
+    report = verification.verify(Options(tuple(command), tmp_path / "schema.sql", faults=("lost-request",)), TABLE)
+    line = "Starts were cold, because the command starts no Python 3.10 or later"
+    assert (line in report_text(report), line in report_text(report, verbose=True)) == (False, True)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("options", ["", "--jobs 1", "--faults lost-response --position 1"])
+@pytest.mark.parametrize(("status", "kind"), [(0, "no-inserts"), (1, "program-failed")])
+def test_a_program_that_connects_elsewhere_is_started_once(verify, tmp_path, options, status, kind):
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        host, port = server.getsockname()
+        program = f"import socket; socket.create_connection(({host!r}, {port})); sys.exit({status})"
+        report = report_of(verify(options, program))
+    (cause,) = [run["cause"] for run in report["runs"]]
+    assert (report["exit_code"], report["starts"], cause["kind"]) == (3, 1, kind)
+    assert cause["explanation"].startswith(f"The program opened a connection to {host}:{port} and sent no insert")
+
+
+@pytest.mark.slow
+def test_a_program_that_fails_only_while_it_is_watched_is_repeated_with_a_note(verify):
+    (filters,) = (line for line in Path("/proc/self/status").read_text().splitlines() if "Seccomp_filters" in line)
+    program = f"assert {filters!r} in open('/proc/self/status').read(); retry(EVENTS)"
+    report = report_of(verify("--faults lost-request", program))
+    assert (report["exit_code"], report["jobs"]) == (0, 1)
+    assert "The first run failed. It was repeated unwatched" in report["notes"][0]
 
 
 @pytest.mark.slow

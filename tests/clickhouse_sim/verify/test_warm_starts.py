@@ -1,7 +1,6 @@
 """A warm start must be like a cold one in everything but its time."""
 
 import json
-import os
 import shlex
 import signal
 import sys
@@ -12,6 +11,7 @@ import pytest
 
 from clickhouse_sim.verify.run.process.launcher import Launcher
 from clickhouse_sim.verify.run.process.program import Program
+from clickhouse_sim.verify.run.process.sharing import SharingMonitor
 from clickhouse_sim.verify.run.process.warm import starts
 from tests.clickhouse_sim.verify.test_orphans import is_running, wait_until
 
@@ -26,7 +26,7 @@ class Warm:
     def __init__(self, folder, stack):
         self.folder, self._stack = folder, stack
 
-    def prepare(self, script, command=f"exec {PYTHON} load.py", imports="", **modules):
+    def prepare(self, script, command=f"exec {PYTHON} load.py", imports="", monitor=None, **modules):
         for name, code in {"library": LIBRARY, **modules}.items():
             (self.folder / "site-packages" / f"{name}.py").write_text(code)
         (self.folder / "load.py").write_text(f"{PRELUDE}{imports}\nif os.getenv('RECORDS'): sys.exit()\n{script}")
@@ -34,8 +34,9 @@ class Warm:
         warm = self._stack.enter_context(closing(starts.WarmStarts()))
         recorded = {"RECORDS": "1", "CLICKHOUSE_URL": "http://127.0.0.1:50001"}
         Program(self._command, recorded, 60, folder=self.folder, launcher=Launcher(None, [warm.recording()])).run()
-        assert warm.prepare(recorded)
-        self._launcher = Launcher(None, warm.variables(60))
+        warm.prepare(recorded, monitor)
+        self._launcher = Launcher(monitor, warm.variables(60))
+        self.left_out = warm.left_out()
         return self
 
     def program(self, **options):
@@ -106,9 +107,12 @@ def test_a_restart_has_another_hash_seed_and_other_ids(warm):
         ("", "URL = os.environ['CLICKHOUSE_URL']"),
         ("", "FOLDER = os.getenv('CHSIM_STATE_DIR')"),
         ("os.environ['RETRIES'] = '3'", "RETRIES = os.getenv('RETRIES')"),
+        ("os.environ['RETRIES'] = '3'", "HAS_RETRIES = 'RETRIES' in list(os.environ)"),
         ("", "open('started', 'w').close()"),
+        ("", "os.system('true')"),
         ("", "SOURCE = open(__file__)"),
         ("", "import threading; threading.Thread(target=threading.Event().wait, daemon=True).start()"),
+        ("", "import ctypes as c; l = c.CDLL(None); l.pthread_create(c.byref(c.c_ulong()), None, l.pause, None)"),
     ],
 )
 def test_an_import_that_depends_on_the_start_is_left_to_it(warm, before, code):
@@ -117,10 +121,54 @@ def test_an_import_that_depends_on_the_start_is_left_to_it(warm, before, code):
     assert warm.output() == "True True"
 
 
-def test_a_copy_of_the_environment_never_has_the_address_of_another_run(warm):
-    script = "print(settings.PID != os.getpid(), settings.COPY['CLICKHOUSE_URL'], settings.COPY['PATH'])"
-    warm.prepare(script, imports="import settings", settings=f"{LIBRARY}; COPY = dict(os.environ)")
-    assert warm.output() == f"True /dev/null/unavailable {os.environ['PATH']}"
+@pytest.mark.parametrize(
+    ("code", "reason"),
+    [
+        ("URL = dict(os.environ)['CLICKHOUSE_URL']", "settings reads CLICKHOUSE_URL"),
+        ("URL = {k.lower(): v for k, v in os.environ.items()}['clickhouse_url']", "settings reads CLICKHOUSE_URL"),
+        ("URL = os.environb[b'CLICKHOUSE_URL'].decode()", "settings reads CLICKHOUSE_URL"),
+        ("from sys import argv; URL = argv[1]", "settings reads the command line"),
+        ("import sys; URL = sys.orig_argv[-1]", "settings reads the command line"),
+        ("URL = os.popen('echo $CLICKHOUSE_URL').read().strip()", "settings starts a process"),
+    ],
+)
+def test_an_installed_package_gets_the_address_of_its_own_run(warm, code, reason):
+    command = f'exec {PYTHON} load.py "$CLICKHOUSE_URL"'
+    warm.prepare("print(is_warm, settings.URL)", command, "import settings", settings=f"import os; {code}")
+    assert (warm.output(), warm.left_out) == ("True http://127.0.0.1:50002", [reason])
+
+
+def test_other_arguments_than_an_import_has_read_get_a_cold_start(warm):
+    command = f"{PYTHON} load.py full; [ $RECORDS ] || {PYTHON} load.py recent"
+    warm.prepare(
+        "print(is_warm, settings.MODE)", command, "import settings", settings="import sys; MODE = sys.argv[1]"
+    )
+    assert warm.output().splitlines() == ["True full", "False recent"]
+
+
+def test_libraries_whose_threads_survive_a_fork_are_preloaded(warm):
+    script = "print(is_warm, numpy.ones((300, 300)).dot(numpy.ones(300))[0], len(pyarrow.array([1])))"
+    warm.prepare(script, imports="import numpy, pyarrow")
+    assert (warm.output(), warm.left_out) == ("True 300.0 1", [])
+
+
+def test_a_python_without_pidfd_starts_warm(warm):
+    warm.prepare("print(is_warm)", library=f"{LIBRARY}; del os.pidfd_open")
+    assert warm.output() == "True"
+
+
+def test_a_fork_has_none_of_its_parents_signal_handling(warm):
+    script = "print(is_warm, signal.getsignal(signal.SIGCHLD) == signal.SIG_DFL, signal.set_wakeup_fd(-1))"
+    assert warm.prepare(script).output() == "True True -1"
+
+
+@pytest.mark.parametrize(("file", "is_shared"), [("errors.log", True), ("$(mktemp -p .)", False)])
+def test_a_warm_start_is_watched_as_one_with_its_wrapper(warm, file, is_shared):
+    with closing(SharingMonitor()) as monitor:
+        script = "print(is_warm); open(os.environ['LOG'], 'a').write('.')"
+        warm.prepare(script, f"export LOG={file}; {PYTHON} load.py", monitor=monitor)
+        assert [warm.output(), warm.output()] == ["True", "True"]
+        assert monitor.shared() == (f"changes {warm.folder}/errors.log" if is_shared else "")
 
 
 def test_the_programs_own_module_is_not_replaced_by_an_installed_one(warm):

@@ -1,4 +1,4 @@
-"""Create the first process of a start: cold or warm, and watched for sharing or not."""
+"""Create the program's processes: the first one of a start, cold or warm, and the parents of warm starts."""
 
 from __future__ import annotations
 
@@ -37,20 +37,33 @@ class Launcher:
     ) -> subprocess.Popen[bytes]:
         """`number` counts the starts of the run. Raises OSError."""
         variables = {**os.environ, **environment, **self.variables[number % len(self.variables)]}
-
-        def spawn() -> subprocess.Popen[bytes]:
-            return subprocess.Popen(
-                command,
-                stdin=nothing,
-                stdout=output,
-                stderr=output,
-                cwd=folder,
-                env=variables,
-                start_new_session=True,
-            )
-
-        with open(os.devnull, "r+b") as nothing:  # a watched thread could not open it if the monitor had ended
-            return self.monitor.start(spawn, ports_in(environment)) if self.monitor else spawn()
+        return spawn(command, variables, folder, self.monitor, output=output)
 
 
 PLAIN = Launcher()
+
+
+def spawn(
+    command: Sequence[str],
+    environment: Mapping[str, str],
+    folder: Path | None,
+    monitor: SharingMonitor | None,
+    *,
+    stdin: int | None = None,
+    output: IO[bytes] | None = None,
+) -> subprocess.Popen[bytes]:
+    """Start a process in a session of its own. The streams default to /dev/null. Raises OSError."""
+
+    def start() -> subprocess.Popen[bytes]:
+        return subprocess.Popen(
+            command,
+            stdin=stdin or nothing,
+            stdout=output or nothing,
+            stderr=output or nothing,
+            cwd=folder,
+            env=environment,
+            start_new_session=True,
+        )
+
+    with open(os.devnull, "r+b") as nothing:  # a watched thread could not open it if the monitor had ended
+        return monitor.start(start, ports_in(environment)) if monitor else start()

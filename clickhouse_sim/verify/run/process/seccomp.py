@@ -2,6 +2,9 @@
 
 A seccomp filter holds each such call until its listener lets it continue (seccomp_unotify(2)). That works for a
 program in any language, without privileges and without tracing it. It needs Linux 5.8.
+
+A signal whose handler lacks SA_RESTART, as in Python, makes a held call fail with EINTR. From Linux 5.19, that is
+possible only until the listener has received the call. The filter therefore also reports timers that send signals.
 """
 
 from __future__ import annotations
@@ -21,6 +24,7 @@ _SECCOMP = {"x86_64": 317, "aarch64": 277}
 _NUMBERS = {
     "x86_64": {
         "open": 2,
+        "setitimer": 38,
         "connect": 42,
         "bind": 49,
         "rename": 82,
@@ -29,6 +33,7 @@ _NUMBERS = {
         "link": 86,
         "unlink": 87,
         "symlink": 88,
+        "timer_settime": 223,
         "openat": 257,
         "mkdirat": 258,
         "unlinkat": 263,
@@ -36,6 +41,7 @@ _NUMBERS = {
         "linkat": 265,
         "symlinkat": 266,
         "renameat2": 316,
+        "openat2": 437,
     },
     "aarch64": {
         "mkdirat": 34,
@@ -44,19 +50,22 @@ _NUMBERS = {
         "linkat": 37,
         "renameat": 38,
         "openat": 56,
+        "setitimer": 103,
+        "timer_settime": 110,
         "bind": 200,
         "connect": 203,
         "renameat2": 276,
+        "openat2": 437,
     },
 }
+_WRITE_FLAGS = os.O_WRONLY | os.O_RDWR | os.O_CREAT
 _FLAGS_ARGUMENT = {"open": 1, "openat": 2}
-# io_uring_setup and openat2 would bypass the filter. Their callers fall back to the calls above, as on an old kernel.
-_HIDDEN = (425, 437)
+_IO_URING_SETUP = 425  # it would bypass the filter, and fails as in Docker's default profile
 
 _LOAD, _IF_EQUAL, _IF_ANY_BIT, _RETURN = 0x20, 0x15, 0x45, 0x06
 _NUMBER_OFFSET, _ARCHITECTURE_OFFSET, _ARGUMENTS_OFFSET = 0, 4, 16
 _ALLOW, _NOTIFY, _FAIL = 0x7FFF0000, 0x7FC00000, 0x00050000
-_SET_MODE_FILTER, _SPEC_ALLOW, _NEW_LISTENER = 1, 4, 8
+_SET_MODE_FILTER, _SPEC_ALLOW, _NEW_LISTENER, _WAIT_KILLABLE_RECV = 1, 4, 8, 32
 _RECEIVE, _SEND, _CONTINUE = 0xC0502100, 0xC0182101, 1
 _NOTIFICATION = struct.Struct("=QIIiIQ6Q")
 _PR_SET_NO_NEW_PRIVS = 38
@@ -81,14 +90,26 @@ def filter_this_thread() -> int:
     code = b"".join(struct.pack("=HBBI", *instruction) for instruction in _instructions(system.machine))
     buffer = ctypes.create_string_buffer(code, len(code))
     program = struct.pack("HP", len(code) // 8, ctypes.addressof(buffer))
-    arguments = [*map(ctypes.c_long, (_SECCOMP[system.machine], _SET_MODE_FILTER, _SPEC_ALLOW | _NEW_LISTENER))]
-    listener: int = _LIBC.syscall(*arguments, program)
+
+    def install(flags: int) -> int:
+        arguments = map(ctypes.c_long, (_SECCOMP[system.machine], _SET_MODE_FILTER, flags))
+        return int(_LIBC.syscall(*arguments, program))
+
+    flags = _SPEC_ALLOW | _NEW_LISTENER
+    if release >= (5, 19):
+        flags |= _WAIT_KILLABLE_RECV
+    listener = install(flags)
     if listener < 0 and ctypes.get_errno() == errno.EACCES:
         _LIBC.prctl(*map(ctypes.c_long, (_PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)))
-        listener = _LIBC.syscall(*arguments, program)
+        listener = install(flags)
     if listener < 0:
         raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
     return listener
+
+
+def opens_for_writing(flags: int) -> bool:
+    """Apply the filter's rule to the flags of openat2, which are in memory that a filter cannot read."""
+    return bool(flags & _WRITE_FLAGS) and not flags & os.O_DIRECTORY
 
 
 def _instructions(machine: str) -> Iterator[tuple[int, int, int, int]]:
@@ -97,15 +118,14 @@ def _instructions(machine: str) -> Iterator[tuple[int, int, int, int]]:
     yield _IF_EQUAL, 1, 0, _ARCHITECTURES[machine]
     yield _RETURN, 0, 0, _ALLOW
     yield _LOAD, 0, 0, _NUMBER_OFFSET
-    for number in _HIDDEN:
-        yield _IF_EQUAL, 0, 1, number
-        yield _RETURN, 0, 0, _FAIL | errno.ENOSYS
+    yield _IF_EQUAL, 0, 1, _IO_URING_SETUP
+    yield _RETURN, 0, 0, _FAIL | errno.ENOSYS
     for name, number in _NUMBERS[machine].items():
         if name in _FLAGS_ARGUMENT:
             yield _IF_EQUAL, 0, 5, number
             yield _LOAD, 0, 0, _ARGUMENTS_OFFSET + 8 * _FLAGS_ARGUMENT[name]
             yield _IF_ANY_BIT, 2, 0, os.O_DIRECTORY  # O_TMPFILE names only a folder
-            yield _IF_ANY_BIT, 0, 1, os.O_WRONLY | os.O_RDWR | os.O_CREAT
+            yield _IF_ANY_BIT, 0, 1, _WRITE_FLAGS
             yield _RETURN, 0, 0, _NOTIFY
             yield _RETURN, 0, 0, _ALLOW
         else:

@@ -11,14 +11,25 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from clickhouse_sim.verify.backends.balancer import ports_in
+from clickhouse_sim.verify.run.process.launcher import spawn
 from clickhouse_sim.verify.run.process.processes import STATE_VARIABLE
+from clickhouse_sim.verify.run.process.sharing import SharingMonitor
 from clickhouse_sim.verify.run.process.warm.hook import sitecustomize as hook
 from clickhouse_sim.verify.run.process.watchdog import folder_prefix, watchdog
 
 PARENTS = 2  # a restart must get another hash seed, and other ids that a library makes at import
 
 _FEWEST_MODULES = 150  # a cold start with fewer takes under a tenth of a second
+_PATCHING_PACKAGES = ("gevent", "eventlet")
 _POLL_SECONDS = 0.01
+
+
+class OnlyCold(Exception):
+    """Starts cannot be warm. The message completes "because"."""
+
+
+class NothingToGain(OnlyCold):
+    """The program is not one that warm starts are for."""
 
 
 class WarmStarts:
@@ -39,49 +50,58 @@ class WarmStarts:
     def recording(self) -> dict[str, str]:
         return _variables("record", self._folder, os.environ)
 
-    def prepare(self, addresses: Mapping[str, str]) -> bool:
-        """Return False if the program has no Python with many imports. `addresses` were those of the recorded run."""
+    def prepare(self, addresses: Mapping[str, str], monitor: SharingMonitor | None = None) -> None:
+        """Start the parents, unless they run. `addresses` were those of the recorded run. Raises OnlyCold.
+
+        A fork inherits the filter of its parent, so `monitor` watches every warm start.
+        """
         if self._parents:
-            return True
-        recordings = [
-            path.read_bytes().rstrip(b"\0").decode().splitlines() for path in self._folder.glob("*.imports")
-        ]
-        lines = max(recordings, key=len, default=[])
-        modules = [*dict.fromkeys(line[1:] for line in lines[1:] if line.startswith(hook.MODULE))]
-        if len(modules) < _FEWEST_MODULES or any(name.startswith(("gevent.", "eventlet.")) for name in modules):
-            return False  # those two must patch the standard library before other modules import it
-        command, folder, environment = ast.literal_eval(lines[0])
+            return
+        header, *lines = self._longest_recording()
+        modules = [*dict.fromkeys(line[1:] for line in lines if line.startswith(hook.MODULE))]
+        if len(modules) < _FEWEST_MODULES:
+            raise NothingToGain("the program imports so few modules that a cold start is quick")
+        for package in _PATCHING_PACKAGES:
+            if any(name.startswith(f"{package}.") for name in modules):
+                raise OnlyCold(f"{package} must patch the standard library before other modules import it")
+        command, folder, environment = ast.literal_eval(header)
         marks = (folder_prefix(), *map(str, ports_in(addresses)))
         varying = [name for name, value in environment.items() if any(mark in value for mark in marks)]
-        varying += [line[1:] for line in lines[1:] if line.startswith(hook.VARIABLE)]
-        (self._folder / hook.PLAN).write_text(ascii((modules, varying)))
+        varying += [line[1:] for line in lines if line.startswith(hook.VARIABLE)]
+        has_varying_arguments = any(mark in word for word in command for mark in marks)
+        (self._folder / hook.PLAN).write_text(ascii((modules, varying, has_varying_arguments)))
         environment[STATE_VARIABLE] = str(self._folder)  # by which the watchdog finds the parents
         try:
             for socket in self._sockets:
-                parent = subprocess.Popen(
-                    command,
-                    stdin=subprocess.PIPE,  # so that no fork takes its own stdin for seekable
-                    stdout=subprocess.DEVNULL,
-                    stderr=subprocess.DEVNULL,
-                    cwd=folder,
-                    env=environment | _variables("serve", socket, environment),
-                    start_new_session=True,
-                )
+                variables = environment | _variables("serve", socket, environment)
+                # Its stdin is a pipe, so that no fork takes its own for seekable.
+                parent = spawn(command, variables, folder, monitor, stdin=subprocess.PIPE)
                 self._parents.append(parent)
                 assert parent.stdin is not None
                 parent.stdin.close()
-        except OSError:  # a wrapper may have removed the interpreter or its folder
-            return False
-        return True
+        except OSError as error:  # a wrapper may have removed the interpreter or its folder
+            raise OnlyCold(f"{command[0]} cannot be started without its wrapper: {error.strerror}") from None
 
     def variables(self, timeout: float) -> list[dict[str, str]]:
-        """Wait for the parents, and return the variables for a start from each. Return none if one has failed."""
+        """Wait for the parents, and return the variables for a start from each. Raises OnlyCold."""
         deadline = time.monotonic() + timeout
         while not all(socket.exists() for socket in self._sockets):
             if time.monotonic() > deadline or any(parent.poll() is not None for parent in self._parents):
-                return []
+                raise OnlyCold("the program's libraries could not be imported ahead of it")
             time.sleep(_POLL_SECONDS)
         return [_variables("start", socket, os.environ) for socket in self._sockets]
+
+    def left_out(self) -> list[str]:
+        """Describe the packages that each start imports itself, as in `etl reads CLICKHOUSE_URL`."""
+        path = self._folder / hook.LEFT_OUT
+        return list(dict.fromkeys(path.read_text().splitlines())) if path.exists() else []
+
+    def _longest_recording(self) -> list[str]:
+        recordings = (path.read_bytes().rstrip(b"\0").decode() for path in self._folder.glob("*.imports"))
+        lines = max(map(str.splitlines, recordings), key=len, default=[])
+        if not lines:
+            raise NothingToGain("the command starts no Python 3.10 or later on Linux that reads verify's PYTHONPATH")
+        return lines
 
 
 def _variables(role: str, path: Path, environment: Mapping[str, str]) -> dict[str, str]:

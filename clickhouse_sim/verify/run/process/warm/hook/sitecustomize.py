@@ -20,26 +20,36 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     import socket
     from collections.abc import Callable, Sequence
-    from typing import Any
+    from typing import Any, NoReturn
 
 ROLE = "CHSIM_WARM"
-PLAN = "plan"
+PLAN, LEFT_OUT = "plan", "left-out"  # files beside the sockets of the parents
 MODULE, VARIABLE = "m", "v"  # the first letters of a recording's lines
 
 _SKIPPED = "CHSIM_WARM_SKIPPED"
 _STATE = "CHSIM_STATE_DIR"
-_USELESS = "/dev/null/unavailable"  # as a URL, a port or a folder
 _MOST_SKIPPED = 8  # each repeats the imports
 _RECORDING_BYTES = _REQUEST_BYTES = 2**20
 _SITE_FOLDERS = ("site-packages", "dist-packages")
 _MARSHAL_VERSION = 4
+_THREAD_EXIT_SECONDS = 0.5
+_FORK_SAFE_THREADS = ("jemalloc_bg_thd",)  # the allocator of pyarrow works without its thread
+
+# What an import may not do ahead of a start, by audit event. A child process would inherit the parent's addresses.
+_SIDE_EFFECTS = {
+    "socket.connect": "opens a connection",
+    "sqlite3.connect": "opens a database",
+    "os.remove": "changes a file",
+    "os.rename": "changes a file",
+    **dict.fromkeys(("os.fork", "os.posix_spawn", "os.system", "subprocess.Popen"), "starts a process"),
+}
 
 
 def _main() -> None:
     role, _, path = os.environ.pop(ROLE, "").partition(":")
     given = dict(os.environ)
     _leave_path()
-    if not hasattr(sys, "orig_argv") or not hasattr(os, "pidfd_open"):
+    if not hasattr(sys, "orig_argv") or sys.platform != "linux":
         role = ""
     if role == "start":
         _start(path)
@@ -135,7 +145,8 @@ def _serve(path: str, own_environment: dict[str, str]) -> None:
     import socket
 
     identity, before = _identity(), dict(os.environ)
-    needed = {name: before.get(name) for name in _import_modules(path, own_environment)}
+    imports = _Imports(os.path.dirname(path), own_environment)
+    imports.run()
     changed = dict(os.environ.items() - before.items())
     gc.freeze()  # a collection would copy every page
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
@@ -148,9 +159,7 @@ def _serve(path: str, own_environment: dict[str, str]) -> None:
         proxy = listener.accept()[0]
         data, streams, *_ = socket.recv_fds(proxy, _REQUEST_BYTES, 3)
         request: dict[str, Any] = marshal.loads(data) if data else {"identity": None}
-        if request["identity"] != identity or any(
-            request["environment"].get(name) != needed[name] for name in needed
-        ):
+        if request["identity"] != identity or not imports.fit(request["environment"], request["arguments"]):
             proxy.close()
         elif pid := os.fork():
             forks.add(pid, proxy)
@@ -167,10 +176,15 @@ class _Forks:
     """Sends each proxy the pid of its fork, and then its exit status."""
 
     def __init__(self) -> None:
-        self._running: dict[int, tuple[int, socket.socket]] = {}  # the pid and the proxy, by pidfd
+        import signal
+
+        self._proxies: dict[int, socket.socket] = {}  # by the pid of the fork
+        self._exits, self._wakeup = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)  # not every build has os.pidfd_open
+        self._usual_wakeup = signal.set_wakeup_fd(self._wakeup, warn_on_full_buffer=False)
+        self._usual_handler = signal.signal(signal.SIGCHLD, lambda number, frame: None)
 
     def add(self, pid: int, proxy: socket.socket) -> None:
-        self._running[os.pidfd_open(pid)] = pid, proxy
+        self._proxies[pid] = proxy
         _send(proxy, pid)
 
     def wait_for(self, listener: socket.socket) -> None:
@@ -179,14 +193,16 @@ class _Forks:
         import signal
 
         while True:
-            proxies = [proxy.fileno() for _, proxy in self._running.values() if proxy.fileno() >= 0]
-            ready = select.select([listener.fileno(), *proxies, *self._running], [], [])[0]
-            for pidfd, (pid, proxy) in list(self._running.items()):
-                if pidfd in ready:
-                    _send(proxy, os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]))
+            proxies = [proxy.fileno() for proxy in self._proxies.values() if proxy.fileno() >= 0]
+            ready = select.select([listener.fileno(), self._exits, *proxies], [], [])[0]
+            if self._exits in ready:
+                os.read(self._exits, 4096)
+            for pid, proxy in list(self._proxies.items()):
+                has_ended, status = os.waitpid(pid, os.WNOHANG)
+                if has_ended:
+                    _send(proxy, os.waitstatus_to_exitcode(status))
                     proxy.close()
-                    os.close(pidfd)
-                    del self._running[pidfd]
+                    del self._proxies[pid]
                 elif proxy.fileno() in ready:
                     os.kill(pid, signal.SIGKILL)
                     proxy.close()
@@ -194,8 +210,13 @@ class _Forks:
                 return
 
     def close(self) -> None:
-        for pidfd, (_, proxy) in self._running.items():
-            os.close(pidfd)
+        import signal
+
+        signal.signal(signal.SIGCHLD, self._usual_handler)
+        signal.set_wakeup_fd(self._usual_wakeup)
+        os.close(self._exits)
+        os.close(self._wakeup)
+        for proxy in self._proxies.values():
             proxy.close()
 
 
@@ -207,78 +228,168 @@ def _send(proxy: socket.socket, number: int) -> None:
         proxy.send(b"%d" % number, socket.MSG_NOSIGNAL)
 
 
-def _import_modules(path: str, own_environment: dict[str, str]) -> set[str]:
-    """Return the variables that the imports have read.
+class _Imports:
+    """Imports the recorded modules in a parent, without keeping anything that belongs to one run.
 
-    An import that depends on the run, or that does something which a fork would share or skip, is left to the
-    program. The parent then begins again without that package.
+    An import may not read a variable or an argument that varies between runs, not even in a copy of all variables.
+    Nor may it do what a fork would share or skip. Such a package is left to the program: the parent begins again
+    without it, before the import gets the value.
     """
-    import ast
-    import threading
-    from importlib import import_module
-    from importlib.util import find_spec
 
-    with open(os.path.join(os.path.dirname(path), PLAN)) as file:
-        modules, varying = ast.literal_eval(file.read())
-    skipped, read, written = os.environ.pop(_SKIPPED, "").split(), set[str](), set[str]()
-    package = ""
+    def __init__(self, folder: str, own_environment: dict[str, str]) -> None:
+        import ast
 
-    def skip_package() -> None:
-        if len(skipped) >= _MOST_SKIPPED:
+        with open(os.path.join(folder, PLAN)) as file:
+            self._modules, self._varying, self._has_varying_arguments = ast.literal_eval(file.read())
+        self._folder, self._own_environment = folder, own_environment
+        self._skipped: dict[str, str] = ast.literal_eval(os.environ.pop(_SKIPPED, "{}"))  # with the reasons
+        self._environment = dict(os.environ)
+        self._command = [sys.executable, *sys.orig_argv[1:]]
+        self._arguments = sys.argv[:]
+        self._package = ""  # the one that is being imported
+        self._read: set[str] = set()
+        self._written: set[str] = set()
+        self._has_read_arguments = False
+
+    def fit(self, environment: dict[str, str], arguments: list[str]) -> bool:
+        """Return True if a start has the same values for all that the imports have read."""
+        if self._has_read_arguments and arguments != self._arguments:
+            return False
+        return all(environment.get(name) == self._environment.get(name) for name in self._read)
+
+    def run(self) -> None:
+        from importlib import import_module
+
+        descriptors = len(os.listdir("/proc/self/fd"))
+        sys.addaudithook(self._audit)
+        stop_watching = [self._watch_variables(), self._watch_arguments()]
+        for name in self._modules:
+            package = name.partition(".")[0]
+            if package in self._skipped or name in sys.modules:
+                continue
+            self._package = package
+            try:
+                if _is_library(package):
+                    import_module(name)
+            except Exception:  # the program's own import fails in the same way, or has what this one lacks
+                pass
+            self._package = ""
+            if len(os.listdir("/proc/self/fd")) > descriptors:
+                self._skip(package, "leaves a file open")
+            if _has_threads():
+                self._skip(package, "starts a thread")
+        for stop in stop_watching:
+            stop()
+
+    def _skip(self, package: str, reason: str) -> NoReturn:
+        self._package = ""
+        skipped = {**self._skipped, package: reason}
+        with open(os.path.join(self._folder, LEFT_OUT), "a") as file:
+            file.write(f"{package} {reason}\n")
+        if len(skipped) > _MOST_SKIPPED:
             os._exit(1)
-        environment = {**own_environment, _SKIPPED: " ".join([*skipped, package])}
-        os.execve(sys.executable, [sys.executable, *sys.orig_argv[1:]], environment)
+        os.execve(sys.executable, self._command, {**self._own_environment, _SKIPPED: ascii(skipped)})
 
-    def audit(event: str, arguments: tuple[Any, ...]) -> None:
-        if not package:
+    def _audit(self, event: str, arguments: tuple[Any, ...]) -> None:
+        if not self._package:
             return
         if event == "os.putenv":
-            written.add(os.fsdecode(arguments[0]))
+            self._written.add(os.fsdecode(arguments[0]))
         elif event == "open" and arguments[2] & (os.O_WRONLY | os.O_RDWR):
-            file = arguments[0]
-            if not (isinstance(file, int) or file == os.devnull or "__pycache__" in str(file)):
-                skip_package()
-        elif event in ("socket.connect", "sqlite3.connect", "os.remove", "os.fork"):
-            skip_package()
+            if not (isinstance(arguments[0], int) or arguments[0] == os.devnull or _is_bytecode(arguments[0])):
+                self._skip(self._package, "changes a file")
+        elif event in _SIDE_EFFECTS and not (event == "os.rename" and _is_bytecode(arguments[0])):
+            self._skip(self._package, _SIDE_EFFECTS[event])
 
-    def list_variables(environment: Any) -> Any:
-        names = list(usual_list(environment))
-        listed.update({id(name): name for name in names})
-        return iter(names)
+    def _watch_variables(self) -> Callable[[], None]:
+        """Return the function that ends the watch."""
+        variables: Any = os._Environ
+        usual_read, usual_list = variables.__getitem__, variables.__iter__
 
-    def read_variable(environment: Any, name: Any) -> Any:
-        """A copy of all variables is usually for a subprocess. If it is for more, a useless value must show that."""
-        variable = os.fsdecode(name)
-        if id(name) in listed:
-            return _USELESS if variable in varying and variable not in written else usual_read(environment, name)
-        if variable not in written:
-            read.add(variable)
-            if variable in varying:
-                skip_package()
-        return usual_read(environment, name)
+        def read(environment: Any, name: Any) -> Any:
+            self._use_variable(os.fsdecode(name))
+            return usual_read(environment, name)
 
-    listed: dict[int, str] = {}  # the names that an iteration has produced, by their identity
-    usual_read, usual_list = os._Environ.__getitem__, os._Environ.__iter__
-    descriptors = len(os.listdir("/proc/self/fd"))
-    sys.addaudithook(audit)
-    os._Environ.__getitem__ = read_variable  # type: ignore[method-assign]
-    os._Environ.__iter__ = list_variables  # type: ignore[method-assign]
-    for name in modules:
-        package = name.partition(".")[0]
-        if package in skipped or name in sys.modules:
-            continue
+        def list_names(environment: Any) -> Any:
+            for name in self._varying:
+                if name not in self._environment:  # the program sets it, and the list would lack it
+                    self._use_variable(name)
+            return usual_list(environment)
+
+        def stop() -> None:
+            variables.__getitem__, variables.__iter__ = usual_read, usual_list
+
+        variables.__getitem__, variables.__iter__ = read, list_names
+        return stop
+
+    def _use_variable(self, name: str) -> None:
+        if self._package and name not in self._written:
+            self._read.add(name)
+            if name in self._varying:
+                self._skip(self._package, f"reads {name}")
+
+    def _watch_arguments(self) -> Callable[[], None]:
+        """As `_watch_variables`. A module's `__getattr__` is called for the attributes that it lacks."""
+        hidden = {name: vars(sys).pop(name) for name in ("argv", "orig_argv")}
+
+        def read(name: str) -> Any:
+            if name not in hidden:
+                raise AttributeError(f"module 'sys' has no attribute {name!r}")
+            if self._has_varying_arguments:
+                self._skip(self._package, "reads the command line")
+            self._has_read_arguments = True
+            return hidden[name]
+
+        def stop() -> None:
+            del vars(sys)["__getattr__"]
+            vars(sys).update(hidden)
+
+        vars(sys)["__getattr__"] = read
+        return stop
+
+
+def _is_library(package: str) -> bool:
+    from importlib.util import find_spec
+
+    if not (spec := find_spec(package)):
+        return False
+    places = [spec.origin] if spec.has_location else spec.submodule_search_locations
+    return all(_is_installed(str(place)) for place in places or ())
+
+
+def _is_bytecode(path: object) -> bool:
+    return "__pycache__" in str(path) or ".pyc." in str(path)
+
+
+def _has_threads() -> bool:
+    """Return True if a fork would lack a thread, of Python or of C code.
+
+    OpenBLAS ends its threads before a fork and starts them again on demand, so they are counted after a trial fork.
+    """
+    import time
+
+    if not _other_threads():
+        return False
+    if (pid := os.fork()) == 0:
+        os._exit(0)
+    os.waitpid(pid, 0)
+    deadline = time.monotonic() + _THREAD_EXIT_SECONDS
+    while _other_threads():
+        if time.monotonic() > deadline:
+            return True
+        time.sleep(0.005)
+    return False
+
+
+def _other_threads() -> list[str]:
+    names = []
+    for thread in set(os.listdir("/proc/self/task")) - {str(os.getpid())}:
         try:
-            if spec := find_spec(package):
-                places = [spec.origin] if spec.has_location else spec.submodule_search_locations
-                if all(_is_installed(str(place)) for place in places or ()):
-                    import_module(name)
-        except Exception:  # the program's own import fails in the same way, or has what this one lacks
+            with open(f"/proc/self/task/{thread}/comm", errors="replace") as file:
+                names.append(file.read().strip())
+        except OSError:  # it has ended
             continue
-        if threading.active_count() > 1 or len(os.listdir("/proc/self/fd")) > descriptors:
-            skip_package()
-    os._Environ.__getitem__, os._Environ.__iter__ = usual_read, usual_list  # type: ignore[method-assign]
-    package = ""
-    return read
+    return [name for name in names if name not in _FORK_SAFE_THREADS]
 
 
 def _become_program(streams: list[int], environment: dict[str, str], arguments: list[str], umask: int) -> None:
@@ -290,6 +401,7 @@ def _become_program(streams: list[int], environment: dict[str, str], arguments: 
     _show_state_folder(os.environ[_STATE], environment.get(_STATE, ""))
     os.environ.clear()
     os.environ.update(environment)
+    sys.orig_argv[len(sys.orig_argv) - len(sys.argv) + 1 :] = arguments[1:]
     sys.argv[:] = arguments
     if numpy_random := sys.modules.get("numpy.random"):  # `random` seeds itself after a fork
         numpy_random.seed()
