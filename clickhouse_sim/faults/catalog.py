@@ -245,7 +245,8 @@ def _stop_program(name: str, when: str, pause_share: float = 0.0) -> Fault:
 
 _BEFORE, _MIDWAY, _AFTER = Point.INSERT_RECEIVED, Point.BETWEEN_PARTITIONS, Point.BEFORE_RESPONSE
 _DEADLOCK_AVOIDED = errors.error_class(473, "DEADLOCK_AVOIDED")
-_IN_KEEPER = Kind.SYSTEM | Kind.DDL | Kind.CHANGE
+_CHANGES = Kind.DDL | Kind.CHANGE  # of names or of stored rows
+_IN_KEEPER = Kind.SYSTEM | _CHANGES
 
 FAULTS = {
     fault.name: fault
@@ -411,12 +412,10 @@ FAULTS = {
             "The request waits, and is dropped if the client leaves",
             Kind.ANY,
         ),
-        _late("late-request", "The connection closes", ConnectionDropped, Kind.CHANGE),
-        _late("proxy-504-late", "A proxy returns status 504", GatewayTimeout, Kind.CHANGE),
+        _late("late-request", "The connection closes", ConnectionDropped, _CHANGES),
+        _late("proxy-504-late", "A proxy returns status 504", GatewayTimeout, _CHANGES),
         _late("timeout-exceeded-late", "An asynchronous insert times out", errors.TimeoutExceeded, Kind.NONE),
-        _late(
-            "slow-request", "The request waits until the client leaves", ConnectionDropped, Kind.CHANGE, Effect.DELAY
-        ),
+        _late("slow-request", "The request waits until the client leaves", ConnectionDropped, _CHANGES, Effect.DELAY),
         # Few pipelines survive the rest.
         Fault(
             "overtaken-request",

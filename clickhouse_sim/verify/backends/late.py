@@ -26,11 +26,16 @@ class _Held:
     polls: Counter[str] = field(default_factory=Counter)  # by text
     has_ended: asyncio.Event = field(default_factory=asyncio.Event)
 
+    @property
+    def is_in_ddl_queue(self) -> bool:
+        return self.is_late and self.statement.enters_ddl_queue
+
 
 class LateRequests:
     """A request is released after its retry, after the program has waited for as long as an outage, or at the end.
 
     It is then executed before the program's next statement, so that the order is the same in every run.
+    One with ON CLUSTER waits in the DDL queue, so only statements without that clause overtake it.
     """
 
     def __init__(self, conditions: Conditions, options: Options) -> None:
@@ -77,22 +82,21 @@ class LateRequests:
         await self.execute_released()
 
     async def starting(self, statement: Statement) -> None:
-        """Execute the queued inserts that SYSTEM FLUSH ASYNC INSERT QUEUE covers."""
-        facts = statement.facts
-        if "FLUSH_ASYNC_INSERT_QUEUE" not in facts.actions:
-            return
-        named = set(map(".".join, facts.tables))
-        for sent, held in self._held.items():
-            if held.is_queued and (sent.replica == statement.replica or facts.is_on_cluster):
-                held.is_released |= not named or any(attempt.table in named for attempt in sent.attempts)
-        await self.execute_released()
+        """Execute the requests that are ahead of this one in the DDL queue, or whose queued rows it flushes."""
+        ahead = [held for held in self._abandoned().values() if held.is_in_ddl_queue]
+        due = ahead if statement.enters_ddl_queue else []
+        due += [held for sent, held in self._held.items() if held.is_queued and _flushes(statement, sent)]
+        for held in due:
+            held.is_released = True
+        if due:
+            await self.execute_released()
 
     async def survives(self, kill: Statement, server: str, query_id: str) -> bool:
         """Return True if KILL QUERY does not end this request, as after its last check for cancellation."""
         for statement in self.on_server(server):
             if statement.query_id != query_id:
                 continue
-            if kill.facts.kills_without_waiting:
+            if kill.facts.kills_without_waiting or self._held[statement].is_in_ddl_queue:  # KILL removes no task
                 return True
             if self._conditions.kills_requests:
                 self._held[statement].is_released = True
@@ -139,3 +143,13 @@ class LateRequests:
 
     def end(self) -> None:
         self._is_over = True
+
+
+def _flushes(statement: Statement, insert: Statement) -> bool:
+    """Return True for a SYSTEM FLUSH ASYNC INSERT QUEUE that covers the insert's server and table."""
+    facts = statement.facts
+    if "FLUSH_ASYNC_INSERT_QUEUE" not in facts.actions:
+        return False
+    named = set(map(".".join, facts.tables))
+    is_reached = insert.replica == statement.replica or facts.is_on_cluster
+    return is_reached and (not named or any(attempt.table in named for attempt in insert.attempts))

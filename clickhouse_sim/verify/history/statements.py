@@ -171,6 +171,11 @@ class Statement:
         return self.kind is Kind.CHANGE or bool(self.reads and not self.is_read)
 
     @property
+    def enters_ddl_queue(self) -> bool:
+        """True for ON CLUSTER outside a Replicated database. Each server executes these in their order of arrival."""
+        return self.facts.is_on_cluster and not (self.is_read or self.is_insert or self.is_logged_ddl)
+
+    @property
     def is_swap(self) -> bool:
         return "Rename" in self.facts.actions  # also EXCHANGE
 

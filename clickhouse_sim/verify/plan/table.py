@@ -352,6 +352,6 @@ def _applies(fault: Fault, statement: Statement) -> bool:
         return False
     if fault.needs_replication and not statement.uses_keeper:
         return False
-    if fault.is_late and statement.is_distributed_ddl and not statement.is_logged_ddl:
-        return False  # partial-on-cluster is its late form
+    if fault.waits_for_exit and statement.is_distributed_ddl and not statement.is_logged_ddl:
+        return False  # later statements with ON CLUSTER wait for it
     return bool(statement.kind & fault.statements) and _can_observe(statement, fault)

@@ -124,6 +124,14 @@ class Session:
 
         await self._send(f"TRUNCATE TABLE `{table}`", Kind.CHANGE, empty)
 
+    async def define(self, sql, change):
+        """Send DDL. `change` applies it to `rows`."""
+
+        async def execute(statement):
+            change(self.rows)
+
+        await self._send(sql, Kind.DDL, execute)
+
     async def _send(self, sql, kind, execute):
         await self._faults.requests.execute_released()
         request, statement = _Request(), self.history.add("r1", sql)

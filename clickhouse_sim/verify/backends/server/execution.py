@@ -174,6 +174,9 @@ class _Execution:
         request.receive()
         trial.wait(faults.before(statement))
         trial.wait(faults.started(statement))
+        if statement.fault and statement.kind is Kind.DDL:  # while it was held, its names may have changed owners
+            with trial.bookkeeping():
+                self._claimed = trial.guard.admit(self._described, self._ledger, request.query_id)
         if self._insert:
             self._insert.decode()
         has_points = trial.call(self._add_attempt) and statement.is_insert

@@ -109,6 +109,19 @@ def test_a_late_request_is_executed_after_the_check(verify, real, client):
     assert finding(result) == ("duplicated", "still-running")
 
 
+def test_a_late_rename_is_executed_after_its_retry_and_cleaned_up(verify, servers):
+    """The retry and the DROP release the name `old`, which the late request then takes again."""
+    program = """
+put('events', 1)
+try: once('RENAME TABLE events TO old')
+except Exception: run('RENAME TABLE events TO old, stage TO events'); run('DROP TABLE old')
+else: run('RENAME TABLE stage TO events'); run('DROP TABLE old')
+"""
+    schema = PLAIN + PLAIN.replace("events", "stage") + "INSERT INTO stage VALUES (2, 'n2')"
+    result = verify(f"{servers.one} --faults late-request --statement 2 --restart", HTTP + program, schema)
+    assert finding(result) == ("lost", "still-running")
+
+
 def test_killing_a_late_request_makes_the_check_safe(verify, real):
     program = """
 try: put('events', 1, 2, send=once, query_id='load')
