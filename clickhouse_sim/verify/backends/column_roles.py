@@ -15,13 +15,14 @@ _NUMERIC = re.compile(r"(LowCardinality\(|Nullable\()*(U?Int|B?Float|Decimal)")
 
 def column_roles(mode: str, arguments: Sequence[str], keys: str, types: Mapping[str, str]) -> Roles:
     """`arguments` are the columns that the engine names. `keys` is the text of the sorting and partition keys."""
+    key = tuple(column for column in types if mentions(keys, column))
     if mode not in (MergingMode.SUMMING, MergingMode.AGGREGATING):
-        return Roles(sign=arguments[0] if mode.endswith(MergingMode.COLLAPSING) else "")
+        return Roles(sign=arguments[0] if mode.endswith(MergingMode.COLLAPSING) else "", key=key)
 
     def merged_with(column: str, type_text: str) -> str:
         if declared := _FUNCTION.match(type_text):
             return declared[1]
-        if mode == MergingMode.AGGREGATING or mentions(keys, column):
+        if mode == MergingMode.AGGREGATING or column in key:
             return "any"
         if column.partition(".")[0].endswith("Map"):
             return "sumMap"
@@ -32,6 +33,7 @@ def column_roles(mode: str, arguments: Sequence[str], keys: str, types: Mapping[
         sums=True,
         totals=tuple(name for name, function in functions.items() if not _IDEMPOTENT.match(function)),
         counters=tuple(name for name, function in functions.items() if function in ("sum", "count")),
+        key=key,
     )
 
 

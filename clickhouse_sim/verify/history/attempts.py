@@ -30,13 +30,15 @@ def opaque_block(source: str) -> pa.Table:
 class Route:
     """A Distributed table that an insert entered with the `listed` columns.
 
-    `is_random` says whether an equal retry with some listed columns may reach other shards.
+    `is_random` says whether an equal retry with some listed columns may reach other shards. `key_columns` are those
+    that the sharding key depends on.
     """
 
     table: str
     key: str
     listed: tuple[str, ...]
     is_random: Callable[[tuple[str, ...]], bool] = field(compare=False)
+    key_columns: tuple[str, ...] = ()
 
 
 @dataclass(eq=False)

@@ -15,13 +15,15 @@ Rows = Counter[tuple[str, ...]]
 class Roles:
     """With `sums`, a lost or duplicated row changes values instead of the number of rows.
 
-    A duplicate may change the `totals`, and does change the `counters` unless it has 0 there.
+    A duplicate may change the `totals`, and does change the `counters` unless it has 0 there. A merge combines
+    the rows that agree in the columns of the `key`.
     """
 
     sums: bool = False
     sign: str = ""
     totals: tuple[str, ...] = ()
     counters: tuple[str, ...] = ()
+    key: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,6 +9,7 @@ from functools import partial
 
 import numpy as np
 
+from clickhouse_sim.verify.backends.column_roles import key_sources
 from clickhouse_sim.verify.history.attempts import Attempt, Route
 from replica.api.errors import ClickHouseError
 from replica.distributed.settings import SendSettings
@@ -96,10 +97,10 @@ def routes(views: Views, attempt: Attempt, name: Name) -> list[Route]:
                     continue
                 seen.add(each)
                 if table := views.distributed.get(each):
-                    key = table.engine.sharding_key
-                    found.append(
-                        Route(table.full_name, key, listed, partial(_is_random, key, views.schema(each), settings))
-                    )
+                    key, schema = table.engine.sharding_key, views.schema(each)
+                    columns = key_sources(key, {column.name: column.default or "" for column in schema.columns})
+                    is_random = partial(_is_random, key, schema, settings)
+                    found.append(Route(table.full_name, key, listed, is_random, tuple(columns)))
                     entered += [(table.target, listed)] * (views.find(table.target) is not None)
                 entered += [
                     (own, views.schema(own).names) for own in ((v.database, v.table) for v in views.fed_by(each))
