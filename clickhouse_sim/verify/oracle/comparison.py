@@ -120,8 +120,26 @@ def _compare(table: str, wanted: Contents, actual: Contents) -> Iterator[Differe
     wrong = {replica: rows for replica, rows in actual.copies.items() if rows != wanted.rows}
     while wrong:
         rows = next(iter(wrong.values()))
-        yield _difference(table, tuple(name for name, each in wrong.items() if name and each == rows), wanted, rows)
+        replicas = tuple(name for name, each in wrong.items() if name and each == rows)
+        yield _difference(table, replicas, wanted, _without_cancelled(wanted, rows))
         wrong = {name: each for name, each in wrong.items() if each != rows}
+
+
+def _without_cancelled(wanted: Contents, rows: Rows) -> Rows:
+    """Remove each unexpected row with the sign -1, and the row that it cancels, so that this one counts as lost."""
+    if wanted.roles.sign not in wanted.columns:
+        return rows
+    sign = wanted.columns.index(wanted.roles.sign)
+    key = [place for place, name in enumerate(wanted.columns) if name in wanted.roles.key]
+    states = defaultdict(list)
+    for row in rows.elements():
+        if row[sign] == "1":
+            states[tuple(row[place] for place in key)].append(row)
+    remaining = rows.copy()
+    for row in rows.elements():
+        if row[sign] == "-1" and row not in wanted.rows and (same := states[tuple(row[place] for place in key)]):
+            remaining.subtract((row, same.pop()))
+    return rows if remaining == wanted.rows else +remaining
 
 
 def _balance(rows: Rows, sign: int) -> Rows:
