@@ -201,7 +201,8 @@ class Statement:
         if not self.has_rows:
             return "OK, no rows"
         if any(each.deduplicated() for each in self.attempts):
-            is_whole = all(each.outcome and each.outcome.status is InsertStatus.DUPLICATE for each in self.attempts)
+            parts = (part for attempt in self.attempts for _, part in attempt.parts())
+            is_whole = all(part.status is InsertStatus.DUPLICATE for part in parts)
             return "OK, deduplicated" if is_whole else "OK, partly deduplicated"
         if any(attempt.is_opaque for attempt in self.attempts):
             return "OK"
