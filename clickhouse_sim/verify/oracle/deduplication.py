@@ -55,7 +55,10 @@ def _settings(seen: Observation, attempt: Attempt) -> Iterator[str]:
         # Earlier releases have ids for single asynchronous inserts only in a replicated table without views.
         is_direct = is_replicated(seen, attempt, attempt.table) and not (has_views or attempt.routes)
         is_requested = options.async_insert_deduplicate and options.insert_deduplicate
-        if (has_older_settings and not is_direct) or (attempt.is_flushed_as_one and (is_requested or not is_direct)):
+        has_company = seen.conditions.is_concurrent or attempt.is_unconfirmed or len(attempt.flushed_with) > 1
+        loses_id = attempt.is_flushed_as_one and (is_requested or not is_direct)
+        loses_id |= bool(attempt.routes) and has_company  # a Distributed table passes on a whole flush as one block
+        if loses_id or (has_older_settings and not is_direct):
             yield "async_insert = 0"
         elif has_older_settings and not options.async_insert_deduplicate:
             yield "async_insert_deduplicate = 1"
