@@ -48,7 +48,7 @@ def _repeats(original: Attempt, retry: Attempt, clean: Observation) -> bool:
     """
     if retry.has_rows_of(original):
         return True
-    first = clean.attempts[original.number - 1 : original.number]
+    first = _counterpart(original, clean)
     # A column that differs between runs, such as a load time, can be equal in consecutive batches.
     columns = [
         name for name, values in original.values.items() if all(each.values.get(name) == values for each in first)
@@ -56,9 +56,16 @@ def _repeats(original: Attempt, retry: Attempt, clean: Observation) -> bool:
     shared = [
         bool(original.distinct[name] & retry.distinct.get(name, set())) for name in columns if original.distinct[name]
     ]
-    others = [each for each in clean.attempts if each.table == original.table and each.number != original.number]
+    others = [each for each in clean.attempts if each.table == original.table and each not in first]
     usual = max((_similarity(original, each, columns) for each in others[:_CANDIDATES]), default=0)
     return any(shared) and 2 * sum(shared) >= len(shared) and _similarity(original, retry, columns) > usual
+
+
+def _counterpart(original: Attempt, clean: Observation) -> list[Attempt]:
+    """Return the same batch in the run without faults, if any. Threads and retries can change its number."""
+    batches = [usual for usual in clean.attempts if usual.table == original.table]
+    nearest = sorted(batches, key=lambda usual: abs(usual.number - original.number))[:_CANDIDATES]
+    return sorted(nearest, key=lambda usual: -_similarity(original, usual, original.values))[:1]
 
 
 def _similarity(one: Attempt, other: Attempt, columns: Iterable[str]) -> int:
