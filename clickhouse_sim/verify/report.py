@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dataclasses import asdict, dataclass, field, replace
 from typing import Any
 
-from clickhouse_sim.verify.coverage import NOT_RUN, Cells, Verdict, verdict_of, waived
+from clickhouse_sim.verify.coverage import BEHIND_FINDING, NOT_RUN, Cells, Verdict, verdict_of, waived
 from replica.protocol.plurals import counted
 from replica.protocol.quoting import abbreviated
 
@@ -127,6 +127,7 @@ class Run:
     places: int = 1
     gap: str = ""
     confirm: str = ""  # the command that repeats a finding of the model on real servers
+    renumbered: tuple[str, ...] = ()  # the places of the faults, if this run numbers them differently
 
     @property
     def name(self) -> str:
@@ -136,6 +137,13 @@ class Run:
             return f"{self.fault} at {self.places:,} places"
         place = f" at insert {self.position}" if self.position else f" at statement {self.statement}"
         return (self.fault or "no fault") + place * bool(self.position or self.statement)
+
+    @property
+    def heading(self) -> str:
+        """`name` and `repeat` count as in the run without faults, but the cause and the statements as in this run."""
+        if not self.renumbered:
+            return self.name
+        return f"{self.name} ({abbreviated(', '.join(self.renumbered))} in this run)"
 
 
 @dataclass(frozen=True, slots=True)
@@ -238,6 +246,10 @@ class Report:
             if cells.gap:
                 counts[cells.gap] += cells.count
         return counts
+
+    def is_behind_finding(self, gap: str) -> bool:
+        """Return True if the cells of this gap were left out because the verdict was already wrong rows."""
+        return gap == BEHIND_FINDING or (gap == NOT_RUN and self.verdict.exit_code == 1)
 
     def progress(self) -> tuple[int, int]:
         """Return the number of decided cells, and that of all cells that the verdict counts."""

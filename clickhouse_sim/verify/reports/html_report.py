@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Iterator
 from html import escape
 from importlib.resources import files
@@ -20,7 +21,12 @@ _DIAGRAM_STATEMENTS = 40
 _LISTED_STATEMENTS = 600
 _STEP_WIDTH = 300
 _LABEL_WIDTH = 40
-_LEGEND = "✓ right, ≈ alike to a right cell, = equivalent, ✗ wrong, ? open gap, · accepted gap. A blank needs no run."
+_LEGEND = (
+    "✓ right, ≈ alike to a right cell, = equivalent, ✗ wrong, ? open gap, · accepted gap, - not run after a finding. "
+    "A blank needs no run."
+)
+# SQL that was cut short can leave a single backtick, which must not pair with that of a later name.
+_QUOTED_NAME = re.compile(r"(?<!\w)`(?!\s)([^`…\n]+)(?<!\s)`(?!\w)")
 
 
 def html_page(report: Report) -> str:
@@ -42,7 +48,7 @@ def html_page(report: Report) -> str:
 <h1 class="exit-{report.verdict.exit_code}">{escape(conclusion(report))}</h1>
 <p><code>{escape(report.command)}</code></p>
 {_each("p", [headline(report)])}
-{_each("pre", [summary])}
+<pre>{_prose(summary)}</pre>
 {_coverage(report, anchors)}
 {"".join(details)}{_variants(report)}
 </html>
@@ -84,6 +90,8 @@ def _cell(report: Report, cells: Cells, anchor: str) -> str:
         mark, title = "≈", f"{title} to {cells.alike}"
     if cells.gap in report.waived:
         style, mark = "accepted", "·"
+    elif report.is_behind_finding(cells.gap):
+        style, mark = "skipped", "-"
     link = f'<a href="#{anchor}">{mark}</a>' if anchor else mark
     return f'<td class="{style}" title="{escape(title)}">{link}</td>'
 
@@ -105,12 +113,12 @@ def _details(run: Run, anchor: str, verdict: str, *, is_open: bool) -> str:
     cause = ""
     if run.cause is not None:
         cause = (
-            f"<p><b>Cause.</b> {escape(run.cause.explanation)}</p><p><b>Remedy.</b> {escape(run.cause.remedy)}</p>"
+            f"<p><b>Cause.</b> {_prose(run.cause.explanation)}</p><p><b>Remedy.</b> {_prose(run.cause.remedy)}</p>"
         )
     restarts = f"<p>The program was restarted {counted(run.restarts, 'time')}.</p>" * bool(run.restarts)
     confirm = f"<h3>Confirm on ClickHouse</h3><pre>{escape(run.confirm)}</pre>" if run.confirm else ""
     diagram = sequence.sequence_html(list(_diagram(run)), PROGRAM)
-    return f"""<details{" open" * is_open}><summary>{escape(run.name)}: {verdict}</summary>
+    return f"""<details{" open" * is_open}><summary>{escape(run.heading)}: {verdict}</summary>
 <div id="{anchor}">{cause}{restarts}</div>
 {"".join(map(_difference, run.differences))}{diagram}{_statements(run)}{_output(run.output)}
 <h3>Repeat this run</h3><pre>{escape(run.repeat)}</pre>{confirm}</details>
@@ -146,9 +154,12 @@ def _step(step: Step, statement: StatementSummary | None) -> sequence.Step:
         actors = "Fault" + f" on {step.source}" * bool(step.source)
     is_request = step.source == PROGRAM and step.kind == "request"
     text = shortened(one_line(step.text) if is_request else step.text, _STEP_WIDTH)
-    if statement is not None and statement.stale and step.target == PROGRAM:
-        text += f" [stale: {', '.join(statement.stale)}]"
-    return sequence.Step(step.source, step.target, f"{place}{actors}: {text}", step.kind)
+    style = step.kind
+    if statement is not None and statement.stale and step.kind != "fault":
+        style += " stale"
+        if step.target == PROGRAM:
+            text += f" [stale: {', '.join(statement.stale)}]"
+    return sequence.Step(step.source, step.target, f"{place}{actors}: {text}", style)
 
 
 def _statements(run: Run) -> str:
@@ -159,7 +170,11 @@ def _statements(run: Run) -> str:
         if isinstance(each, Gap):
             rows += f'<tr><td colspan="4">… {each.text}</td></tr>'
             continue
-        style = ' class="fault"' * bool(each.first.fault or each.first.stale or each.first.error)
+        style = ""
+        if each.first.fault or each.first.error:
+            style = ' class="fault"'
+        elif each.first.stale:
+            style = ' class="stale"'
         outcome = each.result + f": {each.first.error}" * bool(each.first.error)
         rows += f"<tr{style}>{_each('td', [each.numbers, each.replicas, each.first.sql, outcome])}</tr>"
     return (
@@ -180,6 +195,11 @@ def _difference(found: Difference) -> str:
     samples = [("missing", row) for row in found.missing_sample] + [("extra", row) for row in found.extra_sample]
     rows = "".join("<tr>" + _each("td", [label, *row.split("\t")]) + "</tr>" for label, row in samples)
     return f"<h3>{escape(found.summary)}</h3><table><tr>{_each('th', ['Sample', *found.columns])}</tr>{rows}</table>"
+
+
+def _prose(text: str) -> str:
+    """Escape a text, and show the names that it has in backticks as code."""
+    return _QUOTED_NAME.sub(r"<code>\1</code>", escape(text))
 
 
 def _each(tag: str, texts: Iterable[str]) -> str:

@@ -1,4 +1,4 @@
-"""The report as JUnit XML: wrong rows are failures, open gaps are errors, and accepted gaps are skipped."""
+"""The report as JUnit XML: wrong rows are failures, open gaps are errors, and other unchecked cells are skipped."""
 
 from __future__ import annotations
 
@@ -28,9 +28,8 @@ def junit_xml(report: Report) -> str:
     for gap, count in report.gaps().items():
         if all(run.gap != gap for run in runs):
             case = SubElement(suite, "testcase", classname="chsim.verify", name=f"gap {gap}")
-            SubElement(
-                case, "skipped" if gap in accepted else "error", message=f"{counted(count, 'cell')} not checked"
-            )
+            tag = "skipped" if gap in accepted or report.is_behind_finding(gap) else "error"
+            SubElement(case, tag, message=f"{counted(count, 'cell')} not checked")
     for name, path in (("tests", "."), ("failures", "failure"), ("errors", "error"), ("skipped", "skipped")):
         for element in (root, suite):
             element.set(name, str(len(suite.findall(f"testcase/{path}"))))

@@ -44,7 +44,7 @@ def report_lines(report: Report, *, verbose: bool = False) -> Iterator[str]:
     for first, *others in report.findings():
         more = f", and {counted(len(others), 'more run')}" if others else ""
         yield ""
-        yield f"{first.verdict.upper()}: {first.name}{more}"
+        yield f"{first.verdict.upper()}: {first.heading}{more}"
         yield from (f"  {line}" for line in run_lines(first))
         if not first.confirm and (other := next((run for run in others if run.confirm), None)):
             yield f"  {_CONFIRM} {other.confirm}"
@@ -108,7 +108,7 @@ def _is_plain(cells: Cells) -> bool:
 
 def ending(report: Report, cells: Cells) -> str:
     """Return how cells ended, in a word or two."""
-    if cells.gap == BEHIND_FINDING or (cells.gap == NOT_RUN and report.verdict.exit_code == 1):
+    if report.is_behind_finding(cells.gap):
         return "not run after a finding"
     if cells.gap == NOT_AVAILABLE:
         return "not available"
@@ -219,8 +219,8 @@ def run_lines(run: Run) -> Iterator[str]:
         yield f"Cause:  {run.cause.explanation}"
         yield f"Remedy: {run.cause.remedy}"
     yield from _statement_lines(run.statements)
-    if _is_renumbered(run):
-        yield "This run has another order of statements. The heading and Repeat count as in the run without faults."
+    if run.renumbered:
+        yield "This run numbers its statements and inserts differently. Repeat counts as in the run without faults."
     if run.restarts:
         yield f"The program was restarted {counted(run.restarts, 'time')}."
     if run.verdict in (Verdict.GAVE_UP, Verdict.INCONCLUSIVE):
@@ -232,15 +232,6 @@ def run_lines(run: Run) -> Iterator[str]:
     yield f"Repeat: {run.repeat}"
     if run.confirm:
         yield f"{_CONFIRM} {run.confirm}"
-
-
-def _is_renumbered(run: Run) -> bool:
-    faulted = next((statement for statement in run.statements if statement.fault), None)
-    if faulted is None or run.schedule:
-        return False
-    if run.position:
-        return bool(faulted.inserts) and run.position not in faulted.inserts
-    return run.statement not in (0, faulted.number)
 
 
 def _statement_lines(statements: Sequence[StatementSummary]) -> Iterator[str]:

@@ -57,11 +57,43 @@ def diagram(run):
 
 
 @pytest.mark.parametrize(
-    ("position", "number", "is_noted"), [(0, 2, False), (0, 1, True), (1, 3, False), (2, 2, True)]
+    ("renumbered", "heading"),
+    [((), "outage at statement 1"), (("statement 2",), "outage at statement 1 (statement 2 in this run)")],
 )
-def test_a_fault_with_another_number_than_in_its_heading_is_noted(position, number, is_noted):
-    run = failure(*reads(1), statement("INSERT INTO t", CLOSED, fault="outage", inserts=(1,)), statement=number)
-    assert ("another order of statements" in listed(replace(run, position=position))[-1]) == is_noted
+def test_a_heading_also_has_the_number_that_the_cause_uses(renumbered, heading):
+    run = failure(*reads(1), statement("INSERT INTO t", CLOSED, fault="outage"), statement=1, renumbered=renumbered)
+    assert f"\nLOST: {heading}\n" in report_text(report(run))
+    assert f"<summary>{heading}: lost</summary>" in html_page(report(run))
+    assert ("Repeat counts as in the run without faults" in junit_xml(report(run))) == bool(renumbered)
+
+
+def test_a_stale_read_has_a_colour_of_its_own():
+    run = failure(statement("INSERT INTO t", CLOSED, fault="outage"), statement("SELECT", stale=("t",)), *reads(1))
+    page = html_page(report(run))
+    assert ["stale" in style for style in re.findall('<li class="(.*?)"', page)] == [0, 0, 1, 1, 0, 0]
+    assert re.findall('<tr class="(.*?)"', page) == ["fault", "stale"]
+    assert ".statements .stale, div.sequence li.stale {" in page
+
+
+@pytest.mark.parametrize(
+    ("text", "shown"),
+    [
+        ("Columns `a`, `b c` changed.", "Columns <code>a</code>, <code>b c</code> changed."),
+        ("`<img>` & <b>", "<code>&lt;img&gt;</code> &amp; &lt;b&gt;"),
+        ("(INSERT INTO `eve…) changed `id`.", "(INSERT INTO `eve…) changed <code>id</code>."),
+    ],
+)
+def test_names_in_backticks_are_shown_as_code(text, shown):
+    run = replace(failure(), cause=Cause("kind", text, text))
+    assert html_page(report(run, notes=[text])).count(shown) == 3
+
+
+@pytest.mark.parametrize("gap", ["not-run", "behind-finding"])
+def test_cells_that_a_finding_made_unnecessary_are_no_open_gap(gap):
+    whole = report(failure(), coverage=[Cells("lag", Verdict.INCONCLUSIVE, gap, statements=(1,))])
+    assert '<td class="skipped" title="lag: not run after a finding">-</td>' in html_page(whole)
+    suite = ElementTree.fromstring(junit_xml(whole))
+    assert [suite.get(name) for name in ("failures", "errors", "skipped")] == ["1", "0", "1"]
 
 
 def test_a_short_run_is_shown_whole_with_repeats_collapsed():
