@@ -12,7 +12,7 @@ from clickhouse_sim.verify.explain.statement_causes import swapped_between, was_
 from clickhouse_sim.verify.history.attempts import Attempt
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.statements import Hit
-from clickhouse_sim.verify.oracle.deduplication import is_replicated, token_step
+from clickhouse_sim.verify.oracle.deduplication import is_replicated
 from clickhouse_sim.verify.oracle.dropped_inserts import dropped_inserts
 from clickhouse_sim.verify.oracle.retries import repeated_inserts, retry_of
 from clickhouse_sim.verify.report import Cause
@@ -130,7 +130,7 @@ def cause_of_duplicates(
         for original, again in pairs:
             if cause := _cause_in_retry(seen, clean, original, again, hit.injection.fault.effect, tables):
                 if cause.kind == "id-not-found":
-                    cause = shared_flush(seen, tables) or queue_duplicates(seen, hit, tables) or cause
+                    cause = shared_flush(seen, clean, tables) or queue_duplicates(seen, clean, hit, tables) or cause
                 also = f"After the fault, the program also repeated insert {original.number}, which had succeeded."
                 before = "" if original is target else also
                 why = sentences(before, cause.explanation, _copies_in_view(seen, again, tables))
@@ -186,11 +186,12 @@ def cause_in_other_shard(seen: Observation, clean: Observation, tables: set[str]
         for original, again in pairs:
             was_stored = original.times_at(*_AFTER_STORING) > 0 or original.is_queued
             if was_stored and (cause := moved_retry(seen, original, again)):
-                if not again.changed_key and (also := _changed_retry(original, again)):
-                    why = sentences(cause.explanation, also.explanation)
-                    remedy = sentences(cause.remedy, also.remedy or token_step(seen, again.table))
-                    return Cause(cause.kind, why, remedy)
-                return cause
+                why, first_steps, needs_token = cause.explanation, cause.remedy, False
+                if also := _changed_retry(original, again):
+                    why, first_steps = sentences(why, also.explanation), sentences(first_steps, also.remedy)
+                    needs_token = not also.remedy
+                remedy = sentences(first_steps, safe_retry(seen, clean, again, needs_token=needs_token))
+                return Cause(cause.kind, why, remedy)
     return None
 
 

@@ -29,9 +29,7 @@ def still_running(seen: Observation, clean: Observation, *, after_sync: bool = F
             continue
         meanwhile = [other for other in seen.history.statements[first.number :] if other.started < first.ended]
         meanwhile = [other for other in meanwhile if not other.refusal]
-        decisive = [other for other in meanwhile if other.reads or not (other.is_read or other.shape == first.shape)]
-        if first.kind is Kind.DDL:  # its effect also shows in system.tables, or to EXISTS
-            decisive = [other for other in meanwhile if other in decisive or (other.is_read and other.facts.tables)]
+        decisive = [other for other in meanwhile if _depends_on_order(first, other)]
         if after_sync:
             decisive = [other for other in meanwhile if isinstance(other.last_command, SyncReplica)]
         if decisive:
@@ -42,6 +40,23 @@ def still_running(seen: Observation, clean: Observation, *, after_sync: bool = F
                 _after_late_request(seen, clean, first),
             )
     return None
+
+
+def _depends_on_order(late: Statement, other: Statement) -> bool:
+    """Return True if it can matter which of the two is executed first. Inserts into different tables commute."""
+    if other.reads:
+        return True
+    if late.kind is Kind.DDL and other.is_read and other.facts.tables:
+        return True  # its effect also shows in system.tables, or to EXISTS
+    if other.is_read or other.shape == late.shape:
+        return False
+    if late.is_insert and other.is_insert and not late.reads:
+        return not _targets(late).isdisjoint(_targets(other))
+    return True
+
+
+def _targets(insert: Statement) -> set[str]:
+    return {name for attempt in insert.attempts for name in (attempt.table, *dict(attempt.parts()))}
 
 
 def _after_late_request(seen: Observation, clean: Observation, late: Statement) -> str:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 
 from clickhouse_sim.verify.explain.causes import (
     cause_in_other_shard,
@@ -17,25 +18,27 @@ from clickhouse_sim.verify.explain.fault_causes import (
     unordered_read,
     unread_error,
 )
-from clickhouse_sim.verify.explain.remedies import start_over
+from clickhouse_sim.verify.explain.remedies import sentences, start_over
+from clickhouse_sim.verify.explain.removal_causes import cancelled_rows, deleted_before_retry
 from clickhouse_sim.verify.explain.session_causes import refilled_temporary_table
 from clickhouse_sim.verify.explain.shard_causes import scattered_rows, shared_flush
+from clickhouse_sim.verify.explain.sharding_keys import key_changes
+from clickhouse_sim.verify.explain.stale_causes import stale_cause, stale_lookup
 from clickhouse_sim.verify.explain.statement_causes import (
     abandoned_statement,
     changed_rows,
-    deleted_before_retry,
     interrupted_create,
     left_behind,
     missed_local_write,
     repeated_statement,
     repeated_update,
     restamped_retry,
-    stale_cause,
     started_over,
     unreplicated_source,
     updated_own_rows,
 )
 from clickhouse_sim.verify.history.observation import Observation
+from clickhouse_sim.verify.history.schedule import Schedule
 from clickhouse_sim.verify.oracle.deduplication import token_step
 from clickhouse_sim.verify.oracle.dropped_inserts import dropped_inserts, unconfirmed_loss
 from clickhouse_sim.verify.oracle.judgement import Judgement
@@ -53,8 +56,15 @@ _REMOVED_ROWS = Cause(
     "Give each batch its own insert_deduplication_token that is new after every statement that removes rows.",
 )
 _MISSING_RETRY = ("dropped-in-outage", "early-checkpoint", "error-under-200", "ignored-error", "unknown-status")
-_CHANGED_RETRY = ("changed-token", "changed-value", "changed-order", "changed-columns", "random-sharding-key")
-_ABOUT_IDS = (*_CHANGED_RETRY, "changed-sharding-key", "deduplication-off", "id-not-found", "reused-token")
+_CHANGED_RETRY = (
+    "changed-token",
+    "changed-value",
+    "changed-order",
+    "changed-columns",
+    "random-sharding-key",
+    "changed-sharding-key",
+)
+_ABOUT_IDS = (*_CHANGED_RETRY, "deduplication-off", "id-not-found", "reused-token")
 
 
 def cause_of(seen: Observation, clean: Observation, judgement: Judgement) -> Cause | None:
@@ -77,14 +87,31 @@ def cause_of(seen: Observation, clean: Observation, judgement: Judgement) -> Cau
     cause = interrupted_program(seen, cause) or cause
     if any(hit.injection.fault.is_late and hit.statement.is_dropped for hit in seen.hits):
         cause = Cause(cause.kind, f"The late request failed or was killed. {cause.explanation}", cause.remedy)
-    if judgement.is_due_to_clock:
-        return _with_timing(cause, seen)
+    if cause.kind != "changed-sharding-key":
+        keys = key_changes(seen, clean, {difference.table for difference in found})
+        cause = replace(cause, explanation=sentences(cause.explanation, *keys))
     has_data = any(hit.attempt and hit.attempt.options.row_source is RowSource.DATA for hit in seen.hits)
-    if has_data and cause.kind in _CHANGED_RETRY:
-        return cause  # a retry that is deduplicated needs no fresh read
     if judgement.is_due_to_lag:
-        return still_running(seen, clean, after_sync=True) or stale_cause(seen)
-    return cause
+        if judgement.is_due_to_clock or (has_data and cause.kind in _CHANGED_RETRY):
+            # The remedy stays, because a retry that is deduplicated needs no fresh read.
+            cause = replace(cause, explanation=sentences(stale_lookup(seen, clean), cause.explanation))
+        else:
+            cause = still_running(seen, clean, after_sync=True) or stale_cause(seen)
+    return _with_timing(cause, seen) if judgement.is_due_to_clock else cause
+
+
+def renumbered(cells: Schedule, seen: Observation) -> tuple[str, ...]:
+    """Return where the faults of these cells fired, if threads or retries have given any place another number."""
+    places, is_renumbered = [], False
+    for hit in seen.hits:
+        cell = hit.injection
+        if cell in cells and cell.position and hit.attempt:
+            places.append(f"insert {hit.attempt.number}")
+            is_renumbered |= hit.attempt.number != cell.position
+        elif cell in cells and cell.statement:
+            places.append(f"statement {hit.statement.number}")
+            is_renumbered |= hit.statement.number != cell.statement
+    return tuple(places) if is_renumbered else ()
 
 
 def _equal_blocks(seen: Observation) -> Cause:
@@ -118,9 +145,10 @@ def _of_wrong_rows(seen: Observation, clean: Observation, found: Sequence[Differ
         return local
     repeated = repeated_statement(seen, clean, is_changed=any(difference.changed for difference in found))
     loss, local = _loss(seen, clean, found), missed_local_write(seen)
+    cancelled = cancelled_rows(seen, clean, tables)
     causes: list[Cause | None]
     if lost or (loss and not duplicated):
-        causes = [deleted_before_retry(seen, lost), repeated, shared_flush(seen, lost, is_lost=True)]
+        causes = [deleted_before_retry(seen, lost), repeated, shared_flush(seen, clean, lost, is_lost=True)]
         causes += [interrupted_create(seen), restamped_retry(seen, clean, tables), loss, deleted_before_retry(seen)]
     elif duplicated:
         retry = cause_of_duplicates(seen, clean, duplicated)
@@ -137,9 +165,10 @@ def _of_wrong_rows(seen: Observation, clean: Observation, found: Sequence[Differ
             started_over(seen, clean),
             restamped_retry(seen, clean, tables),
             updated_own_rows(seen, clean, found[0].table),
+            cancelled,
             changed_rows(seen, found[0].table),
         ]
-    causes += [left_behind(seen), local, started_over(seen, clean), scattered_rows(seen, found)]
+    causes += [cancelled, left_behind(seen), local, started_over(seen, clean), scattered_rows(seen, found)]
     return next(filter(None, causes), _UNEXPLAINED)
 
 

@@ -5,12 +5,14 @@ A remedy is one way to a pass, with all of its steps, in about 40 words. The fac
 
 from __future__ import annotations
 
+from clickhouse_sim.verify.explain.sharding_keys import key_steps
 from clickhouse_sim.verify.history.attempts import Attempt
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.statements import Statement
 from clickhouse_sim.verify.oracle.deduplication import deduplication_steps, replicated_engine, token_step
 from replica.api.commands import AttachPartition, OptimizeTable, RowSource
 
+FOREGROUND = "Set distributed_foreground_insert = 1"
 _SEQUENTIAL = "select_sequential_consistency = 1"
 
 
@@ -18,12 +20,19 @@ def sentences(*steps: str) -> str:
     return " ".join(filter(None, steps))
 
 
+def subject(statement: Statement) -> str:
+    """Return its label for the start of a sentence."""
+    return "S" + statement.label[1:]
+
+
 def safe_retry(seen: Observation, clean: Observation, attempt: Attempt, *, needs_token: bool = False) -> str:
     """Return all steps after which a retry of the insert is deduplicated. If it already is, there are none.
 
     A token comes with any change of tables or settings: without one, deduplication would drop equal batches.
     """
-    steps = deduplication_steps(seen, attempt)
+    steps = [*key_steps(seen, clean, attempt), *deduplication_steps(seen, attempt)]
+    if any(len(block.origins) > max(1, len(attempt.flushed_with)) for block in attempt.delivered):
+        steps.append(f"{FOREGROUND}.")  # its send queue joins inserts
     table = seen.tables.shown(attempt.table)
     varying = _varying_columns(seen, clean, table)
     if column := next((name for name in seen.tables.partition_columns.get(table, ()) if name in varying), ""):
@@ -42,7 +51,7 @@ def _varying_columns(seen: Observation, clean: Observation, table: str) -> set[s
     if not (found and usual):
         return set()
     found, usual = found.unmerged or found, usual.unmerged or usual
-    columns = set(found.columns).intersection(usual.columns).difference(found.roles.totals)
+    columns = set(found.columns).intersection(usual.columns).difference(found.roles.totals, [found.roles.sign])
     return {name for name in columns if found.distinct(name) - usual.distinct(name)}
 
 

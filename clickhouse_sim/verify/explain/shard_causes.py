@@ -5,30 +5,30 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from clickhouse_sim.faults.catalog import Effect
-from clickhouse_sim.verify.explain.remedies import sentences, sync_all
+from clickhouse_sim.verify.explain.remedies import FOREGROUND, safe_retry, sentences, sync_all
 from clickhouse_sim.verify.history.attempts import Attempt
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.statements import Hit, Statement
-from clickhouse_sim.verify.oracle.deduplication import deduplication_steps
 from clickhouse_sim.verify.oracle.shards import STABLE_KEY, by_chance
 from clickhouse_sim.verify.report import Cause, Difference
 from replica.api.commands import InsertStatus
 
-_FOREGROUND = "Set distributed_foreground_insert = 1"
-
 
 def moved_retry(seen: Observation, original: Attempt, retry: Attempt) -> Cause | None:
-    """Explain a retry that reached a shard other than the one that had stored the rows."""
+    """Explain a retry that reached a shard other than the one that had stored the rows.
+
+    The remedy has only the step that `safe_retry` does not know, if any.
+    """
     reached = f"The retry of insert {original.number} reached"
     if retry.random_key:
         why = f"{by_chance(seen, retry.random_key)} {reached} other shards, and each shard deduplicates by itself."
-        return Cause("random-sharding-key", why, STABLE_KEY)
+        return Cause("random-sharding-key", why, "")
     if retry.changed_key:
         why = (
             f"{reached} other shards, because a column in the sharding key of {retry.changed_key} got another "
             "value. Each shard deduplicates by itself, even with a token."
         )
-        return Cause("changed-sharding-key", why, STABLE_KEY)
+        return Cause("changed-sharding-key", why, "")
     shard_of, views = seen.topology.shard_of, retry.outcome.views if retry.outcome else ()
     has_moved = shard_of(original.replica) != shard_of(retry.replica)
     if has_moved and not retry.routes and original.paths.isdisjoint(retry.paths):
@@ -73,7 +73,7 @@ def _is_local(statement: Statement) -> bool:
     return bool(statement.reads or statement.commands) and statement.servers <= {statement.replica}
 
 
-def shared_flush(seen: Observation, tables: set[str], *, is_lost: bool = False) -> Cause | None:
+def shared_flush(seen: Observation, clean: Observation, tables: set[str], *, is_lost: bool = False) -> Cause | None:
     """Explain wrong rows of asynchronous inserts that a table stored or passed on as one."""
     for each in seen.attempts:
         as_one = each.routes or each.is_flushed_as_one
@@ -84,14 +84,12 @@ def shared_flush(seen: Observation, tables: set[str], *, is_lost: bool = False) 
                 "batched-retry",
                 f"The asynchronous inserts {', '.join(first)} and {last} were flushed to {each.table} as one block, "
                 "with at most the first one's token, so a retry could not be distinguished from new rows.",
-                "Set async_insert = 0 for inserts into a Distributed table."
-                if each.routes
-                else sentences(*deduplication_steps(seen, each)),
+                safe_retry(seen, clean, each),
             )
     return None
 
 
-def queue_duplicates(seen: Observation, hit: Hit, tables: set[str]) -> Cause | None:
+def queue_duplicates(seen: Observation, clean: Observation, hit: Hit, tables: set[str]) -> Cause | None:
     """Explain duplicates that a send queue made by a batch."""
     for each in seen.attempts:
         for batch in each.delivered:
@@ -101,7 +99,7 @@ def queue_duplicates(seen: Observation, hit: Hit, tables: set[str]) -> Cause | N
                     "batched-retry",
                     f"The send queue of {each.table} joined inserts {', '.join(first)} and {last} into one block, "
                     "so the shard could not recognize the retry.",
-                    f"{_FOREGROUND}.",
+                    safe_retry(seen, clean, each) or f"{FOREGROUND}.",
                 )
     return None
 
@@ -112,8 +110,8 @@ def lost_from_queue(hit: Hit) -> Cause | None:
         return None
     why = f"Insert {hit.attempt.number} was acknowledged while rows waited in a send queue, whose server then lost"
     if effect is Effect.LOSE_DISK:
-        return Cause("queued-rows", f"{why} its disk.", f"{_FOREGROUND}, and insert_quorum = 2 or 'auto'.")
-    return Cause("queued-rows", f"{why} power.", f"{_FOREGROUND}.")
+        return Cause("queued-rows", f"{why} its disk.", f"{FOREGROUND}, and insert_quorum = 2 or 'auto'.")
+    return Cause("queued-rows", f"{why} power.", f"{FOREGROUND}.")
 
 
 def overtaken_rows(seen: Observation) -> Cause | None:
@@ -123,6 +121,6 @@ def overtaken_rows(seen: Observation) -> Cause | None:
             return Cause(
                 "queued-rows",
                 f"The program used {table} in {each.label} while rows of {writes[0].label} were in a send queue.",
-                sentences(f"{_FOREGROUND}.", sync if seen.has_replicas and seen.has_replicated_table else ""),
+                sentences(f"{FOREGROUND}.", sync if seen.has_replicas and seen.has_replicated_table else ""),
             )
     return None

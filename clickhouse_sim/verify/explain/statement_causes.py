@@ -1,4 +1,4 @@
-"""Explain wrong rows from the statements of a run: what was read too early, repeated or left out."""
+"""Explain wrong rows from the statements of a run: what was repeated, left out or left on one server."""
 
 from __future__ import annotations
 
@@ -9,29 +9,25 @@ from itertools import takewhile
 from clickhouse_sim.faults.catalog import Effect
 from clickhouse_sim.verify.explain.remedies import (
     fresh_copy,
-    fresh_read,
-    fresh_subquery,
     on_cluster,
     sentences,
     shared_rows,
     start_over,
+    subject,
     sync_all,
 )
 from clickhouse_sim.verify.explain.session_causes import lost_session
-from clickhouse_sim.verify.explain.shard_causes import overtaken_rows
 from clickhouse_sim.verify.history.attempts import Attempt
 from clickhouse_sim.verify.history.observation import Observation
-from clickhouse_sim.verify.history.statements import Hit, Statement, is_detach
-from clickhouse_sim.verify.oracle.deduplication import TOKEN_AFTER_DELETE, replicated_engine
+from clickhouse_sim.verify.history.statements import Hit, Statement
+from clickhouse_sim.verify.oracle.deduplication import replicated_engine
 from clickhouse_sim.verify.report import Cause
 from replica.api.commands import (
-    AlterTable,
     Command,
     CreateTable,
     CreateView,
     DropPartition,
     DropTable,
-    KillMutation,
     MovePartition,
     Mutate,
     RenameTable,
@@ -41,91 +37,7 @@ from replica.api.commands import (
 from replica.api.errors import ReplicaAlreadyExists
 from replica.api.fault_points import Point
 
-_ROUTING = "Only --routing sticky keeps the program on one server."
-_REPEAT_MUTATION = (
-    "Make sure that a second execution of the mutation changes nothing. Then retry it until it succeeds with "
-    "mutations_sync = 2 (lightweight_deletes_sync for DELETE FROM), without checking its effect or killing it."
-)
-
-
-def stale_cause(seen: Observation) -> Cause:
-    """Explain a run that has the right rows when it is repeated without lag."""
-    if queued := overtaken_rows(seen):
-        return queued
-    statements = seen.history.statements
-    kills = [statement for statement in statements if isinstance(statement.last_command, KillMutation)]
-    if kills and seen.conditions.mutated_part:
-        why = f"{_first(kills[0])} ended an unfinished mutation. The parts that it had changed stay changed."
-        return Cause("unfinished-mutation", why, _REPEAT_MUTATION)
-    # Reads that the program repeated were polls, so begin with the statements that used stale rows directly.
-    for each in sorted(statements, key=lambda each: (not each.has_subquery, each.is_read, -each.number)):
-        if each.has_subquery and (each.stale or not _is_awaited(each)):
-            return _stale_subquery(seen, each)
-        for table, writes in each.stale.items():
-            return _stale_read(seen, each, table, writes)
-    refused = "".join([f" {_first(each)} failed with {each.error}." for each in statements if each.refusal][:1])
-    return Cause(
-        "stale-read",
-        f"The rows are right only if every replica executes the log at once.{refused}",
-        f"Run {sync_all(seen)} before a statement that depends on earlier ones.",
-    )
-
-
-def _stale_read(seen: Observation, statement: Statement, table: str, writes: list[Statement]) -> Cause:
-    alters = [each for each in writes if any(isinstance(one, AlterTable) for one in each.commands)]
-    if alters and table not in statement.reads:
-        verb = "read the columns of" if statement.is_read else "wrote to"
-        return Cause(
-            "stale-schema",
-            f"{_first(statement)} {verb} {table} on {statement.replica}, which had not yet executed "
-            f"{alters[-1].label}. Values for columns that a replica lacks can be skipped silently.",
-            "Set alter_sync = 2 for the ALTER, so that it waits for every replica.",
-        )
-    if any(map(is_detach, statement.commands)):
-        return Cause(
-            "stale-detach",
-            f"{_first(statement)} ran before every replica had replicated {writes[-1].label}. A replica detaches "
-            "only the parts that it has, so an ATTACH there does not find the others.",
-            f"Run {sync_all(seen, table)} before the DETACH, and again before every attempt of the ATTACH.",
-        )
-    stale_on = statement.stale_on.get(table, {statement.replica})
-    read = f"{_first(statement)} read {table} on {' and '.join(sorted(stale_on))}"
-    if not any(map(_is_awaited, writes)):
-        why = "It continues after an error" if writes[0].error else "ALTER returns when it is only recorded"
-        return Cause(
-            "unfinished-mutation",
-            f"{read} before the mutation of {writes[0].label} had finished. {why}.",
-            _REPEAT_MUTATION,
-        )
-    is_hasty = any(_returns_at_once(write) for write in writes)
-    remedy = sentences(
-        fresh_read(seen, statement, table),
-        "Set alter_sync = 2 for TRUNCATE, ALTER and OPTIMIZE." if is_hasty else "",
-        "" if all(map(_is_awaited, writes)) else "Set mutations_sync = 2 for mutations.",
-    )
-    write = writes[-1]
-    if write.replica not in stale_on:
-        return Cause("stale-read", f"{read}, which had not yet replicated {write.label}.", remedy)
-    reason = "With alter_sync = 0, it returns before it is executed." if _returns_at_once(write) else ""
-    return Cause("stale-read", sentences(f"{read} before {write.label} had taken effect there.", reason), remedy)
-
-
-def _returns_at_once(statement: Statement) -> bool:
-    return getattr(statement.last_command, "alter_sync", 1) == 0
-
-
-def _stale_subquery(seen: Observation, statement: Statement) -> Cause:
-    tables = list(statement.stale or sorted(statement.reads))
-    return Cause(
-        "stale-subquery",
-        f"Each replica evaluates the subquery of {statement.label} on its own copy, when it gets to it. "
-        f"One copy of {', '.join(tables)} had other rows than the program had left there.",
-        fresh_subquery(seen, tables[0] if len(tables) == 1 else "TABLE"),
-    )
-
-
-def _is_awaited(statement: Statement) -> bool:
-    return all(each.mutations_sync for each in statement.commands if isinstance(each, Mutate))
+_ROUTING = "If production has one server, use --replicas 1, and for replicas without failover --routing sticky."
 
 
 def repeated_statement(seen: Observation, clean: Observation, *, is_changed: bool) -> Cause | None:
@@ -234,7 +146,7 @@ def swapped_between(seen: Observation, original: Attempt, retry: Attempt) -> Cau
 
 def _repeated(seen: Observation, first: Statement, again: Statement, *, is_changed: bool) -> Cause | None:
     got = f"although the program got {first.error}" if first.error else "and acknowledged"
-    what = f"{_first(first)} was executed, {got}. Statement {again.number} repeated it"
+    what = f"{subject(first)} was executed, {got}. Statement {again.number} repeated it"
     for command in first.commands:
         if isinstance(command, RenameTable):
             return Cause(
@@ -285,7 +197,7 @@ def interrupted_create(seen: Observation) -> Cause | None:
             continue
         return Cause(
             "interrupted-create",
-            f"{_first(hit.statement)} failed while it inserted rows. It {effect}.",
+            f"{subject(hit.statement)} failed while it inserted rows. It {effect}.",
             "Create the table empty, and fill it with a separate INSERT … SELECT that has ORDER BY ALL and an "
             "insert_deduplication_token.",
         )
@@ -306,27 +218,6 @@ def repeated_update(seen: Observation) -> Cause | None:
                 f"{retry.label} from it, so the update was applied twice.",
                 "Give the update an insert_deduplication_token that is made from its input, and keep it on retries.",
             )
-    return None
-
-
-def deleted_before_retry(seen: Observation, tables: Set[str] | None = None) -> Cause | None:
-    """Find an insert into one of the tables that was deduplicated against rows that a statement had removed."""
-    history = seen.history
-    for attempt in history.attempts:
-        for table in dict.fromkeys(name for name, _ in attempt.deduplicated()):
-            if tables is not None and seen.tables.shown(table) not in tables:
-                continue
-            original = next(
-                (each for each in history.attempts[: attempt.number - 1] if _has_id_of(attempt, each)), None
-            )
-            for removal in history.statements[original.statement if original else 0 : attempt.statement - 1]:
-                if removal.deletes_from(table):
-                    return Cause(
-                        "deleted-before-retry",
-                        f"Insert {attempt.number} was deduplicated after {removal.label} had removed its rows from "
-                        f"{seen.tables.shown(table)}. DELETE removes rows, but keeps their deduplication ids.",
-                        TOKEN_AFTER_DELETE,
-                    )
     return None
 
 
@@ -355,12 +246,6 @@ def restamped_retry(seen: Observation, clean: Observation, tables: Set[str]) -> 
                 "input. A token alone does not help.",
             )
     return None
-
-
-def _has_id_of(attempt: Attempt, other: Attempt) -> bool:
-    return (other.table, other.token) == (attempt.table, attempt.token) and (
-        bool(attempt.token) or attempt.has_rows_of(other)
-    )
 
 
 def abandoned_statement(seen: Observation, hit: Hit) -> Cause | None:
@@ -396,7 +281,7 @@ def abandoned_statement(seen: Observation, hit: Hit) -> Cause | None:
     if statement.is_swap:
         if last := _undoing_rename(seen, statement):
             why = (
-                f"{_first(statement)} was executed, although the program got {statement.error}. The program then "
+                f"{subject(statement)} was executed, although the program got {statement.error}. The program then "
                 f"undid the swap by renaming the tables, ending with statement {last.number}."
             )
         return Cause("ignored-error", why, start_over(seen))
@@ -444,7 +329,7 @@ def _local_view(seen: Observation) -> Cause | None:
             if later.attempts and later.replica != each.replica:
                 return Cause(
                     "local-view",
-                    f"{_first(later)} ran on {later.replica}, but {each.label} had created the materialized view "
+                    f"{subject(later)} ran on {later.replica}, but {each.label} had created the materialized view "
                     f"only on {each.replica}. A view sees only the inserts that its own server receives.",
                     "Create the view and its target with ON CLUSTER.",
                 )
@@ -456,7 +341,7 @@ def _late_ddl(seen: Observation) -> Cause | None:
         following = seen.history.statements[hit.statement.number :]
         for each in takewhile(lambda each: not each.is_distributed_ddl, following):
             if each.replica != hit.statement.replica:
-                why = f"{_first(each)} ran on {each.replica} before that server had executed {hit.place}."
+                why = f"{subject(each)} ran on {each.replica} before that server had executed {hit.place}."
                 if hit.statement.is_logged_ddl:
                     return Cause(
                         "late-ddl",
@@ -506,7 +391,7 @@ def unreplicated_source(seen: Observation, clean: Observation) -> Cause | None:
         for name in sorted(reader.reads & sources & clean.tables.contents.keys()):
             is_on_one_server = 1 in clean.tables.contents[name].copies.get("", Counter()).values()
             if is_on_one_server and len(reader.servers) == 1 and (reader.replica, name) not in usual:
-                why = f"{_first(reader)} read {name} on {reader.replica}. It is not replicated, and its rows are"
+                why = f"{subject(reader)} read {name} on {reader.replica}. It is not replicated, and its rows are"
                 remedy = f"Give {name} {replicated_engine(seen)}."
                 return Cause("local-table", f"{why} on another server. {_ROUTING}", remedy)
     return None
@@ -527,7 +412,7 @@ def missed_local_write(seen: Observation) -> Cause | None:
             )
             if reached and server not in reached and not is_repeated:
                 why = (
-                    f"{_first(reader)} read {table} on {server}, but {writer.label} had reached only "
+                    f"{subject(reader)} read {table} on {server}, but {writer.label} had reached only "
                     f"{', '.join(sorted(reached))}. Each server has its own rows of a {_kind(engine)}."
                 )
                 return Cause("local-state", why, _local_remedy(seen, table, engine))
@@ -538,7 +423,9 @@ def changed_rows(seen: Observation, changed: str) -> Cause:
     """Describe wrong values in a table whose cause is not established, and name a read of server-local state."""
     why = f"{changed} has the right number of rows, but some have other values than without the fault."
     for reader, table, server, engine in _local_reads(seen):
-        read = f"{_first(reader)} read the {_kind(engine)} {table} on {server}, whose rows may differ between servers"
+        read = (
+            f"{subject(reader)} read the {_kind(engine)} {table} on {server}, whose rows may differ between servers"
+        )
         return Cause("changed-rows", f"{why} {read} and after a restart.", _local_remedy(seen, table, engine))
     remedy = (
         "Retry with the same values, and take any version from the input, so that a retry cannot replace a later "
@@ -567,7 +454,3 @@ def _local_remedy(seen: Observation, table: str, engine: str) -> str:
             f"{on_cluster(seen)} {table}."
         )
     return shared_rows(seen, table)
-
-
-def _first(statement: Statement) -> str:
-    return "S" + statement.label[1:]

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 import pytest
 
-from tests.clickhouse_sim.verify.programs import NATIVE, PASSED, PIPELINE, STAGING, failures, finding
+from tests.clickhouse_sim.verify.programs import NATIVE, PASSED, PIPELINE, STAGING, events, failures, finding
 from tests.clickhouse_sim.verify.test_wording import MOST_WORDS, words
 from tests.support.paths import ROOT
 
@@ -114,6 +114,7 @@ NEXT_BATCH = "\n  try: once(values('events', (done + 1, done + 2))); done += 2\n
 SIZES = "sizes = iter((2, 4, 4))\nattempts(lambda: once(values('events', range(1, 1 + next(sizes)))))\n"
 EVENTS = "CREATE TABLE IF NOT EXISTS events {} ENGINE = ReplicatedMergeTree('/events', '{{replica}}') ORDER BY id"
 NUMBERED = "SELECT number + 1 AS id, 'n' || toString(id) AS name FROM numbers(4) ORDER BY ALL"
+CANCEL = "INSERT INTO events SELECT id, name, -1 FROM events GROUP BY id, name HAVING sum(sign) > 0"
 CREATES_FILLED = f'attempts(lambda: once("{EVENTS.format("")} AS {NUMBERED}"), limit=3)'
 
 
@@ -352,6 +353,25 @@ CASES = [
         f"for _ in 'ab': run('DELETE FROM events WHERE 1'); put('events', 1, 2, 3, 4, {TOKEN}='input')",
         "after every DELETE",
         f"for _ in 'ab': run('DELETE FROM events WHERE 1'); put('events', 1, 2, 3, 4, {TOKEN}=uuid.uuid4())",
+    ),
+    Case(
+        "cancelled-rows",
+        "--faults lost-response --statement 3",
+        f"attempts(lambda: (once('SYSTEM SYNC REPLICA events'), once({CANCEL!r}), once({ALL})))",
+        "Do not cancel rows after an error or a restart. Only resend the same batch",
+        f"run({ALL})",
+        schema=events("CollapsingMergeTree(sign)", "name String, sign Int8 DEFAULT 1"),
+        fixed_options="--faults lost-response",
+        explanation="had cancelled or replaced those rows in default.events",
+    ),
+    Case(
+        "changed-value",
+        "--faults lost-response",
+        f"while once('SELECT count() FROM events') == '0' and insert({STAMPED}): pass",
+        f"its own {TOKEN}",
+        f"while once('SELECT count() FROM events') == '0' and insert({STAMPED}, {TOKEN}='1-4'): pass",
+        schema=events("MergeTree", "name String, version UInt64"),
+        explanation="Statement 3 (SELECT count() FROM events) read default.events on r2, which had not yet",
     ),
     Case(
         "reused-token",

@@ -7,6 +7,7 @@ import pytest
 
 from clickhouse_sim import testing
 from clickhouse_sim.faults.catalog import FAULTS
+from clickhouse_sim.verify.oracle.deduplication import OWN_TOKEN
 from tests.clickhouse_sim.verify.programs import EXAMPLES, PASSED, PIPELINE, failures, finding
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("no_clock_tick")]
@@ -64,6 +65,24 @@ def test_a_retry_that_changes_its_sharding_key_is_not_saved_by_a_token(verify):
     options = f"{SHARDS} --faults lost-response --key local=id"
     assert finding(verify(options, program, schema("length(name)"))) == ("duplicated", "changed-sharding-key")
     assert finding(verify(options, program, schema())) == PASSED
+
+
+def test_one_remedy_is_enough_for_threads_that_give_each_attempt_new_ids(verify):
+    program = """
+from concurrent.futures import ThreadPoolExecutor
+def export(n):
+    while insert([dict(id=n, name="line %d" % n, at=n, trace=uuid.uuid4().hex)], {}): pass
+list(ThreadPoolExecutor().map(export, (1, 2)))
+"""
+    options, columns = f"{SHARDS} --faults lost-response", "name String, at UInt64, trace String"
+    result = verify(options, program.format("async_insert=1"), schema("cityHash64(trace)", columns=columns))
+    cause = failures(result)[0]["cause"]
+    assert "sharding key of default.events" in cause["explanation"]
+    assert cause["remedy"] == (
+        f"Shard default.events by columns of the input, not by `trace`. Insert with async_insert = 0. {OWN_TOKEN}"
+    )
+    fixed = program.format("async_insert=0, insert_deduplication_token=n")
+    assert finding(verify(options, fixed, schema("cityHash64(id)", columns=columns))) == PASSED
 
 
 def test_a_key_that_is_new_in_each_attempt_does_not_pass_by_luck(verify):

@@ -14,7 +14,7 @@ from clickhouse_sim.verify.backends.description import facts_of
 from clickhouse_sim.verify.explain import remedies
 from clickhouse_sim.verify.explain.fault_causes import other_result
 from clickhouse_sim.verify.explain.findings import cause_of
-from clickhouse_sim.verify.explain.statement_causes import stale_cause
+from clickhouse_sim.verify.explain.stale_causes import stale_cause
 from clickhouse_sim.verify.history.attempts import Attempt
 from clickhouse_sim.verify.history.observation import Exit, Observation
 from clickhouse_sim.verify.history.schedule import Conditions, Injection

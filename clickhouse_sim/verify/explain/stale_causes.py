@@ -1,0 +1,117 @@
+"""Explain wrong rows by a statement that ran before an earlier one had taken effect on its server."""
+
+from __future__ import annotations
+
+from clickhouse_sim.verify.explain.remedies import (
+    fresh_read,
+    fresh_subquery,
+    sentences,
+    subject,
+    sync_all,
+)
+from clickhouse_sim.verify.explain.shard_causes import overtaken_rows
+from clickhouse_sim.verify.history.observation import Observation
+from clickhouse_sim.verify.history.statements import Statement, is_detach
+from clickhouse_sim.verify.oracle.retries import retry_of
+from clickhouse_sim.verify.report import Cause
+from replica.api.commands import (
+    AlterTable,
+    KillMutation,
+    Mutate,
+)
+
+_REPEAT_MUTATION = (
+    "Make sure that a second execution of the mutation changes nothing. Then retry it until it succeeds with "
+    "mutations_sync = 2 (lightweight_deletes_sync for DELETE FROM), without checking its effect or killing it."
+)
+
+
+def stale_cause(seen: Observation) -> Cause:
+    """Explain a run that has the right rows when it is repeated without lag."""
+    if queued := overtaken_rows(seen):
+        return queued
+    statements = seen.history.statements
+    kills = [statement for statement in statements if isinstance(statement.last_command, KillMutation)]
+    if kills and seen.conditions.mutated_part:
+        why = f"{subject(kills[0])} ended an unfinished mutation. The parts that it had changed stay changed."
+        return Cause("unfinished-mutation", why, _REPEAT_MUTATION)
+    # Reads that the program repeated were polls, so begin with the statements that used stale rows directly.
+    for each in sorted(statements, key=lambda each: (not each.has_subquery, each.is_read, -each.number)):
+        if each.has_subquery and (each.stale or not _is_awaited(each)):
+            return _stale_subquery(seen, each)
+        for table, writes in each.stale.items():
+            return _stale_read(seen, each, table, writes)
+    refused = "".join([f" {subject(each)} failed with {each.error}." for each in statements if each.refusal][:1])
+    return Cause(
+        "stale-read",
+        f"The rows are right only if every replica executes the log at once.{refused}",
+        f"Run {sync_all(seen)} before a statement that depends on earlier ones.",
+    )
+
+
+def stale_lookup(seen: Observation, clean: Observation) -> str:
+    """Describe the stale read after which the program sent an insert again. Later reads concern other batches."""
+    for hit in seen.hits:
+        retry = retry_of(hit.attempt, seen, clean) if hit.attempt else None
+        between = seen.history.statements[hit.statement.number : retry.statement] if retry else []
+        for read in reversed(between):
+            for table, writes in read.stale.items():
+                return _stale_read(seen, read, table, writes).explanation
+    return stale_cause(seen).explanation
+
+
+def _stale_read(seen: Observation, statement: Statement, table: str, writes: list[Statement]) -> Cause:
+    alters = [each for each in writes if any(isinstance(one, AlterTable) for one in each.commands)]
+    if alters and table not in statement.reads:
+        verb = "read the columns of" if statement.is_read else "wrote to"
+        return Cause(
+            "stale-schema",
+            f"{subject(statement)} {verb} {table} on {statement.replica}, which had not yet executed "
+            f"{alters[-1].label}. Values for columns that a replica lacks can be skipped silently.",
+            "Set alter_sync = 2 for the ALTER, so that it waits for every replica.",
+        )
+    if any(map(is_detach, statement.commands)):
+        return Cause(
+            "stale-detach",
+            f"{subject(statement)} ran before every replica had replicated {writes[-1].label}. A replica detaches "
+            "only the parts that it has, so an ATTACH there does not find the others.",
+            f"Run {sync_all(seen, table)} before the DETACH, and again before every attempt of the ATTACH.",
+        )
+    stale_on = statement.stale_on.get(table, {statement.replica})
+    read = f"{subject(statement)} read {table} on {' and '.join(sorted(stale_on))}"
+    if not any(map(_is_awaited, writes)):
+        why = "It continues after an error" if writes[0].error else "ALTER returns when it is only recorded"
+        return Cause(
+            "unfinished-mutation",
+            f"{read} before the mutation of {writes[0].label} had finished. {why}.",
+            _REPEAT_MUTATION,
+        )
+    is_hasty = any(_returns_at_once(write) for write in writes)
+    remedy = sentences(
+        fresh_read(seen, statement, table),
+        "Set alter_sync = 2 for TRUNCATE, ALTER and OPTIMIZE." if is_hasty else "",
+        "" if all(map(_is_awaited, writes)) else "Set mutations_sync = 2 for mutations.",
+    )
+    write = writes[-1]
+    if write.replica not in stale_on:
+        return Cause("stale-read", f"{read}, which had not yet replicated {write.label}.", remedy)
+    reason = "With alter_sync = 0, it returns before it is executed." if _returns_at_once(write) else ""
+    return Cause("stale-read", sentences(f"{read} before {write.label} had taken effect there.", reason), remedy)
+
+
+def _returns_at_once(statement: Statement) -> bool:
+    return getattr(statement.last_command, "alter_sync", 1) == 0
+
+
+def _stale_subquery(seen: Observation, statement: Statement) -> Cause:
+    tables = list(statement.stale or sorted(statement.reads))
+    return Cause(
+        "stale-subquery",
+        f"Each replica evaluates the subquery of {statement.label} on its own copy, when it gets to it. "
+        f"One copy of {', '.join(tables)} had other rows than the program had left there.",
+        fresh_subquery(seen, tables[0] if len(tables) == 1 else "TABLE"),
+    )
+
+
+def _is_awaited(statement: Statement) -> bool:
+    return all(each.mutations_sync for each in statement.commands if isinstance(each, Mutate))
