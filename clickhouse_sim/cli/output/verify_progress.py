@@ -61,7 +61,7 @@ class VerifyProgress(Watcher):
         if not (self._shows_findings and run.cause):
             return
         lines = [
-            f"Found after {_duration(self._clock() - self._started)}: {run.verdict} under {run.name}",
+            f"Found after {_duration(self._clock() - self._started)}: {run.verdict} under {run.heading}",
             *(f"  {difference.summary}" for difference in run.differences),
             f"  Cause:  {run.cause.explanation}",
             f"  Remedy: {run.cause.remedy}",

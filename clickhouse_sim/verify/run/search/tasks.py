@@ -9,7 +9,7 @@ from itertools import combinations, pairwise
 
 from clickhouse_sim.access.redaction import redacted
 from clickhouse_sim.verify.coverage import NO_RESTART, Verdict
-from clickhouse_sim.verify.explain.findings import cause_of
+from clickhouse_sim.verify.explain.findings import cause_of, renumbered
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.reactions import Reaction, reactions
 from clickhouse_sim.verify.history.schedule import Injection, Schedule
@@ -263,6 +263,8 @@ def run_entry(
     run = replace(run, exit_status=exit.status, program_seconds=round(exit.seconds, 3), restarts=exit.restarts)
     if judgement.passed:
         return run
+    if schedule or len(cells) == 1:
+        run = replace(run, renumbered=renumbered(cells, seen))
     if judgement.verdict.exit_code == 1 and (urls := confirming_servers(options, cells, judgement, seen)):
         run = replace(run, confirm=options.on_servers(urls).repeat_command(fault, position, statement, schedule))
     statements = tuple(statement.summary() for statement in history.statements)
