@@ -52,7 +52,7 @@ def test_one_timeout_decides_all_delays_of_a_resent_insert(verify, made, no_cloc
 def test_any_other_response_to_a_timeout_gets_its_own_runs(verify, no_clock_tick, after_timeout, wrong):
     program = f"""
 rest, error = EVENTS[1:], insert(EVENTS[:1], insert_deduplication_token='1')
-if error and 'timed out' in error:
+if error and 'TimeoutError' in error:
   {after_timeout}
 elif error: retry(EVENTS[:1], insert_deduplication_token='1')
 retry(rest)
