@@ -122,6 +122,21 @@ else: run('RENAME TABLE stage TO events'); run('DROP TABLE old')
     assert finding(result) == ("lost", "still-running")
 
 
+def test_a_late_drop_spares_a_table_that_another_client_has_created_meanwhile(verify, current):
+    program = f"""
+put('events', 1); run('CREATE TABLE t (x UInt8) ENGINE = Memory')
+try: once('DROP TABLE t')
+except Exception:
+    run('DROP TABLE IF EXISTS t')
+    urlopen({current.urls[0].partition("?")[0]!r}, b'CREATE TABLE own.t (x UInt8) ENGINE = Memory')
+"""
+    result = verify(f"{current.one} --database own --faults late-request --statement 3", HTTP + program, PLAIN)
+    left = current.sql("SELECT name FROM system.tables WHERE database = 'own'")
+    current.sql("DROP DATABASE IF EXISTS own")
+    assert left == ["t"]
+    assert finding(result) == ("inconclusive", "refused-statement")
+
+
 def test_killing_a_late_request_makes_the_check_safe(verify, real):
     program = """
 try: put('events', 1, 2, send=once, query_id='load')
