@@ -118,6 +118,7 @@ MOVED = {
     "verify.run.program": "verify.run.process.program",
     "verify.run.recording": "verify.backends.model.recording",
     "verify.run.schedule": "verify.history.schedule",
+    "verify.run.scheduler": "verify.run.scheduling.scheduler",
     "verify.run.seccomp": "verify.run.process.seccomp",
     "verify.run.sends": "verify.backends.model.sends",
     "verify.run.shared_files": "verify.run.process.shared_files",

@@ -49,10 +49,13 @@ from clickhouse_sim.verify.plan.table import Ending, Plan, tabulated
 from clickhouse_sim.verify.report import SEVERAL, Cause, Report, Run, Split, VariantRuns
 from clickhouse_sim.verify.run.baseline import Baseline
 from clickhouse_sim.verify.run.daemon import daemon_advice, daemon_assumptions
-from clickhouse_sim.verify.run.jobs import Backends, Disturbed
+from clickhouse_sim.verify.run.execution import Execution
+from clickhouse_sim.verify.run.jobs import Backends
 from clickhouse_sim.verify.run.observe import Work, observe
 from clickhouse_sim.verify.run.process.launcher import PLAIN
-from clickhouse_sim.verify.run.scheduler import Progress, Scheduler, Watcher
+from clickhouse_sim.verify.run.progress import Progress, Watcher
+from clickhouse_sim.verify.run.scheduling.ports import Disturbed
+from clickhouse_sim.verify.run.scheduling.scheduler import Scheduler
 from clickhouse_sim.verify.run.search.tasks import Result, Task, run_entry
 from clickhouse_sim.verify.run.search.variants import VARIANTS
 from clickhouse_sim.verify.run.shortcuts import Mode, Shortcuts
@@ -280,23 +283,25 @@ class _Verification:
         stages = Stages(self.options, plan, baseline.clean.history, is_concurrent=mode.is_concurrent)
         self.report.jobs, self.report.warm_starts = mode.capacity.jobs, mode.is_warm
         results: dict[Task, Result] = {}
+        earlier_runs = self.work.executions.total()
 
         def show_progress(name: str) -> None:
             needed = scheduler.seconds_needed()
             self.seconds_for_plan = self.limit.seconds_used() + needed
             self.watcher.estimated(min(self.limit.seconds_left(), needed), needed)
+            self.watcher.ran(earlier_runs + scheduler.runs)
             self.progress(name, *self.report.progress())
 
-        scheduler = Scheduler(
-            self.options, baseline, stages, mode, self.backends, self.limit, show_progress, self.watcher.found
-        )
         self._tabulate(plan, stages, results)
+        execution = Execution(self.options, baseline, mode, self.limit)
+        workload, ports = execution.workload(), execution.ports(self.backends)
+        scheduler = Scheduler(self.options, stages, workload, ports, self.limit, show_progress, self.watcher.found)
         has_forecast = False
         with closing(scheduler.results()) as finished:
             for task, result in finished:
                 results = dict(sorted([*results.items(), (task, result)], key=lambda pair: pair[0].number))
                 if result.timings and not has_forecast:
-                    has_forecast, advice = True, self._advice(mode, scheduler.durations.backoff)
+                    has_forecast, advice = True, self._advice(mode, workload.durations.backoff)
                     advice = " ".join([advice, *daemon_advice(self.options)])
                     self.watcher.forecast(scheduler.seconds_needed(), self.report.progress()[1], advice)
                 if result.decisions:

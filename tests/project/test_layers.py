@@ -26,7 +26,7 @@ PACKAGES = {
         verify.oracle verify.explain verify.backends
         verify.run.process verify.run.daemon verify.run.observe verify.run.time_limit verify.run.confirmation
         verify.run.search.knowledge verify.run.search.triggers verify.run.search
-        verify.run verify.verification verify.merging
+        verify.run.scheduling verify.run verify.verification verify.merging
         cli.__init__ cli.output cli.actions cli.commands cli.main cli.entry testing __main__
     """,
 }
@@ -81,3 +81,12 @@ def test_only_the_backends_of_verify_import_the_model():
     assert [pair for pair in imports if not pair[1].startswith((*shared.split(), "clickhouse_sim.verify"))] == []
     users = {name for name, target in imports if target.startswith((f"{backend}.model", f"{backend}.server"))}
     assert users == {"clickhouse_sim.verify.verification"}
+
+
+def test_the_scheduler_of_verify_reaches_the_outside_only_through_ports():
+    allowed = {"__future__", "collections", "contextlib", "dataclasses", "enum", "itertools", "math", "typing"}
+    imports = {
+        target for _, path in modules("clickhouse_sim/verify/run/scheduling") for target in source(path).imports
+    }
+    assert {target.partition(".")[0] for target in imports} <= {*allowed, "clickhouse_sim"}
+    assert [target for target in imports if target.startswith("clickhouse_sim.verify.run.process")] == []

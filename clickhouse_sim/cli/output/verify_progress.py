@@ -10,15 +10,15 @@ from clickhouse_sim.cli.output.progress import has_progress_bar
 from clickhouse_sim.cli.output.screen import write
 from clickhouse_sim.terminal.escaping import printable
 from clickhouse_sim.verify.report import Run
-from clickhouse_sim.verify.run.scheduler import Progress, Watcher
+from clickhouse_sim.verify.run.progress import Progress, Watcher
 from replica.protocol.plurals import counted
 
-_LINE_SECONDS = 60.0
+_LINE_SECONDS = 30.0
 _BRIEF_SECONDS = 10.0
 
 
 class VerifyProgress(Watcher):
-    """Updates `bar`. Where no bar can be drawn, it prints a line about once a minute."""
+    """Updates `bar`. Where no bar can be drawn, it prints a line twice a minute."""
 
     def __init__(
         self,
@@ -34,6 +34,10 @@ class VerifyProgress(Watcher):
         self._started = self._last_line = clock()
         self._budget = budget
         self._seconds_left = self._seconds_needed = 0.0
+        self._runs = 0
+
+    def ran(self, runs: int) -> None:
+        self._runs = runs
 
     def estimated(self, seconds: float, needed: float) -> None:
         self._seconds_left, self._seconds_needed = seconds, needed
@@ -51,7 +55,7 @@ class VerifyProgress(Watcher):
         left = f"about {_duration(self._seconds_left)} left"
         if self._seconds_needed > self._seconds_left:
             left += f" ({_duration(self._seconds_needed)} without the time limit)"
-        text = f"{done:,}/{total:,} cells, {left}: {name}" if total else name
+        text = f"{done:,}/{total:,} cells, {counted(self._runs, 'run')}, {left}: {name}" if total else name
         self._bar(text, done, total)
         if self._clock() - self._last_line >= _LINE_SECONDS and not has_progress_bar():
             self._last_line = self._clock()

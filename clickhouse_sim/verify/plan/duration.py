@@ -17,6 +17,8 @@ from clickhouse_sim.verify.plan.stages import Group, Purpose
 _RESET_SECONDS = 0.15
 _SHORTEST_RECOVERY_SECONDS = 0.25  # a client that retries the first faults may exit at the later ones
 _BACKOFFS_IN_OUTAGE = 15  # four retries, each after twice the time
+_SHORTEST_BACKOFF_SECONDS = 0.04  # a client without a backoff needs this long for its retry on a busy machine
+_LONG_WAIT_SECONDS = 2.0
 _HALF_A_SECOND = 0.5
 _SHORTEST_PART_SECONDS = 5.0
 _RUNS_IN_PART = 4  # each part costs a run of its own, which should be a small share of it
@@ -67,9 +69,14 @@ class Durations:
         """Return the time for which the program only waits."""
         if cell.fault.effect is Effect.DELAY:
             return self._options.delay
-        if cell.fault.is_late and self.backoff:  # it can hold the session of the retries, which then fail
+        # A late request can hold the session of the retries, which then fail.
+        if cell.fault.is_late and self.backoff > _SHORTEST_BACKOFF_SECONDS:
             return self._options.outage_seconds / 2
         return min(self._options.outage_seconds, _BACKOFFS_IN_OUTAGE * self.backoff) if cell.fault.lasts else 0.0
+
+    def mostly_waits(self, cells: Schedule) -> bool:
+        """Return True if a run with these faults should leave its core idle for most of its time."""
+        return max(map(self.wait, cells)) > max(_LONG_WAIT_SECONDS, self._run_seconds)
 
     def divided(self, groups: Sequence[Group], jobs: int) -> list[Group]:
         """Divide the long sweeps and probes of a stage. The cells of one place stay together."""

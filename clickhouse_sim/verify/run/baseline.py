@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Callable
-from concurrent.futures import CancelledError
 from dataclasses import replace
 
 from clickhouse_sim.verify.backends import Backend
@@ -110,7 +108,7 @@ class Baseline:
         self,
         backend: Backend,
         launcher: Launcher,
-        cancelled: threading.Event,
+        check_task: Callable[[], None],
         work: Work,
         patience: Patience,
         *,
@@ -118,8 +116,7 @@ class Baseline:
     ) -> Experiment:
         def run(conditions: Conditions, limit: TimeLimit | None) -> Observation:
             def check() -> None:
-                if cancelled.is_set():
-                    raise CancelledError
+                check_task()
                 if known.is_superseded and known.is_superseded():
                     raise Superseded
                 # A last run without faults follows a finding, and a killed program may leave files that change it.

@@ -16,35 +16,32 @@ from functools import partial
 from multiprocessing.connection import Connection, Pipe, wait
 from multiprocessing.reduction import ForkingPickler
 from pathlib import Path
-from typing import NamedTuple, Protocol
+from typing import NamedTuple
 
 from clickhouse_sim.faults.catalog import Fault, fault_named
 from clickhouse_sim.verify.backends import Backend
 from clickhouse_sim.verify.options import BadOptions
 from clickhouse_sim.verify.run.machine import Capacity
+from clickhouse_sim.verify.run.scheduling.ports import Disturbed, Notice, Notify, Pulse
 from clickhouse_sim.verify.run.search.knowledge import Patience
 from clickhouse_sim.verify.run.search.tasks import Result, Task
 
 _POLL_SECONDS = 0.02
 _BUSY_THREAD_SECONDS = 5.0
-_CANCEL = "cancel"
+_EXIT_SECONDS = 3.0
 
 ForkingPickler.register(Fault, lambda fault: (fault_named, (fault.name,)))  # some of their errors cannot be pickled
 
 
 class Link(NamedTuple):
-    """Connects a running task to the scheduler. The task must raise CancelledError soon after `cancelled` is set."""
+    """Connects a running task to the scheduler."""
 
-    cancelled: threading.Event
+    check: Callable[[], None]  # the task calls it often; raises CancelledError
+    notify: Callable[[Notice], None]
     patience: Callable[[], Patience] = Patience  # as of the last `inform`
-    send_interim: Callable[[Result], None] = lambda result: None
 
 
 RunTask = Callable[[Backend, Link, Task], Result]
-
-
-class Disturbed(Exception):
-    """Concurrent or warm runs cannot be relied on. The message says how that showed."""
 
 
 class Backends:
@@ -70,24 +67,9 @@ class Backends:
             self._idle.pop().close()
 
 
-class Jobs(Protocol):
-    """A submitted task is returned once, by `finished` or by `cancel`, apart from its interim results."""
-
-    def submit(self, task: Task) -> None: ...
-
-    def inform(self, patience: Patience) -> None:
-        """Pass it on to the running tasks."""
-
-    def finished(self) -> list[tuple[Task, Result]]:
-        """May wait briefly and return nothing. Raises Disturbed."""
-
-    def cancel(self) -> list[Task]:
-        """Return when no program runs."""
-
-    def close(self) -> None: ...
-
-
 class OneJob:
+    """`Jobs` that run on the caller's thread, while it waits for them."""
+
     def __init__(self, backends: Backends, run_task: RunTask) -> None:
         self._backends = backends
         self._run_task = run_task
@@ -96,31 +78,33 @@ class OneJob:
     def submit(self, task: Task) -> None:
         self._submitted.append(task)
 
+    def cancel(self, task: Task) -> None:
+        pass
+
     def inform(self, patience: Patience) -> None:
         pass
 
-    def finished(self) -> list[tuple[Task, Result]]:
-        return [(task, self.run(task)) for task in self.cancel()]
-
-    def run(self, task: Task) -> Result:
-        with self._backends.borrowed() as backend:
-            return self._run_task(backend, Link(threading.Event()), task)
-
-    def cancel(self) -> list[Task]:
+    def finished(self, notify: Notify) -> list[tuple[Task, Result | None]]:
         tasks, self._submitted = self._submitted, []
-        return tasks
+        return [(task, self.run_alone(task, notify)) for task in tasks]
+
+    def run_alone(self, task: Task, notify: Notify) -> Result:
+        link = Link(partial(notify, task, Pulse.RUNNING), partial(notify, task))
+        with self._backends.borrowed() as backend:
+            return self._run_task(backend, link, task)
 
     def close(self) -> None:
         pass
 
 
 class ForkedJobs:
-    """A fork inherits the imported modules and the runs without faults, so only tasks and results are sent.
+    """`Jobs` on the threads of forks, which inherit the imported modules and the runs without faults.
 
-    It ends its programs and exits when its connection closes, even if this process was killed.
+    A fork ends its programs and exits when its connection closes, even if this process was killed.
     """
 
     def __init__(self, backends: Backends, run_task: RunTask, capacity: Capacity) -> None:
+        self._alone = OneJob(backends, run_task)
         self._tasks: dict[Connection, dict[int, Task]] = {}  # of each fork, by number
         self._pids: list[int] = []
         backends.close()
@@ -137,49 +121,67 @@ class ForkedJobs:
     def submit(self, task: Task) -> None:
         connection = min(self._tasks, key=lambda connection: len(self._tasks[connection]))
         self._tasks[connection][task.number] = task
-        with suppress(OSError):  # `finished` reports it
-            connection.send(task)
+        _send(connection, task)
+
+    def cancel(self, task: Task) -> None:
+        for connection, tasks in self._tasks.items():
+            if task.number in tasks:
+                _send(connection, _Cancel(task.number))
 
     def inform(self, patience: Patience) -> None:
-        self._send_to_all(patience)
+        for connection in self._tasks:
+            _send(connection, patience)
 
-    def finished(self) -> list[tuple[Task, Result]]:
+    def finished(self, notify: Notify) -> list[tuple[Task, Result | None]]:
         found = []
-        for task, outcome in self._outcomes():
-            if isinstance(outcome, BadOptions):
-                raise Disturbed(f"a run could not start: {outcome}")
-            if not isinstance(outcome, Result):
-                raise RuntimeError(f"A job has failed:\n{outcome}")
-            found.append((task, outcome))
-        return found
-
-    def cancel(self) -> list[Task]:
-        cancelled = [task for tasks in self._tasks.values() for task in tasks.values()]
-        self._send_to_all(_CANCEL)
-        while any(self._tasks.values()):
-            list(self._outcomes())
-        return cancelled
-
-    def close(self) -> None:
-        for connection in self._tasks:
-            connection.close()
-        for pid in self._pids:
-            os.waitpid(pid, 0)
-
-    def _send_to_all(self, message: object) -> None:
-        for connection in self._tasks:
-            with suppress(OSError):
-                connection.send(message)
-
-    def _outcomes(self) -> Iterator[tuple[Task, object]]:
         ready = wait(list(self._tasks), _POLL_SECONDS)
         for connection in filter(ready.__contains__, self._tasks):
             try:
-                number, outcome = connection.recv()
+                number, message = connection.recv()
             except (EOFError, OSError):
                 raise Disturbed("a process with clusters was killed, perhaps for lack of memory") from None
             tasks = self._tasks[connection]
-            yield tasks[number] if isinstance(outcome, Result) and outcome.is_interim else tasks.pop(number), outcome
+            if isinstance(message, _Ended):
+                found.append((tasks.pop(number), message.result()))
+            else:
+                notify(tasks[number], message)
+        return found
+
+    def run_alone(self, task: Task, notify: Notify) -> Result:
+        return self._alone.run_alone(task, notify)
+
+    def close(self) -> None:
+        """Kill a fork that does not exit in time. The watchdogs of its runs then remove their processes and files."""
+        for connection in self._tasks:
+            connection.close()
+        deadline = time.monotonic() + _EXIT_SECONDS
+        for pid in self._pids:
+            while os.waitpid(pid, os.WNOHANG)[0] == 0:
+                if time.monotonic() > deadline:
+                    os.kill(pid, signal.SIGKILL)
+                time.sleep(0.005)
+
+
+class _Cancel(NamedTuple):
+    number: int
+
+
+class _Ended(NamedTuple):
+    """A task's last message. A text is the traceback of a bug."""
+
+    outcome: Result | BadOptions | CancelledError | str
+
+    def result(self) -> Result | None:
+        if isinstance(self.outcome, BadOptions):
+            raise Disturbed(f"a run could not start: {self.outcome}")
+        if isinstance(self.outcome, str):
+            raise RuntimeError(f"A job has failed:\n{self.outcome}")
+        return self.outcome if isinstance(self.outcome, Result) else None
+
+
+def _send(connection: Connection, message: object) -> None:
+    with suppress(OSError):  # `finished` reports it
+        connection.send(message)
 
 
 def _wait_for_quiet_threads() -> None:
@@ -235,31 +237,35 @@ class _Fork:
             os._exit(0)
 
     def _receive(self, pool: ThreadPoolExecutor) -> None:
-        cancelled = threading.Event()
+        cancelled: dict[int, threading.Event] = {}  # by the number of the task
         try:
             while True:
-                if (message := self._connection.recv()) == _CANCEL:
-                    cancelled.set()
-                    cancelled = threading.Event()
+                if isinstance(message := self._connection.recv(), _Cancel):
+                    cancelled[message.number].set()
                 elif isinstance(message, Patience):
                     self._patience = message
                 else:
-                    pool.submit(self._run, message, cancelled)
+                    cancelled[message.number] = threading.Event()
+                    pool.submit(self._run, message, cancelled[message.number])
         finally:
-            cancelled.set()
+            for event in cancelled.values():
+                event.set()
 
     def _run(self, task: Task, cancelled: threading.Event) -> None:
-        outcome: object
-        link = Link(cancelled, lambda: self._patience, partial(self._send, task))
+        def check() -> None:
+            if cancelled.is_set():
+                raise CancelledError
+
+        link = Link(check, partial(self._send, task), lambda: self._patience)
         try:
             with self._backends.borrowed() as backend:
-                outcome = self._run_task(backend, link, task)
+                ended = _Ended(self._run_task(backend, link, task))
         except (BadOptions, CancelledError) as problem:
-            outcome = problem
+            ended = _Ended(problem)
         except Exception:
-            outcome = traceback.format_exc()
-        self._send(task, outcome)
+            ended = _Ended(traceback.format_exc())
+        self._send(task, ended)
 
-    def _send(self, task: Task, outcome: object) -> None:
+    def _send(self, task: Task, message: Notice | _Ended) -> None:
         with self._sending:
-            self._connection.send((task.number, outcome))
+            self._connection.send((task.number, message))

@@ -17,8 +17,6 @@ _BYTES_PER_CORE = 1400 * _MB
 _PROCESS_BYTES = 350 * _MB  # an interpreter with our modules, and its SQL engine
 _JOBS_PER_CORE = 16  # most of a run is waiting
 _MOST_JOBS = 64
-_SAMPLE_SECONDS = 0.06
-_IDLE_CORES = 0.35
 
 
 class Capacity(NamedTuple):
@@ -49,29 +47,23 @@ class Machine(NamedTuple):
         return Capacity(max(1, min(jobs, cores * _JOBS_PER_CORE, _MOST_JOBS)), processes)
 
 
-class Load:
-    """Decides when another run may start. On overloaded cores, a client's timeout could fire by accident."""
+class MachineLoad:
+    """Measures the idle time of the usable cores, within the quotas of a container."""
 
-    def __init__(self, cores: float, root: Path = Path("/")) -> None:
-        self._cores = cores
+    def __init__(self, root: Path = Path("/")) -> None:
         self._groups = [group for group in _control_groups(root) if _quota(group) < math.inf]
+        self._limits = [len(_usable_cpus()), *map(_quota, self._groups)]
         self._sample = self._read()
 
-    def admits(self, running: float) -> bool:
-        """One run more than there are cores always starts, so that there is progress beside other work."""
-        if running > self._cores and time.monotonic() - self._sample.time < _SAMPLE_SECONDS:
-            return False
+    def idle_cores(self) -> float:
+        """Return the average since the last call, for the limit that had the least."""
         before, self._sample = self._sample, self._read()
-        return running <= self._cores or self._idle_cores(before, self._sample) > _IDLE_CORES
+        seconds = max(self._sample.time - before.time, 1e-6)
+        used = zip(self._limits, before.busy_seconds, self._sample.busy_seconds, strict=True)
+        return min(limit - (end - start) / seconds for limit, start, end in used)
 
     def _read(self) -> _Sample:
         return _Sample(time.monotonic(), [_busy_seconds(), *map(_used_seconds, self._groups)])
-
-    def _idle_cores(self, before: _Sample, after: _Sample) -> float:
-        """The host's cores must have idle time, and so must each quota of the container."""
-        limits = [len(_usable_cpus()), *map(_quota, self._groups)]
-        used = zip(limits, before.busy_seconds, after.busy_seconds, strict=True)
-        return min(limit - (end - start) / (after.time - before.time) for limit, start, end in used)
 
 
 class _Sample(NamedTuple):

@@ -43,6 +43,10 @@ class Mode:
     def is_warm(self) -> bool:
         return self.launcher.saved_seconds > 0
 
+    @property
+    def has_shortcuts(self) -> bool:
+        return self.is_concurrent or self.is_warm
+
 
 @dataclass
 class Shortcuts:

@@ -1,16 +1,20 @@
-"""The processes for concurrent runs are forked only when no other thread can hold a lock."""
+"""The processes for concurrent runs are forked only when no other thread can hold a lock, and always end."""
 
 import hashlib
+import os
 import sys
 import threading
 from contextlib import closing
 from types import SimpleNamespace
 
+import psutil
 import pytest
 
 from clickhouse_sim.verify.run import jobs
-from clickhouse_sim.verify.run.jobs import Backends, Disturbed, ForkedJobs
+from clickhouse_sim.verify.run.jobs import Backends, ForkedJobs
 from clickhouse_sim.verify.run.machine import Capacity
+from clickhouse_sim.verify.run.scheduling.ports import Disturbed
+from clickhouse_sim.verify.run.search.tasks import Task
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="needs /proc")
 
@@ -24,7 +28,9 @@ def fork_after_closing(thread, monkeypatch, on_fork):
     backends = Backends(lambda: SimpleNamespace(close=thread.start))
     with backends.borrowed():
         pass
-    monkeypatch.setattr(jobs, "os", SimpleNamespace(fork=lambda: on_fork() or -1, waitpid=lambda *_: None))
+    monkeypatch.setattr(
+        jobs, "os", SimpleNamespace(fork=lambda: on_fork() or -1, waitpid=lambda *_: (-1, 0), WNOHANG=1)
+    )
     return closing(ForkedJobs(backends, None, Capacity(jobs=2, processes=1)))
 
 
@@ -58,3 +64,17 @@ def test_nothing_is_forked_beside_a_thread_that_stays_busy(monkeypatch):
     finally:
         done.set()
         thread.join()
+
+
+def test_a_fork_whose_task_never_ends_is_killed(monkeypatch):
+    def never_ends(backend, link, task):
+        link.notify(os.getpid())
+        threading.Event().wait()
+
+    monkeypatch.setattr(jobs, "_EXIT_SECONDS", 0)
+    backends, pids = Backends(lambda: SimpleNamespace(close=lambda: None, version=lambda: "")), []
+    with closing(ForkedJobs(backends, never_ends, Capacity(jobs=1, processes=1))) as forks:
+        forks.submit(Task(0, ()))
+        while not pids:
+            forks.finished(lambda task, pid: pids.append(pid))
+    assert not psutil.pid_exists(pids[0])

@@ -10,7 +10,7 @@ from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.plan.duration import Durations, Timing
 from clickhouse_sim.verify.plan.stages import Group, Purpose
 from clickhouse_sim.verify.run import machine
-from clickhouse_sim.verify.run.machine import Load, Machine
+from clickhouse_sim.verify.run.machine import Machine, MachineLoad
 
 MB, GB = 2**20, 2**30
 
@@ -63,26 +63,16 @@ def test_capacity(cores, memory, job_bytes, capacity):
     assert Machine(cores, memory).capacity(job_bytes) == capacity
 
 
-@pytest.mark.parametrize(("running", "busy_cores", "admits"), [(2, 2, True), (3, 2, False), (12, 1, True)])
-def test_further_runs_start_only_on_idle_cores(tmp_path, monkeypatch, running, busy_cores, admits):
-    now = 0.0
-    monkeypatch.setattr(machine, "time", SimpleNamespace(monotonic=lambda: now))
-    monkeypatch.setattr(machine, "_busy_seconds", lambda: now * busy_cores)
-    monkeypatch.setattr(machine, "_usable_cpus", lambda: {0, 1})
-    load, now = Load(2, tmp_path), 1.0
-    assert load.admits(running) is admits
-
-
-@pytest.mark.parametrize(("host", "container", "admits"), [(30, 1, True), (2, 2, False), (64, 1, False)])
-def test_a_quota_is_compared_with_the_containers_own_use(tmp_path, monkeypatch, host, container, admits):
+@pytest.mark.parametrize(("host", "container", "idle"), [(30, 1, 1), (2, 2, 0), (64, 1, 0)])
+def test_a_quota_is_compared_with_the_containers_own_use(tmp_path, monkeypatch, host, container, idle):
     now = 0.0
     monkeypatch.setattr(machine, "time", SimpleNamespace(monotonic=lambda: now))
     monkeypatch.setattr(machine, "_busy_seconds", lambda: now * host)
     monkeypatch.setattr(machine, "_usable_cpus", lambda: set(range(64)))
     write_groups(tmp_path, "0::/", {"cpu.max": "200000 100000", "cpu.stat": "usage_usec 0"})
-    load, now = Load(2, tmp_path), 1.0
+    load, now = MachineLoad(tmp_path), 1.0
     write_groups(tmp_path, "0::/", {"cpu.stat": f"usage_usec {container * 10**6}"})
-    assert load.admits(3) is admits
+    assert load.idle_cores() == idle
 
 
 def sweep(fault, purpose=Purpose.CELLS, places=(1, 2, 3)):

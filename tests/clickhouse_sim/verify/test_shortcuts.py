@@ -17,8 +17,10 @@ import pytest
 from clickhouse_sim.cli.actions.verify import report_text
 from clickhouse_sim.verify import verification
 from clickhouse_sim.verify.options import Options
-from clickhouse_sim.verify.run import scheduler, shortcuts
+from clickhouse_sim.verify.run import shortcuts
 from clickhouse_sim.verify.run.process.warm import starts
+from clickhouse_sim.verify.run.scheduling.throttle import Throttle
+from clickhouse_sim.verify.run.search.tasks import Worker
 from tests.clickhouse_sim.verify.constructed import verified
 from tests.clickhouse_sim.verify.programs import EXAMPLES, PASSED, PRELUDE, TABLE, finding
 from tests.clickhouse_sim.verify.test_orphans import is_running, wait_until
@@ -167,13 +169,13 @@ def test_a_gap_that_occurs_only_among_other_jobs_does_not_count(monkeypatch):
                 if os.getpid() != parent:
                     raise
 
-    monkeypatch.setattr(scheduler.Load, "admits", lambda self, running: True)
+    monkeypatch.setattr(Throttle, "admits", lambda self, running, busy: running < self.limit)
     report, _ = verified(monkeypatch, program, jobs=4, faults=("lost-request", "lost-response"))
     assert (report.passed, report.jobs, report.notes) == (True, 4, [])
 
 
 def test_a_confirmation_does_not_repeat_a_wait_that_was_in_vain(monkeypatch):
-    run, waits, confirmations = scheduler.Worker.run, frozenset({"for a retry"}), []
+    run, waits, confirmations = Worker.run, frozenset({"for a retry"}), []
 
     def run_with_wait(worker, on_decision):
         result = run(worker, on_decision)
@@ -188,7 +190,7 @@ def test_a_confirmation_does_not_repeat_a_wait_that_was_in_vain(monkeypatch):
         with suppress(Exception):
             await session.insert("events", [1])
 
-    monkeypatch.setattr(scheduler.Worker, "run", run_with_wait)
+    monkeypatch.setattr(Worker, "run", run_with_wait)
     report, _ = verified(monkeypatch, program, jobs=4, faults=("lost-request",))
     assert (report.passed, confirmations, report.notes) == (False, [waits], ["No retry came."])
 

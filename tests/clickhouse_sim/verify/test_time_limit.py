@@ -15,6 +15,7 @@ from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.reports.text_report import conclusion
 from clickhouse_sim.verify.run import time_limit
 from clickhouse_sim.verify.run.daemon import daemon_advice
+from clickhouse_sim.verify.run.scheduling.estimate import Estimate
 from tests.clickhouse_sim.verify.constructed import verified
 from tests.clickhouse_sim.verify.programs import PIPELINE, STAGING, failures
 
@@ -84,22 +85,22 @@ def test_a_lost_response_to_a_swap_is_the_first_run(verify):
     assert (runs, result.stderr) == ([("lost-response", 3, "lost")], "")
 
 
-def test_the_estimate_follows_the_finished_tasks_and_how_many_ran_at_once(monkeypatch):
+def test_the_estimate_follows_the_finished_tasks_and_how_many_ran_at_once():
     now = 0.0
-    monkeypatch.setattr(time_limit, "time", SimpleNamespace(monotonic=lambda: now))
-    estimate, now = time_limit.Estimate(), 25.0
+    estimate, now = Estimate(lambda: now), 25.0
     estimate.add(expected=40, actual=100)  # twice as long with the prior, and four at once
     assert estimate.seconds([], [10, 30]) == 60 + 20 / 4
     assert estimate.seconds([(50, 0)], [10]) == 100 + 20 / 4
 
 
-def test_progress_without_a_terminal_is_a_line_each_minute(capsys):
+def test_progress_without_a_terminal_is_a_line_twice_a_minute(capsys):
     now = 0
     progress = VerifyProgress(lambda *_: None, shows_findings=True, clock=lambda: now)
     progress.estimated(290, 290)
-    for now in (30, 61, 90):
+    progress.ran(12)
+    for now in (15, 31, 45):
         progress.starting("lag", now, 100)
-    assert capsys.readouterr().err == "Progress: 61/100 cells, about 5 min left: lag\n"
+    assert capsys.readouterr().err == "Progress: 31/100 cells, 12 runs, about 5 min left: lag\n"
 
 
 def test_with_a_budget_the_whole_plan_is_also_estimated(capsys):
@@ -110,7 +111,7 @@ def test_with_a_budget_the_whole_plan_is_also_estimated(capsys):
     progress.starting("lag", 1, 100)
     assert capsys.readouterr().err.splitlines() == [
         "Expected: about 10 min for 100 cells, but --budget ends it after 90 s. Advice.",
-        "Progress: 1/100 cells, about 30 s left (9 min without the time limit): lag",
+        "Progress: 1/100 cells, 0 runs, about 30 s left (9 min without the time limit): lag",
     ]
 
 

@@ -59,8 +59,8 @@ class Result:
     """`scratch` are tables that a run left behind. See `Experiment` for `no_failover`, `ended_lag` and `patience`.
 
     With `may_share_state`, the program was restarted and kept any checkpoint outside its own folder. With
-    `is_cut`, the time limit left cells undecided. `reactions` and `entangled` are for `Stages`. One that
-    `is_interim` has no decisions, and its task is still running.
+    `is_cut`, the time limit left cells undecided. `reactions` and `entangled` are for `Stages`. An
+    interim result has no decisions, and its task is still running.
     """
 
     decisions: list[Decision] = field(default_factory=list)
@@ -69,7 +69,6 @@ class Result:
     may_share_state: bool = False
     has_outwaited: bool = False
     is_cut: bool = False
-    is_interim: bool = False
     reactions: dict[Injection, Reaction] = field(default_factory=dict)
     entangled: set[Injection] = field(default_factory=set)
     no_failover: str = ""
@@ -82,7 +81,7 @@ class Result:
     def interim(cls, seen: Observation, patience: Patience) -> Result:
         patience = replace(patience, lingered=frozenset())  # the run that shows this has not ended
         timings = [timing] if (timing := Timing.of(seen)) else []
-        return cls(reactions=reactions(seen), patience=patience, timings=timings, is_interim=True)
+        return cls(reactions=reactions(seen), patience=patience, timings=timings)
 
     @property
     def is_wrong(self) -> bool:

@@ -1,0 +1,105 @@
+"""Connect the scheduler's ports to this machine, and execute one task."""
+
+from __future__ import annotations
+
+import os
+import time
+from copy import copy
+from dataclasses import dataclass, replace
+
+from clickhouse_sim.verify.backends import Backend
+from clickhouse_sim.verify.history.observation import Observation
+from clickhouse_sim.verify.history.schedule import Conditions
+from clickhouse_sim.verify.options import Options
+from clickhouse_sim.verify.plan.duration import Durations
+from clickhouse_sim.verify.plan.stages import Purpose
+from clickhouse_sim.verify.plan.sweeps import Decision
+from clickhouse_sim.verify.run.baseline import Baseline
+from clickhouse_sim.verify.run.jobs import Backends, ForkedJobs, Link, OneJob
+from clickhouse_sim.verify.run.machine import MachineLoad
+from clickhouse_sim.verify.run.observe import Work
+from clickhouse_sim.verify.run.process.shared_files import SharedFiles
+from clickhouse_sim.verify.run.scheduling.ports import Disturbed, Jobs, Ports, Pulse
+from clickhouse_sim.verify.run.scheduling.scheduler import Workload
+from clickhouse_sim.verify.run.search.knowledge import Patience
+from clickhouse_sim.verify.run.search.tasks import Result, Task, Worker
+from clickhouse_sim.verify.run.shortcuts import Mode
+from clickhouse_sim.verify.run.time_limit import TimeLimit
+
+
+@dataclass(frozen=True, slots=True)
+class Execution:
+    """How the tasks of one plan are executed."""
+
+    options: Options
+    baseline: Baseline
+    mode: Mode
+    limit: TimeLimit
+
+    def workload(self) -> Workload:
+        baseline, mode, traits = self.baseline, self.mode, self.baseline.traits
+        # A reaction shows whether a retry takes a new timestamp only if the fault has waited.
+        records_clock = traits.sends_vary and not self.options.runs_every_cell
+        return Workload(
+            baseline.clean.history,
+            Durations(self.options, mode.run_seconds, baseline.waits_for_clock),
+            Patience(always_waits=records_clock or not traits.only_appends),
+            baseline.work,
+            mode.capacity.jobs,
+            mode.cores,
+            mode.has_shortcuts,
+        )
+
+    def ports(self, backends: Backends) -> Ports:
+        """The caller must close the jobs. Raises Disturbed."""
+        load, sharing = MachineLoad(), _Sharing(self.options, self.mode)
+        jobs: Jobs = OneJob(backends, self.run_task)
+        if self.mode.is_concurrent:
+            jobs = ForkedJobs(backends, self.run_task, self.mode.capacity)
+        return Ports(time.monotonic, load, jobs, sharing)
+
+    def run_task(self, backend: Backend, link: Link, task: Task) -> Result:
+        """With several jobs, this runs in a fork."""
+        limit, work = copy(self.limit), Work()  # a finding ends no other task before it is confirmed
+        limit.has_finding = task.has_finding
+        trusts = not self.options.runs_every_cell and task.purpose in (Purpose.PROBES, Purpose.CELLS)
+        launcher = self.mode.launcher.cold() if task.is_confirmation else self.mode.launcher
+        experiment = self.baseline.experiment(
+            backend, launcher, link.check, work, task.patience, trusts_record=trusts
+        )
+        observe = experiment.observe
+
+        def observe_and_report(conditions: Conditions, run_limit: TimeLimit | None) -> Observation:
+            seen = observe(conditions, run_limit)
+            link.notify(Pulse.RUN_ENDED)
+            return seen
+
+        def decided(decision: Decision) -> None:
+            limit.has_finding |= decision.verdict.exit_code == 1
+            if not self.mode.has_shortcuts:
+                link.notify(decision)
+
+        experiment.observe = observe_and_report
+        experiment.limit = limit if task.is_limited else None
+        experiment.known.of_others = link.patience
+        if self.mode.is_concurrent and not task.is_confirmation:
+            experiment.on_recheck = lambda seen: link.notify(Result.interim(seen, experiment.known.patience))
+        return replace(Worker(self.options, experiment, task).run(decided), work=work)
+
+
+class _Sharing:
+    """With --jobs, the user vouches for everything outside the working directory."""
+
+    def __init__(self, options: Options, mode: Mode) -> None:
+        self._is_concurrent, self._monitor = mode.is_concurrent, mode.launcher.monitor
+        self._files = SharedFiles(options.workdir) if mode.is_concurrent and options.jobs else None
+
+    def is_possible(self) -> bool:
+        return self._is_concurrent and (self._monitor is None or bool(self._monitor.shared()))
+
+    def check(self, *, is_thorough: bool) -> None:
+        if self._files is None:
+            if self._monitor and (shared := self._monitor.shared()):
+                raise Disturbed(f"the program {shared}")
+        elif is_thorough and self.is_possible() and (path := self._files.changed()):
+            raise Disturbed(f"{os.path.abspath(path)} changed")

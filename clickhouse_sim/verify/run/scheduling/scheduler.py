@@ -1,0 +1,347 @@
+"""Run the tasks of a verification in the order of their priority, and confirm what shortcuts have found.
+
+A task moves through these states:
+
+    waiting -> running -> accepted
+       ^        |   \\-> unconfirmed -> runs again alone and cold -> accepted, or Disturbed
+       \\- cancelled
+
+A task is cancelled to make way for the first finding, or because the `Throttle` has noticed a stall.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Generator, Iterable, Iterator
+from contextlib import closing
+from dataclasses import dataclass, replace
+from itertools import count
+from typing import NamedTuple
+
+from clickhouse_sim.verify.history.statements import History
+from clickhouse_sim.verify.options import Options
+from clickhouse_sim.verify.oracle.judgement import PASSED
+from clickhouse_sim.verify.plan.duration import Durations
+from clickhouse_sim.verify.plan.order import priority
+from clickhouse_sim.verify.plan.stages import Purpose, Stage, Stages
+from clickhouse_sim.verify.plan.sweeps import Decision
+from clickhouse_sim.verify.report import Run
+from clickhouse_sim.verify.run.observe import Work
+from clickhouse_sim.verify.run.scheduling.estimate import Estimate
+from clickhouse_sim.verify.run.scheduling.ports import Disturbed, Notice, Ports, Pulse
+from clickhouse_sim.verify.run.scheduling.throttle import Throttle
+from clickhouse_sim.verify.run.search.knowledge import Patience
+from clickhouse_sim.verify.run.search.tasks import Result, Task, run_entry
+from clickhouse_sim.verify.run.time_limit import TimeLimit
+
+_SHARE_OF_WAITING = 0.25  # the load of a task that mostly waits
+_CANCEL_SECONDS = 30.0
+_PROGRESS_SECONDS = 1.0
+
+
+class Workload(NamedTuple):
+    """What the runs without faults have shown, and how the others are executed."""
+
+    clean: History
+    durations: Durations
+    patience: Patience
+    work: Work  # the scheduler adds that of each task
+    jobs: int  # the most that run at once
+    cores: float
+    has_shortcuts: bool  # with concurrent runs or warm starts, a finding needs a confirmation
+
+
+@dataclass(slots=True)
+class _Running:
+    started: float
+    run_started: float
+    runs: int = 0  # those that have ended
+
+
+class _Unconfirmed(NamedTuple):
+    task: Task
+    result: Result
+    running: int  # the tasks at its end, with itself
+
+
+@dataclass
+class Scheduler:
+    """Runs one plan. `on_progress` takes what is being done, and `on_finding` the first run with each cause."""
+
+    options: Options
+    stages: Stages
+    workload: Workload
+    ports: Ports
+    limit: TimeLimit
+    on_progress: Callable[[str], None]
+    on_finding: Callable[[Run], None]
+
+    def __post_init__(self) -> None:
+        workload, ports = self.workload, self.ports
+        self.runs = 0  # those that have ended, also in tasks that have not
+        self._durations, self._patience = workload.durations, workload.patience
+        self._throttle = Throttle(workload.jobs, workload.cores, ports.clock, ports.load)
+        self._estimate = Estimate(ports.clock)
+        self._shown_at = -math.inf
+
+        # Each task is in at most one of `_waiting`, `_running` and `_unconfirmed`.
+        self._numbers = count()
+        self._waiting: list[Task] = []
+        self._running: dict[Task, _Running] = {}  # the oldest first
+        self._cancelled: dict[Task, float] = {}  # the running ones that should end, and since when
+        self._unconfirmed: list[_Unconfirmed] = []
+        self._reported: set[int] = set()  # the numbers of the tasks that have sent their reactions ahead
+
+        # Kinds of causes.
+        self._confirmed: set[str] = set()  # seen in a run alone and cold
+        self._known: frozenset[str] = frozenset()  # those to which a combination has been reduced
+        self._announced: set[str] = set()
+
+        self._hanging: dict[str, Decision] = {}  # by fault; each of its other tasks would also wait for the timeout
+
+    def results(self) -> Generator[tuple[Task, Result]]:
+        """Yield the results as they become certain. Raises Disturbed."""
+        self.limit.has_finding = False
+        with closing(self.ports.jobs):
+            for stage in self.stages:
+                self._waiting += self._tasks(stage)
+                while not self._needs_next(stage):
+                    yield from self._step(stage)
+                if self._is_over():
+                    break
+            while self._waiting or self._unfinished():
+                yield from self._step(Stage([]))
+            self.ports.sharing.check(is_thorough=True)
+
+    def seconds_needed(self) -> float:
+        """Estimate the time for the rest of the plan."""
+        seconds, now = self._durations.seconds, self.ports.clock()
+        running = [(seconds(task.cells), now - state.started) for task, state in self._running.items()]
+        waiting = [*(task.cells for task in self._waiting), *self.stages.expected]
+        alone = sum(seconds(entry.task.cells) for entry in self._unconfirmed[:1])
+        return alone + self._estimate.seconds(running, list(map(seconds, waiting)))
+
+    # --- stages -----------------------------------------------------------------------------------------------------
+
+    def _tasks(self, stage: Stage) -> list[Task]:
+        groups = stage.groups
+        if self.workload.jobs > 1:
+            groups = self._durations.divided(groups, self.workload.jobs)
+        return sorted((Task(next(self._numbers), *group) for group in groups), key=self._urgency)
+
+    def _urgency(self, task: Task) -> tuple[int, ...]:
+        """Jobs begin early with what mostly waits for the program's backoff. Delays are urgent for no finding."""
+        is_early = self.workload.jobs > 1 and self._durations.mostly_waits(task.cells) and not task.group.is_delay
+        if task.purpose is not Purpose.CELLS:
+            return not is_early, task.purpose
+        return not is_early, task.purpose, *priority(task.cells, self.workload.clean)
+
+    def _unfinished(self) -> list[Task]:
+        return [*self._running, *(entry.task for entry in self._unconfirmed)]
+
+    def _needs_next(self, stage: Stage) -> bool:
+        """The later a stage is planned, the more it knows. With one job, it knows all earlier results."""
+        if self._waiting:
+            return False
+        if stage.awaits_all or self._throttle.limit == 1:
+            return not self._unfinished()
+        awaited = (task for task in self._unfinished() if task.number not in self._reported)
+        return not any(stage.awaits(task.group) for task in awaited)
+
+    def _is_over(self) -> bool:
+        """After the budget, the plan continues, so that each remaining cell gets that gap."""
+        return not (self.limit.seconds_left() or self.limit.is_budget)
+
+    # --- one step ---------------------------------------------------------------------------------------------------
+
+    def _step(self, stage: Stage) -> Iterator[tuple[Task, Result]]:
+        """Do the most urgent thing: confirm, decide without a run, start a task, or wait."""
+        self._throttle.tick()
+        first = self._first_finding(stage)
+        if self._unconfirmed and not self._running:
+            yield from self._confirm(first or self._unconfirmed[0])
+        elif first:
+            self._cancel(self._running)
+            yield from self._wait()
+        elif self._waiting and self._is_over():
+            self._waiting.clear()
+        elif self._waiting and (foregone := self._foregone(self._waiting[0])):
+            yield self._accepted(self._waiting.pop(0), foregone)
+        elif self._waiting and self._has_room():
+            self._start(self._waiting.pop(0))
+        else:
+            self._shed_load()
+            yield from self._wait()
+
+    def _first_finding(self, stage: Stage) -> _Unconfirmed | None:
+        """Other tasks make way for the first wrong rows. Later findings wait until the jobs are idle.
+
+        A delay waits for the faults that began with it, since they explain the same cause more simply.
+        """
+        if self.limit.has_finding:
+            return None
+        is_early = any(stage.awaits(task.group) for task in self._running)
+        for entry in sorted(self._unconfirmed, key=lambda entry: entry.task.group.is_delay):
+            if entry.result.is_wrong and not (is_early and entry.task.group.is_delay):
+                return entry
+        return None
+
+    def _foregone(self, task: Task) -> Result | None:
+        """Return the result of a task that needs no run."""
+        if not self.limit.seconds_left():
+            return Result(is_cut=True)
+        if task.purpose is Purpose.CELLS and (hung := self._hanging.get(task.cells[0].fault.name)):
+            return Result([replace(hung, cells=task.cells, run=None)])
+        return None
+
+    def _has_room(self) -> bool:
+        """A gap may be the first sign of an overload, so nothing starts until it is confirmed."""
+        if any(self._is_new_gap(entry.result) for entry in self._unconfirmed):
+            return False
+        busy = sum(_SHARE_OF_WAITING if self._durations.mostly_waits(task.cells) else 1 for task in self._running)
+        return self._throttle.admits(len(self._running), busy)
+
+    def _start(self, task: Task) -> None:
+        task = replace(task, patience=self._patience, known=self._known, has_finding=self.limit.has_finding)
+        now = self.ports.clock()
+        self._running[task] = _Running(started=now, run_started=now)
+        self._throttle.on_start()
+        self._show(self._name(task))
+        self.ports.jobs.submit(task)
+
+    def _shed_load(self) -> None:
+        """In a stall, cancel the newer half of the tasks."""
+        active = [task for task in self._running if task not in self._cancelled]
+        now, seconds = self.ports.clock(), self._durations.seconds
+        runs = [(seconds(task.cells), now - self._running[task].run_started) for task in active]
+        self._cancel(active[self._throttle.shed(runs) :])
+
+    def _cancel(self, tasks: Iterable[Task]) -> None:
+        for task in tasks:
+            if task not in self._cancelled:
+                self._cancelled[task] = self.ports.clock()
+                self.ports.jobs.cancel(task)
+
+    def _wait(self) -> Iterator[tuple[Task, Result]]:
+        for task, result in self.ports.jobs.finished(self._notify):
+            started = self._running.pop(task).started
+            self._cancelled.pop(task, None)
+            if result is None:
+                self._waiting.insert(0, task)
+            else:
+                self._throttle.on_task_ended()
+                self._estimate.add(self._durations.seconds(task.cells), self.ports.clock() - started)
+                yield from self._received(task, result)
+        if self._running:
+            self._notify(next(iter(self._running)), Pulse.RUNNING)
+        if any(self.ports.clock() - since > _CANCEL_SECONDS for since in self._cancelled.values()):
+            raise Disturbed(f"a run did not end within {_CANCEL_SECONDS:g} s after it was cancelled")
+
+    # --- what tasks report ------------------------------------------------------------------------------------------
+
+    def _notify(self, task: Task, notice: Notice) -> None:
+        if isinstance(notice, Decision):
+            self._announce(notice)
+        elif isinstance(notice, Result):
+            self.ports.sharing.check(is_thorough=self._estimate.tasks == 0)
+            self._durations.add(notice.timings)
+            self._learn(task, notice)
+            self._reported.add(task.number)
+        elif notice is Pulse.RUN_ENDED:
+            self.runs += 1
+            if state := self._running.get(task):
+                state.runs, state.run_started = state.runs + 1, self.ports.clock()
+        if self.ports.clock() - self._shown_at >= _PROGRESS_SECONDS:
+            self._show(self._name(next(iter(self._running), task)))
+
+    def _received(self, task: Task, result: Result) -> Iterator[tuple[Task, Result]]:
+        self.ports.sharing.check(is_thorough=self._estimate.tasks == 1)
+        self._durations.add(result.timings)
+        self.workload.work.add(result.work)
+        if self._needs_confirmation(result):
+            self._learn_patience(result)  # neither the confirmation nor another task repeats a wait that was in vain
+            self._unconfirmed.append(_Unconfirmed(task, result, len(self._running) + 1))
+        else:
+            yield self._accepted(task, result)
+
+    def _show(self, activity: str) -> None:
+        self._shown_at = self.ports.clock()
+        self.on_progress(activity)
+
+    def _name(self, task: Task) -> str:
+        name = "reactions to errors"
+        if task.purpose is not Purpose.PROBES:
+            name = run_entry(self.options, task.cells, PASSED, None, is_combination=task.is_combination).name
+        return f"confirming the result of {name}" if task.is_confirmation else name
+
+    def _announce(self, decision: Decision) -> None:
+        if decision.verdict.exit_code != 1:
+            return
+        self.limit.has_finding = True
+        if (run := decision.run) and run.cause and run.cause.kind not in self._announced:
+            self._announced.add(run.cause.kind)
+            self.on_finding(run)
+
+    def _learn_patience(self, result: Result) -> None:
+        self._patience = self._patience.merged(result.patience)
+        self.ports.jobs.inform(self._patience)
+
+    def _learn(self, task: Task, result: Result) -> None:
+        self._learn_patience(result)
+        self.stages.add(task.purpose, result.decisions, result.reactions, result.entangled)
+
+    def _accepted(self, task: Task, result: Result) -> tuple[Task, Result]:
+        self._learn(task, result)
+        for decision in result.decisions:
+            self._announce(decision)
+            if decision.run and decision.run.schedule and decision.run.cause:
+                self._known |= {decision.run.cause.kind}
+            if decision.gap == "timeout" and decision.gap not in self.options.accept and not task.is_combination:
+                self._hanging[task.cells[0].fault.name] = decision
+        return task, result
+
+    # --- what shortcuts could have caused or hidden -----------------------------------------------------------------
+
+    def _needs_confirmation(self, result: Result) -> bool:
+        may_be_hidden = result.may_share_state and not result.findings and self.ports.sharing.is_possible()
+        return self.workload.has_shortcuts and bool(result.findings - self._confirmed or may_be_hidden)
+
+    def _is_new_gap(self, result: Result) -> bool:
+        return bool(result.findings - self._confirmed) and not result.is_wrong
+
+    def _confirm(self, entry: _Unconfirmed) -> Iterator[tuple[Task, Result]]:
+        self._unconfirmed.remove(entry)
+        if not (self.limit.has_finding and self.options.fail_fast):
+            yield self._accepted(entry.task, self._confirmation(*entry))
+
+    def _confirmation(self, task: Task, result: Result, running: int) -> Result:
+        """Return a result whose findings also occur alone and after cold starts. Raises Disturbed."""
+        if not self._needs_confirmation(result):
+            return result
+        name = self._name(task)
+        task = replace(task, patience=self._patience, is_confirmation=True, is_limited=not result.is_wrong)
+        self._show(self._name(task))
+        # The cells of a finding usually show it without the rest of their sweep.
+        for decision in result.decisions:
+            kind = decision.run.cause.kind if decision.run and decision.run.cause else ""
+            if kind and kind not in self._confirmed and decision.cells and decision.cells != task.cells:
+                self._run_alone(replace(task, cells=decision.cells, purpose=Purpose.CELLS))
+        if not self._needs_confirmation(result):
+            return result
+        alone = self._run_alone(task)
+        if result.is_wrong and not (alone.is_wrong or self.limit.has_finding):
+            raise Disturbed(f"{name} left wrong rows, but not when it ran alone after cold starts")
+        if alone.findings and not (result.findings or result.is_cut):
+            raise Disturbed(f"{name} was right, but not when it ran alone")
+        if result.findings and not (alone.findings or alone.is_cut):
+            self._throttle.halve(running)  # the machine was too busy for the program's timeouts
+        if alone.findings:
+            alone.notes += result.notes
+        return alone
+
+    def _run_alone(self, task: Task) -> Result:
+        result = self.ports.jobs.run_alone(task, self._notify)
+        self.workload.work.add(result.work)
+        self.ports.sharing.check(is_thorough=False)
+        self._confirmed |= result.findings
+        return result

@@ -1,0 +1,150 @@
+"""The scheduler on virtual time: concurrent runs reach the verdict of one job, in a bounded time."""
+
+import math
+import random
+from contextlib import suppress
+from functools import partial
+from itertools import count, pairwise
+from types import SimpleNamespace
+
+import pytest
+
+from clickhouse_sim.verify import verification
+from clickhouse_sim.verify.plan import duration
+from clickhouse_sim.verify.run.progress import Watcher
+from clickhouse_sim.verify.run.scheduling import throttle
+from clickhouse_sim.verify.run.scheduling.throttle import Throttle
+from replica.api.errors import ClickHouseError
+from tests.clickhouse_sim.verify.virtual_machine import RUN_TIMEOUT_SECONDS, Costs, VirtualMachine
+
+pytestmark = pytest.mark.usefixtures("no_clock_tick")
+
+IMPATIENT = Costs(request=0.35, client_timeout=1.0)
+
+
+def loader(on_error="retry", batches=3, truncates=False, times_out=False):
+    tokens = count()
+
+    async def send(action):
+        while True:
+            try:
+                return await action()
+            except ClickHouseError:
+                if on_error == "exit":
+                    raise
+                if on_error == "drop":
+                    return None
+
+    async def insert(session, batch):
+        await session.insert("events", [batch], f"token {next(tokens)}" if on_error == "new token" else "")
+
+    async def program(session):
+        session.times_out = times_out
+        if truncates:
+            await send(partial(session.truncate, "events"))
+        for batch in range(batches):
+            await send(partial(insert, session, batch))
+
+    return program
+
+
+async def repeats_its_job(session):
+    session.times_out = True
+    while True:
+        with suppress(ClickHouseError):
+            for table in ("stage", "events"):
+                await session.truncate(table)
+                for batch in range(2):
+                    await session.insert(table, [batch])
+            return
+
+
+def outcome(report):
+    return report.verdict, {cells.gap for cells in report.coverage} - {"not-run", "behind-finding"}
+
+
+@pytest.mark.slow
+def test_an_impatient_client_stalls_unless_the_throttle_sheds_load(monkeypatch):
+    serial, shedding, stalling = (VirtualMachine(IMPATIENT, jobs=jobs) for jobs in (1, 32, 32))
+    assert serial.verify(monkeypatch, repeats_its_job).passed
+    assert shedding.verify(monkeypatch, repeats_its_job).passed
+    monkeypatch.setattr(throttle, "_STALL_SECONDS", math.inf)
+    monkeypatch.setattr(duration, "_SHORTEST_BACKOFF_SECONDS", 0)
+    stalling.verify(monkeypatch, repeats_its_job)
+    assert shedding.longest_silence < RUN_TIMEOUT_SECONDS <= stalling.longest_silence
+    assert shedding.now < min(serial.now, stalling.now)
+
+
+def test_a_stall_ends_before_a_run_reaches_its_timeout(monkeypatch):
+    machine = VirtualMachine(Costs(request=0.28, client_timeout=1.0), cores=1, other_work=lambda now: now > 3)
+    assert machine.verify(monkeypatch, loader(batches=1)).passed
+    assert machine.longest_silence < RUN_TIMEOUT_SECONDS / 2
+
+
+@pytest.mark.slow
+@pytest.mark.sample(8)
+@pytest.mark.parametrize("seed", range(200))
+def test_any_load_gives_the_verdict_of_one_job_in_a_bounded_time(monkeypatch, seed):
+    rng = random.Random(seed)
+    on_error = rng.choice(["retry", "retry", "retry", "new token", "drop", "exit"])
+    program = loader(on_error, rng.randint(1, 5), truncates=rng.random() < 0.3, times_out=rng.random() < 0.5)
+    costs = Costs(rng.uniform(0.05, 0.3), rng.choice([0.015, 0.1, 1.0]), 1.5, rng.choice([1.0, 1.0, math.inf]))
+    cores, busy_cores, period = rng.choice([1, 2, 2, 8]), rng.choice([0, 0, 1, 2]), rng.uniform(5, 60)
+    options = {"restart": rng.choice([None, True]), "fail_fast": True}
+
+    def other_work(now):
+        return busy_cores * (int(now / period) % 2)
+
+    serial, concurrent = (VirtualMachine(costs, cores, jobs, other_work) for jobs in (1, 16 * cores))
+    expected = serial.verify(monkeypatch, program, **options)
+    report = concurrent.verify(monkeypatch, program, **options)
+    assert outcome(report) == outcome(expected)
+    assert concurrent.longest_silence < RUN_TIMEOUT_SECONDS
+    assert concurrent.now < 1.5 * serial.now + 60
+
+
+def test_a_task_that_ignores_its_cancellation_leads_to_the_fallback(monkeypatch):
+    machine = VirtualMachine(Costs(delay=1000))
+    machine.ignores_cancel = True
+    report = machine.verify(monkeypatch, loader("new token"), fail_fast=True)
+    assert (report.verdict, machine.now < 60) == ("duplicated", True)
+    assert "because a run did not end within 30 s after it was cancelled" in report.notes[0]
+
+
+def test_nothing_runs_on_after_the_budget(monkeypatch):
+    machine = VirtualMachine(Costs(backoff=1.0, delay=1000))
+    report = machine.verify(monkeypatch, loader(), budget=20)
+    assert (report.gaps()["budget"] > 0, machine.now < 21) == (True, True)
+
+
+@pytest.mark.parametrize("jobs", [1, 32])
+def test_progress_is_shown_each_second_while_no_cell_is_decided(monkeypatch, jobs):
+    machine, shown, runs = VirtualMachine(Costs(delay=20), jobs=jobs), [], []
+    watcher = Watcher()
+    watcher.ran = runs.append
+    verify = partial(verification.verify, progress=lambda *_: shown.append(machine.now), watcher=watcher)
+    monkeypatch.setattr(verification, "verify", verify)
+    report = machine.verify(monkeypatch, loader(batches=1), faults=("slow-request", "lost-request"))
+    assert (machine.now > 20, max(later - earlier for earlier, later in pairwise(shown)) < 1.2) == (True, True)
+    assert (runs[0], runs == sorted(runs), runs[-1] >= report.executions - 1) == (2, True, True)
+
+
+@pytest.mark.parametrize(("busy", "idle_cores", "admits"), [(2, 0, True), (3, 0, False), (12, 1, True)])
+def test_further_tasks_start_only_on_idle_cores(busy, idle_cores, admits):
+    now = 0.0
+    limits, now = Throttle(32, 2, lambda: now, SimpleNamespace(idle_cores=lambda: idle_cores)), 1.0
+    limits.tick()
+    assert limits.admits(busy, busy) is admits
+    limits.on_start()
+    assert not limits.admits(busy + 1, busy + 1)
+
+
+def test_the_limit_is_half_of_what_ran_and_returns_more_slowly_each_time():
+    limits, seen = Throttle(32, 2, lambda: 0.0, None), []
+    for running in (9, 8):
+        limits.halve(running)
+        seen.append(limits.limit)
+        for _ in range(8):
+            limits.on_task_ended()
+        seen.append(limits.limit)
+    assert seen == [4, 8, 4, 6]
