@@ -2,15 +2,17 @@
 
 import math
 import random
-from contextlib import suppress
 from functools import partial
 from itertools import count, pairwise
 from types import SimpleNamespace
 
 import pytest
 
+from clickhouse_sim.faults.catalog import FAULTS
 from clickhouse_sim.verify import verification
-from clickhouse_sim.verify.plan import duration
+from clickhouse_sim.verify.history.schedule import Injection
+from clickhouse_sim.verify.options import Options
+from clickhouse_sim.verify.plan.duration import Durations, Timing
 from clickhouse_sim.verify.run.progress import Watcher
 from clickhouse_sim.verify.run.scheduling import throttle
 from clickhouse_sim.verify.run.scheduling.throttle import Throttle
@@ -19,7 +21,7 @@ from tests.clickhouse_sim.verify.virtual_machine import RUN_TIMEOUT_SECONDS, Cos
 
 pytestmark = pytest.mark.usefixtures("no_clock_tick")
 
-IMPATIENT = Costs(request=0.35, client_timeout=1.0)
+IMPATIENT = Costs(request=0.3, delay=10, client_timeout=1.0)
 
 
 def loader(on_error="retry", batches=3, truncates=False, times_out=False):
@@ -48,37 +50,31 @@ def loader(on_error="retry", batches=3, truncates=False, times_out=False):
     return program
 
 
-async def repeats_its_job(session):
-    session.times_out = True
-    while True:
-        with suppress(ClickHouseError):
-            for table in ("stage", "events"):
-                await session.truncate(table)
-                for batch in range(2):
-                    await session.insert(table, [batch])
-            return
-
-
 def outcome(report):
     return report.verdict, {cells.gap for cells in report.coverage} - {"not-run", "behind-finding"}
 
 
-@pytest.mark.slow
-def test_an_impatient_client_stalls_unless_the_throttle_sheds_load(monkeypatch):
-    serial, shedding, stalling = (VirtualMachine(IMPATIENT, jobs=jobs) for jobs in (1, 32, 32))
-    assert serial.verify(monkeypatch, repeats_its_job).passed
-    assert shedding.verify(monkeypatch, repeats_its_job).passed
+def test_runs_that_wake_together_stall_an_impatient_client_unless_load_is_shed(monkeypatch):
+    """Each run is admitted while the others wait in their delay, and has most of its work after it."""
+
+    def verified(jobs):
+        machine = VirtualMachine(IMPATIENT, jobs=jobs)
+        options = {"faults": ("slow-request", "stalled-request", "slow-response"), "positions": (1, 2, 3)}
+        assert machine.verify(monkeypatch, loader(batches=16), **options).passed
+        return machine
+
+    serial, shedding = verified(1), verified(32)
     monkeypatch.setattr(throttle, "_STALL_SECONDS", math.inf)
-    monkeypatch.setattr(duration, "_SHORTEST_BACKOFF_SECONDS", 0)
-    stalling.verify(monkeypatch, repeats_its_job)
-    assert shedding.longest_silence < RUN_TIMEOUT_SECONDS <= stalling.longest_silence
-    assert shedding.now < min(serial.now, stalling.now)
+    stalling = verified(32)
+    assert shedding.longest_silence < RUN_TIMEOUT_SECONDS / 2 < RUN_TIMEOUT_SECONDS < stalling.longest_silence
+    assert shedding.now < serial.now < stalling.now
 
 
-def test_a_stall_ends_before_a_run_reaches_its_timeout(monkeypatch):
-    machine = VirtualMachine(Costs(request=0.28, client_timeout=1.0), cores=1, other_work=lambda now: now > 3)
-    assert machine.verify(monkeypatch, loader(batches=1)).passed
-    assert machine.longest_silence < RUN_TIMEOUT_SECONDS / 2
+@pytest.mark.parametrize(("backoff", "mostly_waits"), [(0.015, False), (0.5, True)])
+def test_a_client_without_a_backoff_does_not_count_as_waiting(backoff, mostly_waits):
+    durations = Durations(Options(()), run_seconds=0.5)
+    durations.add([Timing(0, backoff)])
+    assert durations.mostly_waits((Injection(FAULTS["late-request"], 1, 1),)) is mostly_waits
 
 
 @pytest.mark.slow
