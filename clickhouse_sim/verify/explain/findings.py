@@ -83,16 +83,17 @@ def cause_of(seen: Observation, clean: Observation, judgement: Judgement) -> Cau
         return cause or next((cause for cause, _ in dropped_inserts(seen, retries_expected=True)), _REMOVED_ROWS)
     if judgement.is_due_to_order and (read := seen.history.reordered()):
         return unordered_read(read)
-    cause = judgement.reason or still_running(seen, clean) or other_result(seen) or _of_wrong_rows(seen, clean, found)
+    tables = {difference.table for difference in found}
+    late = None if cancelled_rows(seen, clean, tables) else still_running(seen, clean)  # any error has that effect
+    cause = judgement.reason or late or other_result(seen) or _of_wrong_rows(seen, clean, found)
     cause = interrupted_program(seen, cause) or cause
     if any(hit.injection.fault.is_late and hit.statement.is_dropped for hit in seen.hits):
         cause = Cause(cause.kind, f"The late request failed or was killed. {cause.explanation}", cause.remedy)
     if cause.kind != "changed-sharding-key":
-        keys = key_changes(seen, clean, {difference.table for difference in found})
-        cause = replace(cause, explanation=sentences(cause.explanation, *keys))
+        cause = replace(cause, explanation=sentences(cause.explanation, *key_changes(seen, clean, tables)))
     has_data = any(hit.attempt and hit.attempt.options.row_source is RowSource.DATA for hit in seen.hits)
     if judgement.is_due_to_lag:
-        if judgement.is_due_to_clock or (has_data and cause.kind in _CHANGED_RETRY):
+        if judgement.is_due_to_clock or cause.kind == "cancelled-rows" or (has_data and cause.kind in _CHANGED_RETRY):
             # The remedy stays, because a retry that is deduplicated needs no fresh read.
             cause = replace(cause, explanation=sentences(stale_lookup(seen, clean), cause.explanation))
         else:

@@ -56,8 +56,7 @@ def _not_restored(seen: Observation, clean: Observation, table: str) -> Cause | 
         if not _is_in(seen, table, retry.deduplicated()):
             continue
         original = next(attempt for attempt in seen.attempts if _has_id_of(retry, attempt))
-        between = seen.attempts[original.number : retry.number - 1]
-        if cancellation := _cancellation(seen, clean, table, original, between):
+        if cancellation := _cancellation(seen, clean, table, original, retry):
             why = (
                 f"Insert {retry.number} was deduplicated as a copy of insert {original.number}, although insert "
                 f"{cancellation.number} had cancelled or replaced those rows in {table}. Their id outlives them."
@@ -66,30 +65,30 @@ def _not_restored(seen: Observation, clean: Observation, table: str) -> Cause | 
     return None
 
 
-def _never_stored(seen: Observation, clean: Observation, target: str) -> Cause | None:
-    """Find a cancellation that a view passed to its target, which had not got the rows themselves."""
-    for failed in seen.attempts:
-        own = seen.tables.shown(failed.table)
-        is_partial = failed.error and failed.times_at(Point.AFTER_COMMIT)
-        if not is_partial or own == target or _is_in(seen, target, failed.stored()):
+def _never_stored(seen: Observation, clean: Observation, table: str) -> Cause | None:
+    """Find a cancellation of rows that the table had not got, which therefore takes back those of the retry."""
+    for failed in (attempt for attempt in seen.attempts if attempt.error):
+        is_committed = seen.tables.shown(failed.table) == table and failed.times_at(Point.AFTER_COMMIT)
+        if is_committed or _is_in(seen, table, failed.stored()):
             continue
-        if cancellation := _cancellation(seen, clean, target, failed, seen.attempts[failed.number :]):
+        retry = next(filter(failed.has_rows_of, seen.attempts[failed.number :]), None)
+        if retry and (cancellation := _cancellation(seen, clean, table, failed, retry)):
             why = (
-                f"Insert {failed.number} was stored in {own}, but failed before it reached {target}. Insert "
-                f"{cancellation.number} then cancelled its rows in both."
+                f"Insert {failed.number} failed before it reached {table}. Insert {cancellation.number} cancelled or "
+                "replaced its rows there all the same, and so those of its retry."
             )
             return Cause("cancelled-rows", why, _only_resend(seen, clean, failed))
     return None
 
 
 def _cancellation(
-    seen: Observation, clean: Observation, table: str, original: Attempt, candidates: Sequence[Attempt]
+    seen: Observation, clean: Observation, table: str, original: Attempt, retry: Attempt
 ) -> Attempt | None:
-    """Return an insert that only a fault caused, and whose rows the table merges with those of the original."""
+    """Return an insert between the two that only a fault caused, and whose rows the table merges with theirs."""
     contents = seen.tables.contents.get(table)
     if not (contents and contents.unmerged):
         return None
-    for later in candidates:
+    for later in seen.attempts[original.number : retry.number - 1]:
         if later.table != original.table or not _is_in(seen, table, later.stored()) or later.has_rows_of(original):
             continue
         if not _is_usual(later, clean) and _shares_key(later, original, contents.roles.key):

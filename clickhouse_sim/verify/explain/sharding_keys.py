@@ -30,7 +30,9 @@ def key_changes(seen: Observation, clean: Observation, tables: set[str]) -> list
 
 def key_steps(seen: Observation, clean: Observation, attempt: Attempt) -> Iterator[str]:
     """Yield a step of a remedy for each Distributed table that may send a retry of the insert to another shard."""
-    wanted = dict.fromkeys(filter(None, (attempt.changed_key, attempt.random_key)), "that retries keep")
+    wanted = dict.fromkeys(
+        filter(None, (attempt.changed_key, attempt.random_key)), "of the input, as in cityHash64(id)"
+    )
     for table, columns in changing_keys(seen, clean, {seen.tables.shown(attempt.table)}).items():
         wanted[table] = f"of the input, not by {_named(columns)}"
     for table, which in wanted.items():

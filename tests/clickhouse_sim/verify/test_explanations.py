@@ -112,6 +112,32 @@ def test_a_batch_of_the_input_is_no_cancellation():
     assert cause(seen, clean, lost=1).kind != "cancelled-rows"
 
 
+@pytest.mark.parametrize(("last", "is_cancelled"), [(5, True), (6, False)], ids=["retry", "no retry"])
+def test_rows_are_cancelled_although_they_were_never_stored(last, is_cancelled):
+    seen, clean = new_run(SUMMING), new_run(SUMMING)
+    insert(clean, id=1, n=5)
+    fail(seen, failed := insert(seen, id=1, n=5), "lost-request")
+    failed.outcome, failed.points = None, Counter()
+    insert(seen, id=1, n=-5)
+    insert(seen, id=1, n=last)
+    assert (cause(seen, clean, lost=1).kind == "cancelled-rows") == is_cancelled
+
+
+@pytest.mark.parametrize(("fault", "is_due_to_lag"), [("late-request", False), ("lost-response", True)])
+def test_a_late_or_stale_cursor_does_not_hide_a_cancellation(fault, is_due_to_lag):
+    seen, clean = new_run(SUMMING), new_run(SUMMING)
+    for run in (clean, seen):
+        insert(run, id=1, n=5)
+        saved = insert(run, table="cursors", height=1)
+    fail(seen, saved, fault)
+    write, lookup = seen.history.statement_of(saved), seen.history.add("r2", "SELECT height FROM cursors")
+    write.ended, lookup.reads, lookup.stale = lookup.started + 1, {"cursors"}, {"cursors": [write]}
+    insert(seen, id=1, n=-5)
+    insert(seen, DUPLICATE, id=1, n=5)
+    found = cause(seen, clean, lost=1, is_due_to_lag=is_due_to_lag)
+    assert (found.kind, "read cursors on r2" in found.explanation) == ("cancelled-rows", is_due_to_lag)
+
+
 def test_a_new_token_does_not_make_a_cancellation_safe_for_a_view():
     seen, clean = new_run(SUMMING), new_run(SUMMING)
     insert(clean, id=1, n=5, token="a", in_view=STORED)
@@ -119,7 +145,7 @@ def test_a_new_token_does_not_make_a_cancellation_safe_for_a_view():
     insert(seen, id=1, n=-5, token="c", in_view=STORED)
     insert(seen, id=1, n=5, token="d", in_view=STORED)
     found = cause(seen, clean, "totals", lost=1)
-    assert "failed before it reached totals. Insert 2 then cancelled" in found.explanation
+    assert "failed before it reached totals. Insert 2 cancelled" in found.explanation
     assert found.remedy.endswith(OWN_TOKEN)
 
 
