@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from zlib import crc32
 
 from tests.verdicts.loader import BATCHES, PARTS, parts_named
 
@@ -52,6 +53,11 @@ class Case:
     def name(self) -> str:
         chosen = self.parts.items()
         return ",".join(f"{part}={value}" for part, value in chosen if part == "flow" or value != PARTS[part][0])
+
+    @property
+    def imports_a_library(self) -> bool:
+        """True for a third of the loaders, whose starts are then warm. It does not change what they do."""
+        return crc32(self.name.encode()) % 3 == 0
 
     @property
     def initial_rows(self) -> dict[str, list[Row]]:

@@ -102,7 +102,9 @@ def _summarize(measured: list[tuple[Case, Judgement, Result]]) -> Counter[Outcom
         safe += judgement.truth is Truth.SAFE
         runs += result.runs
         gave_up += outcome is Outcome.SAFE_GAP and judgement.gives_up and case.parts["restart"] == "no"
-    click.echo(f"\n{len(measured)} loaders, {safe} safe, {runs:,} runs. Repeat one with scripts/verdicts NAME.")
+    warm = sum(result.is_warm for _, _, result in measured)
+    click.echo(f"\n{len(measured)} loaders, {safe} safe, {warm} with warm starts, {runs:,} runs.")
+    click.echo("Repeat one with scripts/verdicts NAME.")
     for outcome in Outcome:
         remark = f", of which {gave_up} can give up at an insert without --restart"
         click.echo(f"{outcomes[outcome]:5} {outcome}" + remark * (outcome is Outcome.SAFE_GAP and gave_up > 0))

@@ -1,7 +1,8 @@
 """A loader that is assembled from the parts in its argument, such as `flow=staging,token=rows`.
 
 `Program` reaches the outside only through a transport: `Http` here, or a run of the reference model.
-The file starts thousands of times, so it imports little and runs with `python -S -I`.
+The file starts thousands of times, so it imports little and runs with `python -S -I`. A second argument names
+a library to import first, as most real loaders do.
 """
 
 import os
@@ -356,5 +357,7 @@ class Http:
 
 
 if __name__ == "__main__":
+    for library in sys.argv[2:]:
+        __import__(library)
     chosen = parts_named(sys.argv[1])
     sys.exit(Program(chosen, Http(chosen["daemon"] != "no")).run())

@@ -50,6 +50,7 @@ class Result:
     runs: int
     seconds: float
     causes: dict[str, str]
+    is_warm: bool = False
 
 
 def measure(case: Case, schemas: Path) -> Result:
@@ -64,18 +65,19 @@ def measure(case: Case, schemas: Path) -> Result:
         one_job = shlex.join(verify_command(case, schemas, "--jobs", "1"))
         raise NoVerdict(f"stopped after {TIME_LIMIT_SECONDS} s. Try it with one job: {one_job}") from None
     try:
-        runs = json.loads(process.stdout)["runs"]
+        report = json.loads(process.stdout)
     except ValueError:  # a traceback also exits with 1
-        runs = None
-    if runs is None or process.returncode not in (0, 1, 3):
+        report = None
+    if report is None or process.returncode not in (0, 1, 3):
         raise NoVerdict(f"exit code {process.returncode}: {process.stderr.strip()[-500:]}")
     causes: dict[str, str] = {}
-    for run in runs:
+    for run in report["runs"]:
         if run.get("cause"):
             causes.setdefault(
                 run["cause"]["kind"], f"{run.get('fault') or 'no fault'}: {run['cause']['explanation']}"
             )
-    return Result(case.name, process.returncode, len(runs), round(time.monotonic() - started, 1), causes)
+    seconds, is_warm = round(time.monotonic() - started, 1), report.get("warm_starts", False)
+    return Result(case.name, process.returncode, len(report["runs"]), seconds, causes, is_warm)
 
 
 def verify_command(case: Case, schemas: Path, *options: str) -> list[str]:
@@ -88,11 +90,14 @@ def verify_command(case: Case, schemas: Path, *options: str) -> list[str]:
         "polling": ["--until-idle", "0.5", "--timeout", "10"],
         "flushing": ["--until-idle", "0.5", "--timeout", "10"],
     }[case.parts["daemon"]]
+    program = ["-S", "-I", loader.__file__, case.name]
+    if case.imports_a_library:
+        program = ["-P", loader.__file__, case.name, "clickhouse_connect"]
     return [
         *(sys.executable, "-m", "clickhouse_sim", "verify", "--no-config", *options),
         *("--schema", str(_schema_path(case, schemas)), "--delay", str(delay), *daemon),
         *["--restart"] * (case.parts["restart"] == "yes"),
-        *("--", sys.executable, "-S", "-I", loader.__file__, case.name),
+        *("--", sys.executable, *program),
     ]
 
 

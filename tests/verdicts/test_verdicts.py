@@ -11,6 +11,7 @@ from click.testing import CliRunner
 from tests.verdicts import command, measurement
 from tests.verdicts.case import Case
 from tests.verdicts.generator import generate
+from tests.verdicts.loader import PARTS
 from tests.verdicts.reference import Truth, judge
 
 SAFE, UNSAFE, UNFINISHED = "flow=direct", "flow=direct,token=attempt", "flow=direct,checkpoint=lock"
@@ -126,3 +127,12 @@ def test_bad_input_is_a_usage_error(arguments):
 @pytest.mark.exhaustive
 def test_verify_finds_the_mistake_of_a_middle_batch(tmp_path):
     assert measurement.measure(Case.named("middle=unchecked"), tmp_path).exit_code == 1
+
+
+@pytest.mark.slow
+def test_a_loader_with_a_library_starts_warm(tmp_path):
+    cases = (
+        Case.named(f"token=attempt,table={table},mode={mode}") for table in PARTS["table"] for mode in PARTS["mode"]
+    )
+    result = measurement.measure(next(case for case in cases if case.imports_a_library), tmp_path)
+    assert (result.exit_code, result.is_warm) == (1, True)
