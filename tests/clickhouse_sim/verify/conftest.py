@@ -1,4 +1,3 @@
-import math
 import os
 import sys
 
@@ -7,7 +6,7 @@ from click.testing import CliRunner
 
 from clickhouse_sim.cli.main import main
 from clickhouse_sim.verify import verification
-from clickhouse_sim.verify.run import daemon, shortcuts
+from clickhouse_sim.verify.run import daemon
 from clickhouse_sim.verify.run.search.triggers import clock
 from tests.clickhouse_sim.verify.programs import EXAMPLES, PRELUDE, TABLE
 from tests.support.paths import ROOT
@@ -29,12 +28,6 @@ def no_hidden_timestamps(request, monkeypatch):
     """Saves a live test a second at each recovery. test_next_second.py has these runs, on its own clock."""
     if request.node.get_closest_marker("slow"):
         monkeypatch.setattr(clock, "_RECOVERY_FAULTS", ())
-
-
-@pytest.fixture(autouse=True)
-def large_plans_only(monkeypatch):
-    """The test workers already fill the cores. test_shortcuts.py has concurrent runs and warm starts."""
-    monkeypatch.setattr(shortcuts, "_FEWEST_CELLS", math.inf)
 
 
 @pytest.fixture

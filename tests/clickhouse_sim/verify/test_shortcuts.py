@@ -32,7 +32,7 @@ BOTH = "import library\nfor batch in BATCHES[:2]: "
 
 
 @pytest.fixture(autouse=True)
-def shortcuts_in_small_plans(tmp_path, monkeypatch, import_path, large_plans_only):
+def shortcuts_in_small_plans(tmp_path, monkeypatch, import_path):
     monkeypatch.setattr(shortcuts, "_FEWEST_CELLS", 0)
     monkeypatch.setattr(shortcuts, "_LEAST_SAVED_SECONDS", 0)
     monkeypatch.setattr(starts, "_FEWEST_MODULES", 1)
