@@ -181,7 +181,10 @@ class _Verification:
             first = self._observe(backend, None)
             report.notes.append("The first run failed. It was repeated unwatched, since watching rules out sudo.")
         self._describe(first)
-        if not (judgement := judge_clean(first)).passed:
+        judgement = judge_clean(first)
+        if judgement.passed and elsewhere and not first.attempts:  # it may have emptied a table, and filled another
+            judgement = judge_rows(first)
+        if not judgement.passed:
             self._add_clean(first, with_other_addresses(judgement, first, elsewhere))
             return None
         shortcuts.prepare(backend)

@@ -82,12 +82,20 @@ def test_the_report_says_why_starts_were_cold(tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("options", ["", "--jobs 1", "--faults lost-response --position 1"])
-@pytest.mark.parametrize(("status", "kind"), [(0, "no-inserts"), (1, "program-failed")])
-def test_a_program_that_connects_elsewhere_is_started_once(verify, tmp_path, options, status, kind):
+@pytest.mark.parametrize(
+    ("options", "ending", "kind"),
+    [
+        ("", "pass", "no-inserts"),
+        ("", "sys.exit(1)", "program-failed"),
+        ("", "sql('TRUNCATE TABLE events')", "no-rows"),
+        ("--jobs 1", "sys.exit(1)", "program-failed"),
+        ("--faults lost-response --position 1", "pass", "no-inserts"),
+    ],
+)
+def test_a_program_that_connects_elsewhere_is_started_once(verify, options, ending, kind):
     with socket.create_server(("127.0.0.1", 0)) as server:
         host, port = server.getsockname()
-        program = f"import socket; socket.create_connection(({host!r}, {port})); sys.exit({status})"
+        program = f"import socket; socket.create_connection(({host!r}, {port})); {ending}"
         report = report_of(verify(options, program))
     (cause,) = [run["cause"] for run in report["runs"]]
     assert (report["exit_code"], report["starts"], cause["kind"]) == (3, 1, kind)
