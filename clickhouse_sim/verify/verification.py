@@ -70,6 +70,7 @@ ALIKE = "alike cells did not run: a loop handles each error in the same way at e
 _CLOCK_TICK_SECONDS = 1.0
 _NOTICEABLE_BACKOFF_SECONDS = 0.4
 _FEW_INSERTS = 3
+_RUNS_BEFORE_FORECAST = 6
 _IF_DISTURBED = "Keep the program's files in CHSIM_STATE_DIR. If it shares anything else, begin with --jobs 1 --cold."
 _NOT_RUN = Cells(SEVERAL, Verdict.INCONCLUSIVE, NOT_RUN)
 
@@ -303,7 +304,7 @@ class _Verification:
         with closing(scheduler.results()) as finished:
             for task, result in finished:
                 results = dict(sorted([*results.items(), (task, result)], key=lambda pair: pair[0].number))
-                if result.timings and not has_forecast:
+                if workload.durations.is_measured and scheduler.runs >= _RUNS_BEFORE_FORECAST and not has_forecast:
                     has_forecast, advice = True, self._advice(mode, workload.durations.backoff)
                     advice = " ".join([advice, *daemon_advice(self.options)])
                     self.watcher.forecast(scheduler.seconds_needed(), self.report.progress()[1], advice)

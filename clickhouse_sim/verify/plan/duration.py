@@ -54,6 +54,11 @@ class Durations:
         self._timings: list[Timing] = []
         self._recovery, self.backoff = _SHORTEST_RECOVERY_SECONDS, 0.0
 
+    @property
+    def is_measured(self) -> bool:
+        """True once a run has shown how the program recovers."""
+        return bool(self._timings)
+
     def add(self, timings: Iterable[Timing]) -> None:
         self._timings += timings
         if self._timings:

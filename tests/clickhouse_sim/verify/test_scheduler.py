@@ -125,6 +125,19 @@ def test_progress_is_shown_each_second_while_no_cell_is_decided(monkeypatch, job
     assert (runs[0], runs == sorted(runs), runs[-1] >= report.executions - 1) == (2, True, True)
 
 
+@pytest.mark.parametrize(("jobs", "other_work"), [(1, 0), (32, 0), (32, 6)])
+@pytest.mark.parametrize("backoff", [0.015, 0.5])
+def test_the_first_forecast_follows_the_measured_progress(monkeypatch, jobs, other_work, backoff):
+    machine, totals = VirtualMachine(Costs(backoff=backoff), jobs=jobs, other_work=lambda now: other_work), []
+    watcher = Watcher()
+    watcher.forecast = lambda seconds, *_: totals.append(machine.now + seconds)
+    monkeypatch.setattr(verification, "verify", partial(verification.verify, watcher=watcher))
+    machine.verify(monkeypatch, loader(truncates=True))
+    (total,) = totals
+    print(total / machine.now)
+    assert 0.5 < total / machine.now < 2
+
+
 @pytest.mark.parametrize(("busy", "idle_cores", "admits"), [(2, 0, True), (3, 0, False), (12, 1, True)])
 def test_further_tasks_start_only_on_idle_cores(busy, idle_cores, admits):
     now = 0.0

@@ -15,7 +15,6 @@ from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.reports.text_report import conclusion
 from clickhouse_sim.verify.run import time_limit
 from clickhouse_sim.verify.run.daemon import daemon_advice
-from clickhouse_sim.verify.run.scheduling.estimate import Estimate
 from tests.clickhouse_sim.verify.constructed import verified
 from tests.clickhouse_sim.verify.programs import PIPELINE, STAGING, failures
 
@@ -83,14 +82,6 @@ def test_a_lost_response_to_a_swap_is_the_first_run(verify):
     result = verify("--fail-fast", program, STAGING)
     runs = [(run["fault"], run["statement"], run["verdict"]) for run in json.loads(result.stdout)["runs"][2:]]
     assert (runs, result.stderr) == ([("lost-response", 3, "lost")], "")
-
-
-def test_the_estimate_follows_the_finished_tasks_and_how_many_ran_at_once():
-    now = 0.0
-    estimate, now = Estimate(lambda: now), 25.0
-    estimate.add(expected=40, actual=100)  # twice as long with the prior, and four at once
-    assert estimate.seconds([], [10, 30]) == 60 + 20 / 4
-    assert estimate.seconds([(50, 0)], [10]) == 100 + 20 / 4
 
 
 def test_progress_without_a_terminal_is_a_line_twice_a_minute(capsys):

@@ -2,36 +2,46 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Sequence
 
+from clickhouse_sim.verify.history.schedule import Schedule
+from clickhouse_sim.verify.plan.duration import Durations
 from clickhouse_sim.verify.run.scheduling.ports import Clock
 
-_PRIOR_SECONDS = 20.0  # the weight of the expectation, against the first few tasks
+# Until tasks have ended, they are assumed to take 2.5 runs each. The quick ones end first, so this weighs much.
+_ASSUMED_TASKS, _ASSUMED_RUNS = 10, 25
+_ASSUMED_SECONDS = 1.0  # of work at the expected speed
 
 
 class Estimate:
-    """Turns the expected seconds of tasks into time on the clock, as the finished tasks suggest.
+    """Extrapolates the measured progress: the runs that a task takes, and the time that the runs so far have taken.
 
-    Variants and other jobs make a task longer than its first run, and concurrent tasks share their time.
+    `Durations` only says how large one run is compared with another. The speed of the machine, other work on it and
+    the number of jobs all show in the measurement.
     """
 
-    def __init__(self, clock: Clock) -> None:
+    def __init__(self, durations: Durations, clock: Clock, *, is_concurrent: bool) -> None:
+        self._durations = durations
         self._clock = clock
+        self._is_concurrent = is_concurrent
         self._started = clock()
-        self._expected = self._actual = _PRIOR_SECONDS
-        self.tasks = 0
+        self._runs: Counter[Schedule] = Counter()  # those that have ended, by the cells of their task
+        self.tasks = 0  # that have ended
 
-    def add(self, expected: float, actual: float) -> None:
-        self._expected += expected
-        self._actual += actual
-        self.tasks += 1
+    def add_run(self, cells: Schedule) -> None:
+        self._runs[cells] += 1
 
-    def seconds(self, running: Sequence[tuple[float, float]], waiting: Sequence[float]) -> float:
-        """`running` has the expected and the elapsed seconds of each task."""
-        ratio = self._actual / self._expected
-        spent = self._actual - _PRIOR_SECONDS + sum(elapsed for _, elapsed in running)
-        at_once = max(1.0, spent / max(self._clock() - self._started, 1e-3))
-        left = [max(0.0, ratio * expected - elapsed) for expected, elapsed in running]
-        left += [ratio * expected for expected in waiting]
-        longest = max(left, default=0.0)  # at the end of a stage, it runs alone
-        return longest + (sum(left) - longest) / at_once
+    def seconds(self, running: Sequence[Schedule], waiting: Sequence[Schedule]) -> float:
+        """Take the cells of the tasks that are left. A running one is taken to be halfway through a run."""
+        runs_per_task = (self._runs.total() + _ASSUMED_RUNS) / (self.tasks + _ASSUMED_TASKS)
+        begun = sum(map(self._size, running)) / 2
+        done = begun + sum(self._size(cells) * count for cells, count in self._runs.items())
+        left = runs_per_task * sum(map(self._size, (*running, *waiting))) - begun
+        pace = (self._clock() - self._started + _ASSUMED_SECONDS) / (done + _ASSUMED_SECONDS)
+        return max([left * pace, *map(self._durations.seconds, waiting)])
+
+    def _size(self, cells: Schedule) -> float:
+        """Other jobs hide the waits of a run."""
+        hidden = sum(map(self._durations.wait, cells)) if self._is_concurrent else 0.0
+        return self._durations.seconds(cells) - hidden

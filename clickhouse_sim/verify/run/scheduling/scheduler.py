@@ -51,13 +51,6 @@ class Workload(NamedTuple):
     has_shortcuts: bool  # with concurrent runs or warm starts, a finding needs a confirmation
 
 
-@dataclass(slots=True)
-class _Running:
-    started: float
-    run_started: float
-    runs: int = 0  # those that have ended
-
-
 class _Unconfirmed(NamedTuple):
     task: Task
     result: Result
@@ -81,13 +74,13 @@ class Scheduler:
         self.runs = 0  # those that have ended, also in tasks that have not
         self._durations, self._patience = workload.durations, workload.patience
         self._throttle = Throttle(workload.jobs, workload.cores, ports.clock, ports.load)
-        self._estimate = Estimate(ports.clock)
+        self._estimate = Estimate(workload.durations, ports.clock, is_concurrent=workload.jobs > 1)
         self._shown_at = -math.inf
 
         # Each task is in at most one of `_waiting`, `_running` and `_unconfirmed`.
         self._numbers = count()
         self._waiting: list[Task] = []
-        self._running: dict[Task, _Running] = {}  # the oldest first
+        self._running: dict[Task, float] = {}  # the oldest first, with the time at which its latest run began
         self._cancelled: dict[Task, float] = {}  # the running ones that should end, and since when
         self._unconfirmed: list[_Unconfirmed] = []
         self._reported: set[int] = set()  # the numbers of the tasks that have sent their reactions ahead
@@ -115,11 +108,9 @@ class Scheduler:
 
     def seconds_needed(self) -> float:
         """Estimate the time for the rest of the plan."""
-        seconds, now = self._durations.seconds, self.ports.clock()
-        running = [(seconds(task.cells), now - state.started) for task, state in self._running.items()]
-        waiting = [*(task.cells for task in self._waiting), *self.stages.expected]
-        alone = sum(seconds(entry.task.cells) for entry in self._unconfirmed[:1])
-        return alone + self._estimate.seconds(running, list(map(seconds, waiting)))
+        waiting = [*self._waiting, *(entry.task for entry in self._unconfirmed[:1])]
+        later = [*(task.cells for task in waiting), *self.stages.expected]
+        return self._estimate.seconds([task.cells for task in self._running], later)
 
     # --- stages -----------------------------------------------------------------------------------------------------
 
@@ -203,8 +194,7 @@ class Scheduler:
 
     def _start(self, task: Task) -> None:
         task = replace(task, patience=self._patience, known=self._known, has_finding=self.limit.has_finding)
-        now = self.ports.clock()
-        self._running[task] = _Running(started=now, run_started=now)
+        self._running[task] = self.ports.clock()
         self._throttle.on_start()
         self._show(self._name(task))
         self.ports.jobs.submit(task)
@@ -213,7 +203,7 @@ class Scheduler:
         """In a stall, cancel the newer half of the tasks."""
         active = [task for task in self._running if task not in self._cancelled]
         now, seconds = self.ports.clock(), self._durations.seconds
-        runs = [(seconds(task.cells), now - self._running[task].run_started) for task in active]
+        runs = [(seconds(task.cells), now - self._running[task]) for task in active]
         self._cancel(active[self._throttle.shed(runs) :])
 
     def _cancel(self, tasks: Iterable[Task]) -> None:
@@ -224,13 +214,13 @@ class Scheduler:
 
     def _wait(self) -> Iterator[tuple[Task, Result]]:
         for task, result in self.ports.jobs.finished(self._notify):
-            started = self._running.pop(task).started
+            del self._running[task]
             self._cancelled.pop(task, None)
             if result is None:
                 self._waiting.insert(0, task)
             else:
                 self._throttle.on_task_ended()
-                self._estimate.add(self._durations.seconds(task.cells), self.ports.clock() - started)
+                self._estimate.tasks += 1
                 yield from self._received(task, result)
         if self._running:
             self._notify(next(iter(self._running)), Pulse.RUNNING)
@@ -249,8 +239,9 @@ class Scheduler:
             self._reported.add(task.number)
         elif notice is Pulse.RUN_ENDED:
             self.runs += 1
-            if state := self._running.get(task):
-                state.runs, state.run_started = state.runs + 1, self.ports.clock()
+            self._estimate.add_run(task.cells)
+            if task in self._running:  # a confirmation is not
+                self._running[task] = self.ports.clock()
         if self.ports.clock() - self._shown_at >= _PROGRESS_SECONDS:
             self._show(self._name(next(iter(self._running), task)))
 
