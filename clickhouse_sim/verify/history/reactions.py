@@ -45,6 +45,20 @@ either fault may have caused that:
     2  INSERT INTO t VALUES (2)
     lost-request => unknown
     proxy-502 => INSERT at an earlier place; INSERT at the failed place
+
+Two threads meet a fault each, and both batches come again. Each thread may have retried its own. But the first may
+also have dropped its batch, and the second may have repeated the whole job. Such reactions are only *presumed*:
+
+    threads
+    1  INSERT INTO t VALUES (1)  <- too-many-parts
+    2  INSERT INTO t VALUES (2)  <- proxy-502
+    1  INSERT INTO t VALUES (1)
+    2  INSERT INTO t VALUES (2)
+    too-many-parts => presumed; INSERT at the failed place
+    proxy-502 => presumed; INSERT at the failed place
+
+With threads, progress may be that of another thread. So what a start sends after a recovery, other than progress,
+is also a step of its last fault.
 """
 
 from __future__ import annotations
@@ -71,9 +85,13 @@ class Step(NamedTuple):
 
 
 EXIT, WAIT = Step("an exit"), Step("a wait until the statement succeeds")
+PRESUMED = Step("steps that another fault may have caused")
 
 Reaction = tuple[Step, ...]
-"""Each step occurs once, so that the number of rounds in a loop does not matter. A restart follows `EXIT`."""
+"""Each step occurs once, so that the number of rounds in a loop does not matter. A restart follows `EXIT`.
+
+One that begins with `PRESUMED` can show that a place differs from others, but not what its fault alone leads to.
+"""
 
 
 def reactions(seen: Observation) -> dict[Injection, Reaction]:
@@ -97,6 +115,8 @@ class _Tracer:
             if hit.injection in seen.history.outwaited:
                 self._steps[hit.statement].append(WAIT)
         self._ambiguous: set[Statement] = set()  # the faults that get no reaction
+        self._presumed: set[Statement] = set()
+        self._has_threads = seen.conditions.is_concurrent
 
         # Where the program is. All statements without a place share the number 0.
         self._last_sent: dict[int, Statement] = {}  # by place, without 0
@@ -110,34 +130,61 @@ class _Tracer:
         if failed := self._retried_by_thread(statement):
             is_progress = False
         else:
-            failed, is_progress = self._recovering_from, self._is_progress(statement)
+            failed, is_progress = self._cause(statement), self._is_progress(statement)
             self._ambiguous.update(self._ambiguous_faults(statement, is_progress=is_progress))
         if failed and not is_progress and not self._is_replayed(statement, failed):
-            self._steps[failed].append(self._step(statement, failed))
+            self._add(failed, self._step(statement, failed))
         self._end_recovery(statement, is_progress=is_progress)
         self._remember(statement)
 
     def finish(self) -> dict[Injection, Reaction]:
         """Return the reactions. If the program has ended with an error, that is a step after the last fault."""
         if self._last_fault and self._seen.exit.status:
-            self._steps[self._last_fault].append(EXIT)
+            self._add(self._last_fault, EXIT)
+        for failed in self._presumed:
+            self._steps[failed].insert(0, PRESUMED)
         return {
             hit.injection: tuple(dict.fromkeys(self._steps[failed]))
             for failed, hit in self._hits.items()
             if failed not in self._ambiguous
         }
 
+    def _add(self, failed: Statement, step: Step) -> None:
+        """Add a step. Unless it is a retry, it may also come from a thread whose write failed earlier."""
+        self._steps[failed].append(step)
+        if self._has_threads and step.order != 0:
+            for earlier in self._hits:
+                if earlier.start == failed.start and earlier.number < failed.number and not earlier.is_read:
+                    self._presumed.update((earlier, failed))
+
     def _add_exit_before(self, statement: Statement) -> None:
         """Assign a restart to the last fault, even if its recovery seemed to be over."""
         if self._last_fault and statement.start > self._last_fault.start:
-            self._steps[self._last_fault].append(EXIT)
+            self._add(self._last_fault, EXIT)
 
     def _retried_by_thread(self, statement: Statement) -> Statement | None:
         """Return the fault that a concurrent program retries. Other threads may have met later faults meanwhile."""
         failed = self._unresolved.get(statement.usual_number)
-        if self._seen.conditions.is_concurrent and failed and failed.start == statement.start:
+        if self._has_threads and failed and failed.start == statement.start:
             return failed
         return None
+
+    def _cause(self, statement: Statement) -> Statement | None:
+        """Return the fault that the statement is a step of, unless it is progress."""
+        failed, last = self._recovering_from, self._last_fault
+        if self._is_routine(statement):
+            return None if failed and failed.is_insert else failed
+        if self._has_threads and last and last.start == statement.start:
+            return last
+        return failed
+
+    def _is_routine(self, statement: Statement) -> bool:
+        """Return True for a usual read that tells a thread nothing about an insert, such as DESCRIBE.
+
+        Every thread sends these, so their order varies between runs.
+        """
+        is_usual_read = statement.is_read and bool(statement.usual_number)
+        return self._has_threads and is_usual_read and not statement.may_reveal_inserts
 
     def _is_progress(self, statement: Statement) -> bool:
         """Return True if the statement is the first at its place, or is beyond the place of the last fault."""
@@ -146,20 +193,31 @@ class _Tracer:
             return False
         if place not in self._last_sent:
             return True
+        if self._has_threads and not statement.is_read and self._last_sent[place].start == statement.start:
+            return False  # another thread had been there already
         return self._last_fault is not None and place > self._last_fault.usual_number
 
     def _ambiguous_faults(self, statement: Statement, *, is_progress: bool) -> list[Statement]:
         """Return the faults that may or may not have caused the statement."""
-        if self._seen.conditions.is_concurrent and not is_progress:
+        if self._has_threads and not is_progress:
             overlapping = self._overlapping_faults()
-            if len(overlapping) > 1:
-                return overlapping  # it can come from any of their threads
+            if len(overlapping) > 1:  # it can come from any of their threads
+                return [failed for failed in overlapping if not (failed.is_insert and self._is_routine(statement))]
         return self._overtaken_fault(statement)
 
     def _overlapping_faults(self) -> list[Statement]:
         """Return the unresolved faults of the start that met the last one."""
         last = self._last_fault
-        return [failed for failed in self._unresolved.values() if last and failed.start == last.start]
+        return [failed for failed in self._open_failures() if last and failed.start == last.start]
+
+    def _open_failures(self) -> list[Statement]:
+        """Return the unresolved faults, except for outwaited delays and for reads before the threads began."""
+        first_threaded = self._seen.conditions.first_threaded
+        return [
+            failed
+            for place, failed in self._unresolved.items()
+            if WAIT not in self._steps[failed] and not (failed.is_read and place < first_threaded)
+        ]
 
     def _overtaken_fault(self, statement: Statement) -> list[Statement]:
         """Return the fault at the statement's place if a later fault came before this retry."""
@@ -205,6 +263,8 @@ class _Tracer:
         if statement in self._hits:
             self._last_fault = self._recovering_from = statement
             self._unresolved[statement.usual_number] = statement
+            if self._has_threads and len(failures := self._open_failures()) > 1:
+                self._presumed.update(failures)
 
 
 def _order(failed: Statement, statement: Statement) -> int | None:

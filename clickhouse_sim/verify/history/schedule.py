@@ -130,6 +130,7 @@ class Conditions:
     deduplicates: bool = True
     reversal: Reversal = Reversal.REPEATED
     is_concurrent: bool = False  # statements overlap
+    first_threaded: int = 0  # the first statement of `Places.threaded`
     backoff: float = 0.0
     lingers: bool = False
     vocabulary: Set[str] | None = None

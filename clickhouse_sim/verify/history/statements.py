@@ -6,7 +6,7 @@ import re
 import sys
 import time
 from collections import Counter
-from collections.abc import Iterator, Set
+from collections.abc import Iterator, Sequence, Set
 from dataclasses import dataclass, field
 from functools import lru_cache
 from itertools import pairwise
@@ -44,7 +44,7 @@ MOST_ISOLATED = 16  # connections, each of which costs a run
 MOST_LATE_WRITES = 16  # likewise
 
 _ABOUT_EXISTENCE = {"UNKNOWN_TABLE", "UNKNOWN_DATABASE", "TABLE_ALREADY_EXISTS", "DATABASE_ALREADY_EXISTS"}
-_ABOUT_REQUESTS = {"SESSION_IS_LOCKED", "QUERY_WITH_SAME_ID_IS_ALREADY_RUNNING"}
+ABOUT_REQUESTS = {"SESSION_IS_LOCKED", "QUERY_WITH_SAME_ID_IS_ALREADY_RUNNING"}
 _SQL_LENGTH = 400
 _WORD = re.compile(r"[^\W_]+")
 _LITERALS = re.compile(r"\?(?: , \?)+")
@@ -166,6 +166,11 @@ class Statement:
         return bool(self.reads or self.local_reads or self.inspects or self.read_logs) or self.facts.lists_queries
 
     @property
+    def may_reveal_inserts(self) -> bool:
+        """True if it has seen data, or the parts and row counts in system tables."""
+        return self.sees_data or (self.reads_catalog and not self.facts.table_names.isdisjoint(("parts", "tables")))
+
+    @property
     def changes_stored_rows(self) -> bool:
         """True for a change or a copy, which deduplication usually does not protect."""
         return self.kind is Kind.CHANGE or bool(self.reads and not self.is_read)
@@ -233,6 +238,12 @@ class Statement:
         return StatementSummary(
             self.number, self.replica, self.text, self.outcome, refusal, self.fault, tuple(self.stale), inserts
         )
+
+
+def overlapping(statements: Sequence[Statement]) -> set[Statement]:
+    """Return the statements that were still running when the next one arrived, and those next ones."""
+    pairs = (pair for pair in pairwise(statements) if pair[0].ended is None or pair[0].ended > pair[1].started)
+    return {statement for pair in pairs for statement in pair}
 
 
 @dataclass(slots=True)
@@ -326,7 +337,7 @@ class History:
         return next((statement.error for statement in reversed(self.statements) if statement.refusal), "")
 
     def is_concurrent(self) -> bool:
-        return any(one.ended is None or one.ended > other.started for one, other in pairwise(self.statements))
+        return bool(overlapping(self.statements))
 
     def rest_of_second(self) -> float:
         """Return the time until the next second if a write has run in this one. A failed one has had its own wait."""
@@ -346,7 +357,7 @@ class History:
         """Return True if lag may have changed what a statement did, so that a run without lag can end differently."""
         if any(failed.is_interrupted and then.sql != failed.sql for failed, then in pairwise(self.statements)):
             return True
-        refusals = {statement.error for statement in self.statements if statement.refusal} - _ABOUT_REQUESTS
+        refusals = {statement.error for statement in self.statements if statement.refusal} - ABOUT_REQUESTS
         if not any(statement.is_distributed_ddl or statement.is_logged_ddl for statement in self.statements):
             refusals -= _ABOUT_EXISTENCE
         return bool(refusals) or any(statement.stale or statement.has_subquery for statement in self.statements)

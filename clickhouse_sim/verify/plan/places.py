@@ -13,14 +13,16 @@ from collections.abc import Hashable
 from clickhouse_sim.faults.catalog import Kind
 from clickhouse_sim.verify.history.attempts import Attempt
 from clickhouse_sim.verify.history.schedule import Place
-from clickhouse_sim.verify.history.statements import History, Statement
+from clickhouse_sim.verify.history.statements import History, Statement, overlapping
 
 
 class Places:
     """Identifies each place by what is equal in two runs without faults: its text, and an insert's first values.
 
     Both histories must have the same vocabulary. `order` lists the places. A read that repeats the statement just
-    before it is a poll, and has the place of the first one.
+    before it is a poll, and has the place of the first one. `threaded` are the numbers of the statements during which
+    the program has several threads. A loop, which is a shape and a table, is among the `parallel_loops` if its own
+    statements have overlapped.
     """
 
     def __init__(self, first: History, second: History) -> None:
@@ -40,6 +42,8 @@ class Places:
                 self._add(self.identity(statement, attempt), (statement.number, attempt.number))
             previous = identity
         self.unique = {self.order[indexes[0]] for indexes in self.indexes.values() if len(indexes) == 1}
+        self.threaded = _threaded(first, second)
+        self.parallel_loops = _parallel_loops(first) | _parallel_loops(second)
         self._writes = self._acknowledged(first)
 
     def _add(self, identity: Hashable, place: Place) -> None:
@@ -59,6 +63,20 @@ class Places:
         if attempt is None:
             return text
         return text, *(values for name, values in attempt.heads.items() if (statement.shape, name) in self._stable)
+
+
+def _threaded(first: History, second: History) -> range:
+    """Return the statements from the first to the last of a shape that has overlapped another in either run."""
+    shapes = {statement.shape for run in (first, second) for statement in overlapping(run.statements)}
+    numbers = [statement.number for statement in first.statements if statement.shape in shapes]
+    return range(numbers[0], numbers[-1] + 1) if numbers else range(0)
+
+
+def _parallel_loops(history: History) -> set[tuple[str, str]]:
+    loops: dict[tuple[str, str], list[Statement]] = defaultdict(list)
+    for statement in history.statements:
+        loops[statement.shape, statement.attempts[0].table if statement.attempts else ""].append(statement)
+    return {loop for loop, statements in loops.items() if overlapping(statements)}
 
 
 def _is_stable(first: Counter[Hashable], second: Counter[Hashable]) -> bool:

@@ -12,9 +12,10 @@ from itertools import groupby, takewhile
 from typing import NamedTuple
 
 from clickhouse_sim.faults.catalog import Effect, Kind
-from clickhouse_sim.verify.history.reactions import EXIT, WAIT, Reaction
+from clickhouse_sim.verify.history.reactions import EXIT, PRESUMED, WAIT, Reaction
 from clickhouse_sim.verify.history.schedule import Injection, Place
 from clickhouse_sim.verify.history.statements import History, Statement
+from clickhouse_sim.verify.plan.places import Places
 from replica.api.fault_points import ConnectionDropped, Point
 
 _BEFORE, _AFTER = Point.INSERT_RECEIVED, Point.BEFORE_RESPONSE
@@ -37,10 +38,15 @@ class Situation(NamedTuple):
 
 
 class Record:
-    """`clean` is the run without faults. `restarts` is True if the user has said that the program is restarted."""
+    """`clean` is the run without faults. `restarts` is True if the user has said that the program is restarted.
 
-    def __init__(self, clean: History, *, restarts: bool) -> None:
+    The places of one site may belong to different threads. Such a place takes its site's reaction to a signal only
+    if it has received that signal too, and its presumed reaction is the same.
+    """
+
+    def __init__(self, clean: History, places: Places, *, restarts: bool) -> None:
         self._clean = clean
+        self._places = places
         self._restarts = restarts
         self._loops = _loops(clean)
         self._last_write = max((sent.number for sent in clean.statements if not sent.is_read), default=0)
@@ -48,6 +54,7 @@ class Record:
         self._idle_reads = _idle_reads(clean)
         self._at_places: dict[Signal, dict[Place, Reaction]] = defaultdict(dict)
         self._at_sites: dict[tuple[Signal, Hashable], Reaction] = {}
+        self._presumed: dict[tuple[Signal, Place], Reaction] = {}
 
     def add(self, reactions: Mapping[Injection, Reaction]) -> None:
         """Only statements without effect count, so that the signal alone explains a difference."""
@@ -59,8 +66,22 @@ class Record:
                     self._note(cell, Signal(self.signal(cell).name), retry)
 
     def _note(self, cell: Injection, signal: Signal, reaction: Reaction) -> None:
-        self._at_places[signal].setdefault(cell.place, reaction)
-        self._at_sites.setdefault((signal, self.site(cell)), reaction)
+        if not self.is_traceable(cell):
+            return
+        if reaction[:1] == (PRESUMED,):
+            self._presumed.setdefault((signal, cell.place), reaction[1:])
+        else:
+            self._at_places[signal].setdefault(cell.place, reaction)
+            self._at_sites.setdefault((signal, self.site(cell)), reaction)
+
+    def is_threaded(self, cell: Injection) -> bool:
+        return cell.statement in self._places.threaded
+
+    def is_traceable(self, cell: Injection) -> bool:
+        """Return False if another thread's statement could be taken for the retry of this one."""
+        if not self.is_threaded(cell):
+            return True
+        return cell.place in self._places.unique and not self._clean.statements[cell.statement - 1].is_read
 
     def retry_in_last_batch(self, cell: Injection) -> Reaction:
         """Return the reaction to a closed connection if it is one retry, and the cell is in a loop's last batch.
@@ -73,6 +94,9 @@ class Record:
         return closed if is_retry and cell.statement in self._last_batches else ()
 
     def _closed(self, cell: Injection) -> Reaction | None:
+        """Return the reaction to a closed connection. Among threads, every signal tells places apart instead."""
+        if self.is_threaded(cell):
+            return None
         return self._at_places[Signal(ConnectionDropped.__name__)].get(cell.place)
 
     def is_probe(self, cell: Injection) -> bool:
@@ -96,7 +120,15 @@ class Record:
 
     def reaction(self, cell: Injection, signal: Signal) -> Reaction | None:
         """Return the reaction at the cell's place, or else at another of its site."""
-        return self._at_places[signal].get(cell.place, self._at_sites.get((signal, self.site(cell))))
+        at_site = self._at_sites.get((signal, self.site(cell)))
+        if self.is_threaded(cell) and at_site != self._presumed.get((signal, cell.place)):
+            at_site = None
+        return self._at_places[signal].get(cell.place, at_site)
+
+    def needs_probe(self, cell: Injection) -> bool:
+        """Return True if the cell can show a reaction that its site lacks."""
+        is_known = (self.signal(cell), self.site(cell)) in self._at_sites or self.outcome_key(cell) is not None
+        return self.is_probe(cell) and self.is_traceable(cell) and not is_known
 
     def only_exits(self, cell: Injection) -> bool:
         """Return True if the signal ends the program at once, also where an outage meets its restart."""

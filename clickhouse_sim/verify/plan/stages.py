@@ -67,7 +67,7 @@ class Stages:
         self._options = options
         self._plan = plan
         self._clean = clean
-        self._record = Record(clean, restarts=bool(options.restart))
+        self._record = Record(clean, plan.places, restarts=bool(options.restart))
         self.leaders: dict[Injection, Injection] = {}
         self._entangled: set[Injection] = set()
         self._wrong: set[Place] = set()
@@ -88,6 +88,7 @@ class Stages:
         yield Stage(self._chains(), _are_probes)
         self._expect(has_probes=False)
         yield Stage(self._other_probes(), _are_probes)
+        yield Stage(self._comparisons(), _are_probes)
         others = [*self._whole_outages(), *self._cells(lambda cell: cell.fault.name not in _LATER_DELAYS)]
         self._expect(has_probes=False)
         yield Stage(others)
@@ -119,7 +120,7 @@ class Stages:
                 self._planned += decision.cells
 
     def _expect(self, *, has_probes: bool) -> None:
-        """Most programs need one group for each point and effect. The reactions of threads often stay unknown."""
+        """Most programs need one group for each point and effect. With threads, each fault needs about one."""
         kinds: dict[Hashable, Schedule] = {}
         has_threads = self._clean.is_concurrent()
         for fault, cells in self._open.items():
@@ -154,27 +155,54 @@ class Stages:
 
         So many failures in a row must not exceed an outage.
         """
-        probes = [cells[: self._options.outage_attempts] for cells in self._probes(with_outages=False).values()]
+        places, threaded = self._by_threads(self._probes(with_outages=False))
+        probes = [cells[: self._options.outage_attempts] for cells in places]
         chunks = (probes[start : start + _PLACES_PER_CHAIN] for start in range(0, len(probes), _PLACES_PER_CHAIN))
-        return [Group(tuple(cell for cells in chunk for cell in cells), Purpose.PROBES) for chunk in chunks]
+        chains = [tuple(cell for cells in chunk for cell in cells) for chunk in chunks]
+        return [Group(cells, Purpose.PROBES) for cells in (*chains, *self._rounds_of_one_thread(threaded))]
+
+    def _rounds_of_one_thread(self, places: list[list[Injection]]) -> Iterator[Schedule]:
+        """Let the probes of batches that follow one another share a run. Each is retried before the next is sent."""
+        loops: dict[tuple[str, str], list[list[Injection]]] = defaultdict(list)
+        for cells in places:
+            loops[cells[0].shape, cells[0].table].append(cells)
+        for loop, batches in loops.items():
+            if len(batches) > 1 and loop not in self._plan.places.parallel_loops:
+                yield from (tuple(filter(None, cells)) for cells in zip_longest(*batches))
 
     def _other_probes(self) -> list[Group]:
-        """Outages come last. They take longest, and a single error explains a finding better."""
-        places = self._probes(with_outages=True).values()
+        """Outages come last. They take longest, and a single error explains a finding better.
+
+        Among threads, a run has one probe, so that whatever the program does is its reaction to that one.
+        """
+        places, threaded = self._by_threads(self._probes(with_outages=True))
+        places.append([cell for cells in threaded for cell in cells])
         outages_first = (sorted(cells, key=lambda cell: not cell.fault.lasts) for cells in places)
         rounds = reversed(list(zip_longest(*outages_first)))
-        return [Group(tuple(filter(None, cells)), Purpose.PROBES) for cells in rounds]
+        return [Group(tuple(sorted(filter(None, cells), key=_place)), Purpose.PROBES) for cells in rounds]
+
+    def _comparisons(self) -> list[Group]:
+        """Send each error to all remaining places of threads at once, to see which of them react as their site."""
+        record, groups = self._record, []
+        for fault, cells in self._open.items():
+            probes = (cell for cell in cells if record.is_probe(cell) and record.is_threaded(cell))
+            unknown = tuple(cell for cell in probes if record.outcome_key(cell) is None)
+            if not fault.lasts and any(map(record.is_traceable, unknown)):
+                groups.append(Group(unknown, Purpose.PROBES))
+        return groups
+
+    def _by_threads(
+        self, probes: dict[Place, list[Injection]]
+    ) -> tuple[list[list[Injection]], list[list[Injection]]]:
+        """Return the probes of each place where the program has one thread, and of each where it has several."""
+        sequential = [cells for cells in probes.values() if not self._record.is_threaded(cells[0])]
+        return sequential, [cells for cells in probes.values() if self._record.is_threaded(cells[0])]
 
     def _probes(self, *, with_outages: bool) -> dict[Place, list[Injection]]:
         """Spread the signals that a site has not received over its places."""
         record = self._record
         wanted: dict[tuple[Hashable, Signal], list[Injection]] = defaultdict(list)
-        unknown = [
-            cell
-            for cells in self._open.values()
-            for cell in cells
-            if record.is_probe(cell) and record.outcome_key(cell) is None
-        ]
+        unknown = [cell for cells in self._open.values() for cell in cells if record.needs_probe(cell)]
         shown_by_outage = {
             (cell.place, cell.fault.error)
             for cell in unknown
@@ -204,9 +232,16 @@ class Stages:
         groups = []
         for cells in outages.values():
             is_shown = all(record.only_exits(cell) for cell in cells if cell.fault.ends_query)
-            if (sample := next(filter(record.exits, cells), None)) and not is_shown:
+            sample = next(filter(record.exits, cells), None)
+            if record.is_threaded(cells[0]) and all(record.outcome_key(cell) is None for cell in cells):
+                sample = cells[0]  # nothing shows whether the program exits
+            if sample and not is_shown:
                 groups.append(Group((sample,), Purpose.WHOLE_OUTAGE))
         return groups
+
+
+def _place(cell: Injection) -> Place:
+    return cell.place
 
 
 def _is_delay(cell: Injection) -> bool:

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import random
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
+from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence, Set
 from dataclasses import replace
-from itertools import groupby
 from typing import NamedTuple, TypeVar
 
 from clickhouse_sim.faults.catalog import FAULTS, Effect, Fault, Kind, can_fire
@@ -78,7 +77,8 @@ class Plan:
     def __init__(self, options: Options, clean: Observation, again: Observation, places: Places) -> None:
         self._options = options
         self._clean = clean.history
-        self._polls = places.polls
+        self.places = places
+        self._only_inserts = all(sent.is_read or sent.is_insert for sent in clean.history.statements)
         self._occurrences = dict(clean.history.occurrences())
         self._usual_shapes = {statement.shape for statement in again.history.statements}
         self._has_new_keys = clean.sharding_keys != again.sharding_keys
@@ -118,17 +118,34 @@ class Plan:
         return not (self._options.against and fault.needs_model)
 
     def groups(self, cells: Sequence[Injection], wrong: Set[Place]) -> Iterator[Schedule]:
-        """Take cells of one fault. Yield those that run alone, as at `wrong` places, and the rest as one sweep."""
+        """Take cells of one fault. Yield those that run alone, as at `wrong` places, and the rest as sweeps."""
         options, ends = self._options, _ends(cells)
         is_named = options.positions or options.statements
         alone = [cell for cell in cells if is_named or cell.place in wrong or self._runs_alone(cell, cell in ends)]
         yield from ((cell,) for cell in alone)
-        rest = sorted(set(cells).difference(alone), key=lambda cell: (cell.skip, cell.place))
-        yield from (tuple(sweep) for _, sweep in groupby(rest, lambda cell: cell.skip))
+        sweeps: dict[Hashable, list[Injection]] = defaultdict(list)
+        for cell in sorted(set(cells).difference(alone), key=lambda cell: (cell.skip, cell.place)):
+            sweeps[cell.skip, self._lane(cell, cell in ends)].append(cell)
+        yield from map(tuple, sweeps.values())
         # The program may choose the server of each attempt at random.
         direct = [cell for cell in cells if cell.position and not self._clean.attempts[cell.position - 1].routes]
         if direct and self._has_shards and direct[0].fault.name == "lost-response":
             yield from [(direct[0],)] * _SHARD_DRAWS
+
+    def _lane(self, cell: Injection, is_at_an_end: bool) -> Hashable:
+        """Return a value that the cells of one sweep share.
+
+        A thread that repeats the whole job after its error repairs what another has done after a later one. So each
+        loop of a thread has its own sweep. If threads share a loop, its first and last write run alone.
+        """
+        fault = cell.fault
+        if cell.statement not in self.places.threaded or self._clean.statements[cell.statement - 1].is_read:
+            return None
+        is_executed = fault.is_late or fault.point is Point.BEFORE_RESPONSE
+        if fault.effect is Effect.DELAY or (is_executed and self._only_inserts):
+            return None  # most programs wait out a delay, and an insert can repair only a loss
+        loop = cell.shape, cell.table
+        return cell if is_at_an_end and loop in self.places.parallel_loops else loop
 
     def _runs_alone(self, cell: Injection, is_at_an_end: bool) -> bool:
         """Two swaps that are repeated or left out cancel out. So can other changes that a fault repeats."""
@@ -170,7 +187,7 @@ class Plan:
             cells = []  # another default fault kills the program at inserts
         for statement in self._clean.statements:
             # A read has no effect, so to lose its response is to lose the request.
-            is_redundant = statement.number in self._polls or (
+            is_redundant = statement.number in self.places.polls or (
                 statement.is_read and fault.point is Point.BEFORE_RESPONSE and not fault.is_silent
             )
             if _applies(fault, statement) and (statement.number in self._options.statements or not is_redundant):

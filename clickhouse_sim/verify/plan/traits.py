@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from clickhouse_sim.verify.history.attempts import Attempt
 from clickhouse_sim.verify.history.observation import Observation
-from clickhouse_sim.verify.history.statements import Hit
+from clickhouse_sim.verify.history.statements import ABOUT_REQUESTS, Hit, Statement
 from replica.api.commands import RowSource
 from replica.api.fault_points import Point
 
@@ -43,10 +43,13 @@ class Traits:
 
         It then cannot have learned which copy of an insert was stored.
         """
-        if not (seen.hits and self._shares_ids) or self.is_concurrent:
+        if not (seen.hits and self._shares_ids):
             return False
-        for statement in seen.history.statements[seen.hits[0].statement.number - 1 :]:
-            if statement.error == "SESSION_IS_LOCKED":  # by its own late request
+        if self.is_concurrent and any(map(_depends_on_other_threads, seen.history.statements)):
+            return False
+        harmless = ABOUT_REQUESTS if self.is_concurrent else {"SESSION_IS_LOCKED"}
+        for statement in seen.history.statements[min(hit.statement.number for hit in seen.hits) - 1 :]:
+            if statement.error in harmless:  # its own late request is still running
                 continue
             if statement.sees_data or statement.refusal or statement.shape not in self._shapes:
                 return False
@@ -57,7 +60,23 @@ class Traits:
     def is_resent(self, seen: Observation) -> bool:
         """As `only_resends`, without a checkpoint, and every second copy was dropped as a duplicate."""
         has_resumed = seen.exit.restarts and seen.exit.has_used_state
-        return not has_resumed and self.only_resends(seen) and _commits(seen) == _commits(self._clean)
+        return not has_resumed and self.only_resends(seen) and self._has_usual_commits(seen)
+
+    def _has_usual_commits(self, seen: Observation) -> bool:
+        """Threads may draw new tokens in each run, so theirs are only counted."""
+        (count, tokens), (usual_count, usual_tokens) = _commits(seen), _commits(self._clean)
+        has_usual_tokens = len(tokens) == len(usual_tokens) if self.is_concurrent else tokens == usual_tokens
+        return count == usual_count and has_usual_tokens
+
+    def has_nothing_to_repair(self, seen: Observation) -> bool:
+        """Return True if each failed request was executed in full, and no second copy was stored.
+
+        Otherwise a late request, or a retry that a thread sends after another one's fault, counts as masked.
+        """
+        faults = {hit.injection.fault for hit in seen.hits}
+        is_late = all(fault.is_late for fault in faults)
+        is_after = self.is_concurrent and all(fault.point is Point.BEFORE_RESPONSE for fault in faults)
+        return (is_late or is_after) and self.is_resent(seen)
 
     def has_fixed_ids(self, seen: Observation, hits: list[Hit]) -> bool:
         """Return True if the retries after these faults were dropped for ids that do not depend on the clock."""
@@ -78,6 +97,11 @@ def _only_appends(clean: Observation) -> bool:
 
 def _write_texts(seen: Observation) -> set[str]:
     return {statement.sql for statement in seen.history.statements if not statement.is_read}
+
+
+def _depends_on_other_threads(statement: Statement) -> bool:
+    """Return True if it has shared a flush, or is a read that may have run during another thread's insert."""
+    return statement.may_reveal_inserts or any(len(attempt.flushed_with) > 1 for attempt in statement.attempts)
 
 
 def _has_awaited_rows(attempt: Attempt) -> bool:

@@ -65,6 +65,7 @@ class Baseline:
             fixed_tokens=traits.fixed_tokens,
             flushes_at_once=not (options.until or options.until_idle) and all(map(is_sequential, (first, second))),
             is_concurrent=traits.is_concurrent,
+            first_threaded=self.places.threaded.start,
             vocabulary=first.history.vocabulary,
             only_created=first.history.only_created(),
             usual_keys=first.sharding_keys & second.sharding_keys,

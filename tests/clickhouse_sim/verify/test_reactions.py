@@ -8,7 +8,7 @@ from clickhouse_sim.faults.catalog import FAULTS, Kind
 from clickhouse_sim.verify.backends.description import facts_of
 from clickhouse_sim.verify.history import reactions as module
 from clickhouse_sim.verify.history.observation import Exit, Observation
-from clickhouse_sim.verify.history.reactions import EXIT, WAIT, reactions
+from clickhouse_sim.verify.history.reactions import EXIT, PRESUMED, WAIT, reactions
 from clickhouse_sim.verify.history.schedule import Conditions, Injection
 from clickhouse_sim.verify.history.statements import History, Hit
 from clickhouse_sim.verify.history.tables import Tables
@@ -30,6 +30,8 @@ def history_of(lines):
         place, sql = sent.split(maxsplit=1)
         statement = history.add("r1", sql)
         statement.kind, statement.facts, statement.query_id = KINDS[sql.split()[0]], facts_of(sql), "load"
+        if " FROM t" in sql:
+            statement.reads.add("default.t")
         statement.usual_number = 0 if place == "-" else int(place)
         name, _, outwaited = event.partition(" ")
         if not outwaited:
@@ -43,19 +45,22 @@ def history_of(lines):
 
 
 def described(step):
-    if step in (EXIT, WAIT):
-        return "exit" if step == EXIT else "wait"
+    if name := {EXIT: "exit", WAIT: "wait", PRESUMED: "presumed"}.get(step):
+        return name
     text = f"{step.shape.split()[0]} at {ORDERS[step.order]}"
     if step.changes:
         text += f" ({', '.join(sorted(step.changes))})"
     return f"{text}, failed" if step.has_failed else text
 
 
-def check(trace, *, is_concurrent=False, status=0, has_used_state=False):
+def check(trace, *, first_threaded=0, status=0, has_used_state=False):
+    """The trace of a concurrent program begins with the line `threads`."""
     lines = [line.strip() for line in trace.strip().splitlines()]
-    history = history_of(line for line in lines if "=>" not in line)
+    is_concurrent = lines[0] == "threads"
+    history = history_of(line for line in lines if "=>" not in line and line != "threads")
     exit = Exit(status, restarts=history.restarts, has_used_state=has_used_state)
-    found = reactions(Observation(Conditions(is_concurrent=is_concurrent), TOPOLOGY, history, exit, Tables({}, {})))
+    conditions = Conditions(is_concurrent=is_concurrent, first_threaded=first_threaded)
+    found = reactions(Observation(conditions, TOPOLOGY, history, exit, Tables({}, {})))
     shown = []
     for cell in (hit.injection for hit in history.hits):
         steps = "; ".join(map(described, found[cell])) if cell in found else "unknown"
@@ -63,9 +68,9 @@ def check(trace, *, is_concurrent=False, status=0, has_used_state=False):
     assert shown == [line for line in lines if "=>" in line]
 
 
-@pytest.mark.parametrize("number", range(3))
+@pytest.mark.parametrize("number", range(4))
 def test_an_example_of_the_module(number):
-    assert len(EXAMPLES) == 3
+    assert len(EXAMPLES) == 4
     check(EXAMPLES[number])
 
 
@@ -154,21 +159,22 @@ def test_a_read_that_a_restart_repeats_is_not_a_late_retry():
     """)
 
 
-def test_threads_retry_their_own_batches():
-    trace = """
+def test_threads_are_presumed_to_retry_their_own_batches():
+    check("""
+        threads
         1  INSERT INTO t VALUES (1)  <- lost-request
         2  INSERT INTO t VALUES (2)  <- proxy-502
         3  INSERT INTO t VALUES (3)
         1  INSERT INTO t VALUES (1)
         2  INSERT INTO t SETTINGS insert_deduplicate = 0 VALUES (2)
-        lost-request => INSERT at the failed place
-        proxy-502 => INSERT at the failed place (insert_deduplicate, text)
-    """
-    check(trace, is_concurrent=True)
+        lost-request => presumed; INSERT at the failed place
+        proxy-502 => presumed; INSERT at the failed place (insert_deduplicate, text)
+    """)
 
 
 def test_another_statement_may_come_from_either_thread():
-    trace = """
+    check("""
+        threads
         1  INSERT INTO t VALUES (1)  <- lost-request
         2  INSERT INTO t VALUES (2)  <- proxy-502
         -  SELECT count() FROM t
@@ -176,5 +182,56 @@ def test_another_statement_may_come_from_either_thread():
         2  INSERT INTO t VALUES (2)
         lost-request => unknown
         proxy-502 => unknown
+    """)
+
+
+def test_a_retry_before_the_next_fault_is_certain_and_an_idle_read_is_not_its_step():
+    check("""
+        threads
+        1  SELECT version()
+        2  INSERT INTO t VALUES (1)  <- lost-request
+        1  SELECT version()
+        2  INSERT INTO t VALUES (1)
+        3  INSERT INTO t VALUES (2)  <- proxy-502
+        3  INSERT INTO t VALUES (2)
+        lost-request => INSERT at the failed place
+        proxy-502 => INSERT at the failed place
+    """)
+
+
+@pytest.mark.parametrize(("first_threaded", "presumed"), [(1, "presumed; "), (2, "")])
+def test_a_skipped_read_matters_only_among_the_threads(first_threaded, presumed):
+    trace = f"""
+        threads
+        1  SELECT version()  <- lost-request
+        2  INSERT INTO t VALUES (1)  <- proxy-502
+        2  INSERT INTO t VALUES (1)
+        lost-request => {presumed.rstrip("; ") or "nothing"}
+        proxy-502 => {presumed}INSERT at the failed place
     """
-    check(trace, is_concurrent=True)
+    check(trace, first_threaded=first_threaded)
+
+
+def test_the_progress_of_another_thread_does_not_end_a_reaction():
+    check("""
+        threads
+        1  INSERT INTO t VALUES (1)  <- lost-request
+        2  INSERT INTO t VALUES (2)
+        1  INSERT INTO t VALUES (1)
+        3  INSERT INTO t VALUES (3)
+        2  INSERT INTO t VALUES (2)
+        lost-request => INSERT at the failed place; INSERT at a later place
+    """)
+
+
+def test_a_thread_may_continue_its_recovery_after_the_next_fault():
+    check("""
+        threads
+        1  INSERT INTO t VALUES (1)  <- lost-request
+        1  INSERT INTO t VALUES (1)
+        2  INSERT INTO t VALUES (2)  <- proxy-502
+        2  INSERT INTO t VALUES (2)
+        -  SELECT count() FROM t
+        lost-request => presumed; INSERT at the failed place
+        proxy-502 => presumed; INSERT at the failed place; SELECT at no place (text)
+    """)

@@ -11,7 +11,7 @@ from clickhouse_sim.access.redaction import redacted
 from clickhouse_sim.verify.coverage import NO_RESTART, Verdict
 from clickhouse_sim.verify.explain.findings import cause_of, renumbered
 from clickhouse_sim.verify.history.observation import Observation
-from clickhouse_sim.verify.history.reactions import Reaction, reactions
+from clickhouse_sim.verify.history.reactions import PRESUMED, Reaction, reactions
 from clickhouse_sim.verify.history.schedule import Injection, Schedule
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.oracle.judgement import NOT_FIRED, Judgement
@@ -165,11 +165,14 @@ class Worker:
             gave_up, doubtful = self._exits(seen, judgement, fired)
             applied, repeated = [cell for cell in hit if cell not in seen.history.missed], seen.history.repeated
             traits = self._experiment.known.traits
-            if seen.conditions.trusts_record and all(cell.fault.is_late for cell in hit) and traits.is_resent(seen):
-                repeated = []  # each request was executed, so there was no loss to repair
+            if seen.conditions.trusts_record and traits.has_nothing_to_repair(seen):
+                repeated = []
             elif is_probe and not traits.only_resends(seen):
                 applied = []  # its variants have not run
             kept = {*unmasked(hit, repeated), *applied[-1:]}.difference(doubtful)
+            if is_probe and traits.is_concurrent:  # another thread's probe may have brought a batch back
+                attributed = {cell for cell, reaction in reactions(seen).items() if PRESUMED not in reaction}
+                kept = {cell for cell in kept if cell in attributed or not cell.position}
             shown = (*lag, *filter(kept.__contains__, applied))
             outwaited = tuple(cell for cell in seen.history.outwaited if cell not in hit)
             return Tried(cells, fired, judgement.verdict, "", entry, shown, outwaited, gave_up, doubtful)
