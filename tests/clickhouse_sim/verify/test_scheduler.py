@@ -107,6 +107,23 @@ def test_a_task_that_ignores_its_cancellation_leads_to_the_fallback(monkeypatch)
     assert "because a run did not end within 30 s after it was cancelled" in report.notes[0]
 
 
+def test_no_task_starts_between_a_new_gap_and_its_confirmation(monkeypatch):
+    events = []
+
+    class Recording(VirtualMachine):
+        def submit(self, task):
+            events.append("confirmation" if task.is_confirmation else "start")
+            super().submit(task)
+
+        def finished(self, notify):
+            ended = super().finished(notify)
+            events.extend("gap" for _, result in ended if result and result.findings)
+            return ended
+
+    Recording(Costs()).verify(monkeypatch, loader("exit"))
+    assert set(events[events.index("gap") : events.index("confirmation")]) == {"gap"}
+
+
 def test_nothing_runs_on_after_the_budget(monkeypatch):
     machine = VirtualMachine(Costs(backoff=1.0, delay=1000))
     report = machine.verify(monkeypatch, loader(), budget=20)
