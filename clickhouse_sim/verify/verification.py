@@ -70,7 +70,7 @@ ALIKE = "alike cells did not run: a loop handles each error in the same way at e
 _CLOCK_TICK_SECONDS = 1.0
 _NOTICEABLE_BACKOFF_SECONDS = 0.4
 _FEW_INSERTS = 3
-_RUNS_BEFORE_FORECAST = 6
+_RUNS_BEFORE_FORECAST = 12  # the first ones include the start of the jobs
 _IF_DISTURBED = "Keep the program's files in CHSIM_STATE_DIR. If it shares anything else, begin with --jobs 1 --cold."
 _NOT_RUN = Cells(SEVERAL, Verdict.INCONCLUSIVE, NOT_RUN)
 

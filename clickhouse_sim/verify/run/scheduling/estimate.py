@@ -9,8 +9,8 @@ from clickhouse_sim.verify.history.schedule import Schedule
 from clickhouse_sim.verify.plan.duration import Durations
 from clickhouse_sim.verify.run.scheduling.ports import Clock
 
-# Until tasks have ended, they are assumed to take 2.5 runs each. The quick ones end first, so this weighs much.
-_ASSUMED_TASKS, _ASSUMED_RUNS = 10, 25
+# Until tasks have ended, they are assumed to take two runs each. The quick ones end first, so this weighs much.
+_ASSUMED_TASKS, _ASSUMED_RUNS = 10, 20
 _ASSUMED_SECONDS = 1.0  # of work at the expected speed
 
 
