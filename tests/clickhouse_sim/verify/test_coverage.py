@@ -84,7 +84,8 @@ def test_every_cell_is_covered_in_as_many_runs_for_any_length(verify):
     program = (
         "for n in range({}): attempts(lambda: (once('SYSTEM SYNC REPLICA events'), once(values('events', [n]))))"
     )
-    short, long = (report(default(verify, program.format(n), options="--faults lost-response")) for n in (4, 30))
+    options = "--faults lost-response --jobs 1"  # concurrent runs divide a long sweep
+    short, long = (report(default(verify, program.format(n), options=options)) for n in (4, 30))
     (cells,) = (cells for cells in long["coverage"] if cells["fault"] == "lost-response")
     assert (cells["verdict"], len(cells["inserts"]), len(cells["statements"])) == ("exactly once", 30, 30)
     assert len(short["runs"]) == len(long["runs"])

@@ -28,7 +28,7 @@ def made(monkeypatch):
 
 
 def test_one_timeout_decides_all_delays_of_a_resent_insert(verify, made, no_clock_tick):
-    result = verify("--delay 60", IMPATIENT + "retry(EVENTS)")
+    result = verify("--delay 60 --jobs 1", IMPATIENT + "retry(EVENTS)")
     alike = {cells["fault"]: cells["alike"] for cells in json.loads(result.stdout)["coverage"]}
     assert finding(result) == PASSED
     assert alike["stalled-request"]

@@ -79,7 +79,7 @@ def test_a_lost_response_to_a_swap_is_the_first_run(verify):
     program = (
         PIPELINE + "run('SELECT 1'); put('stage', 1); run('EXCHANGE TABLES stage AND events ON CLUSTER default')"
     )
-    result = verify("--fail-fast", program, STAGING)
+    result = verify("--fail-fast --jobs 1", program, STAGING)
     runs = [(run["fault"], run["statement"], run["verdict"]) for run in json.loads(result.stdout)["runs"][2:]]
     assert (runs, result.stderr) == ([("lost-response", 3, "lost")], "")
 
