@@ -180,7 +180,9 @@ class _Verification:
         elsewhere = shortcuts.take_addresses()
         if first.exit.status and (first.attempts or not elsewhere) and shortcuts.give_up():
             first = self._observe(backend, None)
-            report.notes.append("The first run failed. It was repeated unwatched, since watching rules out sudo.")
+            report.notes.append(
+                "The first run failed. It was repeated unwatched, since watching can break a program, as with sudo."
+            )
         self._describe(first)
         judgement = judge_clean(first)
         if judgement.passed and elsewhere and not first.attempts:  # it may have emptied a table, and filled another
