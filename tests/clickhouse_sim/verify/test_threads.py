@@ -57,6 +57,7 @@ def verdicts(verify, program, **options):
 
 
 @pytest.mark.parametrize("tables", [OWN_TABLES, ONE_TABLE], ids=str)
+@pytest.mark.slow
 def test_threads_that_retry_every_error_share_their_runs(verify, tables):
     report, complete = verify(writers(tables)), verify(writers(tables), exhaustive=True)
     assert report.passed
@@ -68,15 +69,18 @@ def test_threads_that_retry_every_error_share_their_runs(verify, tables):
 
 
 @pytest.mark.parametrize(("signal", "layout"), list(zip(OF_INSERTS, cycle(LAYOUTS))), ids=str)
+@pytest.mark.slow
 def test_an_error_that_one_thread_skips_is_found(verify, signal, layout):
     assert verdicts(verify, writers(*layout, skips=signal)) == [Verdict.LOST] * 2
 
 
 @pytest.mark.parametrize(("signal", "layout"), list(zip(cycle([159, 394, 503, 504]), LAYOUTS)), ids=str)
+@pytest.mark.slow
 def test_a_new_token_that_one_thread_takes_after_one_error_is_found(verify, signal, layout):
     assert verdicts(verify, writers(*layout, renews=signal)) == [Verdict.DUPLICATED] * 2
 
 
+@pytest.mark.slow
 def test_a_new_token_after_an_error_without_effect_is_right(verify):
     assert verdicts(verify, writers(ONE_TABLE, ITS_LAST_BATCH, renews=202)) == [Verdict.EXACTLY_ONCE] * 2
 
@@ -84,6 +88,7 @@ def test_a_new_token_after_an_error_without_effect_is_right(verify):
 @pytest.mark.parametrize(
     ("mistake", "verdict"), [({"skips": 252}, Verdict.LOST), ({"renews": 504}, Verdict.DUPLICATED)], ids=str
 )
+@pytest.mark.slow
 def test_a_thread_that_gets_no_probe_of_its_own_is_compared_with_its_site(verify, mistake, verdict):
     """The probes go to the last batches of the other two."""
     assert verdicts(verify, writers(("hits",) * 3, ITS_LAST_BATCH, **mistake)) == [verdict] * 2
@@ -123,6 +128,7 @@ def test_a_batch_that_only_the_error_of_another_thread_brings_back_is_found(veri
     assert verdicts(verify, program) == [Verdict.LOST] * 2
 
 
+@pytest.mark.slow
 def test_a_limit_on_the_restarts_of_threads_is_found(verify):
     async def insert(session, table):
         session.files[table] = session.files.get(table, 0) + 1
