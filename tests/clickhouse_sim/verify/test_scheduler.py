@@ -3,7 +3,7 @@
 import math
 import random
 from functools import partial
-from itertools import count, pairwise
+from itertools import count, cycle, pairwise
 from types import SimpleNamespace
 
 import pytest
@@ -163,6 +163,15 @@ def test_further_tasks_start_only_on_idle_cores(busy, idle_cores, admits):
     assert limits.admits(busy, busy) is admits
     limits.on_start()
     assert not limits.admits(busy + 1, busy + 1)
+
+
+@pytest.mark.parametrize(("idle_cores", "kept"), [([0], 10), ([0, 0.2, 0.9], 10), ([1.8], 20)])
+def test_overdue_runs_are_shed_unless_the_cores_are_mostly_idle(idle_cores, kept):
+    now, samples = 0.0, cycle(idle_cores)
+    limits = Throttle(32, 2, lambda: now, SimpleNamespace(idle_cores=lambda: next(samples)))
+    while (now := now + 0.1) < 10:
+        limits.tick()
+    assert limits.shed([(1.0, 10.0)] * 20) == kept
 
 
 def test_the_limit_is_half_of_what_ran_and_returns_more_slowly_each_time():

@@ -17,6 +17,7 @@ from clickhouse_sim.verify.run.scheduling.ports import Clock, Load
 
 _SAMPLE_SECONDS = 0.06
 _IDLE_CORES = 0.35
+_MEAN_SECONDS = 3.0
 _STALL_SECONDS = 6.0
 _OVERDUE_FACTOR = 4
 _OVERDUE_SHARE = 1 / 3
@@ -38,14 +39,16 @@ class Throttle:
         self._load = load
         self._has_idle_cores = False  # in the latest sample, which began after the latest start
         self._sampled_at = clock()
-        self._busy_since = clock()  # or since the limit was halved
+        self._mean_idle_cores = cores  # over the last few seconds
+        self._halved_at = clock()
 
     def tick(self) -> None:
         """Call at each step."""
-        if (now := self._clock()) - self._sampled_at >= _SAMPLE_SECONDS:
-            self._sampled_at, self._has_idle_cores = now, self._load.idle_cores() > _IDLE_CORES
-            if self._has_idle_cores:
-                self._busy_since = now
+        now = self._clock()
+        if (seconds := now - self._sampled_at) >= _SAMPLE_SECONDS:
+            idle_cores = self._load.idle_cores()
+            self._sampled_at, self._has_idle_cores = now, idle_cores > _IDLE_CORES
+            self._mean_idle_cores += (idle_cores - self._mean_idle_cores) * min(1.0, seconds / _MEAN_SECONDS)
 
     def admits(self, running: int, busy: float) -> bool:
         """`busy` is the cores that the running tasks should need.
@@ -68,8 +71,9 @@ class Throttle:
         enough = math.floor(self._cores) + 1  # to keep the cores busy
         caution = 1 if len(runs) > enough else _CAUTION_FACTOR
         overdue = sum(elapsed > caution * max(_STALL_SECONDS, _OVERDUE_FACTOR * usual) for usual, elapsed in runs)
-        is_busy = self._clock() - self._busy_since > _STALL_SECONDS
-        if len(runs) < 2 or not is_busy or overdue < _OVERDUE_SHARE * len(runs):
+        is_busy = self._mean_idle_cores < self._cores / 2  # threads that wait for each other leave some idle time
+        is_settled = self._clock() - self._halved_at > _STALL_SECONDS
+        if len(runs) < 2 or not (is_busy and is_settled) or overdue < _OVERDUE_SHARE * len(runs):
             return len(runs)
         self.halve(max(len(runs), 2 * enough) if len(runs) > enough else len(runs))
         return self.limit
@@ -78,4 +82,4 @@ class Throttle:
         """Take the number of tasks that was too many."""
         self.limit = max(1, min(self.limit, running // 2))
         self._halvings, self._ended_tasks = self._halvings + 1, 0
-        self._busy_since = self._clock()
+        self._halved_at = self._clock()
