@@ -41,6 +41,7 @@ from clickhouse_sim.sql.statements import Parsed, parse_script
 from clickhouse_sim.sql.table_name import parse_table_name
 from clickhouse_sim.testing.replica_host import ReplicaHost, ServerFactory, owned_task
 from clickhouse_sim.testing.replica_set import HostServers, ReplicaSet
+from clickhouse_sim.testing.selector import PacedSelector
 from clickhouse_sim.testing.stored_schema import StoredSchema, StoredState, changes_context, storable
 from replica.api.commands import ArmFault
 from replica.api.errors import BadArguments, ClickHouseError, TimeoutExceeded
@@ -119,7 +120,7 @@ class ThrowawayCluster:
             self.native_port: int = native_balancer.getsockname()[1]
             self.native_ports: dict[str, int] = {name: each.getsockname()[1] for name, each in native_sockets.items()}
             self._workers = stack.enter_context(closing(ThreadWorkers(os.cpu_count() or 1)))
-            self._loop = stack.enter_context(closing(asyncio.new_event_loop()))
+            self._loop = stack.enter_context(closing(asyncio.SelectorEventLoop(PacedSelector())))
             self._loop.set_task_factory(owned_task)
             thread = threading.Thread(target=self._loop.run_forever, name="chsim cluster", daemon=True)
             thread.start()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import gc
 import os
 import signal
+import sys
 import threading
 import time
 import traceback
@@ -212,6 +213,18 @@ def _states_of_other_threads() -> dict[int, str]:
     return states
 
 
+def _schedule_as_batch() -> None:
+    """Ask Linux not to preempt a running thread for one of ours that wakes up. New threads and children inherit that.
+
+    Each release of the GIL wakes another thread, and so many switches keep the processor's caches cold. The share of
+    the processor stays the same.
+    """
+    if sys.platform == "linux":
+        with suppress(OSError):
+            if os.sched_getscheduler(0) == os.SCHED_OTHER:
+                os.sched_setscheduler(0, os.SCHED_BATCH, os.sched_param(0))
+
+
 class _Fork:
     def __init__(self, connection: Connection, backends: Backends, run_task: RunTask) -> None:
         self._connection = connection
@@ -225,6 +238,7 @@ class _Fork:
         try:
             os.setsid()  # Ctrl-C reaches only the parent
             gc.freeze()  # a collection would copy the parent's pages
+            _schedule_as_batch()
             for number in (signal.SIGINT, signal.SIGTERM):
                 signal.signal(number, signal.SIG_DFL)
             for connection in inherited:

@@ -78,3 +78,18 @@ def test_a_fork_whose_task_never_ends_is_killed(monkeypatch):
         while not pids:
             forks.finished(lambda task, pid: pids.append(pid))
     assert not psutil.pid_exists(pids[0])
+
+
+def test_only_the_forks_are_scheduled_as_batch_work():
+    backends, policies = Backends(lambda: SimpleNamespace(close=lambda: None, version=lambda: "")), []
+    before = os.sched_getscheduler(0)
+
+    def report_policy(backend, link, task):
+        link.notify(os.sched_getscheduler(0))
+
+    with closing(ForkedJobs(backends, report_policy, Capacity(jobs=1, processes=1))) as forks:
+        forks.submit(Task(0, ()))
+        while not policies:
+            forks.finished(lambda task, policy: policies.append(policy))
+    assert policies == [os.SCHED_BATCH if before == os.SCHED_OTHER else before]
+    assert os.sched_getscheduler(0) == before

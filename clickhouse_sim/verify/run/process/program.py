@@ -29,7 +29,8 @@ from clickhouse_sim.verify.run.process.watchdog import Watchdog, watchdog
 _OUTPUT_BYTES = 16_000  # a Java exception's message precedes a long stack trace
 _SETUP_LINES = 20
 _POLL_SECONDS = 0.02
-_EXIT_POLL_SECONDS = 0.005
+_CHECK_SECONDS = 0.1
+_FILE_POLL_SECONDS = 0.005  # the program stands still at a change of a file until the next poll
 _TERMINATED = (0, -signal.SIGTERM, 128 + signal.SIGTERM)
 
 
@@ -182,7 +183,8 @@ class Program:
                 process = launcher.start(command, self._restarts, environment, self.folder, output)
             except OSError as problem:
                 raise BadOptions(f"Cannot run {command[0]}: {problem.strerror}. Check the command after --") from None
-            start = self._current = _Start(process, finder, self.timeout, self.check, self._follow_files)
+            interval = _FILE_POLL_SECONDS if self._watch else _CHECK_SECONDS
+            start = self._current = _Start(process, finder, self.timeout, self.check, self._follow_files, interval)
         try:
             watcher.follow(process.pid)
             yield start
@@ -217,6 +219,7 @@ class _Start:
     timeout: float
     check: Callable[[], None]
     on_poll: Callable[[], None]
+    poll_seconds: float  # while it waits for the first process
     deadline: float = 0.0
     is_terminated: bool = False
     is_interrupted: bool = False  # by a fault
@@ -224,10 +227,15 @@ class _Start:
 
     def wait(self) -> Exit:
         self.deadline = time.monotonic() + self.timeout
+        # Popen.wait polls if it has a timeout, and each wake-up takes the GIL from a cluster.
+        waiter = threading.Thread(target=self.process.wait, name="chsim exit", daemon=True)
+        waiter.start()
         while (status := self.process.poll()) is None:
             if time.monotonic() > self.deadline:
                 return Exit(None)
-            self._sleep(_EXIT_POLL_SECONDS)
+            self.on_poll()
+            waiter.join(self.poll_seconds)
+            self.check()
         if status not in (_TERMINATED if self.is_terminated else (0,)):
             return Exit(status)
         while running := self.running():
