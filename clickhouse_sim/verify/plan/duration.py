@@ -44,9 +44,15 @@ class Timing(NamedTuple):
 
 
 class Durations:
-    """`run_seconds` is the time of a run without faults. With `waits_for_clock`, a fault awaits the next second."""
+    """`run_seconds` is the time of a run without faults, of which the cluster has worked for `server_seconds`.
 
-    def __init__(self, options: Options, run_seconds: float, waits_for_clock: bool = False) -> None:
+    With `waits_for_clock`, a fault awaits the next second.
+    """
+
+    def __init__(
+        self, options: Options, run_seconds: float, waits_for_clock: bool = False, server_seconds: float = 0.0
+    ) -> None:
+        self._core_seconds = _RESET_SECONDS + min(server_seconds, run_seconds)  # the least that any run needs
         self._options = options
         self._run_seconds = run_seconds
         self._busy_seconds = max(0.0, run_seconds - (options.until_idle or 0.0) - options.linger)
@@ -83,15 +89,21 @@ class Durations:
         """Return True if a run with these faults should leave its core idle for most of its time."""
         return max(map(self.wait, cells)) > max(_LONG_WAIT_SECONDS, self._run_seconds)
 
-    def divided(self, groups: Sequence[Group], jobs: int) -> list[Group]:
-        """Divide the long sweeps and probes of a stage. The cells of one place stay together."""
+    def divided(self, groups: Sequence[Group], jobs: int, cores: float = math.inf, later: int = 0) -> list[Group]:
+        """Divide the long sweeps and probes of a stage. The cells of one place stay together.
+
+        Each part costs a run, so none is made shorter than the time for which the stage keeps the cores busy.
+        No stage waits for a delay, which can therefore also run beside the `later` groups of the plan.
+        """
         share = sum(self.seconds(group.cells) for group in groups) / jobs
         longest = max(_SHORTEST_PART_SECONDS, _RUNS_IN_PART * self._busy_seconds, share / 2)
         parts = []
         for group in groups:
             places = [tuple(cells) for _, cells in groupby(group.cells, lambda cell: cell.place)]
             seconds = self.seconds(group.cells) - self.seconds(())
-            count = min(jobs, len(places), math.ceil(seconds / longest))
+            runs_beside = len(groups) + later if group.is_delay else len(groups)
+            part_seconds = max(longest, runs_beside * self._core_seconds / cores)
+            count = min(jobs, len(places), math.ceil(seconds / part_seconds))
             if group.purpose not in (Purpose.PROBES, Purpose.CELLS):
                 count = 1
             for part in range(count):

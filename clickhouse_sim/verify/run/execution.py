@@ -40,9 +40,10 @@ class Execution:
         baseline, mode, traits = self.baseline, self.mode, self.baseline.traits
         # A reaction shows whether a retry takes a new timestamp only if the fault has waited.
         records_clock = traits.sends_vary and not self.options.runs_every_cell
+        server_seconds = sum(sent.ended - sent.started for sent in baseline.again.history.statements if sent.ended)
         return Workload(
             baseline.clean.history,
-            Durations(self.options, mode.run_seconds, baseline.waits_for_clock),
+            Durations(self.options, mode.run_seconds, baseline.waits_for_clock, server_seconds),
             Patience(always_waits=records_clock or not traits.only_appends),
             baseline.work,
             mode.capacity.jobs,

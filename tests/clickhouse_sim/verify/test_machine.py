@@ -96,3 +96,20 @@ def test_only_long_sweeps_are_divided(group, backoff, sizes):
     parts = durations.divided([group], jobs=8)
     assert [len(part.cells) for part in parts] == sizes
     assert sum((part.cells for part in parts), ()) == group.cells
+
+
+@pytest.mark.parametrize(
+    ("fault", "others", "later", "cores", "parts"),
+    [
+        ("outage", 0, 0, 2, 3),
+        ("outage", 60, 0, 2, 1),
+        ("outage", 60, 0, 16, 3),
+        ("outage", 0, 60, 2, 3),
+        ("slow-request", 0, 60, 2, 1),
+    ],
+)
+def test_a_sweep_stays_whole_while_other_runs_keep_the_cores_busy(fault, others, later, cores, parts):
+    durations = Durations(Options(()), run_seconds=1.0, server_seconds=0.8)
+    durations.add([Timing(0, 0.5)])
+    groups = [sweep(fault), *[sweep("lost-response")] * others]
+    assert len(durations.divided(groups, 32, cores, later)) == others + parts

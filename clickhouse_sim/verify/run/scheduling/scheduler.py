@@ -115,9 +115,9 @@ class Scheduler:
     # --- stages -----------------------------------------------------------------------------------------------------
 
     def _tasks(self, stage: Stage) -> list[Task]:
-        groups = stage.groups
-        if self.workload.jobs > 1:
-            groups = self._durations.divided(groups, self.workload.jobs)
+        groups, workload = stage.groups, self.workload
+        if workload.jobs > 1:
+            groups = self._durations.divided(groups, workload.jobs, workload.cores, len(self.stages.expected))
         return sorted((Task(next(self._numbers), *group) for group in groups), key=self._urgency)
 
     def _urgency(self, task: Task) -> tuple[int, ...]:
