@@ -184,7 +184,7 @@ class _Tracer:
         Every thread sends these, so their order varies between runs.
         """
         is_usual_read = statement.is_read and bool(statement.usual_number)
-        return self._has_threads and is_usual_read and not statement.may_reveal_inserts
+        return self._has_threads and is_usual_read and not statement.sees_data
 
     def _is_progress(self, statement: Statement) -> bool:
         """Return True if the statement is the first at its place, or is beyond the place of the last fault."""

@@ -162,13 +162,10 @@ class Statement:
 
     @property
     def sees_data(self) -> bool:
-        """True if it has read rows, or the state of replication or of other queries."""
+        """True if it has read rows, their counts in system tables, or the state of replication or other queries."""
+        if self.reads_catalog and not self.facts.table_names.isdisjoint(("parts", "tables")):
+            return True
         return bool(self.reads or self.local_reads or self.inspects or self.read_logs) or self.facts.lists_queries
-
-    @property
-    def may_reveal_inserts(self) -> bool:
-        """True if it has seen data, or the parts and row counts in system tables."""
-        return self.sees_data or (self.reads_catalog and not self.facts.table_names.isdisjoint(("parts", "tables")))
 
     @property
     def changes_stored_rows(self) -> bool:

@@ -101,7 +101,7 @@ def _write_texts(seen: Observation) -> set[str]:
 
 def _depends_on_other_threads(statement: Statement) -> bool:
     """Return True if it has shared a flush, or is a read that may have run during another thread's insert."""
-    return statement.may_reveal_inserts or any(len(attempt.flushed_with) > 1 for attempt in statement.attempts)
+    return statement.sees_data or any(len(attempt.flushed_with) > 1 for attempt in statement.attempts)
 
 
 def _has_awaited_rows(attempt: Attempt) -> bool:
