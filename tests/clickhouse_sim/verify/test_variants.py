@@ -162,6 +162,30 @@ def test_the_order_is_blamed_if_the_rows_are_right_in_the_usual_one():
     assert (made, judgement.verdict, judgement.is_due_to_order) == (["usual-order"], Verdict.LOST, True)
 
 
+@pytest.mark.parametrize(
+    ("status", "fires", "gap"), [(1, True, "restart-failed"), (None, True, "timeout"), (0, False, "")]
+)
+def test_a_restart_that_cannot_finish_after_reversed_rows_is_no_pass(status, fires, gap):
+    made, clean = [], constructed(Conditions())
+
+    def resumes(history, conditions):
+        history.statements[1].reads.add("default.stage")
+        history.restarts = history.statements[-1].start = 1
+
+    def observe(conditions, limit):
+        made.append(conditions.variant)
+        seen = constructed(conditions, resumes)
+        if conditions.reversal is not Reversal.BEFORE_FAULT:
+            return seen
+        if not fires:
+            seen.history.hits.clear()
+        return replace(seen, exit=Exit(status, restarts=1))
+
+    known = Knowledge(clean, Traits(clean, clean), 80.0, Patience())
+    _, judgement = Experiment(observe, Conditions(), known, {}, {}).outcome((Injection(FAULTS["proxy-502"], 0, 3),))
+    assert (made[-1], judgement.gap) == ("reversed-order", gap)
+
+
 @pytest.mark.parametrize(("waits", "variant"), [(True, "same-second"), (False, "next-second")])
 def test_the_other_second_can_be_the_wrong_one(waits, variant):
     made, judgement = searched("lost-response", lambda _, given: given.next_second is not waits, next_second=waits)

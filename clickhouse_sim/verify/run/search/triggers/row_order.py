@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from clickhouse_sim.verify.history.schedule import Conditions, Reversal
-from clickhouse_sim.verify.oracle.judgement import inconclusive
+from clickhouse_sim.verify.oracle.judgement import NOT_FIRED, inconclusive
 from clickhouse_sim.verify.run.search.knowledge import Outcome, Search
 
 
@@ -23,9 +23,13 @@ def reversed_order(search: Search) -> Iterator[Conditions]:
 
 
 def after_reversed_order(search: Search, other: Outcome) -> Outcome:
-    """Take the reversed run, and blame the order, if it is wrong or a rewritten query has failed."""
+    """Take the reversed run, and blame the order, if it is not right or a rewritten query has failed.
+
+    Reversed rows make other batches, which may lack the point of the fault. Such a run shows nothing.
+    """
     seen, judgement = other
-    if judgement.is_wrong or seen.history.refused_rewrite():
+    is_worse = not judgement.passed and judgement.gap != NOT_FIRED.gap
+    if is_worse or seen.history.refused_rewrite():
         return seen, replace(judgement, is_due_to_order=True)
     return search.outcome
 
