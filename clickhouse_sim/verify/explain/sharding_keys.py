@@ -11,8 +11,10 @@ from clickhouse_sim.verify.oracle.retries import repeated_inserts, retry_of
 
 def changing_keys(seen: Observation, clean: Observation, tables: set[str]) -> dict[str, list[str]]:
     """Return the key columns that a retry into one of the tables has changed, by Distributed table."""
+    if len(seen.topology.shards) <= 1:
+        return {}
     found: dict[str, list[str]] = {}
-    for original, retry in _retries(seen, clean, tables) if len(seen.topology.shards) > 1 else ():
+    for original, retry in _retries(seen, clean, tables):
         for route in retry.routes:
             if columns := [name for name in route.key_columns if _has_changed(name, original, retry)]:
                 found.setdefault(route.table, columns)

@@ -118,7 +118,7 @@ def _details(run: Run, anchor: str, verdict: str, *, is_open: bool) -> str:
     restarts = f"<p>The program was restarted {counted(run.restarts, 'time')}.</p>" * bool(run.restarts)
     confirm = f"<h3>Confirm on ClickHouse</h3><pre>{escape(run.confirm)}</pre>" if run.confirm else ""
     diagram = sequence.sequence_html(list(_diagram(run)), PROGRAM)
-    return f"""<details{" open" * is_open}><summary>{escape(run.heading)}: {verdict}</summary>
+    return f"""<details{" open" if is_open else ""}><summary>{escape(run.heading)}: {verdict}</summary>
 <div id="{anchor}">{cause}{restarts}</div>
 {"".join(map(_difference, run.differences))}{diagram}{_statements(run)}{_output(run.output)}
 <h3>Repeat this run</h3><pre>{escape(run.repeat)}</pre>{confirm}</details>
