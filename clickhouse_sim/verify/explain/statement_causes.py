@@ -268,13 +268,9 @@ def abandoned_statement(seen: Observation, hit: Hit) -> Cause | None:
         retries = [each for each in retries if each.sql == statement.sql]
     if not statement.error or not all(each.error for each in retries):
         return None
-    failed = sum(each.fault == statement.fault for each in seen.history.statements)
-    if failed > 1 and (hit.injection.fault.lasts or retries):
-        return Cause(
-            "dropped-in-outage",
-            f"The program continued without {hit.place} during an outage, in which {failed} statements failed.",
-            "Retry until it succeeds. A limit on attempts must end the program with an error.",
-        )
+    failed = [sent for sent in seen.history.statements if sent.fault == statement.fault]
+    if len(failed) > 1 and (hit.injection.fault.lasts or retries):
+        return _dropped_in_outage(seen, hit, failed)
     if hit.attempt:
         return None
     why = f"The program got {statement.error} for {hit.place} and continued without its result."
@@ -289,6 +285,18 @@ def abandoned_statement(seen: Observation, hit: Hit) -> Cause | None:
         "" if statement.is_read else " A failed statement may have been executed, so it must be safe to repeat."
     )
     return Cause("ignored-error", why, f"Retry the statement until it succeeds.{repeatable}")
+
+
+def _dropped_in_outage(seen: Observation, hit: Hit, failed: list[Statement]) -> Cause:
+    """Name what the program gave up on. An outage can begin at an optional read, such as a client's handshake."""
+    place = hit.place
+    if hit.statement.is_read and not hit.statement.sees_data:
+        place = next((sent.label for sent in failed if sent.shape != hit.statement.shape), place)
+    remedy = "Retry until it succeeds. A limit on attempts must end the program with an error."
+    if seen.conditions.is_concurrent:
+        remedy += " Check the result of every thread or task."
+    why = f"The program continued without {place} during an outage, in which {len(failed)} statements failed."
+    return Cause("dropped-in-outage", why, remedy)
 
 
 def _undoing_rename(seen: Observation, swap: Statement) -> Statement | None:

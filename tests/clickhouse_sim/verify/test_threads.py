@@ -2,6 +2,7 @@
 
 import asyncio
 import uuid
+from contextlib import suppress
 from itertools import cycle, product
 
 import pytest
@@ -142,3 +143,15 @@ def test_a_limit_on_the_restarts_of_threads_is_found(verify):
             raise error
 
     assert verdicts(verify, program, restart=True) == [Verdict.LOST] * 2
+
+
+def test_the_cause_of_a_loss_in_an_outage_skips_the_clients_optional_read(verify):
+    async def program(session):
+        await session.insert("hits", [0])
+        with suppress(ClickHouseError):
+            await session.version()
+        await asyncio.gather(*(session.insert("hits", [number]) for number in (1, 2)), return_exceptions=True)
+
+    (cause,) = (run.cause for run in verify(program, faults=("outage",), statements=(2,)).runs if run.cause)
+    assert cause.explanation.startswith("The program continued without statement 3 (INSERT INTO `hits`")
+    assert "Check the result of every thread or task." in cause.remedy
