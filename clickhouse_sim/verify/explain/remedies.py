@@ -106,7 +106,7 @@ def start_over(seen: Observation) -> str:
     statements, clauses = seen.history.statements, ""
     if len(seen.topology.servers) > 1 and not any(statement.is_logged_ddl for statement in statements):
         if seen.has_replicated_table:
-            clauses = " Use ON CLUSTER, and {uuid} in ZooKeeper paths."
+            clauses = " Use ON CLUSTER, and {uuid} in new ZooKeeper paths."
         elif any(statement.is_distributed_ddl for statement in statements):
             clauses = " Use ON CLUSTER."
     return (

@@ -91,10 +91,8 @@ def assumptions(clean: Observation, options: Options, version: str) -> Iterator[
     yield "a statement fails once, or throughout an outage (--explore combines faults)"
     yield "rows and tokens contain no measured duration, such as the age of a batch"
     yield "a retry or restart is no faster than here, which matters if it needs a new timestamp"
-    yield (
-        "a recovery that uses the time, as in a query id or a file name, does so for every error and batch, "
-        "and the client's timeout is over a second"
-    )
+    yield "if a retry puts the time into a query id or a file name, all retries do"
+    yield "the client's timeout is over a second"
     if "overtaken-request" not in options.faults:
         polls = f"{counted(options.outage_attempts, 'poll')} or {options.outage_seconds:g} s"
         yield f"a late request ends by the end of its retry, and within {polls} (--faults overtaken-request)"

@@ -77,7 +77,7 @@ def test_the_report_says_why_runs_went_one_at_a_time(verify, tmp_path, options, 
 def test_the_report_says_why_starts_were_cold(tmp_path):
     command = ["env", f"PYTHONPATH={EXAMPLES}", sys.executable, "-c", PRELUDE + "retry(EVENTS)"]
     report = verification.verify(Options(tuple(command), tmp_path / "schema.sql", faults=("lost-request",)), TABLE)
-    line = "Starts were cold, because the command starts no Python 3.10 or later"
+    line = "Starts were cold, because warm starts are only for Python 3.10 or later"
     assert (line in report_text(report), line in report_text(report, verbose=True)) == (False, True)
 
 

@@ -260,7 +260,7 @@ class Scheduler:
         self.on_progress(activity)
 
     def _name(self, task: Task) -> str:
-        name = "reactions to errors"
+        name = "trying each kind of error, to decide many cells at once"
         if task.purpose is not Purpose.PROBES:
             name = run_entry(self.options, task.cells, PASSED, None, is_combination=task.is_combination).name
         return f"confirming the result of {name}" if task.is_confirmation else name

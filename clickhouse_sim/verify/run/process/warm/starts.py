@@ -100,7 +100,7 @@ class WarmStarts:
         recordings = (path.read_bytes().rstrip(b"\0").decode() for path in self._folder.glob("*.imports"))
         lines = max(map(str.splitlines, recordings), key=len, default=[])
         if not lines:
-            raise NothingToGain("the command starts no Python 3.10 or later on Linux that reads verify's PYTHONPATH")
+            raise NothingToGain("warm starts are only for Python 3.10 or later on Linux, with verify's PYTHONPATH")
         return lines
 
 
