@@ -14,6 +14,7 @@ from benchmarks.processes import NotInstalled, NotMeasured
 
 FIRST_RELEASE = "9ab3d30"
 RELEASE_0_4 = "c567d96"
+RELEASE_0_5 = "123838c"
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,9 +11,9 @@ from urllib.request import urlopen
 
 from benchmarks.our_services import ROOT
 from benchmarks.processes import NotMeasured
-from benchmarks.releases import WORKING_TREE
+from benchmarks.releases import RELEASE_0_4, WORKING_TREE
 from benchmarks.report import Row, compared, in_turns
-from benchmarks.verify_times import SECONDS, measure, release_0_4
+from benchmarks.verify_times import SECONDS, compiled_release, measure
 from clickhouse_sim.testing import ThrowawayCluster
 
 _SCHEMA = ROOT / "examples/schema.sql"
@@ -38,7 +38,7 @@ _TESTS_PER_ROUND = 10  # so that each round has its share of garbage collection
 
 
 def verification() -> list[Row]:
-    with tempfile.TemporaryDirectory() as folder, release_0_4() as earlier:
+    with tempfile.TemporaryDirectory() as folder, compiled_release(RELEASE_0_4) as earlier:
         large = Path(folder, "schema.sql")
         large.write_text(_SCHEMA.read_text() + "".join(map(_OTHER_TABLE.format, range(_OTHER_TABLES))))
         cases = ((WORKING_TREE, _SCHEMA), (earlier, _SCHEMA), (WORKING_TREE, large))

@@ -20,39 +20,35 @@ import psutil
 
 from benchmarks.our_services import ROOT
 from benchmarks.processes import NotInstalled, NotMeasured
-from benchmarks.releases import RELEASE_0_4, WORKING_TREE, Tree, release
+from benchmarks.releases import RELEASE_0_5, WORKING_TREE, Tree, release
 from benchmarks.report import Row, compared
 
 SECONDS = "{:,.1f} s"
 
 _FOLDER = ROOT / "build/loaders"
-_WRITERS = ROOT / "examples/writers"
-_PYTHON_PACKAGES = ("clickhouse-connect==1.14.0", "clickhouse-driver==0.2.11", "pandas", "pyarrow", "tenacity")
-_AIRFLOW = "--schema airflow_swap.sql --restart --routing sticky python airflow_swap.py"
+_PYTHON_PACKAGES = (
+    *("clickhouse-connect==1.14.0", "clickhouse-driver==0.2.11"),
+    *("aiohttp", "backoff", "pandas", "pyarrow", "tenacity"),
+)
 _SAMPLE_SECONDS = 1.0
 
 
 @dataclass(frozen=True, slots=True)
 class _Program:
-    """`target` is a share of the time of release 0.4.0."""
+    """`target` is a share of the time of release 0.5.0."""
 
     name: str
     arguments: str
-    target: float = 0.07
-    folder: Path = _FOLDER
-    exit_code: int = 0
+    target: float = 1.15
 
 
 _PROGRAMS = (
-    _Program("the README's loader", "--schema schema.sql python fresh_timestamp_fixed.py", 0.4, ROOT / "examples"),
-    _Program("clickhouse-connect", "", folder=_WRITERS / "clickhouse-connect"),
-    _Program("kafka_offsets", "--schema kafka_offsets.sql --until-idle 2 --restart python kafka_offsets.py"),
-    _Program("node_async_wait", "--schema node_async_wait.sql --deployment cloud node node_async_wait.mjs"),
-    _Program("cdc_upsert", "--schema cdc_upsert.sql python cdc_upsert.py"),
-    _Program("airflow_swap", _AIRFLOW),
-    _Program("airflow_swap --jobs 1", f"--jobs 1 {_AIRFLOW}", 0.2),
-    # Without a budget, a verification that has found wrong rows ends after five minutes.
-    _Program("dlt's replace", "--budget 24h", 0.1, _WRITERS / "dlt-replace", 1),
+    _Program("node_async_wait", "--deployment cloud node node_async_wait.mjs"),
+    _Program("kafka_offsets", "--until-idle 2 --restart python kafka_offsets.py"),
+    _Program("cdc_upsert", "python cdc_upsert.py"),
+    _Program("airflow_swap", "--restart --routing sticky python airflow_swap.py"),
+    _Program("usage_rollups", "--deployment cloud python usage_rollups.py", 0.6),
+    _Program("visit_buffers", "python visit_buffers.py", 0.6),
 )
 
 
@@ -64,35 +60,35 @@ class Measured:
 
 
 def verify_times(*, with_release: bool = False) -> list[Row]:
-    """Release 0.4.0 takes about four hours for these programs."""
-    loaders, dlt = _install_loaders(), _install_dlt()
-    rows = []
-    with release_0_4() as earlier:
+    """Verify each program once. With `with_release`, release 0.5.0 verifies it next."""
+    path, rows = _install_loaders(), []
+    with compiled_release(RELEASE_0_5) as earlier:
         for program in _PROGRAMS:
-            path = dlt if program.folder.name == "dlt-replace" else loaders
-            how = (program.arguments.split(), program.folder, program.exit_code, path)
-            ours, before = measure(WORKING_TREE, *how), measure(earlier, *how).seconds if with_release else None
-            what, report = f"verify {program.name}", ours.report
-            rows.append(compared(what, ours.seconds, "0.4.0", before, SECONDS, False, program.target))
+            arguments = ["--schema", f"{program.name}.sql", *program.arguments.split()]
+            ours, seconds, runs = measure(WORKING_TREE, arguments, _FOLDER, path), None, None
+            if with_release:
+                before = measure(earlier, arguments, _FOLDER, path)
+                seconds, runs = before.seconds, before.report["executions"]
+            what = f"verify {program.name}"
+            rows.append(compared(what, ours.seconds, "0.5.0", seconds, SECONDS, False, program.target))
+            rows.append(compared(f"{what}, runs", ours.report["executions"], "0.5.0", runs, "{:,.0f}", False))
+            rows.append(Row(f"{what}, starts", f"{ours.report['starts']:,}"))
             rows.append(Row(f"{what}, peak memory", f"{ours.megabytes:,.0f} MB"))
-            rows.append(Row(f"{what}, runs and starts", f"{report['executions']:,} and {report['starts']:,}"))
     return rows
 
 
 @contextmanager
-def release_0_4() -> Iterator[Tree]:
+def compiled_release(commit: str) -> Iterator[Tree]:
     with tempfile.TemporaryDirectory() as folder:
         try:
-            tree = release(RELEASE_0_4, Path(folder))
+            tree = release(commit, Path(folder))
         except NotInstalled as problem:
             raise NotMeasured(str(problem)) from None
         tree.python("-m", "compileall", "-q", "clickhouse_sim", "replica", "coordinator")
         yield tree
 
 
-def measure(
-    tree: Tree, arguments: Sequence[str | Path], folder: Path | None = None, exit_code: int = 0, path: str = ""
-) -> Measured:
+def measure(tree: Tree, arguments: Sequence[str | Path], folder: Path | None = None, path: str = "") -> Measured:
     """Measure the whole command. `path` precedes the PATH of its program. Raises NotMeasured."""
     command = [sys.executable, "-m", "clickhouse_sim", "verify", "--format", "json", *map(str, arguments)]
     environment = tree.environment() | {"PATH": os.pathsep.join(filter(None, (path, os.environ["PATH"])))}
@@ -114,7 +110,7 @@ def measure(
         finally:
             process.terminate()
         seconds = time.perf_counter() - started
-    if process.returncode != exit_code:
+    if process.returncode:
         raise NotMeasured(f"verify exited with {process.returncode}: {errors[-500:]}")
     return Measured(seconds, peak.result() / 1e6, json.loads(output))
 
@@ -131,15 +127,6 @@ def _peak_bytes(process: psutil.Process) -> int:
             peak = max(peak, total)
             time.sleep(_SAMPLE_SECONDS)
     return peak
-
-
-def _install_dlt() -> str:
-    """Return the folder of its Python."""
-    install = [str(ROOT / "scripts/verify-writers"), "--install-only", "dlt-replace"]
-    installed = subprocess.run(install, stdout=subprocess.PIPE, text=True)
-    if installed.returncode:
-        raise NotMeasured(installed.stdout.strip())
-    return installed.stdout.strip().split(maxsplit=1)[1] + "/bin"
 
 
 def _install_loaders() -> str:
