@@ -21,7 +21,8 @@ PACKAGES = {
         simulation.__init__ simulation.world simulation.model simulation.harness simulation.faults
         simulation.properties simulation.workloads simulation.ingest simulation.scenarios simulation.runners
         simulation.rehearsal simulation.reports
-        testing.connections testing.stored_schema testing.replica_host testing.replica_set testing.cluster
+        testing.selector testing.connections testing.stored_schema
+        testing.replica_host testing.replica_set testing.cluster
         verify.__init__ verify.options verify.coverage verify.report verify.reports verify.history verify.plan
         verify.oracle verify.explain verify.backends
         verify.run.process verify.run.daemon verify.run.observe verify.run.time_limit verify.run.confirmation
