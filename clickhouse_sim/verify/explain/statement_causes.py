@@ -291,12 +291,21 @@ def _dropped_in_outage(seen: Observation, hit: Hit, failed: list[Statement]) -> 
     """Name what the program gave up on. An outage can begin at an optional read, such as a client's handshake."""
     place = hit.place
     if hit.statement.is_read and not hit.statement.sees_data:
-        place = next((sent.label for sent in failed if sent.shape != hit.statement.shape), place)
+        needed = (sent for sent in failed if sent.sees_data or not sent.is_read)
+        place = next((sent.label for sent in needed if not _succeeds_later(seen, sent)), place)
     remedy = "Retry until it succeeds. A limit on attempts must end the program with an error."
     if seen.conditions.is_concurrent:
         remedy += " Check the result of every thread or task."
     why = f"The program continued without {place} during an outage, in which {len(failed)} statements failed."
     return Cause("dropped-in-outage", why, remedy)
+
+
+def _succeeds_later(seen: Observation, failed: Statement) -> bool:
+    for retry in seen.history.repetitions(failed):
+        has_its_rows = all(any(map(attempt.has_rows_of, retry.attempts)) for attempt in failed.attempts)
+        if retry.sql == failed.sql and has_its_rows and not retry.error:
+            return True
+    return False
 
 
 def _undoing_rename(seen: Observation, swap: Statement) -> Statement | None:
