@@ -89,7 +89,7 @@ class Durations:
         """Return True if a run with these faults should leave its core idle for most of its time."""
         return max(map(self.wait, cells)) > max(_LONG_WAIT_SECONDS, self._run_seconds)
 
-    def divided(self, groups: Sequence[Group], jobs: int, cores: float = math.inf, later: int = 0) -> list[Group]:
+    def divided(self, groups: Sequence[Group], jobs: int, cores: float, later: int) -> list[Group]:
         """Divide the long sweeps and probes of a stage. The cells of one place stay together.
 
         Each part costs a run, so none is made shorter than the time for which the stage keeps the cores busy.

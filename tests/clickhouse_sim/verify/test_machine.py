@@ -93,7 +93,7 @@ def sweep(fault, purpose=Purpose.CELLS, places=(1, 2, 3)):
 def test_only_long_sweeps_are_divided(group, backoff, sizes):
     durations = Durations(Options(()), run_seconds=0.5)
     durations.add([Timing(0, backoff)])
-    parts = durations.divided([group], jobs=8)
+    parts = durations.divided([group], jobs=8, cores=8, later=0)
     assert [len(part.cells) for part in parts] == sizes
     assert sum((part.cells for part in parts), ()) == group.cells
 

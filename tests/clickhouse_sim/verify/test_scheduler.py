@@ -13,6 +13,7 @@ from clickhouse_sim.verify import verification
 from clickhouse_sim.verify.history.schedule import Injection
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.plan.duration import Durations, Timing
+from clickhouse_sim.verify.run import execution
 from clickhouse_sim.verify.run.progress import Watcher
 from clickhouse_sim.verify.run.scheduling import throttle
 from clickhouse_sim.verify.run.scheduling.throttle import Throttle
@@ -122,6 +123,27 @@ def test_no_task_starts_between_a_new_gap_and_its_confirmation(monkeypatch):
 
     Recording(Costs()).verify(monkeypatch, loader("exit"))
     assert set(events[events.index("gap") : events.index("confirmation")]) == {"gap"}
+
+
+@pytest.mark.parametrize(("reads", "is_divided"), [(False, False), (True, True)])
+def test_a_sweep_of_delays_is_divided_if_variants_will_repeat_it(monkeypatch, reads, is_divided):
+    places = []
+
+    class Recording(VirtualMachine):
+        def submit(self, task):
+            if task.group.is_delay:
+                places.append(len(task.cells))
+            super().submit(task)
+
+    async def program(session):
+        if reads:
+            await session.select("events")
+        await loader()(session)
+
+    # Constructed runs have a short --delay. Plan for the default one, and for a cluster with work to do.
+    monkeypatch.setattr(execution, "Durations", lambda *_: Durations(Options(()), run_seconds=1, server_seconds=0.8))
+    Recording(Costs()).verify(monkeypatch, program, budget=60)
+    assert (max(places) == 1) is is_divided
 
 
 def test_nothing_runs_on_after_the_budget(monkeypatch):

@@ -117,7 +117,10 @@ class Scheduler:
     def _tasks(self, stage: Stage) -> list[Task]:
         groups, workload = stage.groups, self.workload
         if workload.jobs > 1:
-            groups = self._durations.divided(groups, workload.jobs, workload.cores, len(self.stages.expected))
+            # If the program reads, variants repeat each delay, and a whole sweep would outlast the later stages.
+            reads = any(statement.sees_data for statement in workload.clean.statements)
+            later = 0 if reads else len(self.stages.expected)
+            groups = self._durations.divided(groups, workload.jobs, workload.cores, later)
         return sorted((Task(next(self._numbers), *group) for group in groups), key=self._urgency)
 
     def _urgency(self, task: Task) -> tuple[int, ...]:
@@ -260,7 +263,7 @@ class Scheduler:
         self.on_progress(activity)
 
     def _name(self, task: Task) -> str:
-        name = "trying each kind of error, to decide many cells at once"
+        name = "a run with several kinds of errors"
         if task.purpose is not Purpose.PROBES:
             name = run_entry(self.options, task.cells, PASSED, None, is_combination=task.is_combination).name
         return f"confirming the result of {name}" if task.is_confirmation else name
