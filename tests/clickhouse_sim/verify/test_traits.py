@@ -60,6 +60,13 @@ def test_an_earlier_read_may_have_seen_another_threads_insert(runs, has_threads)
     assert is_resent(*runs, has_threads=has_threads) is not has_threads
 
 
+@pytest.mark.parametrize("has_threads", [True, False])
+def test_only_threads_need_no_second_look_after_a_lost_response(runs, has_threads):
+    traits = Traits(runs[0], runs[0])
+    traits.is_concurrent = has_threads
+    assert traits.has_nothing_to_repair(runs[1]) is has_threads
+
+
 def test_threads_that_share_a_flush_get_their_variants(runs):
     assert is_resent(*runs, has_threads=True)
     runs[1].attempts[0].flushed_with = tuple(runs[1].attempts)
