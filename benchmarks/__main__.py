@@ -58,7 +58,7 @@ _LONG = ("verify-times", "verify-ratios", "verify-batches")
 def main(names: tuple[str, ...], inserts: int, absent_for: int) -> None:
     """Run the named benchmarks, or all of them, against their baselines.
 
-    verify-times, verify-ratios and verify-batches take up to half an hour each, and run only if they are named.
+    verify-times, verify-ratios and verify-batches are slow, and run only if they are named.
 
     Missing baselines are reported with an install command. Servers listen on loopback, use temporary directories,
     and are stopped and removed on exit.

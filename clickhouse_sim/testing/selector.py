@@ -13,7 +13,7 @@ POLL_SECONDS = 0.002
 class PacedSelector(selectors.DefaultSelector):
     """While its loop has callbacks to run, polls the sockets only once in `POLL_SECONDS`.
 
-    asyncio polls after every round of callbacks, and an insert takes hundreds of short rounds. Each poll releases the
+    asyncio polls after every round of callbacks, and an insert takes many short rounds. Each poll releases the
     GIL, so several busy clusters in one process would change threads at every round.
     """
 
