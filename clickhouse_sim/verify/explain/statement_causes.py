@@ -291,8 +291,8 @@ def _dropped_in_outage(seen: Observation, hit: Hit, failed: list[Statement]) -> 
     """Name what the program gave up on. An outage can begin at an optional read, such as a client's handshake."""
     place = hit.place
     if hit.statement.is_read and not hit.statement.sees_data:
-        needed = (sent for sent in failed if sent.sees_data or not sent.is_read)
-        place = next((sent.label for sent in needed if not _succeeds_later(seen, sent)), place)
+        others = (sent for sent in failed if sent.shape != hit.statement.shape)
+        place = next((sent.label for sent in others if not _succeeds_later(seen, sent)), place)
     remedy = "Retry until it succeeds. A limit on attempts must end the program with an error."
     if seen.conditions.is_concurrent:
         remedy += " Check the result of every thread or task."

@@ -114,6 +114,9 @@ class Session:
 
         return await self._send(f"SELECT id FROM `{table}`", Kind.READ, read)
 
+    async def describe(self, table):
+        await self._send(f"DESCRIBE TABLE `{table}`", Kind.READ, lambda statement: asyncio.sleep(0))
+
     async def version(self):
         await self._send("SELECT version()", Kind.READ, lambda statement: asyncio.sleep(0))
 

@@ -171,3 +171,16 @@ def test_the_cause_of_a_loss_in_an_outage_skips_the_clients_optional_read(verify
     (cause,) = (run.cause for run in verify(program, faults=("outage",), statements=(2,)).runs if run.cause)
     assert cause.explanation.startswith("The program continued without statement 3 (INSERT INTO `hits`")
     assert "Check the result of every thread or task." in cause.remedy
+
+
+def test_the_cause_of_a_loss_in_an_outage_can_be_the_read_before_an_insert(verify):
+    async def program(session):
+        await session.insert("hits", [0])
+        with suppress(ClickHouseError):
+            await session.version()
+        with suppress(ClickHouseError):
+            await session.describe("hits")
+            await session.insert("hits", [1])
+
+    (cause,) = (run.cause for run in verify(program, faults=("outage",), statements=(2,)).runs if run.cause)
+    assert cause.explanation.startswith("The program continued without statement 3 (DESCRIBE TABLE")
