@@ -70,7 +70,8 @@ ALIKE = "alike cells did not run: a loop handles each error in the same way at e
 _CLOCK_TICK_SECONDS = 1.0
 _NOTICEABLE_BACKOFF_SECONDS = 0.4
 _FEW_INSERTS = 3
-_RUNS_BEFORE_FORECAST = 12  # the first ones include the start of the jobs
+_RUNS_BEFORE_FORECAST = 12
+_CONCURRENT_RUNS_BEFORE_FORECAST = 24  # the first ones include the start of the jobs
 _IF_DISTURBED = "Keep the program's files in CHSIM_STATE_DIR. If it shares anything else, begin with --jobs 1 --cold."
 _NOT_RUN = Cells(SEVERAL, Verdict.INCONCLUSIVE, NOT_RUN)
 
@@ -303,10 +304,11 @@ class _Verification:
         workload, ports = execution.workload(), execution.ports(self.backends)
         scheduler = Scheduler(self.options, stages, workload, ports, self.limit, show_progress, self.watcher.found)
         has_forecast = False
+        enough_runs = _CONCURRENT_RUNS_BEFORE_FORECAST if mode.is_concurrent else _RUNS_BEFORE_FORECAST
         with closing(scheduler.results()) as finished:
             for task, result in finished:
                 results = dict(sorted([*results.items(), (task, result)], key=lambda pair: pair[0].number))
-                if workload.durations.is_measured and scheduler.runs >= _RUNS_BEFORE_FORECAST and not has_forecast:
+                if workload.durations.is_measured and scheduler.runs >= enough_runs and not has_forecast:
                     has_forecast, advice = True, self._advice(mode, workload.durations.backoff)
                     advice = " ".join([advice, *daemon_advice(self.options)])
                     self.watcher.forecast(scheduler.seconds_needed(), self.report.progress()[1], advice)

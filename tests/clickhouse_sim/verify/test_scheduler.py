@@ -173,7 +173,6 @@ def test_the_first_forecast_follows_the_measured_progress(monkeypatch, jobs, oth
     monkeypatch.setattr(verification, "verify", partial(verification.verify, watcher=watcher))
     machine.verify(monkeypatch, loader(truncates=True))
     (total,) = totals
-    print(total / machine.now)
     assert 0.5 < total / machine.now < 2
 
 

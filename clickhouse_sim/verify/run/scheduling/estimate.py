@@ -21,10 +21,9 @@ class Estimate:
     the number of jobs all show in the measurement.
     """
 
-    def __init__(self, durations: Durations, clock: Clock, *, is_concurrent: bool) -> None:
+    def __init__(self, durations: Durations, clock: Clock) -> None:
         self._durations = durations
         self._clock = clock
-        self._is_concurrent = is_concurrent
         self._started = clock()
         self._runs: Counter[Schedule] = Counter()  # those that have ended, by the cells of their task
         self.tasks = 0  # that have ended
@@ -34,14 +33,10 @@ class Estimate:
 
     def seconds(self, running: Sequence[Schedule], waiting: Sequence[Schedule]) -> float:
         """Take the cells of the tasks that are left. A running one is taken to be halfway through a run."""
+        size = self._durations.seconds
         runs_per_task = (self._runs.total() + _ASSUMED_RUNS) / (self.tasks + _ASSUMED_TASKS)
-        begun = sum(map(self._size, running)) / 2
-        done = begun + sum(self._size(cells) * count for cells, count in self._runs.items())
-        left = runs_per_task * sum(map(self._size, (*running, *waiting))) - begun
+        begun = sum(map(size, running)) / 2
+        done = begun + sum(size(cells) * count for cells, count in self._runs.items())
+        left = runs_per_task * sum(map(size, (*running, *waiting))) - begun
         pace = (self._clock() - self._started + _ASSUMED_SECONDS) / (done + _ASSUMED_SECONDS)
-        return max([left * pace, *map(self._durations.seconds, waiting)])
-
-    def _size(self, cells: Schedule) -> float:
-        """Other jobs hide the waits of a run."""
-        hidden = sum(map(self._durations.wait, cells)) if self._is_concurrent else 0.0
-        return self._durations.seconds(cells) - hidden
+        return max([left * pace, *map(size, waiting)])

@@ -74,7 +74,7 @@ class Scheduler:
         self.runs = 0  # those that have ended, also in tasks that have not
         self._durations, self._patience = workload.durations, workload.patience
         self._throttle = Throttle(workload.jobs, workload.cores, ports.clock, ports.load)
-        self._estimate = Estimate(workload.durations, ports.clock, is_concurrent=workload.jobs > 1)
+        self._estimate = Estimate(workload.durations, ports.clock)
         self._shown_at = -math.inf
 
         # Each task is in at most one of `_waiting`, `_running` and `_unconfirmed`.
