@@ -170,7 +170,20 @@ def _of_wrong_rows(seen: Observation, clean: Observation, found: Sequence[Differ
             changed_rows(seen, found[0].table),
         ]
     causes += [cancelled, left_behind(seen), local, started_over(seen, clean), scattered_rows(seen, found)]
+    if lost:
+        causes.append(_ended_at_error(seen))
     return next(filter(None, causes), _UNEXPLAINED)
+
+
+def _ended_at_error(seen: Observation) -> Cause | None:
+    """Explain a loss by a program that reported success although its last statement had failed."""
+    statements = seen.history.statements
+    if not (statements and statements[-1].error):
+        return None
+    last = statements[-1]
+    why = f"The program got {last.error} for {last.label}, sent nothing more and reported no failure."
+    remedy = "Retry until it succeeds. A limit on attempts must end the program with an error."
+    return Cause("ignored-error", why, remedy)
 
 
 def _loss(seen: Observation, clean: Observation, found: Sequence[Difference]) -> Cause | None:

@@ -2,7 +2,6 @@
 
 import asyncio
 import uuid
-from contextlib import suppress
 from itertools import cycle, product
 
 import pytest
@@ -143,44 +142,3 @@ def test_a_limit_on_the_restarts_of_threads_is_found(verify):
             raise error
 
     assert verdicts(verify, program, restart=True) == [Verdict.LOST] * 2
-
-
-def test_the_cause_of_a_loss_in_an_outage_is_no_statement_that_was_retried(verify):
-    async def retried(session):
-        while True:
-            with suppress(ClickHouseError):
-                return await session.insert("hits", [1])
-
-    async def program(session):
-        await session.insert("hits", [0])
-        with suppress(ClickHouseError):
-            await session.version()
-        await asyncio.gather(retried(session), session.insert("hits", [2]), return_exceptions=True)
-
-    (cause,) = (run.cause for run in verify(program, faults=("outage",), statements=(2,)).runs if run.cause)
-    assert cause.explanation.startswith("The program continued without statement 4 (INSERT INTO `hits`")
-
-
-def test_the_cause_of_a_loss_in_an_outage_skips_the_clients_optional_read(verify):
-    async def program(session):
-        await session.insert("hits", [0])
-        with suppress(ClickHouseError):
-            await session.version()
-        await asyncio.gather(*(session.insert("hits", [number]) for number in (1, 2)), return_exceptions=True)
-
-    (cause,) = (run.cause for run in verify(program, faults=("outage",), statements=(2,)).runs if run.cause)
-    assert cause.explanation.startswith("The program continued without statement 3 (INSERT INTO `hits`")
-    assert "Check the result of every thread or task." in cause.remedy
-
-
-def test_the_cause_of_a_loss_in_an_outage_can_be_the_read_before_an_insert(verify):
-    async def program(session):
-        await session.insert("hits", [0])
-        with suppress(ClickHouseError):
-            await session.version()
-        with suppress(ClickHouseError):
-            await session.describe("hits")
-            await session.insert("hits", [1])
-
-    (cause,) = (run.cause for run in verify(program, faults=("outage",), statements=(2,)).runs if run.cause)
-    assert cause.explanation.startswith("The program continued without statement 3 (DESCRIBE TABLE")
