@@ -9,54 +9,74 @@ import click
 import clickhouse_sim
 from clickhouse_sim.cli.output.failures import PoliteGroup
 
-_MODULE_OF = {
-    "verify": "verify",
-    "merge-reports": "verify",
-    "verify-clean": "verify",
-    "up": "cluster",
-    "down": "cluster",
-    "status": "cluster",
-    "kill": "cluster",
-    "start": "cluster",
-    "pause": "cluster",
-    "resume": "cluster",
-    "partition": "cluster",
-    "heal": "cluster",
-    "fault": "fault",
-    "logs": "cluster",
-    "sql": "data",
-    "insert": "data",
-    "block-id": "block_id",
-    "why": "diagnose",
-    "check": "diagnose",
-    "rehearse": "diagnose",
-    "ui": "diagnose",
-    "snapshot": "diagnose",
-    "queue": "inspect",
-    "log": "inspect",
-    "parts": "inspect",
-    "znodes": "znodes",
-    "dedupe": "dedupe",
-    "simulate": "simulate",
-    "broker": "broker",
-    "coordinator": "serve",
-    "replica": "serve",
-    "completion": "completion",
+# The headings of --help, and under each the commands with their modules in `commands`.
+_GROUPS = {
+    "Run a cluster and watch it replicate": {
+        "up": "cluster",
+        "insert": "insert",
+        "sql": "sql",
+        "queue": "queue",
+        "log": "log",
+        "znodes": "znodes",
+        "parts": "parts",
+        "status": "cluster",
+        "logs": "cluster",
+        "down": "cluster",
+    },
+    "Inject faults": {
+        "kill": "cluster",
+        "start": "cluster",
+        "pause": "cluster",
+        "resume": "cluster",
+        "partition": "cluster",
+        "heal": "cluster",
+        "fault": "fault",
+        "simulate": "simulate",
+    },
+    "Test a program that writes to ClickHouse": {
+        "verify": "verify",
+        "merge-reports": "verify",
+        "verify-clean": "verify",
+        "block-id": "block_id",
+    },
+    "Diagnose a local or a real cluster": {
+        "check": "diagnose",
+        "why": "diagnose",
+        "rehearse": "diagnose",
+        "ui": "diagnose",
+        "snapshot": "diagnose",
+    },
+    "Other commands": {
+        "dedupe": "dedupe",
+        "broker": "broker",
+        "coordinator": "serve",
+        "replica": "serve",
+        "completion": "completion",
+    },
 }
+_MODULE_OF = {name: module for commands in _GROUPS.values() for name, module in commands.items()}
 
 
 class _Commands(PoliteGroup):
-    """The commands, in the order in which one comes to need them."""
+    """Imports a command when it is needed, and lists the commands under the headings of `_GROUPS`."""
+
+    def format_commands(self, context: click.Context, formatter: click.HelpFormatter) -> None:
+        width = max(map(len, _MODULE_OF))
+        for heading, names in _GROUPS.items():
+            with formatter.section(heading):
+                formatter.write_dl([(name.ljust(width), _load(name).get_short_help_str(limit=100)) for name in names])
 
     def list_commands(self, context: click.Context) -> list[str]:
         return list(_MODULE_OF)
 
     def get_command(self, context: click.Context, name: str) -> click.Command | None:
-        if name not in _MODULE_OF:
-            return None
-        command = getattr(import_module(f"clickhouse_sim.cli.commands.{_MODULE_OF[name]}"), name.replace("-", "_"))
-        assert isinstance(command, click.Command)
-        return command
+        return _load(name) if name in _MODULE_OF else None
+
+
+def _load(name: str) -> click.Command:
+    command = getattr(import_module(f"clickhouse_sim.cli.commands.{_MODULE_OF[name]}"), name.replace("-", "_"))
+    assert isinstance(command, click.Command)
+    return command
 
 
 @click.group(cls=_Commands, context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 100})
@@ -65,9 +85,9 @@ def main() -> None:
     """Run, inspect and test a model of a replicated ClickHouse cluster.
 
     \b
-    chsim verify --schema schema.sql -- python loader.py
     chsim up --replicas 3
-    chsim sql "SELECT 1"
+    chsim insert --create events events.csv --trace
+    chsim queue
     chsim down
 
     Exit codes: 0 success, 1 failure, 2 usage error, 69 service unreachable, 130 Ctrl-C.

@@ -28,7 +28,7 @@ PACKAGES = {
         verify.run.process verify.run.daemon verify.run.observe verify.run.time_limit verify.run.confirmation
         verify.run.search.knowledge verify.run.search.triggers verify.run.search
         verify.run.scheduling verify.run verify.verification verify.merging
-        cli.__init__ cli.output cli.actions cli.commands cli.main cli.entry testing __main__
+        cli.__init__ cli.output cli.actions cli.commands cli._released cli.main cli.entry testing __main__
     """,
 }
 LAYERS = [f"{package}.{layer}" for package, layers in PACKAGES.items() for layer in layers.split()]

@@ -15,15 +15,15 @@ import click
 import pyarrow as pa
 
 from clickhouse_sim.cli.actions.servers import adopt_configuration
-from clickhouse_sim.cli.actions.writable import blaming_the_coordinator, told_why_it_waits
+from clickhouse_sim.cli.actions.writable import explaining_coordinator_outage, reporting_slow_insert
 from clickhouse_sim.cli.output.messages import counted, narrate
 from clickhouse_sim.cli.output.outcomes import (
     UNANSWERED,
     narrate_deduplication,
-    refuse_unstored,
+    reporting_unknown_status,
+    require_stored,
     retry_advice,
     show_outcome,
-    told_if_unanswered,
 )
 from clickhouse_sim.cli.output.progress import insert_progress
 from clickhouse_sim.cli.output.render import Renderer
@@ -118,8 +118,8 @@ def run_insert(request: FileInsert, folder: Path, replica: str | None, renderer:
             first = next(blocks, None)
             if first is not None:
                 with client.insert(database, table, first.schema, options) as insert:
-                    waiting = partial(told_why_it_waits, cluster, name, address)
-                    with blaming_the_coordinator(cluster):
+                    waiting = partial(reporting_slow_insert, cluster, name, address)
+                    with explaining_coordinator_outage(cluster):
                         _send(chain([first], blocks), insert, waiting, renderer, tally)
         except ClusterUnreachable as error:
             _say_farewell(tally)
@@ -182,7 +182,7 @@ def _send(
     with renderer.records() as tell, insert_progress("inserting") as advance:
         for number, block in enumerate(blocks):
             try:
-                with told_if_unanswered(number, block.num_rows, tell), waiting():
+                with reporting_unknown_status(number, block.num_rows, tell), waiting():
                     outcome = insert.send(block)
             except UNANSWERED:
                 tally.unanswered = number
@@ -191,6 +191,6 @@ def _send(
             if outcome.status is InsertStatus.UNKNOWN:
                 tally.unanswered = number
             tally.last = outcome
-            refuse_unstored(tally.options, outcome)
+            require_stored(tally.options, outcome)
             tally.add(outcome)
             advance(tally.rows, tally.blocks.total(), tally.blocks[InsertStatus.DUPLICATE])

@@ -15,7 +15,7 @@ from urllib.parse import unquote
 import click
 
 from clickhouse_sim.cli.actions.system_tables import system_rows
-from clickhouse_sim.cli.output.messages import told_if_slow
+from clickhouse_sim.cli.output.messages import reporting_if_slow
 from clickhouse_sim.cluster.cluster import Cluster
 from clickhouse_sim.cluster.folder import ClusterFolder
 from clickhouse_sim.inspector.diagnosis.wording import listed
@@ -79,7 +79,7 @@ class Origin:
     def capture(self, table: str | None, detail: Detail) -> Snapshot:
         """Raises UnknownTable if `table` selects nothing, either in the znodes or on a server."""
         source = self.source()
-        with told_if_slow(f"Reading {source.name}. To read less, name a table or a path."):
+        with reporting_if_slow(f"Reading {source.name}. To read less, name a table or a path."):
             snapshot = source.snapshot(table or "", detail)
             if detail >= Detail.DIAGNOSIS:
                 source.confirm(snapshot)

@@ -9,7 +9,7 @@ from pathlib import Path
 import click
 
 from clickhouse_sim.cli.actions.origin import Origin
-from clickhouse_sim.cli.output.messages import narrate, told_if_slow
+from clickhouse_sim.cli.output.messages import narrate, reporting_if_slow
 from clickhouse_sim.cli.output.rehearsals import headline, print_database_rehearsal, print_rehearsal, summary
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.diagnosis.steps import Action, Step
@@ -61,7 +61,7 @@ def run_rehearsal(request: Request, origin: Origin, html: Path | None, *, as_jso
     except UnknownTable as error:  # exit code 1 would read as a verdict
         raise click.UsageError(f"There are {error.message}.") from None
     steps = _steps(rehearsal, request, statements)
-    with told_if_slow(f"Simulating {rehearsal.waits.table.name}. Use --seeds 1 for a quicker result."):
+    with reporting_if_slow(f"Simulating {rehearsal.waits.table.name}. Use --seeds 1 for a quicker result."):
         report = rehearsal.run(steps, request.seeds, request.confirm)
     print_rehearsal(report, as_json=as_json)
     if html and report.without:
@@ -123,7 +123,7 @@ def _rehearse_database(
         raise UnknownTable(f"no znodes found for database {path}")
     rehearsal = DatabaseRehearsal(diagnosis, database)
     steps = _database_steps(rehearsal, request, statements)
-    with told_if_slow(f"Simulating {path}. Use --seeds 1 for a quicker result."):
+    with reporting_if_slow(f"Simulating {path}. Use --seeds 1 for a quicker result."):
         report = rehearsal.run(steps, request.seeds, request.confirm)
     print_database_rehearsal(report, as_json=as_json)
     return report.verdict.exit_code

@@ -13,16 +13,16 @@ from typing import BinaryIO
 import pyarrow as pa
 
 from clickhouse_sim.cli.actions.servers import FlightServers, adopt_configuration
-from clickhouse_sim.cli.actions.writable import blaming_the_coordinator, told_why_it_waits
+from clickhouse_sim.cli.actions.writable import explaining_coordinator_outage, reporting_slow_insert
 from clickhouse_sim.cli.output.listing import Listing
-from clickhouse_sim.cli.output.messages import counted, narrate, told_if_slow
+from clickhouse_sim.cli.output.messages import counted, narrate, reporting_if_slow
 from clickhouse_sim.cli.output.outcomes import (
     UNANSWERED,
     narrate_deduplication,
-    refuse_unstored,
+    reporting_unknown_status,
+    require_stored,
     retry_advice,
     show_outcome,
-    told_if_unanswered,
 )
 from clickhouse_sim.cli.output.render import Renderer
 from clickhouse_sim.cli.output.screen import write
@@ -85,7 +85,7 @@ class SqlClient:
         for number, parsed in enumerate(script, start=1):
             try:
                 with (
-                    blaming_the_coordinator(self.cluster),
+                    explaining_coordinator_outage(self.cluster),
                     closing(FlightServers(self.cluster, self.replica)) as servers,
                     reported(parsed, servers) as (statement, progress),
                 ):
@@ -105,7 +105,7 @@ class SqlClient:
         data = self._data() if needs_data else io.BytesIO()
         dispatcher = Dispatcher(servers, self.session, data, progress.cancellation, pinned=self.replica is not None)
         syncs = any(isinstance(step, SyncReplica) for step in parsed.steps)
-        waiting = told_if_slow(_SYNCING.format(local.name)) if syncs else nullcontext()
+        waiting = reporting_if_slow(_SYNCING.format(local.name)) if syncs else nullcontext()
         with waiting, closing(dispatcher.execute(parsed)) as results:
             for result in results:
                 match result:
@@ -138,15 +138,15 @@ class SqlClient:
             progress.cancellation.check()
             try:
                 with (
-                    told_if_unanswered(len(outcomes), block.num_rows, self.renderer.record),
-                    told_why_it_waits(self.cluster, local.name, local.address),
+                    reporting_unknown_status(len(outcomes), block.num_rows, self.renderer.record),
+                    reporting_slow_insert(self.cluster, local.name, local.address),
                 ):
                     outcomes.append(sink.send(block))
             except UNANSWERED:
                 narrate(f"The rows may or may not have been stored; {retry_advice(insert.options, None)}.")
                 raise
             show_outcome(outcomes[-1], self.renderer.record)
-            refuse_unstored(insert.options, outcomes[-1])
+            require_stored(insert.options, outcomes[-1])
             progress.summary.add_written(block)
 
         insert.run(send)

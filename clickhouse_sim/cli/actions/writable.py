@@ -58,7 +58,7 @@ def _session_timeout(cluster: Cluster) -> float:
 
 
 @contextmanager
-def told_why_it_waits(cluster: Cluster, replica: str, address: str) -> Iterator[None]:
+def reporting_slow_insert(cluster: Cluster, replica: str, address: str) -> Iterator[None]:
     """While the block waits for an INSERT, say on stderr what it waits for, once that has lasted three seconds."""
     answered = threading.Event()
 
@@ -82,7 +82,7 @@ def told_why_it_waits(cluster: Cluster, replica: str, address: str) -> Iterator[
 
 
 @contextmanager
-def blaming_the_coordinator(cluster: Cluster) -> Iterator[None]:
+def explaining_coordinator_outage(cluster: Cluster) -> Iterator[None]:
     """Raise ClusterUnreachable if the block fails because the coordinator is unavailable."""
     try:
         yield
@@ -144,3 +144,8 @@ def _reason(table: dict[str, Any]) -> str:
 def _is_starting(reasons: str) -> bool:
     """Whether it has not yet had the time to find out more."""
     return all(reason.endswith("it is starting") for reason in reasons.split("; "))
+
+
+# The released names.
+blaming_the_coordinator = explaining_coordinator_outage
+told_why_it_waits = reporting_slow_insert

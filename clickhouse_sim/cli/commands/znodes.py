@@ -53,7 +53,7 @@ def ls(path: str, depth: int, stat: bool, watch: float | None, origin: Origin, r
 
     On a terminal, prints a tree with the first line of each value.
     """
-    from clickhouse_sim.cli.actions.inspect_znodes import subtree_listing
+    from clickhouse_sim.cli.actions.znodes import subtree_listing
     from clickhouse_sim.cli.output.watch import show
 
     show(lambda: subtree_listing(path, depth, stat, origin), renderer, watch)
@@ -69,7 +69,7 @@ def get(path: str, origin: Origin, renderer: Renderer) -> None:
     \b
     chsim znodes get /clickhouse/tables/01/flights/log/log-0000000000
     """
-    from clickhouse_sim.cli.actions.inspect_znodes import show_value
+    from clickhouse_sim.cli.actions.znodes import show_value
 
     show_value(path, origin, renderer)
 
@@ -84,7 +84,7 @@ def stat(path: str, origin: Origin, renderer: Renderer) -> None:
     \b
     chsim znodes stat /clickhouse/tables/01/flights/replicas/r1/is_active
     """
-    from clickhouse_sim.cli.actions.inspect_znodes import show_stat
+    from clickhouse_sim.cli.actions.znodes import show_stat
 
     show_stat(path, origin, renderer)
 
@@ -103,6 +103,6 @@ def watch(path: str, count: int | None, origin: Origin, renderer: Renderer) -> N
     PATH does not have to exist yet. A watch fires once and is then set again, so rapid changes may be reported as
     one.
     """
-    from clickhouse_sim.cli.actions.inspect_znodes import watch_znode
+    from clickhouse_sim.cli.actions.znodes import watch_znode
 
     watch_znode(path, count, origin, renderer)

@@ -19,7 +19,7 @@ def narrate(sentence: str) -> None:
 
 
 @contextmanager
-def told_if_slow(sentence: str) -> Iterator[None]:
+def reporting_if_slow(sentence: str) -> Iterator[None]:
     """Print the message if the block takes more than three seconds."""
     timer = threading.Timer(_QUIET_SECONDS, narrate, [sentence])
     timer.daemon = True
@@ -40,3 +40,6 @@ def complain(sentence: str) -> None:
 def row_count(rows: int, width: int) -> str:
     """Return a row count padded so that it lines up with those on other lines."""
     return f"{rows:>{width},} {'row ' if rows == 1 else 'rows'}"
+
+
+told_if_slow = reporting_if_slow  # the released name

@@ -67,7 +67,7 @@ UNANSWERED = (NetworkError, Aborted, KeyboardInterrupt)
 
 
 @contextmanager
-def told_if_unanswered(number: int, rows: int, tell: Tell) -> Iterator[None]:
+def reporting_unknown_status(number: int, rows: int, tell: Tell) -> Iterator[None]:
     """Wrap the wait for a response. If it is interrupted, the block's status is *unknown*."""
     try:
         yield
@@ -86,7 +86,7 @@ def told_if_unanswered(number: int, rows: int, tell: Tell) -> Iterator[None]:
         raise
 
 
-def refuse_unstored(options: InsertOptions, outcome: BlockOutcome) -> None:
+def require_stored(options: InsertOptions, outcome: BlockOutcome) -> None:
     """Raise if the block may be missing from the table or a view: UnknownStatusOfInsert, or else the cause."""
     failure = outcome.failure()
     if failure is None:
@@ -149,3 +149,8 @@ def _fate_in_table(part: PartOutcome) -> str:
         case InsertStatus.QUEUED:
             return "queued: see system.asynchronous_insert_log for the outcome"
     return f"{part.status.value}: {part.error}"
+
+
+# The released names.
+refuse_unstored = require_stored
+told_if_unanswered = reporting_unknown_status

@@ -150,7 +150,7 @@ def test_bash_completes(tmp_path: Path) -> None:
         text=True,
         check=True,
     )
-    assert done.stdout == "plain,pause\nplain,partition\nplain,parts\n"
+    assert done.stdout == "plain,parts\nplain,pause\nplain,partition\n"
 
 
 @pytest.mark.slow

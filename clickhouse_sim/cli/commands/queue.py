@@ -1,14 +1,12 @@
-"""The `queue`, `log` and `parts` commands."""
+"""The `queue` command."""
 
 from __future__ import annotations
 
-from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
 
 from clickhouse_sim.cli.commands.options import (
-    cluster_folder,
     output_format,
     replica_option,
     table_argument,
@@ -42,38 +40,3 @@ def queue(table: str | None, replica: str | None, watch: float | None, origin: O
     from clickhouse_sim.cli.output.watch import show
 
     show(lambda: queue_listing(table, replica, origin), renderer, watch)
-
-
-@click.command()
-@table_argument
-@watch_option
-@source_options
-@output_format
-def log(table: str | None, watch: float | None, origin: Origin, renderer: Renderer) -> None:
-    """Show the shared replication log.
-
-    \b
-    chsim log flights --watch
-    """
-    from clickhouse_sim.cli.actions.inspect_cluster import log_listing
-    from clickhouse_sim.cli.output.watch import show
-
-    show(lambda: log_listing(table, origin), renderer, watch)
-
-
-@click.command()
-@table_argument
-@replica_option("Only this replica's parts.")
-@watch_option
-@cluster_folder
-@output_format
-def parts(table: str | None, replica: str | None, watch: float | None, folder: Path, renderer: Renderer) -> None:
-    """List the parts on each running replica (system.parts).
-
-    \b
-    chsim parts flights --format tsv
-    """
-    from clickhouse_sim.cli.actions.inspect_cluster import parts_listing
-    from clickhouse_sim.cli.output.watch import show
-
-    show(lambda: parts_listing(table, replica, folder), renderer, watch)
