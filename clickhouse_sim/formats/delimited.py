@@ -70,7 +70,7 @@ def delimited_batches(
         count += len(rows)
         yield replace(layout, rows=rows)
     if records.rest:
-        raise CannotParseText(f"Row {count + 1}: {dialect.problem(records.rest)}.")
+        raise CannotParseText.at_row(count + 1, f": {dialect.problem(records.rest)}.")
 
 
 def _first_record(data: bytes, dialect: Dialect) -> bytes:

@@ -71,4 +71,5 @@ def json_batches(source: BinaryIO, target: Target, block_rows: int) -> Iterator[
     if not rest:
         raise CannotParseText("the array of rows is never closed: is the file truncated?")
     reason = f" (it is not closed, or has more than {_MAX_DEPTH} levels)" if rest.startswith(b"{") else ""
-    raise CannotParseText(f"Row {count + 1} is not a JSON object{reason}: {rest[:50].decode('utf-8', 'replace')!r}")
+    beginning = rest[:50].decode("utf-8", "replace")
+    raise CannotParseText.at_row(count + 1, f" is not a JSON object{reason}: {beginning!r}")

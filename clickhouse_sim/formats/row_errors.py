@@ -21,21 +21,25 @@ def is_about_data(error: ClickHouseError) -> bool:
 
 
 def row_error(number: int, cause: ClickHouseError) -> ClickHouseError:
-    return type(cause)(f"Row {number}: {_DIAGNOSTICS.sub('', cause.message)}")
+    return cause.at_row(number, f": {_DIAGNOSTICS.sub('', cause.message)}")
 
 
 def value_error(number: int, column: Column, text: str, cause: ClickHouseError, *, is_text: bool) -> ClickHouseError:
     data_type = column.type
-    found = f"Row {number}: {abbreviated(repr(text)) if is_text else text} in column {column.name!r}"
+    found = f": {abbreviated(repr(text)) if is_text else text} in column {column.name!r}"
     if data_type.kind is Kind.ENUM:
-        return UnknownElementOfEnum(f"{found} is not an element of {data_type}.")
+        return UnknownElementOfEnum.at_row(number, f"{found} is not an element of {data_type}.")
     if _OUT_OF_RANGE.search(cause.name) or (data_type.kind in INTEGERS and re.fullmatch(r"-\d+", text)):
         if data_type.range_text:
-            return ValueIsOutOfRangeOfDataType(f"{found} is out of range of {data_type}: {data_type.range_text}.")
-        return ValueIsOutOfRangeOfDataType(f"{found} does not fit {data_type}.")
+            return ValueIsOutOfRangeOfDataType.at_row(
+                number, f"{found} is out of range of {data_type}: {data_type.range_text}."
+            )
+        return ValueIsOutOfRangeOfDataType.at_row(number, f"{found} does not fit {data_type}.")
     if _UNPARSED.search(cause.name):
-        return CannotParseText(f"{found} cannot be parsed as {data_type.with_article}.{_advice(text, column)}")
-    return type(cause)(f"{found}, which is {data_type}: {_DIAGNOSTICS.sub('', cause.message)}")
+        return CannotParseText.at_row(
+            number, f"{found} cannot be parsed as {data_type.with_article}.{_advice(text, column)}"
+        )
+    return cause.at_row(number, f"{found}, which is {data_type}: {_DIAGNOSTICS.sub('', cause.message)}")
 
 
 def _advice(text: str, column: Column) -> str:

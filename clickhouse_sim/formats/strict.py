@@ -92,7 +92,7 @@ class _Parser:
         try:
             cells = list(row.cells())
         except ClickHouseError as malformed:
-            return type(malformed)(f"Row {number}{malformed.message}")
+            return malformed.at_row(number, malformed.message)
         for name, text, alone in cells:
             column = Column(name, self._table.column(name).type)
             try:

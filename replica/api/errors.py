@@ -11,7 +11,7 @@ import json
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
-from typing import ClassVar
+from typing import ClassVar, Self
 
 
 class ClickHouseError(Exception):
@@ -20,9 +20,20 @@ class ClickHouseError(Exception):
     code: ClassVar[int] = 1002
     name: ClassVar[str] = "UNKNOWN_EXCEPTION"
 
+    # Set by `at_row`, and not sent to other processes.
+    row: int | None = None
+    row_detail: str = ""
+
     def __init__(self, message: str) -> None:
         super().__init__(message)
         self.message = message
+
+    @classmethod
+    def at_row(cls, row: int, detail: str) -> Self:
+        """Return an error about one row of the input, counted from 1. Its message is "Row N" and then `detail`."""
+        error = cls(f"Row {row}{detail}")
+        error.row, error.row_detail = row, detail
+        return error
 
     def to_json(self) -> str:
         return json.dumps({"code": self.code, "name": self.name, "message": self.message})

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager
@@ -37,16 +36,14 @@ from clickhouse_sim.sql.results import queued_only_if_small
 from clickhouse_sim.sql.run import schema_of
 from clickhouse_sim.sql.table_name import parse_table_name
 from replica.api.commands import BlockOutcome, InsertOptions, InsertStatus
-from replica.api.errors import BadArguments, ClickHouseError
+from replica.api.errors import BadArguments, ClickHouseError, UnknownTable
 from replica.protocol.configured import DEFAULT_USER
 from replica.schema import TableSchema
-
-_ROW = re.compile(r"Row (\d+)\b")
 
 
 @dataclass(frozen=True, slots=True)
 class FileInsert:
-    """Which file goes into which table, and how it is read."""
+    """A request to insert a file into a table, with the options for reading it."""
 
     table: str
     file: Path
@@ -55,9 +52,11 @@ class FileInsert:
     options: InsertOptions
     header: bool
     null_texts: tuple[str, ...]
+    spooled: Path | None = None  # a copy to read instead of `file`, if that is a pipe that was already consumed
 
     @property
     def source(self) -> str:
+        """The file's name in messages."""
         return "stdin" if self.file == STDIN else self.file.name
 
     @property
@@ -67,77 +66,72 @@ class FileInsert:
 
     def blocks(self, schema: TableSchema) -> Iterator[pa.Table]:
         """Read the file, reporting missing and skipped data on stderr."""
-        return read_blocks(self.file, schema, self.reading, _report_missing, warn)
+        return read_blocks(self.spooled or self.file, schema, self.reading, _report_missing, warn)
 
 
 @dataclass(slots=True)
-class _Tally:
-    """What has been answered so far."""
+class _InsertProgress:
+    """The blocks that the replica has acknowledged so far."""
 
-    options: InsertOptions
     rows: int = 0
-    blocks: Counter[InsertStatus] = field(default_factory=Counter)
-    unanswered: int | None = None
-    last: BlockOutcome | None = None
+    blocks_by_status: Counter[InsertStatus] = field(default_factory=Counter)
+    unknown_block: int | None = None  # the number of a block that was sent, but may not have been stored
+    last_outcome: BlockOutcome | None = None  # the latest response, even if it was a failure
 
     def add(self, outcome: BlockOutcome) -> None:
         self.rows += outcome.rows
-        self.blocks[outcome.status] += 1
+        self.blocks_by_status[outcome.status] += 1
 
-    def sentence(self) -> str:
-        fates = ", ".join(f"{count} {status.value}" for status, count in self.blocks.items())
-        return f"{counted(self.rows, 'row')} in {counted(self.blocks.total(), 'block')} ({fates or 'none'})"
-
-    def farewell(self) -> str:
-        """What to say of an insert that does not get to its end: how much of it is known, and what to do."""
-        known = [f"Before that: {self.sentence()}."] if self.blocks else []
-        if self.unanswered is not None:
-            known.append(f"Block {self.unanswered} may or may not have been stored.")
-        if not known:
-            return ""
-        return " ".join([*known, f"Stored blocks are kept; {retry_advice(self.options, self.last)}."])
+    def summary(self) -> str:
+        """Return the totals, such as "5 rows in 3 blocks (2 inserted, 1 duplicate)"."""
+        statuses = ", ".join(f"{count} {status.value}" for status, count in self.blocks_by_status.items())
+        blocks = counted(self.blocks_by_status.total(), "block")
+        return f"{counted(self.rows, 'row')} in {blocks} ({statuses or 'none'})"
 
 
 def run_insert(request: FileInsert, folder: Path, replica: str | None, renderer: Renderer) -> None:
     """Insert the file block by block, and report the outcome of each.
 
-    Blocks before a row that does not fit, or before an error of the server, stay in the table; the narration says
-    how many, and a second run recognises them.
+    The insert is not atomic. After an invalid row, a server error or Ctrl-C, the earlier blocks stay in the table.
+    Their count is printed, and a second run deduplicates them.
     """
     require_usable(request)
     cluster = Cluster(ClusterFolder(folder))
     profile = adopt_configuration(cluster.folder).profile_of(DEFAULT_USER)
     database, table = parse_table_name(request.table, profile.database)
     name, address = cluster.chosen_replica(replica)
-    tally = _Tally(request.options)
+    progress = _InsertProgress()
     with EndpointClient(address) as client:
         try:
-            schema = schema_of(client, database, table)
-            blocks = _naming_blocks(request.blocks(schema), request)
-            options, blocks = queued_only_if_small(request.options, blocks)
+            schema = _table_schema(client, database, table)
+            options, blocks = queued_only_if_small(request.options, request.blocks(schema))
             first = next(blocks, None)
             if first is not None:
                 with client.insert(database, table, first.schema, options) as insert:
-                    waiting = partial(reporting_slow_insert, cluster, name, address)
+                    report_if_slow = partial(reporting_slow_insert, cluster, name, address)
                     with explaining_coordinator_outage(cluster):
-                        _send(chain([first], blocks), insert, waiting, renderer, tally)
+                        blocks = chain([first], blocks)
+                        _send_blocks(blocks, insert, request.options, report_if_slow, renderer, progress)
         except ClusterUnreachable as error:
-            _say_farewell(tally)
+            _report_partial_insert(progress, request.options)
             raise ClusterUnreachable(f"{request.source} into {request.table}: {error}") from None
         except ClickHouseError as error:
-            _say_farewell(tally)
-            raise type(error)(f"{request.source} into {request.table}: {error.message}") from None
+            _report_partial_insert(progress, request.options)
+            raise _with_location(error, request) from None
         except KeyboardInterrupt:
             narrate("Interrupted.")
-            _say_farewell(tally)
+            _report_partial_insert(progress, request.options)
             raise
-    narrate(f"{tally.sentence()} through {name}.")
-    if tally.last is not None:
-        narrate_deduplication(tally.last)
+    narrate(f"{progress.summary()} through {name}.")
+    if progress.last_outcome is not None:
+        narrate_deduplication(progress.last_outcome)
 
 
 def require_usable(request: FileInsert) -> None:
-    """Raises UsageError for a token that is no text, a file of no known format, options that this has no use for."""
+    """Check the request without reading the file.
+
+    Raises UsageError if the token is not UTF-8, the format is unknown, or an option does not apply to the format.
+    """
     try:
         request.options.insert_deduplication_token.encode()
         format_of(request.file, request.reading)
@@ -147,50 +141,66 @@ def require_usable(request: FileInsert) -> None:
         raise click.UsageError(f"{request.source}: {error.message}.") from None
 
 
-def _say_farewell(tally: _Tally) -> None:
-    if sentence := tally.farewell():
-        narrate(sentence)
-
-
 def warn(sentence: str) -> None:
+    """Print a warning to stderr."""
     narrate(f"Warning: {sentence}")
+
+
+def _table_schema(client: EndpointClient, database: str, table: str) -> TableSchema:
+    """Return the table's columns. Raises as `schema_of`, and suggests --create for a missing table."""
+    try:
+        return schema_of(client, database, table)
+    except UnknownTable as error:
+        raise UnknownTable(f"{error.message} To create it from the file, add --create.") from None
+
+
+def _send_blocks(
+    blocks: Iterator[pa.Table],
+    insert: Insert,
+    options: InsertOptions,
+    report_if_slow: Callable[[], AbstractContextManager[None]],
+    renderer: Renderer,
+    progress: _InsertProgress,
+) -> None:
+    """Send the blocks in order, print each outcome and add it to `progress`. Raises at the first failed block."""
+    with renderer.records() as print_record, insert_progress("inserting") as update_progress_bar:
+        for number, block in enumerate(blocks):
+            try:
+                with reporting_unknown_status(number, block.num_rows, print_record), report_if_slow():
+                    outcome = insert.send(block)
+            except UNANSWERED:
+                progress.unknown_block = number
+                raise
+            show_outcome(outcome, print_record)
+            if outcome.status is InsertStatus.UNKNOWN:
+                progress.unknown_block = number
+            progress.last_outcome = outcome
+            require_stored(options, outcome)
+            progress.add(outcome)
+            counts = progress.blocks_by_status
+            update_progress_bar(progress.rows, counts.total(), counts[InsertStatus.DUPLICATE])
+
+
+def _with_location(error: ClickHouseError, request: FileInsert) -> ClickHouseError:
+    """Add the file and the table to an error and, if it is about a row, that row's block."""
+    message = error.message
+    if error.row is not None:
+        block = (error.row - 1) // request.reading.block_rows
+        message = f"Row {error.row} (block {block}){error.row_detail}"
+    return type(error)(f"{request.source} into {request.table}: {message}")
+
+
+def _report_partial_insert(progress: _InsertProgress, options: InsertOptions) -> None:
+    """Print what a failed insert stored or may have stored, if anything, and how to retry it."""
+    sentences = []
+    if progress.blocks_by_status:
+        sentences.append(f"Before that: {progress.summary()}.")
+    if progress.unknown_block is not None:
+        sentences.append(f"Block {progress.unknown_block} may or may not have been stored.")
+    if sentences:
+        sentences.append(f"Stored blocks are kept; {retry_advice(options, progress.last_outcome)}.")
+        narrate(" ".join(sentences))
 
 
 def _report_missing(columns: Sequence[str]) -> None:
     narrate(f"Columns missing from the file were filled with defaults: {', '.join(columns)}.")
-
-
-def _naming_blocks(blocks: Iterator[pa.Table], request: FileInsert) -> Iterator[pa.Table]:
-    """The blocks; an error that names its row names its block too."""
-    try:
-        yield from blocks
-    except ClickHouseError as error:
-        row = _ROW.match(error.message)
-        if row is None:
-            raise
-        number = (int(row[1]) - 1) // request.reading.block_rows
-        raise type(error)(f"Row {row[1]} (block {number}){error.message[row.end() :]}") from None
-
-
-def _send(
-    blocks: Iterator[pa.Table],
-    insert: Insert,
-    waiting: Callable[[], AbstractContextManager[None]],
-    renderer: Renderer,
-    tally: _Tally,
-) -> None:
-    with renderer.records() as tell, insert_progress("inserting") as advance:
-        for number, block in enumerate(blocks):
-            try:
-                with reporting_unknown_status(number, block.num_rows, tell), waiting():
-                    outcome = insert.send(block)
-            except UNANSWERED:
-                tally.unanswered = number
-                raise
-            show_outcome(outcome, tell)
-            if outcome.status is InsertStatus.UNKNOWN:
-                tally.unanswered = number
-            tally.last = outcome
-            require_stored(tally.options, outcome)
-            tally.add(outcome)
-            advance(tally.rows, tally.blocks.total(), tally.blocks[InsertStatus.DUPLICATE])

@@ -24,6 +24,9 @@ if TYPE_CHECKING:
 @click.command()
 @click.argument("table", shell_complete=complete_table)
 @file_argument
+@click.option("--create", is_flag=True, help="Create TABLE if it is missing, with columns inferred from the file.")
+@click.option("--order-by", metavar="EXPR", help="Sorting key for --create. Default: tuple(), which does not sort.")
+@click.option("--partition-by", metavar="EXPR", help="Partition key for --create. Default: one partition.")
 @replica_option("Replica to insert through. Default: the first running one.")
 @reading_options
 @click.option(
@@ -47,10 +50,14 @@ def insert(
     no_header: bool,
     folder: Path,
     renderer: Renderer,
+    create: bool = False,
+    order_by: str | None = None,
+    partition_by: str | None = None,
 ) -> None:
     """Insert a file or standard input, block by block.
 
     \b
+    chsim insert --create events events.csv --order-by id
     chsim insert flights flights.csv --null NA --block-rows 2000
     xzcat events.jsonl.xz | chsim insert events - --input-format jsonl
 
@@ -60,13 +67,22 @@ def insert(
     The same rows and --block-rows produce the same blocks, so a second run is deduplicated. Values are read as in
     ClickHouse, but those out of range are refused. Missing columns and empty CSV fields get their defaults. Unknown
     columns are skipped with a warning.
+
+    --create checks the whole file, creates a ReplicatedMergeTree table on all replicas, and prints the statement.
     """
     from clickhouse_sim.cli.actions.insert import FileInsert, run_insert
 
     if str(file) == "-" and input_format is None:
         raise click.UsageError("Reading from stdin requires --input-format csv, tsv, parquet, jsonl or arrow.")
+    if not create and (order_by is not None or partition_by is not None):
+        raise click.UsageError("--order-by and --partition-by describe a new table: add --create.")
     options = _insert_options(token, settings, folder)
     request = FileInsert(table, file, input_format, block_rows, options, header=not no_header, null_texts=null_texts)
+    if create:
+        from clickhouse_sim.cli.actions.create_from_file import ensure_table
+
+        creation = ensure_table(request, folder, replica, order_by=order_by, partition_by=partition_by)
+        request = click.get_current_context().with_resource(creation)
     run_insert(request, folder, replica, renderer)
 
 
