@@ -13,6 +13,11 @@ from replica.schema import TableSchema
 _NAMES_SHOWN = 20
 
 
+def positional_name(position: int) -> str:
+    """Return ClickHouse's name for an unnamed field: c1 for position 0."""
+    return f"c{position + 1}"
+
+
 @dataclass(frozen=True)
 class Target:
     """The columns to read, and the callbacks that report where a file differs from them."""
@@ -34,6 +39,10 @@ class Target:
         Raises NoSuchColumnInTable if nothing matches, and CannotParseText if a column matches twice.
         """
         columns = [self.column_for(name) for name in names]
+        for position, name in enumerate(names):
+            fallback = positional_name(position)
+            if not name.strip() and fallback in self.schema and fallback not in columns:
+                columns[position] = fallback
         if not any(columns):
             raise self.no_match(names)
         for column in filter(None, columns):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import shutil
 import tempfile
 from collections.abc import Iterable, Iterator
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, replace
 from typing import BinaryIO
 
@@ -69,14 +69,20 @@ def _means_the_same(source: pa.DataType, target: DataType) -> bool:
 
 def columnar_batches(source: BinaryIO, target: Target, block_rows: int, *, is_parquet: bool) -> Iterator[Batch]:
     """Yield the rows. Raises as `Target.match`, and CannotParseText for a damaged file."""
+    with opened_columnar(source, is_parquet=is_parquet) as (schema, batches):
+        columns = target.match(schema.names)
+        for rows in cut(batches, min(block_rows, _BATCH_ROWS)):
+            rows.validate()
+            named = {name: plain(rows.column(at)) for at, name in enumerate(columns) if name}
+            yield Columns("ArrowStream", pa.table(named))
+
+
+@contextmanager
+def opened_columnar(source: BinaryIO, *, is_parquet: bool) -> Iterator[tuple[pa.Schema, Iterable[pa.RecordBatch]]]:
+    """Yield the file's schema and batches. Arrow's errors inside the block are raised as CannotParseText."""
     try:
         with ExitStack() as stack:
-            schema, batches = _opened(source, stack, is_parquet)
-            columns = target.match(schema.names)
-            for rows in cut(batches, min(block_rows, _BATCH_ROWS)):
-                rows.validate()
-                named = {name: plain(rows.column(at)) for at, name in enumerate(columns) if name}
-                yield Columns("ArrowStream", pa.table(named))
+            yield _opened(source, stack, is_parquet)
     except (pa.ArrowException, OSError, UnicodeDecodeError) as problem:
         kind = "Parquet file" if is_parquet else "Arrow file or stream"
         raise CannotParseText(f"invalid or corrupted {kind}: {str(problem).splitlines()[0]}") from None

@@ -17,14 +17,14 @@ from replica.protocol.plurals import counted
 from replica.protocol.quoting import abbreviated
 from replica.schema import DataType, Kind
 
-_HEAD_BYTES = 1 << 20
-_HEAD_LINES = 30
+HEAD_BYTES = 1 << 20
+HEAD_LINES = 30
 _TEXT = (Kind.STRING, Kind.FIXED_STRING)
 _NO_HEADER = " If the file has no header, use --no-header."
 
 
 @dataclass(frozen=True)
-class _Lines(Batch):
+class Lines(Batch):
     """`columns` has the column of each field: None for a skipped one, and repeated for the elements of a Tuple."""
 
     dialect: Dialect
@@ -45,13 +45,13 @@ class _Lines(Batch):
 
 def delimited_batches(
     source: BinaryIO, target: Target, block_rows: int, *, is_csv: bool, header: bool | None, null_texts: Sequence[str]
-) -> Iterator[Batch]:
+) -> Iterator[Lines]:
     """Yield the rows. If `header` is None, the first line is a header only if it names all columns.
 
     Raises NoSuchColumnInTable, and CannotParseText for wrong quoting, after the rows before it.
     """
     source = as_utf8(source)
-    head = source.read(_HEAD_BYTES)
+    head = source.read(HEAD_BYTES)
     if not head and header is not None:
         raise CannotParseText("the file is empty" + (": a header line is required" if header else ""))
     dialects = CSV_DIALECTS if is_csv else (TSV,)
@@ -91,7 +91,7 @@ def _names_all_columns(head: bytes, dialect: Dialect, target: Target) -> bool:
 def _find_header(head: bytes, dialects: Sequence[Dialect], target: Target) -> tuple[Dialect, list[str], bytes]:
     """Choose the first line and dialect that name the most columns. Return the names and the bytes after them."""
     best, found = 0, None
-    for line in islice(re.finditer(rb"[^\r\n]+", head), _HEAD_LINES):
+    for line in islice(re.finditer(rb"[^\r\n]+", head), HEAD_LINES):
         for dialect in dialects:
             record = _first_record(head[line.start() :], dialect)
             names = dialect.names(record)
@@ -116,7 +116,7 @@ def _find_header(head: bytes, dialects: Sequence[Dialect], target: Target) -> tu
     return dialect, names, head[end:].removeprefix(b"\r").removeprefix(b"\n")
 
 
-def _layout(head: bytes, dialect: Dialect, columns: Sequence[str | None], target: Target) -> _Lines:
+def _layout(head: bytes, dialect: Dialect, columns: Sequence[str | None], target: Target) -> Lines:
     """In CSV, a Tuple has a field for each element, as ClickHouse writes it, or one field such as "(1,2)"."""
     unknown = "_" + max(target.schema.names, key=len).replace(".", "_")
     header = dialect.header([name or f"{unknown}{at}" for at, name in enumerate(columns)])
@@ -128,7 +128,7 @@ def _layout(head: bytes, dialect: Dialect, columns: Sequence[str | None], target
         "input_format_csv_deserialize_separate_columns_into_tuple": str(int(is_spread)),
     }
     format = "CSVWithNames" if dialect.is_csv else "TSVWithNames"
-    return _Lines(format, [], dialect, header, spread if is_spread else columns, settings=settings)
+    return Lines(format, [], dialect, header, spread if is_spread else columns, settings=settings)
 
 
 def _width(data_type: DataType) -> int:
@@ -136,7 +136,7 @@ def _width(data_type: DataType) -> int:
     return sum(map(_width, data_type.value_type.nested)) if is_spread else 1
 
 
-def _without_blanks(rows: list[bytes], layout: _Lines, target: Target) -> list[bytes]:
+def _without_blanks(rows: list[bytes], layout: Lines, target: Target) -> list[bytes]:
     """A row of delimiters alone is data if every column can be empty. So is a blank line, given one column."""
     types = [target.schema.column(name).type for name in filter(None, layout.columns)]
     can_be_empty = all(each.nullable or each.kind in _TEXT for each in types)
@@ -152,7 +152,7 @@ def _without_blanks(rows: list[bytes], layout: _Lines, target: Target) -> list[b
     return whole if can_be_empty else filled
 
 
-def _with_nulls(rows: list[bytes], layout: _Lines, target: Target, null_texts: Sequence[str]) -> list[bytes]:
+def _with_nulls(rows: list[bytes], layout: Lines, target: Target, null_texts: Sequence[str]) -> list[bytes]:
     """Write `null_texts` in Nullable columns as NULL, and an empty text that is no String too: the engine reads 0."""
     dialect, nulls = layout.dialect, {text.encode("utf-8", "surrogateescape") for text in null_texts}
     types = {at: target.schema.column(name).type for at, name in enumerate(layout.columns) if name}

@@ -51,6 +51,12 @@ class JsonRows(Batch):
 
 def json_batches(source: BinaryIO, target: Target, block_rows: int) -> Iterator[Batch]:
     """Yield the rows. Raises CannotParseText for anything else, after the rows before it."""
+    for rows in json_records(source, block_rows):
+        yield JsonRows("JSONEachRow", rows, target)
+
+
+def json_records(source: BinaryIO, block_rows: int) -> Iterator[list[bytes]]:
+    """Yield the text of the objects, in batches. Raises as `json_batches`."""
     first = b""
 
     def split(data: bytes, _: bool) -> tuple[list[bytes], bytes]:
@@ -62,7 +68,7 @@ def json_batches(source: BinaryIO, target: Target, block_rows: int) -> Iterator[
     records, count = Records(as_utf8(source), split, block_rows, lines.MAX_LINE_LENGTH), 0
     for rows in records:
         count += len(rows)
-        yield JsonRows("JSONEachRow", rows, target)
+        yield rows
     rest = records.rest.strip(b" \t\r\n,;")
     if rest == (b"]" if first == b"[" else b"") and not records.is_too_long:
         return

@@ -1,0 +1,1 @@
+"""Infer the columns of a table from a file, for `chsim insert --create`."""

@@ -1,0 +1,97 @@
+"""Find the column names of a CSV or TSV file when there is no table to compare them with."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from statistics import mode
+from typing import BinaryIO
+
+from clickhouse_sim.formats.delimited import HEAD_BYTES, HEAD_LINES
+from clickhouse_sim.formats.dialects import CSV_DIALECTS, TSV, Dialect
+from clickhouse_sim.formats.inference.text_types import field_types
+from clickhouse_sim.formats.streams import as_utf8
+from replica.api.errors import CannotParseText
+
+_Rows = list[list[str]]
+
+
+def header_names(source: BinaryIO, *, is_csv: bool, has_header: bool) -> list[str]:
+    """Return the name of each field, "" if it has none, and no names for an empty file. Raises CannotParseText."""
+    head = as_utf8(source).read(HEAD_BYTES).lstrip(b"\r\n")
+    if not head.strip():
+        return []
+    dialects: Sequence[Dialect] = CSV_DIALECTS
+    if not is_csv:
+        dialects = (TSV, *CSV_DIALECTS) if has_header else (TSV,)
+    samples = [_sample(head, dialect, has_header) for dialect in dialects]
+    rows = max(filter(_has_several_columns, samples), key=_regularity, default=samples[0])
+    if has_header and b"\0" in head.splitlines()[0]:
+        raise CannotParseText("the file is not text: check its compression and --input-format")
+    if not rows and not dialects[0].records(head, True)[0]:
+        raise CannotParseText(f"The first line: {dialects[0].problem(head)}.")
+    if not rows:
+        return []
+    return rows[0] if has_header else [""] * len(rows[0])
+
+
+def _sample(head: bytes, dialect: Dialect, has_header: bool) -> _Rows:
+    """Return the first nonblank rows, without any title."""
+    records, _ = dialect.records(head, True)
+    rows = [[text.strip() for text in dialect.names(record)] for record in records[: 3 * HEAD_LINES]]
+    if has_header:
+        rows = rows[_title_length(rows) :]
+    return [row for row in rows if any(row)]
+
+
+def _has_several_columns(rows: _Rows) -> bool:
+    """Return whether the delimiter occurs in the first row and, if there are others, in one of them."""
+    if not rows or len(rows[0]) == 1:
+        return False
+    return len(rows) == 1 or any(len(row) > 1 for row in rows[1:])
+
+
+def _regularity(rows: _Rows) -> tuple[int, int]:
+    """Rank a dialect by the rows that are as wide as the header, then by the names without leftover quotes."""
+    header = rows[0]
+    return sum(len(row) == len(header) for row in rows), sum(not name.startswith('"') for name in header)
+
+
+def _title_length(rows: _Rows) -> int:
+    """Count the lines above the header. When in doubt return 0, so that no data is skipped.
+
+    A later line is the header only with two of these three signs:
+    - It has at least twice as many names as any line above it.
+    - It follows a blank line, or Excel's `sep=;`.
+    - One of its columns has only numbers, dates or booleans below it.
+    """
+    widest_title = 0
+    for position, row in enumerate(rows[:HEAD_LINES]):
+        name_count = sum(map(bool, row))
+        below = [later for later in rows[position + 1 :] if any(later)]
+        if 0 < widest_title <= name_count and _can_be_header(row, below):
+            above = rows[position - 1]
+            is_wider = name_count >= 2 * widest_title
+            is_separated = not any(above) or above[0].startswith("sep=")
+            complete = [later for later in below if len(later) == len(row)]
+            has_typed_column = any(map(_is_typed, zip(*complete, strict=True)))
+            if sum([is_wider, is_separated, has_typed_column]) >= 2:
+                return position
+        widest_title = max(widest_title, name_count)
+        if name_count and not row[0] and all(row[1:]):
+            break  # a header with an unnamed index column, as pandas writes it
+        if name_count and _can_be_header(row, below):
+            has_typed_row = any(map(field_types, rows[position + 1]))
+            if name_count != 2 or has_typed_row:  # two texts may be a label and its value
+                break
+    return 0
+
+
+def _is_typed(fields: Sequence[str]) -> bool:
+    return any(fields) and all(field_types(text) for text in fields if text)
+
+
+def _can_be_header(row: list[str], below: _Rows) -> bool:
+    """Return whether a row has a name above every value. The first column may be an unnamed index."""
+    if not below or len(row) != mode(map(len, reversed(below))) or any(map(field_types, row)):
+        return False
+    return all(name for later in below for name, text in zip(row[1:], later[1:], strict=False) if text)

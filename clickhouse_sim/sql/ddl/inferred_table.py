@@ -1,0 +1,98 @@
+"""Write the CREATE TABLE statement of `chsim insert --create`, and choose the table's path in the coordinator."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from clickhouse_sim.sql.implied import is_sharded
+from clickhouse_sim.sql.servers import Servers
+from replica.api.errors import TableAlreadyExists
+from replica.protocol.quoting import backquote, backquote_if_needed, string_literal
+from replica.schema import TableSchema
+from replica.storage.file_names import escape_for_file_name
+
+_LINE_WIDTH = 100
+# Unquoted, these words begin another clause of CREATE TABLE.
+_KEYWORDS = ("check", "constraint", "foreign", "if", "index", "primary", "projection", "unique")
+
+
+@dataclass(frozen=True, slots=True)
+class InferredTable:
+    """A replicated table to create. The keys are SQL, or empty."""
+
+    database: str
+    name: str
+    schema: TableSchema
+    order_by: str = ""
+    partition_by: str = ""
+
+    def statement(self, current_database: str, path: str | None = None) -> str:
+        """Return the statement, wrapped between columns and clauses. Without a `path`, the server chooses one."""
+        name = _identifier(self.name)
+        if self.database != current_database:
+            name = f"{_identifier(self.database)}.{name}"
+        columns = [f"{_identifier(column.name)} {column.type}," for column in self.schema.columns]
+        columns[0] = f"({columns[0]}"
+        columns[-1] = f"{columns[-1].removesuffix(',')})"
+        arguments = f"({string_literal(path)}, '{{replica}}')" if path else ""
+        clauses = [f"ENGINE = ReplicatedMergeTree{arguments}"]
+        if self.partition_by:
+            clauses.append(f"PARTITION BY {self.partition_by}")
+        clauses.append(f"ORDER BY {self.order_by or 'tuple()'}")
+        return "\n".join(_wrap([f"CREATE TABLE {name}", *columns], indent="    ") + _wrap(clauses, indent=""))
+
+
+def usual_path(database: str, table: str, servers: Servers) -> str:
+    """Return /clickhouse/tables/[{shard}/][database.]table.
+
+    The database and table share one znode, so that no table's path is inside another's.
+    """
+    name = escape_for_file_name(table)
+    if database != "default":
+        name = f"{escape_for_file_name(database)}.{name}"
+    if is_sharded(servers):
+        return f"/clickhouse/tables/{{shard}}/{name}"
+    if name in (servers.local().shard, "default"):  # the parent of paths with {shard} or {database}
+        name = f"default.{name}"
+    return f"/clickhouse/tables/{name}"
+
+
+def unused_path(path: str, servers: Servers) -> str:
+    """Return the first of `path`, `path_2`, `path_3`, … that has no znodes below it on any shard.
+
+    Raises TableAlreadyExists if only stopped replicas use a path: their table may be the one to be created.
+    """
+    stopped = {member.name for member in servers.members() if not member.address}
+    candidate, number = path, 1
+    while _children(candidate, servers):
+        replicas = _children(f"{candidate}/replicas", servers)
+        if replicas and replicas <= stopped:
+            raise TableAlreadyExists(
+                f"{candidate} belongs to a table on {min(replicas)}, which is not running. "
+                f"Run `chsim start {min(replicas)}` and repeat the command, or choose another table name"
+            )
+        number += 1
+        candidate = f"{path}_{number}"
+    return candidate
+
+
+def _children(path: str, servers: Servers) -> set[str]:
+    """Return the names of a znode's children on all shards."""
+    paths = [path, *(path.replace("{shard}", member.shard) for member in servers.members())]
+    with servers.connect(servers.local()) as server:
+        return set(server.scan("system", "zookeeper", ["name"], paths)["name"].cast("string").to_pylist())
+
+
+def _identifier(name: str) -> str:
+    return backquote(name) if name.lower() in _KEYWORDS else backquote_if_needed(name)
+
+
+def _wrap(phrases: list[str], indent: str) -> list[str]:
+    """Fill lines with phrases. `textwrap` would also break inside a quoted name."""
+    lines = phrases[:1]
+    for phrase in phrases[1:]:
+        if len(lines[-1]) + 1 + len(phrase) <= _LINE_WIDTH:
+            lines[-1] += f" {phrase}"
+        else:
+            lines.append(indent + phrase)
+    return lines

@@ -1,0 +1,96 @@
+"""`chsim insert --create` against servers in this process."""
+
+import json
+from types import SimpleNamespace
+
+import pytest
+
+from clickhouse_sim.sql.ddl.inferred_table import InferredTable, usual_path
+from clickhouse_sim.sql.servers import Member
+from replica.schema import Column, TableSchema, parse_type
+
+ROWS = "id,code\n1,007\n2,12\n"
+
+
+def create(cluster, *options, table="events", rows=ROWS):
+    return cluster.chsim("insert", "--create", table, "-", "--input-format", "csv", *options, stdin=rows)
+
+
+def test_creates_the_table_everywhere_and_deduplicates_a_repeat(served_cluster):
+    first, second = create(served_cluster), create(served_cluster)
+    assert (
+        "CREATE TABLE events (id Int64, code String)\n"
+        "ENGINE = ReplicatedMergeTree('/clickhouse/tables/events', '{replica}') ORDER BY tuple()\n"
+    ) in first.stderr
+    assert "already exists" in second.stderr
+    assert [json.loads(result.stdout)["status"] for result in (first, second)] == ["stored", "duplicate"]
+    assert served_cluster.tables("r2") == ["events"]
+    assert served_cluster.records("sql", "SELECT code FROM events") == [{"code": "007"}, {"code": "12"}]
+
+
+@pytest.mark.parametrize(
+    ("rows", "options", "message"),
+    [
+        (ROWS + "3,4,5\n", ["--block-rows=1"], "Row 3 has 3 fields"),
+        (ROWS + ",x\n", ["--order-by=id"], "id has missing values"),
+        (ROWS, ["--order-by=idd"], "--order-by 'idd'"),
+        (ROWS, ["--order-by=intDiv(1, id - 2)"], "by zero"),
+        (ROWS, ["--partition-by=id", "--setting=max_partitions_per_insert_block=1"], "Too many partitions"),
+    ],
+)
+def test_a_refusal_leaves_no_table(served_cluster, rows, options, message):
+    result = create(served_cluster, *options, rows=rows)
+    assert result.exit_code == 1
+    assert message in result.stderr
+    assert served_cluster.tables("r1") == served_cluster.tables("r2") == []
+
+
+def test_errors_name_the_option(served_cluster):
+    insert = ("insert", "events", "-", "--input-format=csv")
+    for options, exit_code in (([], 1), (["--order-by=id"], 2)):
+        result = served_cluster.chsim(*insert, *options, stdin=ROWS)
+        assert result.exit_code == exit_code
+        assert "add --create" in result.stderr
+
+
+@pytest.mark.slow
+def test_a_renamed_table_keeps_its_path_to_itself(served_cluster):
+    create(served_cluster)
+    served_cluster.records("sql", "RENAME TABLE events TO old")
+    result = create(served_cluster)
+    assert "'/clickhouse/tables/events_2'" in result.stderr
+    assert json.loads(result.stdout)["status"] == "stored"
+
+
+@pytest.mark.slow
+def test_a_table_on_another_replica_gets_no_unrelated_namesake(served_cluster):
+    create(served_cluster)
+    served_cluster.records("sql", "DROP TABLE events SYNC", "--replica", "r1")
+    assert "exists on r2, but not on r1" in create(served_cluster).stderr
+    served_cluster.bury("r2")
+    assert "belongs to a table on r2" in create(served_cluster).stderr
+    assert served_cluster.tables("r1") == []
+    assert "other was not created on r2" in create(served_cluster, table="other").stderr
+
+
+@pytest.mark.parametrize(
+    ("database", "table", "shards", "path"),
+    [
+        ("shop", "t", ["01"], "shop.t"),
+        ("default", "a/{b}", ["01"], "a%2F%7Bb%7D"),
+        ("default", "01", ["01"], "default.01"),
+        ("default", "t", ["01", "02"], "{shard}/t"),
+    ],
+)
+def test_paths(database, table, shards, path):
+    members = [Member(f"r{shard}", shard=shard) for shard in shards]
+    servers = SimpleNamespace(members=lambda: members, local=lambda: members[0])
+    assert usual_path(database, table, servers) == f"/clickhouse/tables/{path}"
+
+
+def test_a_wide_statement_is_quoted_and_wrapped():
+    names = ["index", "a`b", *(f"column {number}" for number in range(20))]
+    schema = TableSchema(tuple(Column(name, parse_type("Int64")) for name in names))
+    statement = InferredTable("shop", "my t", schema).statement("default")
+    assert statement.startswith("CREATE TABLE shop.`my t` (`index` Int64, `a\\`b` Int64, `column 0` Int64,")
+    assert max(map(len, statement.splitlines())) <= 100
