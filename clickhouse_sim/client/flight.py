@@ -14,6 +14,7 @@ import pyarrow as pa
 import pyarrow.flight as flight
 
 from clickhouse_sim.access.secret import secret_from
+from replica.api.causes import CAUSES
 from replica.api.commands import BlockOutcome, Command, InsertOptions, from_json, to_json
 from replica.api.errors import (
     ClickHouseError,
@@ -61,7 +62,7 @@ class EndpointClient:
 
     def execute(self, command: Command) -> list[dict[str, Any]]:
         """Run a command and return its rows."""
-        action = flight.Action("command", to_json(command).encode())
+        action = flight.Action(" ".join(["command", *CAUSES.get()]), to_json(command).encode())
         with received_as_clickhouse_errors(self._address):
             results = _interruptibly(lambda: list(self._client.do_action(action, self._bounded())))
             return [json.loads(result.body.to_pybytes()) for result in results]
@@ -86,11 +87,9 @@ class EndpointClient:
             request["settings"] = {"select_sequential_consistency": True}
         if enough_rows is not None:
             request["enough_rows"] = enough_rows
-        ticket = json.dumps(request)
+        ticket = _request_bytes(request)
         with received_as_clickhouse_errors(self._address):
-            return _interruptibly(
-                lambda: self._client.do_get(flight.Ticket(ticket.encode()), self._bounded()).read_all()
-            )
+            return _interruptibly(lambda: self._client.do_get(flight.Ticket(ticket), self._bounded()).read_all())
 
     @contextmanager
     def insert(
@@ -98,7 +97,7 @@ class EndpointClient:
     ) -> Iterator[Insert]:
         """Open an INSERT statement, which lasts for the `with` block and takes any number of blocks."""
         request = {"database": database, "table": table, "options": json.loads(to_json(options or InsertOptions()))}
-        descriptor = flight.FlightDescriptor.for_command(json.dumps({**request, "first_block": first_block}).encode())
+        descriptor = flight.FlightDescriptor.for_command(_request_bytes({**request, "first_block": first_block}))
         insert = Insert(self._client, self._address, self._seconds, descriptor, schema, self._secret)
         try:
             yield insert
@@ -203,6 +202,12 @@ class Insert:
                 f"The server at {self._address} returned an unexpected {type(outcome).__name__} for a block"
             )
         return outcome
+
+
+def _request_bytes(request: dict[str, Any]) -> bytes:
+    if traces := CAUSES.get():
+        request = {**request, "traces": " ".join(traces)}
+    return json.dumps(request).encode()
 
 
 def _interruptibly(call: Callable[[], T]) -> T:

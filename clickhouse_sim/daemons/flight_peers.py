@@ -12,6 +12,7 @@ from typing import Any, TypeVar
 import pyarrow as pa
 
 from clickhouse_sim.client.flight import EndpointClient
+from replica.api.causes import CAUSES, caused_by
 from replica.api.commands import BlockOutcome, Command, InsertOptions
 from replica.api.errors import NetworkError
 from replica.runtime.environment import Peer, Peers
@@ -52,6 +53,7 @@ class _Peer:
     async def _call(self, request: Callable[[EndpointClient], T]) -> T:
         """A thread of its own, since a stalled server must block neither a pool nor the exit of this process."""
         result: Future[T] = Future()
+        causes = CAUSES.get()
 
         def call() -> None:
             if not result.set_running_or_notify_cancel():
@@ -59,7 +61,7 @@ class _Peer:
             try:
                 if not (address := self.addresses().get(self.name)):
                     raise NetworkError(f"Cannot connect to {self.name}: see `chsim status`")
-                with EndpointClient(address) as client:
+                with caused_by(causes), EndpointClient(address) as client:
                     result.set_result(request(client))
             except Exception as problem:
                 result.set_exception(problem)

@@ -234,6 +234,10 @@ class KazooSession:
     def timeout_seconds(self) -> float:
         return self._connection.granted_timeout_seconds
 
+    @property
+    def knows_check_not_exists(self) -> bool:
+        return self._knows_check_not_exists
+
     def encoded_size(self, operation: Operation) -> int:
         if not isinstance(operation, api.CheckNotExists):
             return operation_size(operation) + len(self._chroot.encode())

@@ -49,6 +49,7 @@ class QueuedInsert:
     came: float
     token: str
     block: pa.Table
+    causes: tuple[str, ...] = ()
 
 
 @dataclass(slots=True)

@@ -18,6 +18,7 @@ from typing import Protocol
 import pyarrow as pa
 
 from coordinator.primitives.shielded import shielded
+from replica.api.causes import CAUSES
 from replica.api.commands import BlockOutcome, InsertOptions, InsertStatus, PartOutcome
 from replica.api.errors import Aborted, ClickHouseError, TimeoutExceeded, UnknownStatusOfInsert
 from replica.async_insert.buffers import Buffer, Buffers, QueuedInsert, Shape
@@ -163,7 +164,7 @@ class AsyncInserts:
             database, table, tuple(block.column_names), replace(options, insert_deduplication_token=""), schema
         )
         query_id = options.query_id or f"insert-{self._came}"
-        insert = QueuedInsert(query_id, self._clock.now(), options.insert_deduplication_token, block)
+        insert = QueuedInsert(query_id, self._clock.now(), options.insert_deduplication_token, block, CAUSES.get())
         loop = asyncio.get_running_loop()
         self._answers[insert] = loop.create_future()
         self._answers[insert].add_done_callback(_heard)
@@ -178,6 +179,7 @@ class AsyncInserts:
         flush.add_done_callback(partial(self._flushed, buffer, f"flush-{self._flushes}"))
 
     async def _flush(self, buffer: Buffer) -> BlockOutcome:
+        CAUSES.set(tuple(cause for insert in buffer.inserts for cause in insert.causes))
         shape = buffer.shape
         tokens = [SourceToken(each.block.num_rows, each.token) for each in buffer.inserts]
         block = pa.concat_tables([each.block for each in buffer.inserts])

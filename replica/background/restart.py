@@ -11,6 +11,7 @@ import contextlib
 import logging
 
 from coordinator.api import CoordinationError, Create, Delete, MultiFailed, NodeExists, NoNode, Set, Watch
+from replica.api.commands.clients import StartupPhase
 from replica.api.errors import ClickHouseError, LogicalError, ReplicaIsAlreadyActive, as_clickhouse_error
 from replica.background.attach import fetch_missing_parts
 from replica.background.cleanup import clean_up
@@ -108,7 +109,8 @@ async def _wait_for_place(state: TableState, session: ServerSession, place: Take
         return  # the session is over: the next one will see
     if stat is None:
         return
-    state.become_readonly(place.reason(stat.ephemeral_owner, state.now(), session.timeout_seconds))
+    reason = place.reason(stat.ephemeral_owner, state.now(), session.timeout_seconds)
+    state.become_readonly(reason, StartupPhase.AWAITING_EXPIRY)
     log.warning("%s stays read-only: %s", state.full_name, state.readonly_reason)
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(LONGEST_RETRY_SECONDS):

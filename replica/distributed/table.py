@@ -10,6 +10,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 
+from replica.api.causes import caused_by
 from replica.api.commands import CreateDistributed
 from replica.api.errors import (
     ClickHouseError,
@@ -218,7 +219,8 @@ class DistributedTable:
         connect = partial(self._connect, name)
         sender = Sender(self._environment, self.engine.settings, connect, self.reach, self.sends_allowed, failed)
         self.queues[name] = SendQueue(folder, sender)
-        self._running[name] = self.initiator.tasks.create_task(self.queues[name].run())
+        with caused_by(()):  # it also sends the rows of later statements
+            self._running[name] = self.initiator.tasks.create_task(self.queues[name].run())
         return self.queues[name]
 
     async def _connect(self, name: str, table: tuple[str, str], settings: SendSettings) -> Connection:

@@ -16,6 +16,7 @@ import pyarrow as pa
 
 from coordinator.api import CoordinationError, CoordinatorUnreachable, Delete
 from coordinator.primitives.brief import brief_if
+from replica.api.causes import caused_by
 from replica.api.commands import (
     Action,
     CreateTable,
@@ -92,7 +93,8 @@ class ReplicatedTable(TableWithParts[TableState]):
 
     def begin(self, tasks: asyncio.TaskGroup, host: Host, identifier: str, *, forced: bool = False) -> None:
         """Run in the task group until `shut_down`, or until that is cancelled; `forced` as for `check_up_parts`."""
-        self._life = tasks.create_task(self.run(host, identifier, forced=forced))
+        with caused_by(()):  # it outlives the statement that starts it
+            self._life = tasks.create_task(self.run(host, identifier, forced=forced))
 
     async def wait_started(self) -> None:
         """Wait until the replica is active, its first attempt to become so has failed, or the session is lost.

@@ -55,6 +55,7 @@ class ServerSession:
         self._session = session
         self._guard = Check(guard_path, guard_version)
         self._log = log
+        log.knows_check_not_exists = getattr(session, "knows_check_not_exists", True)
         self._encoded_size = session.encoded_size if _implements(session, "encoded_size") else operation_size
         self._has_limit = _implements(session, "max_request_bytes")
         self.round_trips: Counter[str] = Counter()
@@ -125,6 +126,8 @@ class ServerSession:
     async def get(self, path: str, watch: Watch | None = None) -> tuple[bytes, Stat]:
         with self._asking("get", Get(path, watch is not None)) as call:
             data, call.result = await self._session.get(path, watch)
+            if call.causes:
+                call.values = [data]
             return data, call.result
 
     async def get_many(self, paths: Sequence[str]) -> list[tuple[bytes, Stat] | None]:
@@ -132,6 +135,8 @@ class ServerSession:
         with self._log.reads(self.session_id, paths) as reads:
             found = await self._session.get_many(paths)
             reads.result = [znode and znode[1] for znode in found]
+            if reads.causes:
+                reads.values = [znode[0] if znode else b"" for znode in found]
             return found
 
     async def exists(self, path: str, watch: Watch | None = None) -> Stat | None:

@@ -11,6 +11,7 @@ import logging
 from contextlib import nullcontext
 
 from coordinator.api import CoordinationError, NoNode, SessionLost
+from replica.api.causes import CAUSES
 from replica.api.commands import Action
 from replica.api.errors import Aborted, ClickHouseError, PartIsTemporarilyLocked
 from replica.api.fault_points import Point
@@ -141,6 +142,7 @@ class Executor:
         return min((wait for wait in waits if wait > 0), default=None)
 
     async def _run_entry(self, queued: QueuedEntry) -> None:
+        CAUSES.set((self._state.znodes.queue_entry(queued.znode_name),))
         queue = self._state.queue
         done = successful = False
         try:

@@ -12,6 +12,7 @@ from contextlib import ExitStack, contextmanager
 
 from replica.metadata.settings import ServerSettings
 from replica.protocol.log_entry import EntryType
+from replica.protocol.pool_kinds import PoolKind, pool_of
 
 
 class Pool:
@@ -75,14 +76,15 @@ class Pools:
         self.fetches = Pool(settings.background_fetches_pool_size)
         self.merges_mutations = Pool(settings.merges_mutations_at_once)
         self.common = Pool(settings.background_common_pool_size)
+        self.by_kind = {
+            PoolKind.FETCH: self.fetches,
+            PoolKind.MERGE: self.merges_mutations,
+            PoolKind.COMMON: self.common,
+        }
 
     def of(self, entry_type: EntryType) -> Pool:
         """The pool whose slots entries of this type take."""
-        if entry_type in (EntryType.GET_PART, EntryType.ATTACH_PART):
-            return self.fetches
-        if entry_type in (EntryType.MERGE_PARTS, EntryType.MUTATE_PART):
-            return self.merges_mutations
-        return self.common
+        return self.by_kind[pool_of(entry_type)]
 
     @contextmanager
     def waking_when_free(self, wake_up: asyncio.Event) -> Iterator[None]:

@@ -56,8 +56,10 @@ from replica.api.commands import (
     SyncReplica,
     UseCluster,
 )
+from replica.api.commands.clients import ListStartingTables
 from replica.api.commands.databases import DatabaseLogCommand
 from replica.api.commands.entities import EntityCommand
+from replica.api.commands.traces import TraceCommand
 from replica.api.errors import BadArguments
 from replica.database.membership import shards_of
 from replica.distributed.settings import SendSettings
@@ -73,6 +75,8 @@ from replica.runtime.cancellation import to_the_end
 from replica.service.components import Components
 from replica.service.drop_replica import drop_replicas
 from replica.service.registry import DEFAULT_DATABASE
+from replica.service.traces import execute_trace_command
+from replica.state.replicated import TableState
 from replica.state.special import SpecialTable
 
 
@@ -203,6 +207,16 @@ async def execute_command(server: Components, command: Command) -> list[dict[str
             return await server.ddl_queue.statuses(command)
         case ListTables():
             return server.registry.list_tables()
+        case ListStartingTables():
+            await server.started.wait()
+            return [
+                {"database": table.database, "table": table.name, "phase": table.startup_phase}
+                for table in server.stored_tables()
+                if isinstance(table, TableState) and table.startup_phase
+            ]
+        case _ if isinstance(command, TraceCommand):
+            await server.started.wait()
+            return execute_trace_command(server, command)
         case ListParts():
             return await server.reads.list_parts(command)
         case CheckTable():

@@ -12,6 +12,8 @@ too, can be `{"select_sequential_consistency": true}`. With `enough_rows`, later
 A record batch of `do_put` is one inserted block; its source number is its place in the call, from 0 or from the
 descriptor's `first_block`. Its outcome comes back as one metadata message, the JSON of a `BlockOutcome`, or
 `{"error": <JSON of a ClickHouseError>}`, with which the call ends. Other errors are sent by `flight_errors`.
+
+A traced call names its traces, separated by spaces: after the word `command`, or under the key `traces`.
 """
 
 from __future__ import annotations
@@ -23,6 +25,7 @@ from typing import Any, Protocol
 import pyarrow as pa
 import pyarrow.flight as flight
 
+from replica.api.causes import caused_by
 from replica.api.commands import BlockOutcome, Command, InsertOptions, from_json, to_json
 from replica.api.errors import BadArguments, ClickHouseError
 from replica.dedup.chunk_number import with_chunk_number
@@ -75,12 +78,14 @@ class Endpoint(HostedFlightServer):
 
     def do_action(self, context: flight.ServerCallContext, action: flight.Action) -> Iterator[bytes]:
         with sent_as_flight_errors():
-            if action.type != "command":
+            kind, *traces = action.type.split(" ")
+            if kind != "command":
                 raise BadArguments(f"unknown action {action.type!r}: this endpoint accepts only 'command'")
             command = from_json(action.body.to_pybytes())
             if not isinstance(command, Command):
                 raise BadArguments(f"a {type(command).__name__} is not a command")
-            rows = self.answer(self._server.execute(command), _ANSWER_SECONDS)
+            with caused_by(traces):
+                rows = self.answer(self._server.execute(command), _ANSWER_SECONDS)
             return iter([json.dumps(row).encode() for row in rows])
 
     def do_get(self, context: flight.ServerCallContext, ticket: flight.Ticket) -> flight.FlightDataStream:
@@ -95,7 +100,8 @@ class Endpoint(HostedFlightServer):
                 sequential_consistency=_is_sequential(record),
                 **_row_limit(record),
             )
-            rows = self.answer(scanning, _ANSWER_SECONDS)
+            with caused_by(_traces_of(record)):
+                rows = self.answer(scanning, _ANSWER_SECONDS)
             batches = rows.to_batches(max_chunksize=_ROWS_PER_BATCH if rows.num_columns else None)
             return flight.RecordBatchStream(pa.RecordBatchReader.from_batches(rows.schema, batches))
 
@@ -117,7 +123,7 @@ class Endpoint(HostedFlightServer):
             if chunk.app_metadata:
                 block = with_chunk_number(block, chunk.app_metadata.to_pybytes())
             try:
-                with INSERT_MEMORY.reservation() as memory:
+                with INSERT_MEMORY.reservation() as memory, caused_by(_traces_of(record)):
                     memory.hold_block(decoded_bytes(block))
                     inserting = self._server.insert(database, table, options, source_number, block)
                     outcome = self.answer(inserting, _ANSWER_SECONDS)
@@ -129,6 +135,10 @@ class Endpoint(HostedFlightServer):
 
 def _table_of(record: dict[str, Any]) -> tuple[str, str]:
     return text_of(record, "database", _LONGEST_NAME), text_of(record, "table", _LONGEST_NAME)
+
+
+def _traces_of(record: dict[str, Any]) -> list[str]:
+    return str(record.get("traces", "")).split()
 
 
 def _columns_of(record: dict[str, Any]) -> list[str] | None:

@@ -13,6 +13,7 @@ from typing import Protocol
 
 from coordinator.api import Operation, Set
 from replica.api.commands import Action, CreateTable, InsertOptions
+from replica.api.commands.clients import StartupPhase
 from replica.api.errors import (
     ChecksumDoesntMatch,
     CorruptedData,
@@ -78,6 +79,7 @@ class TableState(StoredTable):
         self._optimizer: Optimizer | None = None
         self._puller: Puller | None = None
         self._readonly_reason = "it is starting"
+        self.startup_phase: StartupPhase | None = StartupPhase.FIRST_ATTEMPT
         self._uuid_filter = PartFilter()
 
     def check_part(self, name: PartName, delay_seconds: float = 0) -> None:
@@ -177,9 +179,11 @@ class TableState(StoredTable):
         self._optimizer = optimizer
         self._readonly_reason = "its session was lost"  # shown from that moment, before the table's tasks notice
         self.readonly_since = None
+        self.startup_phase = None
         self.activation_attempted.set()
 
-    def become_readonly(self, reason: str) -> None:
+    def become_readonly(self, reason: str, phase: StartupPhase | None = None) -> None:
+        self.startup_phase = phase
         if self.readonly_since is None:
             self.readonly_since = self.now()
         self._session = None

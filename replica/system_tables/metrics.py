@@ -1,7 +1,8 @@
-"""system.metrics: what stands at some height on the server at this moment."""
+"""system.metrics: the current values of the server's gauges."""
 
 from __future__ import annotations
 
+from replica.protocol.pool_kinds import POOL_METRICS
 from replica.system_tables.asked import Asked, SystemTable
 from replica.system_tables.columns import Columns, Row
 from replica.system_tables.distribution_queue import queue_rows
@@ -33,6 +34,9 @@ async def _rows(asked: Asked) -> list[Row]:
         ("DistributedSend", sending, "Send queues that are sending now."),
         *((name, sum(row[column] for row in queues), text) for name, (column, text) in _OF_SEND_QUEUES.items()),
     ]
+    for kind, pool in asked.share.pools.by_kind.items():
+        metrics.append((POOL_METRICS[kind].used, pool.running, f"Used slots of the {kind} pool."))
+        metrics.append((POOL_METRICS[kind].size, pool.capacity, f"Slots of the {kind} pool."))
     return [{"metric": name, "value": value, "description": text, "name": name} for name, value, text in metrics]
 
 

@@ -83,7 +83,7 @@ async def _rows(asked: Asked) -> list[Row]:
     return [
         {"hostname": asked.server_name, **_of_the_message(message), **row}
         for message in asked.share.sessions.requests
-        for row in _parts(message)
+        for row in message_rows(message)
     ]
 
 
@@ -99,8 +99,8 @@ def _of_the_message(message: Message) -> dict[str, Any]:
     }
 
 
-def _parts(message: Message) -> Iterator[dict[str, Any]]:
-    """The request or response, then those of its operations if it is a multi."""
+def message_rows(message: Message) -> Iterator[dict[str, Any]]:
+    """Yield the row of a request or response, and for a multi one more for each operation."""
     request, outcome = message.request, message.outcome
     answered = message.type is not MessageType.REQUEST
     if not isinstance(request, Multi):

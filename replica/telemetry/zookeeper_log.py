@@ -1,7 +1,7 @@
-"""What a server's sessions asked of the coordination service and what they were told: system.zookeeper_log.
+"""A server's coordinator requests and their responses, for system.zookeeper_log and for traces.
 
-ClickHouse: ZooKeeperLog.cpp. The last messages, in memory. Writing one costs little: rows are made when somebody
-reads them.
+ClickHouse: ZooKeeperLog.cpp. The last messages are kept in memory, and become rows only when they are read. A busy
+server overwrites them within a second, so a trace keeps its own list.
 """
 
 from __future__ import annotations
@@ -14,10 +14,13 @@ from typing import NamedTuple
 
 from coordinator.api import CoordinationError, MultiFailed, NoNode, Operation, Result, SessionLost
 from coordinator.primitives.records import record
+from replica.api.causes import CAUSES
+from replica.api.errors import Aborted
 from replica.runtime.environment import Clock
 
 MOST_ROWS = 10_000
 MOST_CHILDREN = 100
+MOST_TRACED_REQUESTS = 50_000  # this also ends the trace of a client that has crashed
 
 
 @record
@@ -95,13 +98,15 @@ class Message(NamedTuple):
 
 
 class Call:
-    """One request under way; whoever gets the answer puts it into `result`. At its end the response is logged: the
-    result, or the error raised in it.
+    """One request in flight. The end of its `with` block logs the response: `result`, or the error that was raised.
 
-    Of a request that nobody waits for any more, as its task was cancelled, the response is not known.
+    The response to a cancelled request is not known.
     """
 
-    __slots__ = ("_answered", "_end", "_log", "_request", "_sent", "_session_id", "_xid", "result", "rows")
+    # Set only while a trace is recorded.
+    causes: tuple[str, ...] = ()
+    values: Sequence[bytes] = ()  # what each Get returned
+    knows_check_not_exists = True
 
     def __init__(self, log: ZooKeeperLog, session_id: int, xid: int, request: Request, sent: float) -> None:
         self.result: Outcome = None
@@ -150,8 +155,6 @@ class Call:
 class Reads(Call):
     """Gets that are sent together, logged as one message each. `result` lists their stats, None for no znode."""
 
-    __slots__ = ("_paths",)
-
     def __init__(self, log: ZooKeeperLog, session_id: int, xid: int, paths: Sequence[str], sent: float) -> None:
         super().__init__(log, session_id, xid, _ANY_GET, sent)
         self._paths = tuple(paths)
@@ -179,6 +182,8 @@ class ZooKeeperLog:
         self._messages: deque[tuple[int, Callable[[], list[Message]]]] = deque()
         self._rows = 0
         self._requests = 0
+        self._traces: dict[str, list[Call]] = {}
+        self.knows_check_not_exists = True  # of the latest session
 
     def __iter__(self) -> Iterator[Message]:
         return iter([message for _, messages in self._messages for message in messages()])
@@ -188,6 +193,8 @@ class ZooKeeperLog:
         self._requests += 1
         call = Call(self, session_id, self._requests, request, self.now())
         self.add(call.rows, call.requests)
+        if self._traces:
+            self._add_to_traces(call)
         return call
 
     def reads(self, session_id: int, paths: Sequence[str]) -> Reads:
@@ -195,6 +202,8 @@ class ZooKeeperLog:
         reads = Reads(self, session_id, self._requests + 1, paths, self.now())
         self._requests += len(paths)
         self.add(reads.rows, reads.requests)
+        if self._traces:
+            self._add_to_traces(reads)
         return reads
 
     def add(self, rows: int, message: Callable[[], list[Message]]) -> None:
@@ -203,3 +212,25 @@ class ZooKeeperLog:
         self._rows += rows
         while self._rows > MOST_ROWS:
             self._rows -= self._messages.popleft()[0]
+
+    # --- traces ----------------------------------------------------------------------------------------------
+
+    def start_trace(self, trace_id: str) -> None:
+        self._traces[trace_id] = []
+
+    def end_trace(self, trace_id: str) -> None:
+        self._traces.pop(trace_id, None)
+
+    def trace(self, trace_id: str) -> list[Call]:
+        """Return all calls since `start_trace`, whatever their cause. Raises Aborted if they were not kept."""
+        if trace_id not in self._traces:
+            raise Aborted(f"it has restarted, or has sent more than {MOST_TRACED_REQUESTS:,} requests meanwhile")
+        return self._traces[trace_id]
+
+    def _add_to_traces(self, call: Call) -> None:
+        call.causes = CAUSES.get()
+        call.knows_check_not_exists = self.knows_check_not_exists
+        for trace_id, calls in list(self._traces.items()):
+            calls.append(call)
+            if len(calls) > MOST_TRACED_REQUESTS:
+                self.end_trace(trace_id)

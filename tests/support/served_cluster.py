@@ -7,7 +7,7 @@ import json
 import os
 import threading
 from collections.abc import Callable, Coroutine, Iterator
-from contextlib import closing
+from contextlib import closing, contextmanager
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, TypeVar
@@ -22,8 +22,10 @@ from clickhouse_sim.cluster.settings import COORDINATOR, Settings
 from clickhouse_sim.testing.replica_host import ReplicaHost, owned_task
 from clickhouse_sim.testing.replica_set import ReplicaSet
 from coordinator.api import Session
+from coordinator.clients.kazoo_client import KazooCoordinator
 from coordinator.clients.local_client import LocalCoordinator
 from coordinator.service.server import CoordinatorServer
+from replica.api.causes import CAUSES
 from replica.metadata.settings import ServerSettings
 from replica.runtime.environment import Environment
 from replica.runtime.workers import ThreadWorkers
@@ -72,16 +74,25 @@ class _Hosted:
         self._host = host
 
     def __getattr__(self, name: str) -> Callable[..., Coroutine[Any, Any, Any]]:
-        return lambda *arguments, **options: self._host.call(getattr(self._host.server, name)(*arguments, **options))
+        async def inside(causes, arguments, options):
+            CAUSES.set(causes)  # the host has its own context
+            return await getattr(self._host.server, name)(*arguments, **options)
+
+        async def call(*arguments, **options):
+            return await self._host.call(inside(CAUSES.get(), arguments, options))
+
+        return call
 
 
 class ServedCluster:
     """Replicas r1 and r2, with disks in memory. They replicate through an in-process coordinator.
 
-    `chsim` cannot reach that coordinator, and reports it as stopped.
+    `chsim` cannot reach that coordinator, and reports it as stopped. With `zookeeper`, they use the
+    coordinator at that address instead.
     """
 
-    def __init__(self, folder: ClusterFolder, loop: ServerLoop, workers: ThreadWorkers) -> None:
+    def __init__(self, folder: ClusterFolder, loop: ServerLoop, workers: ThreadWorkers, zookeeper: str = "") -> None:
+        self.zookeeper = zookeeper
         self.folder = folder
         self.servers: dict[str, Server] = {}
         self.run = loop.run
@@ -145,7 +156,8 @@ class ServedCluster:
             _write_running(self.folder, name, f"127.0.0.1:{self._endpoints[-1].port}")
 
     def _make_server(self, environment: Environment, config: ServerConfig) -> Server:
-        link = self._links[config.name] = _Link(environment.coordinator)
+        coordinator = KazooCoordinator(self.zookeeper) if self.zookeeper else environment.coordinator
+        link = self._links[config.name] = _Link(coordinator)
         self.servers[config.name] = Server(replace(environment, coordinator=link), config)
         return self.servers[config.name]
 
@@ -168,15 +180,38 @@ def server_loop() -> Iterator[ServerLoop]:
         yield loop
 
 
-@pytest.fixture
-def served_cluster(tmp_path: Path, server_loop: ServerLoop) -> Iterator[ServedCluster]:
+@contextmanager
+def serving(tmp_path: Path, server_loop: ServerLoop, zookeeper: str = "") -> Iterator[ServedCluster]:
     folder = ClusterFolder(tmp_path / "cluster")
     with folder.locked():
         folder.write_settings(Settings(replicas=2, session_timeout=1.0, coordinator_port=1))
     with closing(ThreadWorkers(2)) as workers:
-        cluster = ServedCluster(folder, server_loop, workers)
+        cluster = ServedCluster(folder, server_loop, workers, zookeeper)
+        if zookeeper:
+            _write_running(folder, COORDINATOR, zookeeper)
+        try:
+            yield cluster
+        finally:
+            server_loop.run(cluster.stop())
+
+
+@pytest.fixture
+def served_cluster(tmp_path: Path, server_loop: ServerLoop) -> Iterator[ServedCluster]:
+    with serving(tmp_path, server_loop) as cluster:
         yield cluster
-        server_loop.run(cluster.stop())
+
+
+@pytest.fixture
+def connected_cluster(tmp_path: Path, server_loop: ServerLoop) -> Iterator[ServedCluster]:
+    """The replicas and `chsim` share a TCP coordinator. Both replicas have table t, at /t."""
+    server = CoordinatorServer("127.0.0.1:0", tmp_path / "journal")
+    server_loop.run(server.start())
+    with serving(tmp_path, server_loop, server.address) as cluster:
+        cluster.records(
+            "sql", "CREATE TABLE t (id UInt64) ENGINE = ReplicatedMergeTree('/t', '{replica}') ORDER BY id"
+        )
+        yield cluster
+    server_loop.run(server.stop())
 
 
 @pytest.fixture

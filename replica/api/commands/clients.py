@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from enum import StrEnum
+
+from replica.api.commands.traces import TraceCommand
 
 QUERY_START = "QueryStart"
 NEVER_ARRIVED = "NeverArrived"  # withdraws the start of a request that an injected fault has lost
@@ -113,6 +116,18 @@ class AwaitDdl:
     log: str = field(default="", repr=False)
 
 
+class StartupPhase(StrEnum):
+    """The reasons for a read-only table that are normal after a start."""
+
+    FIRST_ATTEMPT = "first attempt"
+    AWAITING_EXPIRY = "awaiting expiry"  # of the session that holds its `is_active`
+
+
+@dataclass(frozen=True, slots=True)
+class ListStartingTables:
+    """Return the `database`, `table` and `phase` of each replicated table that is in a `StartupPhase`."""
+
+
 ClientCommand = (
     ListClusters
     | DescribeCluster
@@ -123,4 +138,6 @@ ClientCommand = (
     | KillQuery
     | EnqueueDdl
     | AwaitDdl
+    | ListStartingTables
+    | TraceCommand
 )
