@@ -2,6 +2,7 @@
 
 MOVED = {
     "block_ids": "inspector.block_ids",
+    "cli.actions.inspect_cluster": "cli._released",
     "cli.actions.inspect_znodes": "cli.actions.znodes",
     "cli.ask": "cli.actions.system_tables",
     "cli.block_id_command": "cli.commands.block_id",
@@ -15,7 +16,7 @@ MOVED = {
     "cli.data_commands": "cli._released",
     "cli.dedupe_command": "cli.commands.dedupe",
     "cli.failures": "cli.output.failures",
-    "cli.inspect_cluster": "cli.actions.inspect_cluster",
+    "cli.inspect_cluster": "cli._released",
     "cli.inspect_commands": "cli._released",
     "cli.inspect_znodes": "cli.actions.znodes",
     "cli.listing": "cli.output.listing",

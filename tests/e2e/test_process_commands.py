@@ -129,7 +129,7 @@ def test_status_is_answered_although_nobody_answers(served_cluster: Any, monkeyp
 
 def recover_at_third_poll(recover: Callable[[], None], monkeypatch: pytest.MonkeyPatch) -> threading.Event:
     """Call `recover` before the third poll for read-only tables. The event is set at the fourth."""
-    reasons, polls, polled_again = writable._reasons, count(1), threading.Event()
+    reasons, polls, polled_again = writable._readonly_tables, count(1), threading.Event()
 
     def poll(address: str, *_: float) -> str:
         if (number := next(polls)) == 3:
@@ -138,8 +138,8 @@ def recover_at_third_poll(recover: Callable[[], None], monkeypatch: pytest.Monke
             polled_again.set()
         return reasons(address, 60)
 
-    monkeypatch.setattr(writable, "_reasons", poll)
-    for interval in ("_POLL_SECONDS", "_QUIET_SECONDS", "_LOOK_AGAIN_SECONDS"):
+    monkeypatch.setattr(writable, "_readonly_tables", poll)
+    for interval in ("_POLL_SECONDS", "_QUIET_SECONDS", "_RECHECK_SECONDS"):
         monkeypatch.setattr(writable, interval, 0.01)
     return polled_again
 
@@ -174,7 +174,9 @@ def test_start_waits_until_the_tables_can_be_written(
 
 def test_start_gives_up_at_last(served_cluster: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(writable, "_SLACK_SECONDS", 0.1)
-    monkeypatch.setattr(writable, "_reasons", lambda address: "default.t: it is broken")
+    monkeypatch.setattr(
+        writable, "_readonly_tables", lambda address: [writable._ReadonlyTable("default.t", "it is broken", None)]
+    )
     with pytest.raises(ClusterError, match=r"still read-only after .* s: default\.t: it is broken"):
         writable.wait_until_writable(Cluster(served_cluster.folder), "r1")
 
@@ -186,7 +188,8 @@ def test_read_only_tables_are_grouped_by_reason(monkeypatch):
         for name, why in reasons.items()
     ]
     monkeypatch.setattr(writable, "system_rows", lambda *_: rows)
-    assert writable._reasons("") == "db.a, db.c, db.d and 1 more: x; db.b: y"
+    monkeypatch.setattr(writable, "_startup_phases", lambda *_: {})
+    assert writable._by_reason(writable._readonly_tables("")) == "db.a, db.c, db.d and 1 more: x; db.b: y"
 
 
 def test_a_stopped_cluster_is_started_with_up(served_cluster):

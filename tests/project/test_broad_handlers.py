@@ -45,7 +45,7 @@ REVIEWED: dict[str, list[tuple[str, str]]] = {
     "replica/runtime/thread_pool.py": [("_execute", "raised in the task that awaits the job")],
     "replica/transfer/flight_host.py": [("answer", "returned to the client; not used in the simulator")],
     "clickhouse_sim/cli/output/failures.py": [("invoke", "raises unknown errors")],
-    "clickhouse_sim/cli/output/watch.py": [("_looks", "raises unknown errors")],
+    "clickhouse_sim/cli/output/watch.py": [("_refreshed", "raises unknown errors")],
     "clickhouse_sim/client/flight.py": [("carry", "raised in the calling thread")],
     "clickhouse_sim/daemons/replica.py": [("_serve", "raised after shutdown")],
     "clickhouse_sim/ingest/partition_log/broker.py": [("_flush", "raised in each waiting request")],

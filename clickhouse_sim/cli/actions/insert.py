@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import chain
@@ -25,7 +25,7 @@ from clickhouse_sim.cli.output.outcomes import (
     show_outcome,
 )
 from clickhouse_sim.cli.output.progress import insert_progress
-from clickhouse_sim.cli.output.render import Renderer
+from clickhouse_sim.cli.output.render import Renderer, Tell
 from clickhouse_sim.client.flight import EndpointClient, Insert
 from clickhouse_sim.cluster.cluster import Cluster
 from clickhouse_sim.cluster.errors import ClusterUnreachable
@@ -83,13 +83,15 @@ class _InsertProgress:
         self.blocks_by_status[outcome.status] += 1
 
     def summary(self) -> str:
-        """Return the totals, such as "5 rows in 3 blocks (2 inserted, 1 duplicate)"."""
+        """Return the totals, such as "5 rows in 3 blocks (2 stored, 1 duplicate)"."""
         statuses = ", ".join(f"{count} {status.value}" for status, count in self.blocks_by_status.items())
         blocks = counted(self.blocks_by_status.total(), "block")
         return f"{counted(self.rows, 'row')} in {blocks} ({statuses or 'none'})"
 
 
-def run_insert(request: FileInsert, folder: Path, replica: str | None, renderer: Renderer) -> None:
+def run_insert(
+    request: FileInsert, folder: Path, replica: str | None, renderer: Renderer, *, trace: bool = False
+) -> None:
     """Insert the file block by block, and report the outcome of each.
 
     The insert is not atomic. After an invalid row, a server error or Ctrl-C, the earlier blocks stay in the table.
@@ -101,17 +103,20 @@ def run_insert(request: FileInsert, folder: Path, replica: str | None, renderer:
     database, table = parse_table_name(request.table, profile.database)
     name, address = cluster.chosen_replica(replica)
     progress = _InsertProgress()
+    report_if_slow = partial(reporting_slow_insert, cluster, name, address)
     with EndpointClient(address) as client:
         try:
             schema = _table_schema(client, database, table)
             options, blocks = queued_only_if_small(request.options, request.blocks(schema))
             first = next(blocks, None)
             if first is not None:
-                with client.insert(database, table, first.schema, options) as insert:
-                    report_if_slow = partial(reporting_slow_insert, cluster, name, address)
-                    with explaining_coordinator_outage(cluster):
-                        blocks = chain([first], blocks)
-                        _send_blocks(blocks, insert, request.options, report_if_slow, renderer, progress)
+                with (
+                    explaining_coordinator_outage(cluster),
+                    _block_records(cluster, renderer, trace) as print_record,
+                    client.insert(database, table, first.schema, options) as insert,
+                ):
+                    blocks = chain([first], blocks)
+                    _send_blocks(blocks, insert, request.options, report_if_slow, print_record, progress)
         except ClusterUnreachable as error:
             _report_partial_insert(progress, request.options)
             raise ClusterUnreachable(f"{request.source} into {request.table}: {error}") from None
@@ -154,16 +159,29 @@ def _table_schema(client: EndpointClient, database: str, table: str) -> TableSch
         raise UnknownTable(f"{error.message} To create it from the file, add --create.") from None
 
 
+@contextmanager
+def _block_records(cluster: Cluster, renderer: Renderer, trace: bool) -> Iterator[Tell]:
+    """Yield the function that prints the record of a block."""
+    with renderer.records() as print_record:
+        if not trace:
+            yield print_record
+            return
+        from clickhouse_sim.cli.actions.trace import tracing
+
+        with tracing(cluster, renderer, print_record) as print_traced:
+            yield print_traced
+
+
 def _send_blocks(
     blocks: Iterator[pa.Table],
     insert: Insert,
     options: InsertOptions,
     report_if_slow: Callable[[], AbstractContextManager[None]],
-    renderer: Renderer,
+    print_record: Tell,
     progress: _InsertProgress,
 ) -> None:
     """Send the blocks in order, print each outcome and add it to `progress`. Raises at the first failed block."""
-    with renderer.records() as print_record, insert_progress("inserting") as update_progress_bar:
+    with insert_progress("inserting") as update_progress_bar:
         for number, block in enumerate(blocks):
             try:
                 with reporting_unknown_status(number, block.num_rows, print_record), report_if_slow():

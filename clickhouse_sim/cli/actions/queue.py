@@ -1,18 +1,19 @@
-"""Implementation of `chsim queue`, `log` and `parts`."""
+"""Implementation of `chsim queue`: each replica's log pointer, pools and queue entries.
+
+The pointer and the entries are znodes. Only a server knows its pools, what runs, and why an entry waits.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
-from datetime import UTC, datetime
+from collections.abc import Iterable
 from pathlib import Path
-from typing import Any
 
 from clickhouse_sim.cli.actions.diagnose import require_replica
+from clickhouse_sim.cli.actions.local_replicas import LocalReplicas
 from clickhouse_sim.cli.actions.origin import Origin, require_tables
-from clickhouse_sim.cli.actions.system_tables import system_rows
 from clickhouse_sim.cli.actions.znode_queues import (
     empty_note,
+    is_copying_log,
     queue_note,
     queue_rows,
     quorums_of,
@@ -20,293 +21,202 @@ from clickhouse_sim.cli.actions.znode_queues import (
     unregistered_notes,
 )
 from clickhouse_sim.cli.output.listing import Listing
+from clickhouse_sim.cli.output.queue import ReplicaQueue, Slots, listing_of_queues
 from clickhouse_sim.cluster.cluster import Cluster
 from clickhouse_sim.cluster.errors import ClusterUnreachable
 from clickhouse_sim.cluster.folder import ClusterFolder
 from clickhouse_sim.cluster.runtime import Condition
 from clickhouse_sim.inspector import znodes
-from clickhouse_sim.inspector.model.decoding import decode_log, decode_tables
-from clickhouse_sim.inspector.model.servers import selected_states
-from clickhouse_sim.inspector.model.table import Replica, Table
-from clickhouse_sim.inspector.sources.capture import Detail, capture
-from clickhouse_sim.inspector.sources.discovery import is_below
-from clickhouse_sim.inspector.sources.readers import PacedReader
+from clickhouse_sim.inspector.model.decoding import decode_tables
+from clickhouse_sim.inspector.model.servers import selected_states, server_states
+from clickhouse_sim.inspector.model.table import Replica, ServerState, Table
+from clickhouse_sim.inspector.sources.capture import Detail
 from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport
-from clickhouse_sim.sql.table_name import parse_table_name
 from coordinator.api import CoordinationError
-from replica.api.errors import BadArguments, UnknownTable
+from replica.api.errors import BadArguments
+from replica.protocol.log_entry import EntryType
+from replica.protocol.pool_kinds import POOL_METRICS, PoolKind, pool_of
 
-_QUEUE_COLUMNS = (
-    "replica",
-    "table",
-    "node_name",
-    "type",
-    "new_part_name",
-    "source_replica",
-    "is_currently_executing",
-    "num_tries",
-    "last_exception",
-    "num_postponed",
-    "postpone_reason",
-    "told_by",
-)
-_QUEUE_SPARE = (
-    "told_by",
-    "source_replica",
-    "node_name",
-    "num_postponed",
-    "num_tries",
-    "table",
-    "is_currently_executing",
-)
-_LOG_COLUMNS = ("table", "entry", "create_time", "source_replica", "type", "new_part", "detail")
-_LOG_SPARE = ("create_time", "source_replica", "table", "detail")
-_COORDINATOR_SECONDS = 2.0
-_PART_COLUMNS = ("partition_id", "name", "rows", "active", "level", "bytes_on_disk")
-_PART_SPARE = ("partition_id", "level", "bytes_on_disk", "table")
-
-
-@dataclass(frozen=True, slots=True)
-class _Table:
-    """A table as one replica has it, and where both are among the znodes."""
-
-    database: str
-    name: str
-    zookeeper_path: str
-    replica_name: str
-    status: Row  # of system.replicas
-
-    def is_selected(self, table: str | None) -> bool:
-        if table is None or table.startswith("/"):
-            return is_below(self.zookeeper_path, table or "/")
-        return parse_table_name(table) == (self.database, self.name)
+_OPTIONAL_CONNECT_SECONDS = 2.0
+_ENTRY_TYPES = frozenset(EntryType)
 
 
 def queue_listing(table: str | None, replica: str | None, folder: Path | Origin) -> Listing:
     """List queue entries, with notes on pending quorums and on replicas that are behind or were not queried."""
     origin = Origin.of(folder)
     if origin.is_local:
-        return _local_queues(Cluster(ClusterFolder(origin.folder)), table, replica, origin.rate)
-    snapshot = origin.source().snapshot(table or "", Detail.QUEUES)
+        return _local_listing(table, replica, origin)
+    return _external_listing(table, replica, origin)
+
+
+def _external_listing(scope: str | None, only_replica: str | None, origin: Origin) -> Listing:
+    """List the queues in ZooKeeper or in a snapshot, with what any servers have reported about them."""
+    snapshot = origin.source().snapshot(scope or "", Detail.QUEUES)
     if not selected_states(snapshot):
-        require_tables(table, snapshot.tables, snapshot.unsearched)
+        require_tables(scope, snapshot.tables, snapshot.unsearched)
     tables = decode_tables(snapshot)
-    require_replica(replica, tables)
-    queues = _queues(tables, replica)
-    rows = [row for queue in queues for row in queue_rows(*queue)]
-    unread = unread_notes(snapshot, tables) + unregistered_notes(snapshot, tables, replica)
-    notes = [queue_note(found, each) for found, each in queues if each.uncopied or each.is_lost or not each.is_active]
-    if any(row["told_by"] == "znodes" for row in rows):
+    require_replica(only_replica, tables)
+    selected = _selected_replicas(tables, only_replica)
+    queues = [_queue_from_znodes(table, replica) for table, replica in selected]
+
+    notes = _quorum_notes(tables, only_replica)
+    notes += [queue_note(table, replica) for table, replica in selected if not is_copying_log(replica)]
+    if any(entry["told_by"] == "znodes" for queue in queues for entry in queue.entries):
         notes.append("Znodes have no attempt counts or postpone reasons. See `chsim why`, or add --clickhouse URL.")
-    notes = [*_quorum_notes(tables, replica, {}), *notes, *unread]
-    return _queue_listing(rows, notes, empty_note([each for _, each in queues], bool(tables) and not unread))
+    unread = unread_notes(snapshot, tables) + unregistered_notes(snapshot, tables, only_replica)
+    when_empty = empty_note([replica for _, replica in selected], bool(tables) and not unread)
+    return listing_of_queues(queues, notes + unread, when_empty)
 
 
-def _local_queues(cluster: Cluster, table: str | None, replica: str | None, rate: float) -> Listing:
-    """Running replicas are queried even if the coordinator is down. The other queues are read from znodes."""
-    living = _living(cluster, replica)
-    known = {name: _tables_of(address) for name, address in cluster.living_replicas().items()}
-    rows = [row for name, address in living.items() for row in _asked_queue(name, address, table, known[name])]
-    is_optional = replica in living or len(known) == len(cluster.folder.settings().replica_names)
-    tables, unread = _local_tables(cluster, known, table, replica, rate, is_optional)
-    if table is not None and not tables and not _is_replicated(table, known.values()):
-        if table.startswith("/"):
-            require_tables(table, [], {})
-        engine = _engine(table, cluster.living_replicas().values())
-        raise BadArguments(f"{table} has no queue: its engine is {engine}")
-    notes = _quorum_notes(tables, replica, _reasons(known, rows))
-    queried = {(each.zookeeper_path, each.replica_name) for own in known.values() for each in own}
-    queues = _queues(tables, replica)
-    for found, each in queues:
-        if (found.path, each.name) not in queried:
-            rows += queue_rows(found, each)
-            notes.append(queue_note(found, each, _process_state(cluster, found, each)))
-    notes += [*_lacking(known, table, replica), *unread]
-    return _queue_listing(rows, notes, empty_note([each for _, each in queues], not unread))
+def _local_listing(scope: str | None, only_replica: str | None, origin: Origin) -> Listing:
+    """List the queues of running replicas, even if the coordinator is down, and the others from znodes."""
+    cluster = Cluster(ClusterFolder(origin.folder))
+    if only_replica is not None:
+        cluster.folder.require_replica(only_replica)
+    local = LocalReplicas(cluster, cluster.living_replicas(), scope)
+    reports = local.reports(["replication_queue", "metrics", "replicated_fetches"])
+    tables, unread = _local_tables(local, reports, only_replica, origin.rate)
+    if scope is not None and not tables and not local.has_replicated_table:
+        if scope.startswith("/"):
+            require_tables(scope, [], {})
+        raise BadArguments(f"{scope} has no queue: its engine is {local.engine_of(scope)}")
 
-
-def _queue_listing(rows: list[Row], notes: list[str], when_empty: str) -> Listing:
-    values = [tuple(row.get(column) for column in _QUEUE_COLUMNS) for row in rows]
-    key = ("replica", "table", "node_name")
-    return Listing(_QUEUE_COLUMNS, values, key=key, spare=_QUEUE_SPARE, notes=notes, when_empty=when_empty)
-
-
-def log_listing(table: str | None, folder: Path | Origin) -> Listing:
-    """List the shared log of the selected tables."""
-    origin, scope = Origin.of(folder), table or ""
-    if origin.is_local:
-        addresses = Cluster(ClusterFolder(origin.folder)).living_replicas()
-        scope = _scope(table, {name: _tables_of(address) for name, address in addresses.items()})
-    snapshot = origin.source().snapshot(scope, Detail.LOG)
-    require_tables(table, snapshot.tables, snapshot.unsearched)
-    logs = [decode_log(snapshot, path) for path in snapshot.tables]
-    rows = [_log_row(each.path, entry) for each in logs for entry in each.log]
-    notes = unread_notes(snapshot, logs)
-    when_empty = "No log entries were found." if notes else "The log has no entries."
-    return Listing(_LOG_COLUMNS, rows, key=("table", "entry"), spare=_LOG_SPARE, notes=notes, when_empty=when_empty)
-
-
-def parts_listing(table: str | None, replica: str | None, folder: Path) -> Listing:
-    """system.parts of each living replica."""
-    cluster = Cluster(ClusterFolder(folder))
-    living = _living(cluster, replica) or dict([cluster.chosen_replica(replica)])
-    known = {name: _tables_of(address) for name, address in living.items()}
-    if table is not None and not _is_replicated(table, known.values()):
-        _engine(table, living.values())  # refuses an unknown table
-    rows = [
-        (name, f"{part['database']}.{part['table']}", *(part[column] for column in _PART_COLUMNS))
-        for name, address in living.items()
-        for part in system_rows(address, "parts")
-        if _is_asked_for(table, part)
+    registered = {(table.path, replica.name): replica for table, replica in _selected_replicas(tables, None)}
+    states = [state for report in reports for state in server_states(report)]
+    queues = [
+        _queue_from_server(state, registered.get(_place(state)))
+        for state in states
+        if only_replica in (None, state.server)
     ]
-    columns = ("replica", "table", *_PART_COLUMNS)
-    return Listing(
-        columns,
-        rows,
-        key=("replica", "table", "name"),
-        spare=_PART_SPARE,
-        notes=_lacking(known, table, replica),
-        when_empty="There are no parts.",
-    )
-
-
-# --- what living replicas say --------------------------------------------------------------------------------
-
-
-def _living(cluster: Cluster, replica: str | None) -> dict[str, str]:
-    """The living replicas, of which only the named one when one is named. Raises UnknownMember."""
-    if replica is not None:
-        cluster.folder.require_replica(replica)
-    return {name: address for name, address in cluster.living_replicas().items() if replica in (None, name)}
-
-
-def _tables_of(address: str) -> list[_Table]:
-    return [
-        _Table(row["database"], row["table"], row["zookeeper_path"], row["replica_name"], row)
-        for row in system_rows(address, "replicas")
-    ]
-
-
-def _lacking(known: dict[str, list[_Table]], table: str | None, replica: str | None) -> list[str]:
-    """Which living replica has no table that another has: one that lost its folder must not look healthy."""
-    names = {name: {(each.database, each.name) for each in tables} for name, tables in known.items()}
-    asked = sorted({(each.database, each.name) for own in known.values() for each in own if each.is_selected(table)})
-    return [
-        f"{name} has no table {'.'.join(each)}: it is on {', '.join(sorted(n for n in names if each in names[n]))}."
-        for name in names
-        if replica in (None, name)
-        for each in asked
-        if each not in names[name]
-    ]
-
-
-def _asked_queue(name: str, address: str, table: str | None, tables: list[_Table]) -> Iterator[Row]:
-    selected = {(each.database, each.name) for each in tables if each.is_selected(table)}
-    for row in system_rows(address, "replication_queue"):
-        if table is None or (row["database"], row["table"]) in selected:
-            yield {**row, "replica": name, "table": f"{row['database']}.{row['table']}", "told_by": "replica"}
-
-
-def _is_asked_for(table: str | None, row: dict[str, Any]) -> bool:
-    return table is None or parse_table_name(table) == (row["database"], row["table"])
-
-
-# --- inserts that wait for a quorum -------------------------------------------------------------------------
-
-
-def _quorum_notes(
-    tables: list[Table], replica: str | None, reasons: dict[str, dict[tuple[str, str], str]]
-) -> list[str]:
-    """Return one note per pending quorum insert; with `replica`, only if it lacks the part."""
-    pending = [each for table in tables for each in quorums_of(table)]
-    return [
-        each.sentence(reasons.get(each.table_path, {}))
-        for each in pending
-        if replica is None or replica in [lacking.replica for lacking in each.lacking]
-    ]
-
-
-def _reasons(known: dict[str, list[_Table]], rows: Iterable[Row]) -> dict[str, dict[tuple[str, str], str]]:
-    """Why entries of queues wait, as their replicas say: by the table's path, the replica, and the entry."""
-    places = {(member, f"{each.database}.{each.name}"): each for member, tables in known.items() for each in tables}
-    reasons: dict[str, dict[tuple[str, str], str]] = {}
-    for row in rows:
-        place = places.get((row["replica"], row["table"]))
-        if place is not None:
-            told = row["last_exception"] or row["postpone_reason"] or ""
-            reasons.setdefault(place.zookeeper_path, {})[place.replica_name, row["node_name"]] = told
-    return reasons
-
-
-# --- what znodes say -----------------------------------------------------------------------------------------
+    notes = _quorum_notes(tables, only_replica)
+    selected, queried = _selected_replicas(tables, only_replica), set(map(_place, states))
+    for table, replica in selected:
+        if (table.path, replica.name) not in queried:
+            process_state = _process_state(local, table, replica)
+            queues.append(_queue_from_znodes(table, replica, is_halted=bool(process_state)))
+            notes.append(queue_note(table, replica, process_state))
+    notes += local.missing_table_notes(only_replica)
+    return listing_of_queues(queues, notes + unread, empty_note([replica for _, replica in selected], not unread))
 
 
 def _local_tables(
-    cluster: Cluster,
-    known: dict[str, list[_Table]],
-    table: str | None,
-    replica: str | None,
-    rate: float,
-    is_optional: bool,
+    local: LocalReplicas, reports: list[ServerReport], only_replica: str | None, rate: float
 ) -> tuple[list[Table], list[str]]:
-    """Return the tables and notes on what could not be read, which `is_optional` extends to the coordinator."""
-    seconds = _COORDINATOR_SECONDS if is_optional else znodes.CONNECT_SECONDS
+    """Return the tables in the znodes, and notes on what could not be read.
+
+    An unreachable coordinator is an error only if a requested replica is not running.
+    """
+    requested = [only_replica] if only_replica else local.cluster.folder.settings().replica_names
+    is_optional = all(name in local.addresses for name in requested)
+    seconds = _OPTIONAL_CONNECT_SECONDS if is_optional else znodes.CONNECT_SECONDS
     try:
-        snapshot = znodes.with_session(
-            cluster.coordinator_address(),
-            lambda session: capture(PacedReader(session, rate), _scope(table, known), Detail.QUEUES),
-            seconds,
-        )
+        snapshot = local.read_znodes(Detail.QUEUES, rate, seconds)
     except (ClusterUnreachable, CoordinationError) as error:
         if not is_optional:
             raise
         return [], [f"Cannot read the znodes: {error}"]
-    snapshot.servers = [
-        ServerReport(name, {"replicas": [each.status for each in own if each.is_selected(table)]})
-        for name, own in known.items()
-    ]
+    snapshot.servers = reports
     tables = decode_tables(snapshot)
     unread = unread_notes(snapshot, tables) if tables or snapshot.unsearched else []
-    return tables, unread + unregistered_notes(snapshot, tables, replica)
+    return tables, unread + unregistered_notes(snapshot, tables, only_replica)
 
 
-def _queues(tables: list[Table], replica: str | None) -> list[tuple[Table, Replica]]:
-    return [(table, each) for table in tables for each in table.replicas if replica in (None, each.name)]
+def _selected_replicas(tables: list[Table], name: str | None) -> list[tuple[Table, Replica]]:
+    return [(table, replica) for table in tables for replica in table.replicas if name in (None, replica.name)]
 
 
-def _process_state(cluster: Cluster, table: Table, replica: Replica) -> str:
-    """Return nothing for a replica of another cluster on the same ZooKeeper, even if a member has its name."""
-    if not table.is_chsim(replica) or replica.name not in cluster.folder.settings().replica_names:
+def _place(state: ServerState) -> tuple[str, str]:
+    return state.status["zookeeper_path"], state.replica
+
+
+# --- one replica's queue -------------------------------------------------------------------------------------
+
+
+def _queue_from_server(state: ServerState, registered: Replica | None) -> ReplicaQueue:
+    name = ".".join(state.table_name)
+    rows = ({**row, "replica": state.server, "table": name, "told_by": "replica"} for row in state.queue.values())
+    return ReplicaQueue(
+        table=name,
+        path=state.status["zookeeper_path"],
+        replica=state.server,
+        log_pointer=registered.log_pointer if registered else None,
+        uncopied=len(registered.uncopied) if registered else 0,
+        slots=_slots(state),
+        entries=_with_pool_and_state(rows, _fetched_parts(state), may_run=True),
+    )
+
+
+def _queue_from_znodes(table: Table, replica: Replica, *, is_halted: bool = False) -> ReplicaQueue:
+    may_run = replica.is_active is not False and not is_halted  # `is_active` outlives a killed server
+    fetched = _fetched_parts(replica.server) if replica.server and table.is_chsim(replica) else set()
+    return ReplicaQueue(
+        table=table.name,
+        path=table.path,
+        replica=replica.name,
+        log_pointer=replica.log_pointer,
+        uncopied=len(replica.uncopied),
+        slots=_slots(replica.server) if replica.server else {},
+        entries=_with_pool_and_state(queue_rows(table, replica), fetched, may_run=may_run),
+        is_complete=table.is_queue_known(replica),
+    )
+
+
+def _slots(state: ServerState) -> dict[PoolKind, Slots]:
+    """Return the pools that the server's release reports."""
+    return {
+        pool: Slots(state.metrics[names.used], state.metrics.get(names.size))
+        for pool, names in POOL_METRICS.items()
+        if names.used in state.metrics
+    }
+
+
+def _fetched_parts(state: ServerState) -> set[str]:
+    return {part for part, row in state.running.items() if row["is_fetch"]}
+
+
+def _with_pool_and_state(rows: Iterable[Row], fetched_parts: set[str], *, may_run: bool) -> list[Row]:
+    """Add the keys `pool` and `state` to each entry. Either is None if it is unknown."""
+    entries = []
+    for row in rows:
+        pool = pool_of(row["type"]) if row["type"] in _ENTRY_TYPES else None
+        state = None
+        if row.get("is_currently_executing"):
+            state = "running"
+            if pool is PoolKind.MERGE and row["new_part_name"] in fetched_parts:
+                pool = PoolKind.FETCH  # in the model, a merge that downloads its result changes pools
+        elif row["told_by"] == "replica" or not may_run:
+            state = "waiting"
+        entries.append({**row, "pool": pool, "state": state})
+    return entries
+
+
+# --- notes ---------------------------------------------------------------------------------------------------
+
+
+def _quorum_notes(tables: list[Table], only_replica: str | None) -> list[str]:
+    """Return one note per pending quorum insert; with `only_replica`, only if it lacks the part."""
+    return [
+        quorum.sentence(_reasons_to_wait(table))
+        for table in tables
+        for quorum in quorums_of(table)
+        if only_replica in (None, *(lacking.replica for lacking in quorum.lacking))
+    ]
+
+
+def _reasons_to_wait(table: Table) -> dict[tuple[str, str], str]:
+    """Return what the servers report about each queue entry, by replica and znode name."""
+    return {
+        (replica.name, znode): row["last_exception"] or row["postpone_reason"]
+        for replica in table.replicas
+        if replica.server
+        for znode, row in replica.server.queue.items()
+    }
+
+
+def _process_state(local: LocalReplicas, table: Table, replica: Replica) -> str:
+    """Describe a member that does not serve. A replica of another cluster can have a member's name."""
+    if not table.is_chsim(replica) or replica.name not in local.cluster.folder.settings().replica_names:
         return ""
-    if cluster.member(replica.name).condition is Condition.PAUSED:
+    if local.cluster.member(replica.name).condition is Condition.PAUSED:
         return "is paused"
-    return "" if replica.name in cluster.living_replicas() else "is not running"
-
-
-def _scope(table: str | None, known: dict[str, list[_Table]]) -> str:
-    """Prefer the path that running replicas report, because a `host` znode can have a renamed table's old name."""
-    if table is None or table.startswith("/"):
-        return table or ""
-    paths = {each.zookeeper_path for tables in known.values() for each in tables if each.is_selected(table)}
-    return paths.pop() if len(paths) == 1 else table
-
-
-def _is_replicated(table: str, known: Iterable[list[_Table]]) -> bool:
-    return any(each.is_selected(table) for tables in known for each in tables)
-
-
-def _engine(table: str, addresses: Iterable[str]) -> str:
-    """The engine of a table, as the first replica has it that has the table. Raises UnknownTable when none has."""
-    wanted = parse_table_name(table)
-    for address in addresses:
-        for row in system_rows(address, "tables"):
-            if (row["database"], row["name"]) == wanted and row["database"] != "system":
-                return str(row["engine"])
-    raise UnknownTable(f"no replica has a table {'.'.join(wanted)}")
-
-
-def _log_row(path: str, each: znodes.DecodedEntry) -> tuple[Any, ...]:
-    entry = each.entry
-    created = datetime.fromtimestamp(entry.create_time, UTC).replace(tzinfo=None) if entry else None
-    source = entry.source_replica if entry else ""
-    return (path, each.znode, created, source, each.type, each.new_part, each.detail)
+    return "" if replica.name in local.addresses else "is not running"

@@ -41,9 +41,9 @@ _LANGUAGE = """
 _COMPLETION_SECONDS = 5.0
 
 
-def run_shell(folder: Path, replica: str | None, renderer: Renderer) -> None:
+def run_shell(folder: Path, replica: str | None, renderer: Renderer, *, trace: bool = False) -> None:
     """Read and run statements until Ctrl-D. Raises ClusterError if no replica is running at the start."""
-    client = SqlClient(folder, replica, renderer, io.BytesIO)
+    client = SqlClient(folder, replica, renderer, io.BytesIO, trace=trace)
     name, _ = client.cluster.chosen_replica(replica)
     narrate(f"Connected to {name}. End a statement with ; or \\G. Tab completes names, and Ctrl-D exits.")
     prompt: PromptSession[str] = PromptSession(

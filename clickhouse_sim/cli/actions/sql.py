@@ -5,7 +5,7 @@ from __future__ import annotations
 import io
 import sys
 from collections.abc import Callable
-from contextlib import closing, nullcontext
+from contextlib import AbstractContextManager, closing, nullcontext
 from dataclasses import replace
 from pathlib import Path
 from typing import BinaryIO
@@ -24,11 +24,12 @@ from clickhouse_sim.cli.output.outcomes import (
     retry_advice,
     show_outcome,
 )
-from clickhouse_sim.cli.output.render import Renderer
+from clickhouse_sim.cli.output.render import Renderer, Tell
 from clickhouse_sim.cli.output.screen import write
 from clickhouse_sim.cluster.cluster import Cluster
 from clickhouse_sim.cluster.errors import ClusterError
 from clickhouse_sim.cluster.folder import ClusterFolder
+from clickhouse_sim.cluster.runtime import Condition
 from clickhouse_sim.sql.context import cli_profile
 from clickhouse_sim.sql.ddl.functions import stored_functions
 from clickhouse_sim.sql.dispatch import Dispatcher
@@ -63,21 +64,30 @@ _SYNCING = "Still waiting for the queue of {}: run chsim queue to see the pendin
 _NO_ROWS = "The query returned no rows."
 
 
-def run_sql(text: str, folder: Path, replica: str | None, renderer: Renderer) -> None:
+def run_sql(text: str, folder: Path, replica: str | None, renderer: Renderer, *, trace: bool = False) -> None:
     """Run a script in a new session."""
-    SqlClient(folder, replica, renderer, standard_input).run(text)
+    SqlClient(folder, replica, renderer, standard_input, trace=trace).run(text)
 
 
 class SqlClient:
     """A session of `chsim sql`. `data` supplies the rows of an INSERT without inline data."""
 
-    def __init__(self, folder: Path, replica: str | None, renderer: Renderer, data: Callable[[], BinaryIO]) -> None:
+    def __init__(
+        self,
+        folder: Path,
+        replica: str | None,
+        renderer: Renderer,
+        data: Callable[[], BinaryIO],
+        *,
+        trace: bool = False,
+    ) -> None:
         self.cluster = Cluster(ClusterFolder(folder))
         self.replica = replica
         self.renderer = renderer
         self.session = Session(cli_profile(adopt_configuration(self.cluster.folder)))
         self.session.context = replace(self.session.context, warn=narrate)
         self._data = data
+        self._is_traced = trace
 
     def run(self, text: str) -> None:
         """Parse all statements, then run them in order until one fails."""
@@ -88,18 +98,27 @@ class SqlClient:
                     explaining_coordinator_outage(self.cluster),
                     closing(FlightServers(self.cluster, self.replica)) as servers,
                     reported(parsed, servers) as (statement, progress),
+                    self._block_records() as print_block,
                 ):
-                    self._run(statement, servers, progress)
+                    self._run(statement, servers, progress, print_block)
             except BaseException:
                 if len(script) > 1:
                     narrate(_which_failed(text, number))
                 raise
 
+    def _block_records(self) -> AbstractContextManager[Tell]:
+        """Yield the function that prints the record of an inserted block, and trace the statement if requested."""
+        if not self._is_traced:
+            return nullcontext(self.renderer.record)
+        from clickhouse_sim.cli.actions.trace import tracing
+
+        return tracing(self.cluster, self.renderer, self.renderer.record)
+
     def _functions(self) -> dict[str, str]:
         with closing(FlightServers(self.cluster, self.replica)) as servers:
             return stored_functions(servers)
 
-    def _run(self, parsed: Parsed, servers: FlightServers, progress: Progress) -> None:
+    def _run(self, parsed: Parsed, servers: FlightServers, progress: Progress, print_block: Tell) -> None:
         local = servers.local()
         needs_data = any(isinstance(step, InsertStatement) for step in parsed.steps)
         data = self._data() if needs_data else io.BytesIO()
@@ -112,7 +131,7 @@ class SqlClient:
                     case QueryResult():
                         self._show_rows(result, parsed.format, progress.summary)
                     case PendingInsert():
-                        self._insert(result, local, progress)
+                        self._insert(result, local, progress, print_block)
                     case ExecutedOnCluster():
                         self._show_outcomes(result)
                     case Executed():
@@ -131,21 +150,21 @@ class SqlClient:
                 summary.result_rows += output.rows
                 write(printable(output.text) if sys.stdout.isatty() else output.data)
 
-    def _insert(self, insert: PendingInsert, local: Member, progress: Progress) -> None:
+    def _insert(self, insert: PendingInsert, local: Member, progress: Progress, print_block: Tell) -> None:
         outcomes: list[BlockOutcome] = []
 
         def send(sink: BlockSink, block: pa.Table) -> None:
             progress.cancellation.check()
             try:
                 with (
-                    reporting_unknown_status(len(outcomes), block.num_rows, self.renderer.record),
+                    reporting_unknown_status(len(outcomes), block.num_rows, print_block),
                     reporting_slow_insert(self.cluster, local.name, local.address),
                 ):
                     outcomes.append(sink.send(block))
             except UNANSWERED:
                 narrate(f"The rows may or may not have been stored; {retry_advice(insert.options, None)}.")
                 raise
-            show_outcome(outcomes[-1], self.renderer.record)
+            show_outcome(outcomes[-1], print_block)
             require_stored(insert.options, outcomes[-1])
             progress.summary.add_written(block)
 
@@ -190,8 +209,10 @@ class SqlClient:
             if result.is_queued:
                 narrate(f"{name} has not executed the statement yet. It is queued: see system.distributed_ddl_queue.")
                 continue
+            is_paused = self.cluster.member(name).condition is Condition.PAUSED
+            state, cure = ("paused", "resume") if is_paused else ("not running", "start")
             narrate(
-                f"{not_done} on {name}, which is not running. Run `chsim start {name}`, then repeat the statement "
+                f"{not_done} on {name}, which is {state}. Run `chsim {cure} {name}`, then repeat the statement "
                 f"with `--replica {name}`."
             )
 

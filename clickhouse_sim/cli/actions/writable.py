@@ -6,51 +6,68 @@ import threading
 import time
 from collections import defaultdict
 from collections.abc import Iterator
-from contextlib import contextmanager
-from typing import Any
+from contextlib import contextmanager, suppress
+from typing import NamedTuple
 
 from clickhouse_sim.cli.actions.system_tables import SlowReport, system_rows
 from clickhouse_sim.cli.output.messages import narrate
+from clickhouse_sim.client.flight import EndpointClient
 from clickhouse_sim.cluster import zookeeper
 from clickhouse_sim.cluster.cluster import Cluster
 from clickhouse_sim.cluster.errors import ClusterError, ClusterUnreachable
-from replica.api.errors import Aborted, ClickHouseError, KeeperException, TableIsReadOnly, UnknownStatusOfInsert
+from replica.api.commands.clients import ListStartingTables, StartupPhase
+from replica.api.errors import (
+    Aborted,
+    BadArguments,
+    ClickHouseError,
+    KeeperException,
+    TableIsReadOnly,
+    UnknownStatusOfInsert,
+)
 
 _POLL_SECONDS = 0.1
 _SLACK_SECONDS = 15.0
-"""On top of the session timeout: a replica that found its place taken looks again only every ten seconds."""
+"""Added to the session timeout: a replica whose `is_active` is held by another session checks it every 10 s."""
 
-_FOR_WANT_OF_A_SESSION = (Aborted, KeeperException, TableIsReadOnly, UnknownStatusOfInsert)
+_ERRORS_WITHOUT_SESSION = (Aborted, KeeperException, TableIsReadOnly, UnknownStatusOfInsert)
 _QUIET_SECONDS = 3.0
-_LOOK_AGAIN_SECONDS = 2.0
-_ANSWER_SECONDS = 2.0
+_RECHECK_SECONDS = 2.0
+_RESPONSE_SECONDS = 2.0
 _NAMED_TABLES = 3
+
+
+class _ReadonlyTable(NamedTuple):
+    name: str
+    reason: str
+    phase: StartupPhase | None
 
 
 def wait_until_writable(cluster: Cluster, member: str) -> None:
     """Wait until all tables of a newly started member are writable, and report the reason for waiting.
 
-    Raises ClusterError when that is not so within the session timeout and a little more.
+    Raises ClusterError if a table is still read-only shortly after the session timeout.
     """
     if member not in cluster.folder.settings().replica_names:
         return
     seconds = _session_timeout(cluster) + _SLACK_SECONDS
     deadline = time.monotonic() + seconds
-    told = ""
-    while reasons := _reasons(cluster.chosen_replica(member)[1]):
+    reported = ""
+    while tables := _readonly_tables(cluster.chosen_replica(member)[1]):
+        reasons = _by_reason(tables)
         if time.monotonic() > deadline:
             why = ". ".join([reasons, *cluster.network_notes()])
             raise ClusterError(f"{member} is running but still read-only after {seconds:g} s: {why}")
-        if reasons != told and not _is_starting(reasons):
+        is_starting = all(table.phase is StartupPhase.FIRST_ATTEMPT for table in tables)
+        if reasons != reported and not is_starting:
             narrate(f"Waiting until {member} is writable (at most {seconds:g} s): {reasons}")
-            told = reasons
+            reported = reasons
         time.sleep(_POLL_SECONDS)
-    if told:
+    if reported:
         narrate(f"{member} is writable.")
 
 
 def _session_timeout(cluster: Cluster) -> float:
-    """The cluster's own servers grant what its replicas request. An external service has limits of its own."""
+    """Return the granted session timeout. An external ZooKeeper may grant another than the requested one."""
     settings = cluster.folder.settings()
     if settings.coordinator_names or not (address := cluster.coordinator_address()):
         return settings.session_timeout
@@ -59,26 +76,26 @@ def _session_timeout(cluster: Cluster) -> float:
 
 @contextmanager
 def reporting_slow_insert(cluster: Cluster, replica: str, address: str) -> Iterator[None]:
-    """While the block waits for an INSERT, say on stderr what it waits for, once that has lasted three seconds."""
-    answered = threading.Event()
+    """Print what delays the INSERT in the `with` block, once it has taken three seconds."""
+    has_ended = threading.Event()
 
-    def look() -> None:
-        told = ""
+    def report() -> None:
+        reported = ""
         wait = _QUIET_SECONDS
-        while not answered.wait(wait):
+        while not has_ended.wait(wait):
             why = _why_it_waits(cluster, replica, address)
-            if why and why != told and not answered.is_set():
+            if why and why != reported and not has_ended.is_set():
                 narrate(why)
-                told = why
-            wait = _LOOK_AGAIN_SECONDS
+                reported = why
+            wait = _RECHECK_SECONDS
 
-    watcher = threading.Thread(target=look, daemon=True, name="why it waits")
+    watcher = threading.Thread(target=report, daemon=True, name="why it waits")
     watcher.start()
     try:
         yield
     finally:
-        answered.set()
-        watcher.join(2 * _ANSWER_SECONDS)
+        has_ended.set()
+        watcher.join(2 * _RESPONSE_SECONDS)
 
 
 @contextmanager
@@ -86,7 +103,7 @@ def explaining_coordinator_outage(cluster: Cluster) -> Iterator[None]:
     """Raise ClusterUnreachable if the block fails because the coordinator is unavailable."""
     try:
         yield
-    except _FOR_WANT_OF_A_SESSION as error:
+    except _ERRORS_WITHOUT_SESSION as error:
         try:
             address = cluster.coordinator_address()
         except ClusterUnreachable as problem:
@@ -99,20 +116,21 @@ def explaining_coordinator_outage(cluster: Cluster) -> Iterator[None]:
 
 
 def _why_it_waits(cluster: Cluster, replica: str, address: str) -> str:
-    """A sentence; "" when nothing is known to be in the way."""
+    """Return a sentence on what delays an insert, or "" if nothing is known to."""
     try:
-        reasons = _reasons(address, _ANSWER_SECONDS)
+        tables = _readonly_tables(address, _RESPONSE_SECONDS)
     except SlowReport:
-        return f"Still waiting: {replica} is busy or is waiting for the coordinator.{_of_the_coordinator(cluster)}"
+        return f"Still waiting: {replica} is busy or is waiting for the coordinator.{_coordinator_note(cluster)}"
     except ClickHouseError:
         return f"Still waiting: {replica} is not responding."
-    if not reasons:
+    if not tables:
         return ""
-    coordinator = _of_the_coordinator(cluster)
-    return f"Still waiting: {replica} is read-only and is retrying ({reasons}).{coordinator}"
+    return (
+        f"Still waiting: {replica} is read-only and is retrying ({_by_reason(tables)}).{_coordinator_note(cluster)}"
+    )
 
 
-def _of_the_coordinator(cluster: Cluster) -> str:
+def _coordinator_note(cluster: Cluster) -> str:
     try:
         cluster.coordinator_address()
     except ClusterUnreachable as problem:
@@ -120,30 +138,36 @@ def _of_the_coordinator(cluster: Cluster) -> str:
     return ""
 
 
-def _reasons(address: str, seconds: float = _SLACK_SECONDS) -> str:
-    """Return the read-only tables, grouped by reason; "" if there are none."""
+def _readonly_tables(address: str, seconds: float = _SLACK_SECONDS) -> list[_ReadonlyTable]:
+    phases = _startup_phases(address, seconds)  # first, since a table only leaves its phase
+    tables = []
+    for row in system_rows(address, "replicas", seconds):
+        if row["is_readonly"]:
+            phase = phases.get((row["database"], row["table"]))
+            reason = row["zookeeper_exception"] or "no reason reported"
+            if phase is StartupPhase.AWAITING_EXPIRY:  # the server's text has a countdown
+                reason = "its previous session has not expired yet (or another server runs under its name)"
+            tables.append(_ReadonlyTable(f"{row['database']}.{row['table']}", reason, phase))
+    return tables
+
+
+def _startup_phases(address: str, seconds: float) -> dict[tuple[str, str], StartupPhase]:
+    with suppress(BadArguments), EndpointClient(address, seconds) as client:  # an earlier release lacks the command
+        rows = client.execute(ListStartingTables())
+        return {(row["database"], row["table"]): StartupPhase(row["phase"]) for row in rows}
+    return {}
+
+
+def _by_reason(tables: list[_ReadonlyTable]) -> str:
     names: defaultdict[str, list[str]] = defaultdict(list)
-    for table in system_rows(address, "replicas", seconds):
-        if table["is_readonly"]:
-            names[_reason(table)].append(f"{table['database']}.{table['table']}")
-    return "; ".join(f"{_listed(tables)}: {reason}" for reason, tables in names.items())
+    for table in tables:
+        names[table.reason].append(table.name)
+    return "; ".join(f"{_listed(group)}: {reason}" for reason, group in names.items())
 
 
 def _listed(tables: list[str]) -> str:
-    others = len(tables) - _NAMED_TABLES
-    return ", ".join(tables[:_NAMED_TABLES]) + f" and {others} more" * (others > 0)
-
-
-def _reason(table: dict[str, Any]) -> str:
-    why: str = table["zookeeper_exception"] or "no reason reported"
-    if "already active" in why:
-        return "its previous session has not expired yet (or another server runs under its name)"
-    return why
-
-
-def _is_starting(reasons: str) -> bool:
-    """Whether it has not yet had the time to find out more."""
-    return all(reason.endswith("it is starting") for reason in reasons.split("; "))
+    named, others = ", ".join(tables[:_NAMED_TABLES]), len(tables) - _NAMED_TABLES
+    return f"{named} and {others} more" if others > 0 else named
 
 
 # The released names.

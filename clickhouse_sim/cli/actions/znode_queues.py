@@ -15,16 +15,16 @@ from clickhouse_sim.inspector.sources.snapshot import Row, Snapshot
 
 
 def queue_rows(table: Table, replica: Replica) -> Iterator[Row]:
-    for each in replica.queue:
-        reported = replica.reported(each)
+    for queued in replica.queue:
+        reported = replica.reported(queued)
         yield {
             **(reported or {}),
             "replica": replica.name,
             "table": table.path,
-            "node_name": each.znode,
-            "type": each.type or each.problem,
-            "new_part_name": each.new_part,
-            "source_replica": each.entry.source_replica if each.entry else "",
+            "node_name": queued.znode,
+            "type": queued.type or queued.problem,
+            "new_part_name": queued.new_part,
+            "source_replica": queued.entry.source_replica if queued.entry else "",
             "told_by": "replica" if reported else "znodes",
         }
 
@@ -32,28 +32,34 @@ def queue_rows(table: Table, replica: Replica) -> Iterator[Row]:
 def queue_note(table: Table, replica: Replica, state: str = "") -> str:
     """`state` is what is known about the replica's process, such as `is paused`."""
     state = state or {True: "is active", False: "is not active", None: "is in an unknown state"}[replica.is_active]
+    if replica.is_lost:
+        state += " and marked as lost"
     uncopied = "unknown" if replica.log_pointer is None or table.node("log").gap else len(replica.uncopied)
     without = "" if replica.server else ", without attempt counts or postpone reasons"
     return (
-        f"{replica.name} {state}{' and marked as lost' * replica.is_lost}: its queue of {table.path} is read from "
+        f"{replica.name} {state}: its queue of {table.path} is read from "
         f"znodes{without}. Log entries not yet copied: {uncopied}."
     )
 
 
 def unread_notes(snapshot: Snapshot, tables: list[Table]) -> list[str]:
-    found = [*source_findings(snapshot), *(each for table in tables for each in unreadable(table))]
-    return [each.evidence for each in found]
+    found = [*source_findings(snapshot), *(finding for table in tables for finding in unreadable(table))]
+    return [finding.evidence for finding in found]
 
 
 def unregistered_notes(snapshot: Snapshot, tables: list[Table], replica: str | None) -> list[str]:
-    return [each.evidence for each in unregistered(snapshot, tables) if replica in (None, each.replica)]
+    return [finding.evidence for finding in unregistered(snapshot, tables) if replica in (None, finding.replica)]
+
+
+def is_copying_log(replica: Replica) -> bool:
+    return bool(replica.is_active) and not replica.is_lost and not replica.uncopied
 
 
 def empty_note(replicas: list[Replica], is_everything_read: bool) -> str:
     """Empty queues are good news only if every replica is copying the log."""
     if not is_everything_read:
         return "No queue entries were found, but not everything could be read."
-    if any(each.uncopied or each.is_lost or not each.is_active for each in replicas):
+    if not all(map(is_copying_log, replicas)):
         return "Not all replicas are active and up to date, although nothing is queued. See `chsim why`."
     return "The queues are empty."
 

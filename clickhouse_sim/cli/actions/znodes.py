@@ -20,6 +20,7 @@ from clickhouse_sim.cli.output.values import clickhouse_text
 from clickhouse_sim.inspector import znodes
 from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.sources.readers import Reader
+from clickhouse_sim.inspector.sources.snapshot import parent_of
 from coordinator.api import NoNode, SessionLost, Stat, Watch, WatchOutcome
 
 _STAT_COLUMNS = (
@@ -36,27 +37,29 @@ _STAT_COLUMNS = (
 
 
 def subtree_listing(path: str, depth: int, stat: bool, folder: Path | Origin) -> Listing:
-    """The subtree below a path; people see it as a tree."""
+    """List the znodes up to `depth` levels below a path."""
     top = _clean(path)
     found = Origin.of(folder).source().read(lambda session: znodes.subtree(session, top, depth))
     unread = listed(f"{node.path} ({node.problem})" for node in found if node.problem)
+    parents = {parent_of(node.path) for node in found if node.path != top}
     return Listing(
-        ("path", "data", *(_STAT_COLUMNS if stat else ())),
+        ("path", "data", *(_STAT_COLUMNS if stat else ["num_children"])),
         [_row(node, stat) for node in found],
         key=("path",),
         notes=[f"Cannot read {unread}."] if unread else [],
-        tree=[_branch(node, top, stat) for node in found],
+        tree=[_branch(node, top, stat, is_expanded=node.path in parents) for node in found],
+        unwatched=() if stat else ["num_children"],
     )
 
 
 def show_value(path: str, folder: Path | Origin, renderer: Renderer) -> None:
-    """The whole value of one znode."""
+    """Print the value of one znode."""
     data, _ = Origin.of(folder).source().read(lambda session: znodes.shown(session, _clean(path)))
     renderer.record({"path": _clean(path), "data": _text(data)}, _text(data).removesuffix("\n"))
 
 
 def show_stat(path: str, folder: Path | Origin, renderer: Renderer) -> None:
-    """The bookkeeping of one znode."""
+    """Print the stat of one znode."""
     _, stat = Origin.of(folder).source().read(lambda session: session.get(_clean(path)))
     values = {
         "path": _clean(path),
@@ -77,10 +80,12 @@ def watch_znode(path: str, count: int | None, folder: Path | Origin, renderer: R
 
     async def follow(session: Reader) -> None:
         printed = 0
-        with renderer.records() as tell:
+        with renderer.records() as print_record:
             async for event in _events(session, top):
                 now = datetime.now().replace(microsecond=0)
-                tell({"time": now, "path": top, "event": event.name, "detail": event.detail}, event.sentence(now))
+                print_record(
+                    {"time": now, "path": top, "event": event.name, "detail": event.detail}, event.sentence(now)
+                )
                 printed += 1
                 if printed == count:
                     return
@@ -104,8 +109,8 @@ class _Event:
 
 
 @dataclass(frozen=True, slots=True)
-class _Sight:
-    """A znode as it was seen, or that it was not there; and the watches that were set in looking."""
+class _WatchedZnode:
+    """One read of a znode, and the watches that it set. `node` is None if the znode did not exist."""
 
     node: tuple[bytes, Stat] | None
     children: tuple[str, ...]
@@ -113,29 +118,28 @@ class _Sight:
 
 
 async def _events(session: Reader, path: str) -> AsyncIterator[_Event]:
-    """What changed between one look and the next. A watch says that something did, so no state is overlooked
-    for long; of two changes in quick succession only the later may be seen."""
-    seen = await _look(session, path)
+    """Yield the differences each time a watch fires. Of two rapid changes, only the later may be seen."""
+    seen = await _read_and_watch(session, path)
     narrate(f"Watching {path}{'' if seen.node else ', which does not exist yet'}. Press Ctrl-C to stop.")
     while True:
         await _first_to_fire(seen.watches)
-        now = await _look(session, path)
+        now = await _read_and_watch(session, path)
         for event in _differences(seen, now):
             yield event
         seen = now
 
 
-async def _look(session: Reader, path: str) -> _Sight:
+async def _read_and_watch(session: Reader, path: str) -> _WatchedZnode:
     while True:
         data, children = Watch(), Watch()
         try:
             node = await znodes.shown(session, path, data)
             names = await session.children(path, children)
-            return _Sight(node, tuple(names), (data, children))
+            return _WatchedZnode(node, tuple(names), (data, children))
         except NoNode:
             appears = Watch()
             if await session.exists(path, appears) is None:
-                return _Sight(None, (), (appears,))
+                return _WatchedZnode(None, (), (appears,))
 
 
 async def _first_to_fire(watches: tuple[Watch, ...]) -> None:
@@ -143,13 +147,13 @@ async def _first_to_fire(watches: tuple[Watch, ...]) -> None:
     try:
         done, _ = await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
     finally:
-        for each in waits:
-            each.cancel()
-    if WatchOutcome.LOST in [each.result() for each in done]:
+        for wait in waits:
+            wait.cancel()
+    if WatchOutcome.LOST in [wait.result() for wait in done]:
         raise SessionLost("the watch ended because the session with the coordinator was lost: run the command again")
 
 
-def _differences(before: _Sight, now: _Sight) -> list[_Event]:
+def _differences(before: _WatchedZnode, now: _WatchedZnode) -> list[_Event]:
     if before.node is None or now.node is None:
         events = [] if before.node is None else [_Event("deleted", "")]
         if now.node is not None:
@@ -169,7 +173,7 @@ def _differences(before: _Sight, now: _Sight) -> list[_Event]:
 
 
 def _row(node: znodes.Znode, stat: bool) -> tuple[Any, ...]:
-    values = (_text(node.data), *(_stat_values(node.stat) if stat else ()))
+    values = (_text(node.data), *(_stat_values(node.stat) if stat else [node.stat.num_children]))
     return node.path, *(None if node.problem else value for value in values)
 
 
@@ -179,12 +183,16 @@ def _clean(path: str) -> str:
     return path.rstrip("/") or "/"
 
 
-def _branch(node: znodes.Znode, top: str, stat: bool) -> Branch:
+def _branch(node: znodes.Znode, top: str, stat: bool, *, is_expanded: bool) -> Branch:
     depth = 0 if node.path == top else node.path.removeprefix(top).strip("/").count("/") + 1
     name = node.path if depth == 0 else node.path.rpartition("/")[2]
     if node.problem:
         return Branch(depth, name, f"[{node.problem}]")
-    return Branch(depth, name, f"{_summary(node.stat)}  {_text(node.data)}" if stat else _text(node.data))
+    if stat:
+        return Branch(depth, name, f"{_summary(node.stat)}  {_text(node.data)}")
+    if (children := node.stat.num_children) and not is_expanded:
+        name += f"  ({children:,} {'child' if children == 1 else 'children'})"
+    return Branch(depth, name, _text(node.data))
 
 
 def _summary(stat: Stat) -> str:

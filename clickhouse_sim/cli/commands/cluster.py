@@ -33,8 +33,9 @@ _member = click.argument("member", metavar="NAME", shell_complete=complete_membe
 _WHAT_NEXT = """Try next:
   chsim sql "CREATE TABLE t (id UInt64, name String)
              ENGINE = ReplicatedMergeTree%s ORDER BY id"
-  chsim sql "INSERT INTO t VALUES (1, 'one'), (2, 'two')"
+  chsim sql --trace "INSERT INTO t VALUES (1, 'one'), (2, 'two')"
   chsim sql "SELECT count() FROM t" --replica %s
+  chsim log; chsim queue
   chsim kill %s; chsim start %s
   chsim down"""
 

@@ -14,6 +14,7 @@ from clickhouse_sim.cli.commands.options import (
     output_format,
     reading_options,
     replica_option,
+    trace_option,
 )
 
 if TYPE_CHECKING:
@@ -27,6 +28,7 @@ if TYPE_CHECKING:
 @click.option("--create", is_flag=True, help="Create TABLE if it is missing, with columns inferred from the file.")
 @click.option("--order-by", metavar="EXPR", help="Sorting key for --create. Default: tuple(), which does not sort.")
 @click.option("--partition-by", metavar="EXPR", help="Partition key for --create. Default: one partition.")
+@trace_option
 @replica_option("Replica to insert through. Default: the first running one.")
 @reading_options
 @click.option(
@@ -53,11 +55,12 @@ def insert(
     create: bool = False,
     order_by: str | None = None,
     partition_by: str | None = None,
+    trace: bool = False,
 ) -> None:
     """Insert a file or standard input, block by block.
 
     \b
-    chsim insert --create events events.csv --order-by id
+    chsim insert --create events events.csv --order-by id --trace
     chsim insert flights flights.csv --null NA --block-rows 2000
     xzcat events.jsonl.xz | chsim insert events - --input-format jsonl
 
@@ -83,7 +86,7 @@ def insert(
 
         creation = ensure_table(request, folder, replica, order_by=order_by, partition_by=partition_by)
         request = click.get_current_context().with_resource(creation)
-    run_insert(request, folder, replica, renderer)
+    run_insert(request, folder, replica, renderer, trace=trace)
 
 
 def _insert_options(token: str, settings: tuple[str, ...], folder: Path) -> InsertOptions:

@@ -11,7 +11,7 @@ from clickhouse_sim.cli.commands.options import (
     table_argument,
     watch_option,
 )
-from clickhouse_sim.cli.commands.source_options import source_options
+from clickhouse_sim.cli.commands.source_options import clickhouse_option, source_options
 
 if TYPE_CHECKING:
     from clickhouse_sim.cli.actions.origin import Origin
@@ -22,14 +22,18 @@ if TYPE_CHECKING:
 @table_argument
 @watch_option
 @source_options
+@clickhouse_option
 @output_format
 def log(table: str | None, watch: float | None, origin: Origin, renderer: Renderer) -> None:
-    """Show the shared replication log.
+    """Show the shared log, and how far each replica has executed it.
 
     \b
     chsim log flights --watch
+
+    On each replica, an entry is not copied, queued, running or done. Only running local replicas and --clickhouse
+    servers report what is running.
     """
-    from clickhouse_sim.cli.actions.inspect_cluster import log_listing
+    from clickhouse_sim.cli.actions.log import log_listing
     from clickhouse_sim.cli.output.watch import show
 
-    show(lambda: log_listing(table, origin), renderer, watch)
+    show(lambda: log_listing(table, origin, is_watched=watch is not None), renderer, watch)

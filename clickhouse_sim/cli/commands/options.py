@@ -105,6 +105,11 @@ watch_option = click.option(
     metavar="[SECONDS]",
     help="Refresh every SECONDS (default 1) until Ctrl-C. In a pipe, print only changes.",
 )
+trace_option = click.option(
+    "--trace",
+    is_flag=True,
+    help="Show the requests that were sent to the coordinator, and how each replica executes the new log entries.",
+)
 table_argument = click.argument("table", required=False, shell_complete=complete_table)
 
 

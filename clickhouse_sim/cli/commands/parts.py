@@ -31,7 +31,7 @@ def parts(table: str | None, replica: str | None, watch: float | None, folder: P
     \b
     chsim parts flights --format tsv
     """
-    from clickhouse_sim.cli.actions.inspect_cluster import parts_listing
+    from clickhouse_sim.cli.actions.parts import parts_listing
     from clickhouse_sim.cli.output.watch import show
 
     show(lambda: parts_listing(table, replica, folder), renderer, watch)

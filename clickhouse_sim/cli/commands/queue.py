@@ -27,16 +27,16 @@ if TYPE_CHECKING:
 @clickhouse_option
 @output_format
 def queue(table: str | None, replica: str | None, watch: float | None, origin: Origin, renderer: Renderer) -> None:
-    """Show replication queues and why entries are waiting.
+    """Show each replica's queue and pools, and why entries wait.
 
     \b
     chsim queue flights --replica r2
 
     Running local replicas and --clickhouse servers are queried directly. Other queues come from znodes, which have
-    no attempt counts or postpone reasons. Pending quorum inserts are reported on stderr, with the replicas that
-    have or lack the part.
+    no pools, attempt counts or postpone reasons. Pending quorum inserts are reported on stderr, with the replicas
+    that have or lack the part.
     """
-    from clickhouse_sim.cli.actions.inspect_cluster import queue_listing
+    from clickhouse_sim.cli.actions.queue import queue_listing
     from clickhouse_sim.cli.output.watch import show
 
     show(lambda: queue_listing(table, replica, origin), renderer, watch)

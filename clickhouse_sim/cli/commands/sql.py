@@ -12,6 +12,7 @@ from clickhouse_sim.cli.commands.options import (
     cluster_folder,
     output_format,
     replica_option,
+    trace_option,
 )
 from clickhouse_sim.terminal.standard_streams import standard_input
 
@@ -29,17 +30,26 @@ class _SqlCommand(click.Command):
 @click.command(cls=_SqlCommand)
 @click.argument("text", required=False)
 @click.option("-f", "--file", type=click.File("rb"), help="Read the statements from a file; - is stdin.")
+@trace_option
 @replica_option(
     "Replica to run on. Default: all running replicas for CREATE, DROP and setting changes; one of each shard for "
     "ALTER, OPTIMIZE and TRUNCATE of a replicated table; otherwise the first."
 )
 @cluster_folder
 @output_format
-def sql(text: str | None, file: BinaryIO | None, replica: str | None, folder: Path, renderer: Renderer) -> None:
+def sql(
+    text: str | None,
+    file: BinaryIO | None,
+    replica: str | None,
+    folder: Path,
+    renderer: Renderer,
+    trace: bool = False,
+) -> None:
     """Run SQL statements.
 
     \b
     chsim sql "SELECT toYYYYMM(time_hour), count() FROM flights GROUP BY 1"
+    chsim sql --trace "OPTIMIZE TABLE flights"
     chsim sql -f schema.sql
     echo "SELECT 1" | chsim sql --format csv
 
@@ -54,13 +64,13 @@ def sql(text: str | None, file: BinaryIO | None, replica: str | None, folder: Pa
     if text in (None, "-") and file is None and standard_input().isatty() and sys.stdout.isatty():
         from clickhouse_sim.cli.actions.shell import run_shell
 
-        run_shell(folder, replica, renderer)
+        run_shell(folder, replica, renderer, trace=trace)
         return
     from clickhouse_sim.cli.actions.sql import run_sql
 
     if text is None or text == "-":
         text = _read_statements(file or standard_input())
-    run_sql(text, folder, replica, renderer)
+    run_sql(text, folder, replica, renderer, trace=trace)
 
 
 def _read_statements(source: BinaryIO) -> str:

@@ -51,7 +51,7 @@ def ls(path: str, depth: int, stat: bool, watch: float | None, origin: Origin, r
     \b
     chsim znodes ls /clickhouse/tables --depth 5 --stat
 
-    On a terminal, prints a tree with the first line of each value.
+    On a terminal, prints a tree with the first line of each value, and the number of children below --depth.
     """
     from clickhouse_sim.cli.actions.znodes import subtree_listing
     from clickhouse_sim.cli.output.watch import show

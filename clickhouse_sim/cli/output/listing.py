@@ -9,11 +9,12 @@ from typing import Any
 
 @dataclass(frozen=True, slots=True)
 class Branch:
-    """One line of a tree: how deep it stands, its name, and what stands beside it."""
+    """One line of a tree: a name, and a text beside it. A line that is too long is cut off, unless it `wraps`."""
 
     depth: int
     name: str
-    beside: str
+    beside: str = ""
+    wraps: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,7 +24,7 @@ class Listing:
     `key` names the columns that identify a row, all of them when empty. `spare` names the columns that a narrow
     terminal may omit, least important first, after any empty columns. `null` is what people see where there is no
     value. `tree` is shown to people instead of a table. `notes` are printed as messages, and so is `when_empty` if
-    there is no row.
+    there is no row. A change in the `unwatched` columns alone makes `--watch` print no record.
     """
 
     columns: Sequence[str]
@@ -34,6 +35,7 @@ class Listing:
     tree: Sequence[Branch] = ()
     notes: Sequence[str] = ()
     when_empty: str = "No rows."
+    unwatched: Sequence[str] = ()
 
     @property
     def narration(self) -> list[str]:

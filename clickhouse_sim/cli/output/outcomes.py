@@ -18,7 +18,7 @@ _USUAL = str(deduplication_of(InsertOptions()))
 
 
 def show_outcome(outcome: BlockOutcome, tell: Tell) -> None:
-    """One line a block."""
+    """Print the record of one block."""
     values = {
         "block": outcome.source_number,
         "rows": outcome.rows,
@@ -34,9 +34,11 @@ def show_outcome(outcome: BlockOutcome, tell: Tell) -> None:
         return  # the end of a foreground insert, with nothing left to send
     placed = {part.shard for part in outcome.parts}
     held = [each for each in outcome.shards if each.shard not in placed and not outcome.views]
-    fates = ", ".join([*map(_fate, outcome.parts), *(f"shard {each.shard}: sent with later rows" for each in held)])
-    behind = "".join(f"; {_name(view)}: {_fate_behind(view)}" for view in outcome.views)
-    tell(values, f"block {outcome.source_number:>4}  {row_count(outcome.rows, 9)}  {fates}{behind}")
+    results = ", ".join(
+        [*map(_part_result, outcome.parts), *(f"shard {each.shard}: sent with later rows" for each in held)]
+    )
+    in_views = "".join(f"; {_name(view)}: {_view_result(view)}" for view in outcome.views)
+    tell(values, f"block {outcome.source_number:>4}  {row_count(outcome.rows, 9)}  {results}{in_views}")
 
 
 def _fields(outcome: PartOutcome | ViewOutcome | ShardOutcome) -> dict[str, Any]:
@@ -49,7 +51,7 @@ def _records(parts: Sequence[PartOutcome]) -> list[dict[str, Any]]:
 
 
 def narrate_deduplication(outcome: BlockOutcome) -> None:
-    """Say what an operator would not expect: which setting decided, and what the parts warn of."""
+    """Print the unusual: a setting that changed deduplication, queued rows, and the warnings of parts."""
     if outcome.deduplication not in ("", _USUAL):
         narrate(f"Deduplication was {outcome.deduplication}.")
     others = {view.deduplication: view for view in outcome.views if view.deduplication != outcome.deduplication}
@@ -93,12 +95,12 @@ def require_stored(options: InsertOptions, outcome: BlockOutcome) -> None:
         return
     kind = UnknownStatusOfInsert if outcome.status is InsertStatus.UNKNOWN else type(failure)
     advice = retry_advice(options, outcome)
-    if bad := _bad(outcome.parts):
+    if bad := _unstored(outcome.parts):
         partitions = ", ".join(part.partition_id for part in bad if part.partition_id)
         where = f" in partition {partitions}" if partitions else ""
         raise kind(f"block {outcome.source_number} is {outcome.status}{where}: {bad[0].error.rstrip('.')}; {advice}")
     for view in outcome.views:
-        if error := view.error or ", ".join(part.error for part in _bad(view.parts)[:1]):
+        if error := view.error or ", ".join(part.error for part in _unstored(view.parts)[:1]):
             raise kind(
                 f"block {outcome.source_number} is in the table but failed in view {_name(view)}: "
                 f"{error.removesuffix(f' ({kind.name})').rstrip('.')}; {advice}"
@@ -117,7 +119,7 @@ def retry_advice(options: InsertOptions, outcome: BlockOutcome | None) -> str:
     return "it is safe to retry the same insert" + ("" if outcome else " in tables with a deduplication window")
 
 
-def _bad(parts: Sequence[PartOutcome]) -> list[PartOutcome]:
+def _unstored(parts: Sequence[PartOutcome]) -> list[PartOutcome]:
     return [part for part in parts if part.status in (InsertStatus.NOT_STORED, InsertStatus.UNKNOWN)]
 
 
@@ -125,19 +127,19 @@ def _name(view: ViewOutcome) -> str:
     return f"{' > '.join(view.views)} > {view.table}"
 
 
-def _fate_behind(view: ViewOutcome) -> str:
-    return view.error or ", ".join(map(_fate, view.parts)) or "no rows"
+def _view_result(view: ViewOutcome) -> str:
+    return view.error or ", ".join(map(_part_result, view.parts)) or "no rows"
 
 
-def _fate(part: PartOutcome) -> str:
+def _part_result(part: PartOutcome) -> str:
     if not part.shard:
-        return _fate_in_table(part)
+        return _result_in_table(part)
     is_queued = part.status is InsertStatus.QUEUED
-    fate = "queued, not stored yet" if is_queued else _fate_in_table(part) or part.status.value
-    return f"shard {part.shard}{f' ({part.server})' if part.server else ''}: {counted(part.rows, 'row')} {fate}"
+    result = "queued, not stored yet" if is_queued else _result_in_table(part) or part.status.value
+    return f"shard {part.shard}{f' ({part.server})' if part.server else ''}: {counted(part.rows, 'row')} {result}"
 
 
-def _fate_in_table(part: PartOutcome) -> str:
+def _result_in_table(part: PartOutcome) -> str:
     match part.status:
         case InsertStatus.STORED if part.removed_rows:
             of = f" of {part.duplicate_of}" if part.duplicate_of else ""

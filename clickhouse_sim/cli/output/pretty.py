@@ -13,6 +13,7 @@ from rich.console import Console, Group, RenderableType
 from rich.table import Table
 from rich.text import Text
 
+from clickhouse_sim.cli.output.lines import WIDTH, wrapped
 from clickhouse_sim.cli.output.listing import Branch, Listing
 from clickhouse_sim.cli.output.record_formats import Vertical
 from clickhouse_sim.cli.output.values import is_number, shown
@@ -23,11 +24,12 @@ _READABLE = 28
 """A column is not made narrower than this, or than its longest value."""
 
 
-def console_of(stream: TextIO) -> Console:
+def console_of(stream: TextIO, *, is_tree: bool = False) -> Console:
     """A console that writes no escape codes where NO_COLOR is set."""
+    width_of_a_file = WIDTH if is_tree else _WIDTH_OF_A_FILE
     return Console(
         file=stream,
-        width=None if stream.isatty() else _WIDTH_OF_A_FILE,
+        width=None if stream.isatty() else width_of_a_file,
         highlight=False,
         color_system=None if os.environ.get("NO_COLOR") else "auto",
     )
@@ -39,11 +41,12 @@ def is_plain(stream: TextIO) -> bool:
 
 
 def picture(listing: Listing, width: int) -> tuple[RenderableType, list[str]]:
-    """The listing on a terminal of that width, and what is to be said beside it."""
+    """Return the listing for a terminal of that width, and the messages to print after it."""
+    if listing.tree:
+        messages = [line for sentence in listing.narration for line in wrapped(sentence, width)]
+        return _unwrapped("\n".join(_branch(branch, width) for branch in listing.tree)), messages
     if not listing.rows:
         return Group(), listing.narration
-    if listing.tree:
-        return _unwrapped("\n".join(_branch(each, width) for each in listing.tree)), listing.narration
     columns = [printable(column) for column in listing.columns]
     grid = _Grid(columns, [[shown(value, listing.null) for value in row] for row in listing.rows])
     numeric = [
@@ -119,9 +122,11 @@ def _one_value_a_line(grid: _Grid) -> str:
 
 
 def _branch(branch: Branch, width: int) -> str:
-    """Its line: of what stands beside the name the first line, and `…` for whatever is left away."""
+    """Return the name and the first line of the text beside it, with `…` for what is left out."""
+    if branch.wraps:
+        return "\n".join(wrapped(printable(f"{branch.name}  {branch.beside}"), width, prefix="  " * branch.depth))
     first, *more = shown(branch.beside).split("\n", 1)
-    line = f"{'  ' * branch.depth}{printable(branch.name)}{'  ' if first else ''}{first}".expandtabs(1)
+    line = f"{'  ' * branch.depth}{printable(branch.name)}{'  ' if first else ''}{first}".expandtabs(1).rstrip()
     if cell_len(line) > width:
         return set_cell_size(line, width - 1) + "…"
     return f"{line[: width - 2]} …" if more and more[0] else line

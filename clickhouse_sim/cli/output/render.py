@@ -17,7 +17,7 @@ from clickhouse_sim.cli.output.values import json_text, output_bytes
 from clickhouse_sim.terminal.escaping import printable, printable_json
 
 Tell = Callable[[Mapping[str, Any], str], None]
-"""Takes one thing that happened: its values for programs, a sentence for people."""
+"""Prints one record: its values for programs, or a sentence for people."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,7 +36,7 @@ class Renderer:
         return self.format == PRETTY
 
     def listing(self, listing: Listing) -> None:
-        """The rows as one document, and what is to be said beside them."""
+        """Print the rows as one document, and the notes to stderr."""
         if self.is_pretty:
             self._pretty(listing)
             return
@@ -49,7 +49,7 @@ class Renderer:
             narrate(sentence)
 
     def record(self, values: Mapping[str, Any], sentence: str) -> None:
-        """One thing, a document of its own."""
+        """Print one record as a document of its own."""
         if self.format == "json":
             self._print(f"{json_text(values)}\n")
             return
@@ -80,9 +80,9 @@ class Renderer:
     def _pretty(self, listing: Listing) -> None:
         from clickhouse_sim.cli.output.pretty import console_of, picture
 
-        console = console_of(sys.stdout)
+        console = console_of(sys.stdout, is_tree=bool(listing.tree))
         shown, notes = picture(listing, console.width)
-        if listing.rows:
+        if listing.rows or listing.tree:
             console.print(shown, crop=False)
         for sentence in notes:
             narrate(sentence)

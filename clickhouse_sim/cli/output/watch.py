@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Container, Iterator
 from dataclasses import replace
 from typing import Any
 
@@ -25,7 +25,7 @@ _Row = tuple[Any, ...]
 
 
 def show(look: Look, renderer: Renderer, watch: float | None) -> None:
-    """Print what there is to see, once or every `watch` seconds.
+    """Print the listing, once or every `watch` seconds.
 
     A connection failure is an error on the first refresh. Later it is displayed and retried.
     """
@@ -35,27 +35,29 @@ def show(look: Look, renderer: Renderer, watch: float | None) -> None:
     first = look()
     try:
         if not renderer.is_pretty:
-            _tell_changes(_looks(first, look, watch), renderer)
-        elif _is_still():
-            _reprint(_looks(first, look, watch), renderer)
+            _print_changes(_refreshed(first, look, watch), renderer)
+        elif _is_plain():
+            _reprint(_refreshed(first, look, watch), renderer)
         else:
-            _redraw(_looks(first, look, watch))
+            _redraw(_refreshed(first, look, watch))
     except KeyboardInterrupt:
         raise click.exceptions.Exit(INTERRUPTED) from None
 
 
-def changes(before: dict[_Row, _Row], now: dict[_Row, _Row]) -> Iterator[tuple[str, _Row]]:
-    """What became of rows by their keys: each that is `gone`, then each that is `new` or `changed`, in order."""
+def changes(
+    before: dict[_Row, _Row], now: dict[_Row, _Row], unwatched: Container[int] = ()
+) -> Iterator[tuple[str, _Row]]:
+    """Yield the rows that are `gone`, then those that are `new`, or `changed` outside the `unwatched` positions."""
     yield from (("gone", row) for key, row in before.items() if key not in now)
     for key, row in now.items():
         if key not in before:
             yield "new", row
-        elif before[key] != row:
+        elif any(before[key][index] != value for index, value in enumerate(row) if index not in unwatched):
             yield "changed", row
 
 
-def _looks(first: Listing, look: Look, seconds: float) -> Iterator[Listing]:
-    """One listing after another. One that cannot be had is the last one, with the reason as its note."""
+def _refreshed(first: Listing, look: Look, seconds: float) -> Iterator[Listing]:
+    """Yield a listing every `seconds`. While a service is unreachable, repeat the last one with the reason."""
     latest = first
     yield latest
     while True:
@@ -71,29 +73,30 @@ def _looks(first: Listing, look: Look, seconds: float) -> Iterator[Listing]:
             yield latest
 
 
-def _tell_changes(looks: Iterator[Listing], renderer: Renderer) -> None:
+def _print_changes(listings: Iterator[Listing], renderer: Renderer) -> None:
     before: dict[_Row, _Row] = {}
-    said: list[str] = []
-    with renderer.records() as tell:
-        for listing in looks:
+    printed_notes: list[str] = []
+    with renderer.records() as print_record:
+        for listing in listings:
             now = _by_key(listing)
-            for change, row in changes(before, now):
-                tell({"change": change, **dict(zip(listing.columns, row, strict=True))}, "")
-            if listing.narration != said:
+            unwatched = [listing.columns.index(column) for column in listing.unwatched]
+            for change, row in changes(before, now, unwatched):
+                print_record({"change": change, **dict(zip(listing.columns, row, strict=True))}, "")
+            if listing.narration != printed_notes:
                 for sentence in listing.narration:
                     narrate(sentence)
-            before, said = now, listing.narration
+            before, printed_notes = now, listing.narration
 
 
-def _reprint(looks: Iterator[Listing], renderer: Renderer) -> None:
+def _reprint(listings: Iterator[Listing], renderer: Renderer) -> None:
     before: Listing | None = None
-    for listing in looks:
-        if before is None or (before.rows, before.notes) != (listing.rows, listing.notes):
+    for listing in listings:
+        if before is None or before != listing:
             renderer.listing(listing)
         before = listing
 
 
-def _redraw(looks: Iterator[Listing]) -> None:
+def _redraw(listings: Iterator[Listing]) -> None:
     from rich.console import Group
     from rich.live import Live
     from rich.text import Text
@@ -102,12 +105,12 @@ def _redraw(looks: Iterator[Listing]) -> None:
 
     console = console_of(sys.stdout)
     with Live(console=console, auto_refresh=False, redirect_stderr=False) as live:
-        for listing in looks:
+        for listing in listings:
             shown, notes = picture(listing, console.width)
             live.update(Group(shown, *(Text(printable(note)) for note in notes)), refresh=True)
 
 
-def _is_still() -> bool:
+def _is_plain() -> bool:
     from clickhouse_sim.cli.output.pretty import is_plain
 
     return is_plain(sys.stdout)

@@ -80,7 +80,8 @@ def unchecked(snapshot: Snapshot) -> list[str]:
     if unread := [each.name for each in snapshot.servers if each.rows and "distribution_queue" not in each.rows]:
         phrases.append(f"the send queues of {listed(unread)}")
     for server in snapshot.servers:
-        if names := [f"system.{name}" for name in server.unread if name not in _needed(snapshot)]:
+        optional = [name for name in server.unread if name not in _needed(snapshot)]
+        if names := [f"system.{name}" for name in optional if name != "metrics"]:  # no check uses the metrics
             phrases.append(f"{listed(names)} on {server.name}")
     if unread := [server.name for server in snapshot.servers if server.rows and "parts" not in server.rows]:
         phrases.append(f"the parts on the disks of {listed(unread)}")

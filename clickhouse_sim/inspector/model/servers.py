@@ -21,7 +21,9 @@ def server_states(report: ServerReport) -> Iterator[ServerState]:
     settings = report.rows.get("replicated_merge_tree_settings") or report.rows.get("merge_tree_settings", [])
     defaults = {row["name"]: row["value"] for row in settings}
     definitions = {(row["database"], row["name"]): row for row in report.rows.get("tables", ())}
+    metrics = {row["metric"]: row["value"] for row in report.rows.get("metrics", ())}
     for each in states.values():
+        each.metrics = metrics
         each.defaults, each.definition = defaults, definitions.get(each.table_name)
         each.parts = {} if "parts" in report.rows else None
         each.detached = [] if "detached_parts" in report.rows else None

@@ -42,6 +42,7 @@ class ServerState:
     defaults: dict[str, str] = field(default_factory=dict)
     active_parts: dict[PartName, Row] = field(default_factory=dict)
     column_types: dict[str, set[str]] = field(default_factory=dict)  # in the active parts, if a mutation fails
+    metrics: dict[str, int] = field(default_factory=dict)  # of the whole server
 
     @property
     def table_name(self) -> TableName:
@@ -185,6 +186,13 @@ class Table:
     def node(self, relative_path: str) -> Node:
         """Return an empty node for a znode that does not exist."""
         return self.snapshot.node(f"{self.path.rstrip('/')}/{relative_path}") or Node()
+
+    def is_queue_known(self, replica: Replica) -> bool:
+        """Whether the replica's queue exists, and the text of each entry was read."""
+        queue = self.snapshot.node(f"{replica.path}/queue")
+        if queue is None or queue.gap:
+            return False
+        return all(self.snapshot.nodes[f"{replica.path}/queue/{name}"].data is not None for name in queue.children)
 
     def age(self, time: float) -> float:
         return max(0, self.snapshot.time - time)

@@ -44,7 +44,7 @@ _DIAGNOSED = (
 class Detail(IntEnum):
     """How much of a table to read."""
 
-    LOG = 0  # only the log
+    LOG = 0  # as QUEUES, but with the whole log
     QUEUES = 1  # replicas, the names of their parts, quorums, mutations and the log entries yet to be copied
     DIAGNOSIS = 2  # also part headers, the number of deduplication ids, zero-copy locks, and the DDL logs
     EVERYTHING = 3
@@ -95,15 +95,12 @@ class _Capture:
     async def table(self, path: str) -> None:
         names = await self._read(path)
         path = path.rstrip("/")  # a chroot can make the table the root
-        if self._detail is Detail.LOG:
-            await self.tree(f"{path}/log")
-            return
         replicas = _paths(f"{path}/replicas", await self._read(f"{path}/replicas"))
         await concurrently(self._pointers_and_queue, replicas)
         await concurrently(self._parts, replicas)
         await concurrently(lambda name: self._shared(path, name), sorted(set(names) - {"replicas", "log"}))
         entries = await self._read(f"{path}/log")
-        if self._detail is not Detail.EVERYTHING:
+        if self._detail not in (Detail.LOG, Detail.EVERYTHING):
             pointers = (self._nodes.get(f"{replica}/log_pointer", Node()).text for replica in replicas)
             first = min((f"log-{pointer:0>10}" for pointer in pointers), default="")
             self._skip(_paths(f"{path}/log", (name for name in entries if name < first)))

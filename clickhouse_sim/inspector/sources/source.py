@@ -43,7 +43,9 @@ class LiveSource:
 
     def snapshot(self, scope: str = "", detail: Detail = Detail.DIAGNOSIS) -> Snapshot:
         snapshot = self.read(lambda reader: capture(reader, scope, detail))
-        if detail is not Detail.LOG:
+        if detail is Detail.LOG:
+            snapshot.servers = self.servers()
+        else:
             database, snapshot.servers = snapshot.named_database, self.servers()
             unread = databases_named(scope, snapshot.paths(Structure.DATABASE), snapshot.servers) - set(
                 snapshot.ddl_logs

@@ -8,6 +8,7 @@ from typing import Any
 
 from clickhouse_sim.access.redaction import HIDDEN, redacted, without_strings
 from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport
+from replica.protocol.pool_kinds import POOL_METRICS
 
 _NAME = {"database": str, "table": str}
 _RUNNING = {**_NAME, "result_part_name": str, "elapsed": float, "progress": float}
@@ -56,6 +57,7 @@ COLUMNS: dict[str, dict[str, type]] = {
     "disks": {"name": str, "free_space": int, "total_space": int},
     "macros": {"macro": str, "substitution": str},
     "replicated_merge_tree_settings": _SETTING,
+    "metrics": {"metric": str, "value": int},
 }
 CLICKHOUSE_COLUMNS: dict[str, dict[str, type]] = {
     **COLUMNS,
@@ -102,6 +104,8 @@ def server_report(name: str, tables: Mapping[str, Iterable[Mapping[str, Any]]]) 
                 return row["macro"] in (*SHARD_MACROS, "replica")
             case "merge_tree_settings" | "replicated_merge_tree_settings":
                 return row["name"] in _LIMITS
+            case "metrics":
+                return any(row["metric"] in names for names in POOL_METRICS.values())
         return True
 
     rows = {table: [_typed(row, read[table]) for row in tables[table] if is_needed(table, row)] for table in read}

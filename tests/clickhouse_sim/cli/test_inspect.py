@@ -251,7 +251,7 @@ def test_znodes_as_deep_as_asked(tree: Any) -> None:
     nodes = tree.records("znodes", "/tables", "--depth", "2")
     paths = ["/tables", "/tables/t", "/tables/t/log", "/tables/t/metadata", "/tables/t/replicas"]
     assert [node["path"] for node in nodes] == paths
-    assert nodes[3] == {"path": "/tables/t/metadata", "data": "the metadata\n"}
+    assert nodes[3] == {"path": "/tables/t/metadata", "data": "the metadata\n", "num_children": 0}
     [node] = tree.records("znodes", "/tables/t/log/", "--depth", "0", "--stat")
     assert (node["path"], node["version"], node["num_children"]) == ("/tables/t/log", 0, 3)
     assert tree.chsim("znodes", "/nowhere").exit_code == 1
@@ -263,6 +263,36 @@ def test_znodes_are_a_tree_for_people(tree: Any) -> None:
     assert "    metadata  the metadata" in shown
     with_stat = tree.chsim("znodes", "/tables/t", "--depth", "1", "--stat", "--format", "pretty").stdout
     assert "  log  [v0 cv3 children 3 " in with_stat
+
+
+def test_znodes_below_the_depth_are_counted(tree: Any) -> None:
+    shown = tree.chsim("znodes", "/tables/t/replicas", "--depth", "2", "--format", "pretty").stdout.splitlines()
+    assert shown[1:] == ["  r1", "    queue", "  r2", "    log_pointer  2", "    queue  (2 children)"]
+
+
+def states_on(cluster: Any, replica: str) -> list[str]:
+    return [entry["replicas"][replica] for entry in cluster.records("log", "t")]
+
+
+def test_an_entry_is_never_done_on_a_replica_with_missing_znodes(tree: Any) -> None:
+    _write(tree, {"/tables/t/replicas/r3": "", "/tables/t/replicas/r3/log_pointer": "2"})
+    assert states_on(tree, "r1") == ["unknown"] * 3  # no pointer
+    assert states_on(tree, "r2") == ["queued", "queued", "not copied"]
+    assert states_on(tree, "r3") == ["unknown", "unknown", "not copied"]  # no queue
+
+
+def test_a_cloned_replica_has_not_done_the_entries_whose_parts_it_must_fetch(tree: Any) -> None:
+    fetch = _GET.replace("all_0_0_0", "all_0_1_1").replace("all_123", "")
+    _write(tree, {"/tables/t/replicas/r1/log_pointer": "2", "/tables/t/replicas/r1/queue/queue-0000000007": fetch})
+    assert states_on(tree, "r1") == ["queued", "queued", "not copied"]
+
+
+def test_long_replica_names_fit_100_columns(tree: Any) -> None:
+    root = "/tables/t/replicas/chi-analytics-production-0-1.clickhouse.svc.cluster.local"
+    _write(tree, {root: "", f"{root}/log_pointer": "3", f"{root}/queue": ""})
+    log, queue = (tree.chsim(command, "--format", "pretty").output for command in ("log", "queue"))
+    assert "done on chi-analytics-production-0-1.clickhouse.svc.cluster.local; unknown on r1; queued on r2" in log
+    assert max(map(len, (log + queue).splitlines())) <= 100
 
 
 def test_one_value_whole(tree: Any) -> None:
@@ -281,7 +311,9 @@ def test_one_stat(tree: Any) -> None:
 
 @pytest.mark.parametrize("form", [[], ["ls"]])
 def test_ls_is_meant_without_a_subcommand(tree: Any, form: list[str]) -> None:
-    assert tree.records("znodes", *form, "--depth", "0", "/tables") == [{"path": "/tables", "data": ""}]
+    assert tree.records("znodes", *form, "--depth", "0", "/tables") == [
+        {"path": "/tables", "data": "", "num_children": 1}
+    ]
 
 
 def test_changes_of_a_znode_are_told_one_a_line(tree: Any, server_loop: Any) -> None:

@@ -87,4 +87,5 @@ def test_a_waiting_insert_does_not_call_a_slow_replica_unresponsive(served_clust
         raise system_tables.SlowReport("late")
 
     monkeypatch.setattr(writable, "system_rows", slow)
-    assert "r1 is busy or is waiting" in writable._why_it_waits(Cluster(served_cluster.folder), "r1", "")
+    cluster = Cluster(served_cluster.folder)
+    assert "r1 is busy or is waiting" in writable._why_it_waits(cluster, *cluster.chosen_replica("r1"))

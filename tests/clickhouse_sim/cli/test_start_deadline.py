@@ -16,7 +16,8 @@ async def test_an_external_zookeeper_may_grant_a_longer_timeout(tmp_path, monkey
     await server.start()
     cluster = Mock(coordinator_address=lambda: server.address, chosen_replica=lambda name: (name, ""))
     cluster.folder.settings.return_value = Settings(1, 6.0, 0, zookeeper=server.address)
-    monkeypatch.setattr(writable, "_reasons", Mock(side_effect=["default.t: it is active", ""]))
+    table = writable._ReadonlyTable("default.t", "it is active", None)
+    monkeypatch.setattr(writable, "_readonly_tables", Mock(side_effect=[[table], []]))
     await asyncio.to_thread(writable.wait_until_writable, cluster, "r1")
     await server.stop()
     assert "at most 75 s" in capsys.readouterr().err
