@@ -35,13 +35,14 @@ def tour(page: str) -> list[tuple[str, list[str]]]:
 @pytest.mark.parametrize("page", ["README.md", "docs/tutorial.md"])
 def test_console_examples_match_the_output(page: str, tmp_path: Path) -> None:
     assert tour(page)
+    (tmp_path / "examples").symlink_to(ROOT / "examples")
     terminal = Terminal(tmp_path)
     try:
-        if page == "README.md":
-            run_python_example(terminal)
         for command, shown in tour(page):
             if command.startswith("chsim verify"):
                 continue  # in the slow test below
+            if command == "chsim down" and page == "docs/tutorial.md":
+                run_python_example(terminal)
             missing = terminal.run_until_shown(command, shown)
             assert missing == [], f"$ {command}\nsaid\n{terminal.last}\nand not {missing}"
     finally:
@@ -78,15 +79,21 @@ def test_verify_examples_match_the_output(example: str, options: str, status: in
     assert [line for line in shown if not any(_fits(line, each) for each in printed)] == [], done.stdout
 
 
+@pytest.mark.slow
+def test_the_picture_is_that_of_a_real_run(tmp_path: Path) -> None:
+    subprocess.run([sys.executable, ROOT / "scripts/draw_replication.py", tmp_path / "new.svg"], check=True)
+    assert (tmp_path / "new.svg").read_text() == (ROOT / "docs/replication.svg").read_text()
+
+
 def test_the_tutorial_quotes_the_example_loaders() -> None:
-    quoted = re.findall(r"```python\n(.*?)```", (ROOT / "docs/tutorial.md").read_text(), re.DOTALL)
+    _, *quoted = re.findall(r"```python\n(.*?)```", (ROOT / "docs/tutorial.md").read_text(), re.DOTALL)
     for code, name in zip(quoted, ("fresh_timestamp.py", "fresh_timestamp_fixed.py"), strict=True):
         assert code in (ROOT / "examples" / name).read_text()
 
 
 def run_python_example(terminal: Terminal) -> None:
-    """Run the README's program on the ports that this cluster got. Its last comment is the expected output."""
-    program = (ROOT / "README.md").read_text().split("```python\n")[1].split("```")[0]
+    """Run the tutorial's client on the ports that this cluster got. Its last comment is the expected output."""
+    program = (ROOT / "docs/tutorial.md").read_text().split("```python\n")[1].split("```")[0]
     ports = re.findall(r"http://127\.0\.0\.1:(\d+)", "\n".join(terminal.run("chsim up --replicas 3")))
     program = program.replace("8123, 8124, 8125", ", ".join(dict.fromkeys(ports)))
     assert terminal.run(shlex.join([sys.executable, "-c", program])) == [program.rpartition("# ")[2].strip()]
@@ -106,7 +113,7 @@ class Terminal:
             **{name: value for name, value in os.environ.items() if name != "CHSIM_DIR"},
             "PATH": f"{bin_folder}:{os.environ['PATH']}",
             "PYTHONPATH": str(ROOT),
-            "COLUMNS": "160",
+            "COLUMNS": "100",
             "TERM": "xterm",
         }
         self.last = ""
@@ -117,7 +124,7 @@ class Terminal:
         while True:
             said = self.run(command)
             missing = [line for line in shown if not any(_fits(line, each) for each in said)]
-            if not missing or not re.search("SELECT|chsim queue", command) or time.monotonic() > deadline:
+            if not missing or not re.search("SELECT|chsim (queue|log)", command) or time.monotonic() > deadline:
                 return missing
             time.sleep(0.5)
 
