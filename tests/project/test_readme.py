@@ -94,7 +94,7 @@ def test_the_tutorial_quotes_the_example_loaders() -> None:
 def run_python_example(terminal: Terminal) -> None:
     """Run the tutorial's client on the ports that this cluster got. Its last comment is the expected output."""
     program = (ROOT / "docs/tutorial.md").read_text().split("```python\n")[1].split("```")[0]
-    ports = re.findall(r"http://127\.0\.0\.1:(\d+)", "\n".join(terminal.run("chsim up --replicas 3")))
+    ports = re.findall(r"http://127\.0\.0\.1:(\d+)", terminal.outputs["chsim up --replicas 3"])
     program = program.replace("8123, 8124, 8125", ", ".join(dict.fromkeys(ports)))
     assert terminal.run(shlex.join([sys.executable, "-c", program])) == [program.rpartition("# ")[2].strip()]
 
@@ -117,6 +117,7 @@ class Terminal:
             "TERM": "xterm",
         }
         self.last = ""
+        self.outputs: dict[str, str] = {}
 
     def run_until_shown(self, command: str, shown: list[str]) -> list[str]:
         """Run a command; return the shown lines that it did not print. A read is repeated while replicas catch up."""
@@ -143,7 +144,7 @@ class Terminal:
             said = _read_all(controller)
             assert process.stderr is not None
             said += process.stderr.read()
-        self.last = _STYLE.sub("", said.decode()).replace("\r\n", "\n")
+        self.last = self.outputs[command] = _STYLE.sub("", said.decode()).replace("\r\n", "\n")
         assert process.returncode == 0, f"$ {command}\n{self.last}"
         return self.last.splitlines()
 
