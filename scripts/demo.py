@@ -36,6 +36,7 @@ from rich.table import Table
 
 from replica.protocol.plurals import counted
 
+ROOT = Path(__file__).parents[1]
 REPLICAS = ("r1", "r2", "r3")
 VICTIM = "r3"
 FLIGHTS = 336_776
@@ -89,7 +90,7 @@ class Chsim:
 
     @property
     def environment(self) -> dict[str, str]:
-        return {**os.environ, "CHSIM_DIR": str(self.folder), "PYTHONPATH": str(Path(__file__).parents[1])}
+        return {**os.environ, "CHSIM_DIR": str(self.folder), "PYTHONPATH": str(ROOT)}
 
     def run(self, *arguments: str) -> list[dict[str, Any]]:
         """Run to the end; the records that it prints."""
@@ -102,7 +103,7 @@ class Chsim:
         """Print a command and its output for people, and return that output."""
         done = subprocess.run(
             self.command(*arguments, "--format", "pretty"),
-            cwd=Path(__file__).parents[1],
+            cwd=ROOT,
             env=self.environment,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
@@ -335,10 +336,9 @@ def agreement(chsim: Chsim, replica: str) -> tuple[str, ...]:
 
 def verify_example(chsim: Chsim, name: str) -> int:
     """Print the report on an example loader, and return the exit code."""
-    examples = Path(__file__).parents[1] / "examples"
-    options = ("--schema", "schema.sql", "--fail-fast", "--faults", "lost-response", "--format", "pretty")
-    command = chsim.command("verify", *options, "--", sys.executable, name)
-    return subprocess.run(command, cwd=examples, env=chsim.environment).returncode
+    options = ("--schema", "examples/schema.sql", "--fail-fast", "--faults", "lost-response", "--format", "pretty")
+    command = chsim.command("verify", *options, "--", sys.executable, f"examples/{name}")
+    return subprocess.run(command, cwd=ROOT, env=chsim.environment).returncode
 
 
 # --- small things --------------------------------------------------------------------------------------------

@@ -36,7 +36,7 @@ from clickhouse_sim.sql.statements import parse_script
 from clickhouse_sim.sql.table_name import parse_table_name
 from clickhouse_sim.terminal.standard_streams import standard_input
 from replica.api.commands import CreateTable, DescribeDatabase, ShowCreateTable
-from replica.api.errors import ClickHouseError, IllegalColumn, UnknownTable
+from replica.api.errors import ClickHouseError, IllegalColumn, IllegalTypeOfArgument, UnknownTable
 from replica.expression.key import compile_key
 from replica.insert.partition_limit import partition_limit
 from replica.metadata.table_structure import TableStructure
@@ -158,7 +158,12 @@ def _key_sql(option: str, text: str | None, schema: TableSchema) -> str:
         key = compile_key(sql, schema, allow_nullable_key=True)
     except ClickHouseError as error:
         columns = ", ".join(f"{backquote_if_needed(column.name)} {column.type}" for column in schema.columns)
-        raise type(error)(f"{option} {text!r}: {error.message}\nUse the file's columns: {columns}") from None
+        advice = f"The file's columns are: {columns}"
+        if isinstance(error, IllegalTypeOfArgument):
+            advice += (
+                ".\nConvert the column, as in parseDateTimeBestEffort(text) or fromUnixTimestamp64Milli(number)."
+            )
+        raise type(error)(f"{option} {text!r}: {error.message}\n{advice}") from None
     for expression in key.expressions:
         if expression.type.nullable:
             raise IllegalColumn(

@@ -74,6 +74,7 @@ class _InsertProgress:
     """The blocks that the replica has acknowledged so far."""
 
     rows: int = 0
+    partial_duplicates: int = 0  # rows that were left out of blocks which count as stored
     blocks_by_status: Counter[InsertStatus] = field(default_factory=Counter)
     unknown_block: int | None = None  # the number of a block that was sent, but may not have been stored
     last_outcome: BlockOutcome | None = None  # the latest response, even if it was a failure
@@ -81,10 +82,14 @@ class _InsertProgress:
     def add(self, outcome: BlockOutcome) -> None:
         self.rows += outcome.rows
         self.blocks_by_status[outcome.status] += 1
+        if outcome.status is InsertStatus.STORED:
+            self.partial_duplicates += sum(part.removed_rows for part in outcome.parts)
 
     def summary(self) -> str:
         """Return the totals, such as "5 rows in 3 blocks (2 stored, 1 duplicate)"."""
         statuses = ", ".join(f"{count} {status.value}" for status, count in self.blocks_by_status.items())
+        if self.partial_duplicates:
+            statuses += f"; the stored ones without {counted(self.partial_duplicates, 'duplicate row')}"
         blocks = counted(self.blocks_by_status.total(), "block")
         return f"{counted(self.rows, 'row')} in {blocks} ({statuses or 'none'})"
 

@@ -213,7 +213,7 @@ class SqlClient:
             state, cure = ("paused", "resume") if is_paused else ("not running", "start")
             narrate(
                 f"{not_done} on {name}, which is {state}. Run `chsim {cure} {name}`, then repeat the statement "
-                f"with `--replica {name}`."
+                f"with `chsim sql --replica {name}`."
             )
 
 

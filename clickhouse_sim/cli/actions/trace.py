@@ -57,7 +57,7 @@ class _TracePrinter:
         if not self._is_pretty:
             self._print_record({**values, "trace": _values(trace)}, sentence)
         elif is_detailed:
-            self._print_record(values, "\n".join(self._text.lines(trace, heading=sentence)))
+            self._print_record(values, "\n".join([sentence, *self._text.lines(trace)]))
         else:
             self._summarized_blocks += 1
             self._summarized_requests.update(map(request_title, trace.requests))

@@ -47,7 +47,7 @@ clickhouse_option = click.option(
     "--clickhouse",
     multiple=True,
     metavar="URL",
-    help="Also read attempts and exceptions from this server's HTTP interface. Repeat for each server.",
+    help="With --zookeeper, also read attempts and exceptions from this server over HTTP. Repeat for each server.",
 )
 
 

@@ -18,6 +18,7 @@ _COLUMNS = ("table", "entry", "create_time", "source_replica", "type", "new_part
 _WATCHED_UNFINISHED = 5
 _WATCHED_NEWEST = 10
 _MOST_ORDER_NOTES = 3
+_SHORTEST_DETAIL = 16
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,11 +52,14 @@ def listing_of_logs(logs: Sequence[TableLog], notes: Sequence[str], when_empty: 
     for log in logs:
         prefix = f"{log.table}: " if len(logs) > 1 else ""
         order_notes += [prefix + note for replica in log.replicas if (note := _order_note(log, replica))]
+    shown = [log for log in logs if log.entries]
+    if is_watched:  # the screen may have room for only the first
+        shown.sort(key=lambda log: log.entries[-1].decoded.time, reverse=True)
     return Listing(
         _COLUMNS,
         [_row(log.path, entry) for log in logs for entry in log.entries],
         key=("table", "entry"),
-        tree=[branch for log in logs if log.entries for branch in _branches(log, is_watched)],
+        tree=[branch for log in shown for branch in _branches(log, is_watched)],
         notes=[*order_notes[:_MOST_ORDER_NOTES], *notes],
         when_empty=when_empty,
         unwatched=("replicas",),
@@ -108,10 +112,12 @@ def _branches(log: TableLog, is_watched: bool) -> Iterator[Branch]:
 
     rows = [[*_cells(entry), *entry.states.values()] for entry in entries]
     header, *lines = aligned([["entry", "type", "new_part", "source", *log.replicas], *rows])
-    if len(header) + 2 <= WIDTH:
-        yield Branch(1, header, "detail")
+    room = WIDTH - len(f"  {header}")
+    if room >= 0:
+        has_details = room >= _SHORTEST_DETAIL
+        yield Branch(1, header, "detail" if has_details else "")
         for entry, line in zip(entries, lines, strict=True):
-            yield Branch(1, line, entry.decoded.detail)
+            yield Branch(1, line, entry.decoded.detail if has_details else "")
         return
     # Real replicas often have host names, which are too long for a column each.
     for entry, line in zip(entries, aligned([_cells(entry) for entry in entries]), strict=True):

@@ -7,6 +7,7 @@ from contextlib import contextmanager
 from dataclasses import asdict
 from typing import Any
 
+from clickhouse_sim.cli.output.lines import WIDTH, wrapped
 from clickhouse_sim.cli.output.messages import narrate, row_count
 from clickhouse_sim.cli.output.render import Tell
 from replica.api.commands import BlockOutcome, InsertOptions, InsertStatus, PartOutcome, ShardOutcome, ViewOutcome
@@ -38,7 +39,12 @@ def show_outcome(outcome: BlockOutcome, tell: Tell) -> None:
         [*map(_part_result, outcome.parts), *(f"shard {each.shard}: sent with later rows" for each in held)]
     )
     in_views = "".join(f"; {_name(view)}: {_view_result(view)}" for view in outcome.views)
-    tell(values, f"block {outcome.source_number:>4}  {row_count(outcome.rows, 9)}  {results}{in_views}")
+    tell(values, _block_text(outcome.source_number, outcome.rows, results + in_views))
+
+
+def _block_text(number: int, rows: int, result: str) -> str:
+    prefix = f"block {number:>4}  {row_count(rows, 9)}  "
+    return "\n".join(wrapped(result, WIDTH, prefix)) or prefix
 
 
 def _fields(outcome: PartOutcome | ViewOutcome | ShardOutcome) -> dict[str, Any]:
@@ -84,7 +90,7 @@ def reporting_unknown_status(number: int, rows: int, tell: Tell) -> Iterator[Non
             "parts": [],
             "views": [],
         }
-        tell(values, f"block {number:>4}  {row_count(rows, 9)}  {InsertStatus.UNKNOWN.value}: {why}")
+        tell(values, _block_text(number, rows, f"{InsertStatus.UNKNOWN.value}: {why}"))
         raise
 
 

@@ -90,6 +90,8 @@ def _tree(queues: Sequence[ReplicaQueue]) -> Iterator[Branch]:
             yield from _entry_branches(sorted(queue.entries, key=itemgetter("node_name")))
     if idle_tables > _MOST_IDLE_TABLES:
         yield Branch(0, f"… and {counted(idle_tables - _MOST_IDLE_TABLES, 'more table')} with empty queues")
+    if any(entry["state"] == "waiting" for queue in queues for entry in queue.entries):
+        yield Branch(0, "`chsim why` gives the cause and the remedy of each wait.")
 
 
 def _replica_cells(queue: ReplicaQueue) -> list[str]:

@@ -26,6 +26,9 @@ _VERBS = {"CheckNotExists": "check"}
 _TABLE_PATH = re.compile(r"(.+)/(?:block_numbers|log|mutations|replicas)/.+")
 _BLOCK_ID = re.compile(r".*/(?:deduplication_hashes|blocks|async_blocks)/[^/]+")
 _BLOCK_NUMBER = re.compile(r".*/block_numbers/[^/]+/block-")
+_LOCK = re.compile(r".*/block_numbers/[^/]+/block-\d+")
+_MUTATION = re.compile(r".*/mutations/")
+_SESSION = re.compile(r"/clickhouse/sessions/.+")
 _PARTITION = re.compile(r".*/block_numbers/[^/]+")
 _LOG_ENTRY = re.compile(r".*/log/log-")
 _PART = re.compile(r".*/replicas/[^/]+/parts/[^/]+")
@@ -46,8 +49,7 @@ class TraceText:
     def __init__(self) -> None:
         self._table_path = ""
 
-    def lines(self, trace: Trace, heading: str = "") -> Iterator[str]:
-        yield from wrapped(heading, WIDTH)
+    def lines(self, trace: Trace) -> Iterator[str]:
         if not trace.requests and not trace.missing:
             yield "  No request was sent to the coordinator before the response."
         # Other reads only check preconditions, or wait.
@@ -119,6 +121,12 @@ def _purpose(request: TracedRequest) -> str:
         return "create the partition's counter"
     if _matching(request, _LOG_POINTER, "Set"):
         return "copy the log into the queue"
+    if _matching(request, _MUTATION, "Create"):
+        return "add the mutation"
+    if _matching(request, _BLOCK_ID, "Remove"):
+        return "remove block ids"
+    if _matching(request, _LOCK, "Remove"):
+        return "release a block number"
     if has_id and not _is_write(request):
         return "look up the block id"
     return ""
@@ -155,6 +163,8 @@ def _result(operation: TracedOperation, request: TracedRequest) -> str:
         return f"stored as {operation.data}"
     if is_id and operation.op_num != "Remove" and _matching(request, _BLOCK_NUMBER):
         return "ok: the id is new"
+    if _SESSION.fullmatch(operation.path):
+        return "ok: the session is current"
     return "ok"
 
 

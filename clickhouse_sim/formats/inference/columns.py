@@ -29,6 +29,7 @@ from replica.schema import Column, TableSchema, parse_type
 
 _BATCH_ROWS = 10_000
 _MAX_JSON_KEYS = 1000  # bounds memory when the keys are data, such as ids
+_USUAL_NULL_TEXTS = ("na", "n/a", "#n/a", "null", "none")
 _DECODER = json.JSONDecoder(
     object_pairs_hook=tuple, parse_int=JsonNumber, parse_float=JsonNumber, parse_constant=JsonNumber, strict=False
 )
@@ -72,7 +73,13 @@ def _delimited_types(path: Path, reading: Reading, warn: Warn, *, is_csv: bool) 
     for name in set(columns) - set(header):
         if reading.header and columns[name].candidates is None:
             del columns[name]  # neither a name nor a value, as after a trailing delimiter
-    return _type_names(columns, warn)
+    types = _type_names(columns, warn)
+    for name, column in columns.items():
+        if column.misfit and column.misfit.lower() in _USUAL_NULL_TEXTS:
+            warn(f"If {column.misfit!r} in column {name!r} is a missing value, use --null {column.misfit!r}.")
+        if column.has_escape:
+            warn(f"Column {name!r} has backslashes, which TSV reads as escapes. To keep them, save it as CSV.")
+    return types
 
 
 def _add_lines(lines: Lines, columns: defaultdict[str, InferredType]) -> None:
@@ -83,10 +90,12 @@ def _add_lines(lines: Lines, columns: defaultdict[str, InferredType]) -> None:
         if name is None:
             continue
         column = columns[name]
-        if column.candidates == [] and b"\\N" not in b"".join(fields):
-            continue  # only a NULL can change a String column
+        if column.candidates == [] and b"\\" not in b"".join(fields):
+            continue  # in a String column, only a NULL or an escape matters
         for field in dict.fromkeys(fields):
             is_null = (field.strip() if dialect.is_csv else field) == b"\\N"
+            if not dialect.is_csv and not is_null and b"\\" in field:
+                column.has_escape = True
             column.add_field(None if is_null else dialect.text(field).decode("utf-8", "replace"))
 
 
@@ -97,11 +106,14 @@ def _json_types(source: BinaryIO, warn: Warn) -> dict[str, str]:
     for records in json_records(source, _BATCH_ROWS):
         for record in records:
             row_count += 1
-            for key, value in _json_object(record, row_count).items():
+            values = _json_object(record, row_count)
+            for key, value in values.items():
                 columns[key].add_json(value)
                 rows_with_key[key] += 1
             if len(columns) > _MAX_JSON_KEYS:
                 raise BadArguments(f"the rows have over {_MAX_JSON_KEYS:,} keys: create the table with chsim sql")
+    if row_count == 1 and values and all(isinstance(value, tuple) for value in values.values()):
+        warn('The file is one row of nested objects. From pandas, use to_json(orient="records").')
     for key, column in columns.items():
         if not key or key.encode("utf-8", "replace").decode() != key:
             raise BadArguments(f"the key {abbreviated(key)!r} is empty or not UTF-8: rename it")

@@ -27,7 +27,7 @@ _ISO_DATE = re.compile(
     r"\d{4}-\d\d-\d\d(?P<time>[ T]([01]\d|2[0-3]):\d\d:\d\d(\.(?P<fraction>\d{1,9}))?(Z|\+00:00)?)?", re.ASCII
 )
 _SLASHED_DATE = re.compile(r"\d{4}/\d\d/\d\d")
-_LOOKS_TYPED = re.compile(r"\W*\d[\d\W]*|\d\d?\W[A-Za-z]{3,9}\W\d{4}")  # such as $1,200 or 2 Jan 2024
+_LOOKS_TYPED = re.compile(r"\W*\d[\dTZ\W]*|\d\d?\W[A-Za-z]{3,9}\W\d{4}")  # such as $1,200 or 2 Jan 2024
 _MAX_ARRAY_DEPTH = 8
 
 
@@ -41,6 +41,7 @@ class InferredType:
 
     candidates: list[str] | None = None  # None before the first scalar; empty once only String is left
     has_null: bool = False
+    has_escape: bool = False  # a TSV field has a backslash, which its writer may not have meant as an escape
     has_empty: bool = False  # an empty field is '' in a String column, and NULL in any other
     elements: InferredType | None = None  # the type inside JSON arrays, if there were any
     misfit: str | None = None  # the value that forced String on a column that looks like numbers or dates

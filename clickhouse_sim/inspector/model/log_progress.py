@@ -30,6 +30,8 @@ class LogProgress:
         self._queue_by_text = {
             table.node(f"replicas/{replica.name}/queue/{queued.znode}").data: queued for queued in replica.queue
         }
+        logged = {table.node(f"log/{name}").data for name in table.node("log").children}
+        self._not_from_log = [queued for text, queued in self._queue_by_text.items() if text not in logged]
         self._is_queue_known = table.is_queue_known(replica)
 
     def of(self, logged: DecodedEntry) -> Progress:
@@ -63,7 +65,7 @@ class LogProgress:
         part = logged.entry.new_part if logged.entry else None
         if part is None or logged.type not in PART_PRODUCING_TYPES or self._replica.has(part):
             return None
-        for queued in self._replica.queue:
+        for queued in self._not_from_log:
             entry = queued.entry
             if entry and entry.type is EntryType.GET_PART and entry.new_part and entry.new_part.contains(part):
                 return queued

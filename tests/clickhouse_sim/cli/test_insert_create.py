@@ -45,6 +45,25 @@ def test_a_refusal_leaves_no_table(served_cluster, rows, options, message):
     assert served_cluster.tables("r1") == served_cluster.tables("r2") == []
 
 
+@pytest.mark.parametrize(
+    ("value", "conversion"),
+    [("2024-01-05T10:00:00-05:00", "parseDateTimeBestEffort"), ("1704448800000", "fromUnixTimestamp64Milli")],
+)
+def test_the_suggested_conversion_makes_a_partition_key(served_cluster, value, conversion):
+    rows = f"id,ts\n1,{value}\n"
+    assert conversion in create(served_cluster, "--partition-by=toYYYYMM(ts)", rows=rows).stderr
+    block = json.loads(create(served_cluster, f"--partition-by=toYYYYMM({conversion}(ts))", rows=rows).stdout)
+    assert block["parts"][0]["part_name"] == "202401_0_0_0"
+
+
+def test_the_summary_counts_the_duplicate_rows_of_a_stored_block(served_cluster):
+    create(served_cluster, "--partition-by=id", rows="id\n" + "\n".join("123456"))
+    served_cluster.records("sql", "ALTER TABLE events DROP PARTITION 1")
+    result = create(served_cluster, "--format=pretty", rows="id\n" + "\n".join("123456"))
+    assert "6 rows in 1 block (1 stored; the stored ones without 5 duplicate rows)" in result.stderr
+    assert max(map(len, result.stdout.splitlines())) <= 100
+
+
 def test_errors_name_the_option(served_cluster):
     insert = ("insert", "events", "-", "--input-format=csv")
     for options, exit_code in (([], 1), (["--order-by=id"], 2)):

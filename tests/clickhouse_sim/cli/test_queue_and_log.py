@@ -73,6 +73,7 @@ def test_people_see_the_pools_and_the_order(behind):
         "        Not executing log entry queue-0000000001 of type MERGE_PARTS for part all_0_0_1 because",
         "        merges and mutations are cancelled now.",
         "      queue-0000000002  GET_PART     all_1_1_0  fetch pool  running  1 attempt",
+        "`chsim why` gives the cause and the remedy of each wait.",
     ]
     log = behind.chsim("log", "--format", "pretty")
     assert "  log-0000000001  MERGE_PARTS  all_0_0_1  r1      done  queued      from all_0_0_0\n" in log.stdout

@@ -74,7 +74,23 @@ def test_a_warning_names_the_value_that_forced_string(tmp_path):
     assert warnings == [
         "Column 'a' is a String, to keep 'n/a' unchanged.",
         "Column 'b' is a String, to keep '?' unchanged.",
+        "If 'n/a' in column 'a' is a missing value, use --null 'n/a'.",
     ]
+
+
+@pytest.mark.parametrize(
+    ("name", "text", "warning"),
+    [
+        ("rows.tsv", "a\tb\n\\N\tC:\\temp\n", "Column 'b' has backslashes"),
+        ("rows.csv", "a,b\nC:\\temp,2024-01-05T10:00:00-05:00\n", "Column 'b' is a String"),
+        ("rows.json", '{"a": {"0": 1, "1": 2}}', "The file is one row"),
+    ],
+)
+def test_a_surprising_reading_gets_a_warning(tmp_path, name, text, warning):
+    path, warnings = tmp_path / name, []
+    path.write_text(text)
+    infer_schema(path, Reading(10), warnings.append)
+    assert [found[: len(warning)] for found in warnings] == [warning]
 
 
 def test_the_last_batch_counts(load):
