@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from clickhouse_sim.cli.actions.system_tables import system_rows
+from clickhouse_sim.cli.actions.system_tables import local_system_tables, system_rows
 from clickhouse_sim.cluster.cluster import Cluster
 from clickhouse_sim.inspector import znodes
 from clickhouse_sim.inspector.sources.capture import Detail, capture
@@ -35,7 +35,7 @@ class LocalReplicas:
         """Read these system tables of each server. The selected rows of system.replicas are always included."""
         reports = []
         for server, address in self.addresses.items():
-            rows = {name: system_rows(address, name) for name in system_tables}
+            rows = local_system_tables(address, system_tables)
             reports.append(ServerReport(server, {"replicas": self._statuses[server], **rows}))
         return reports
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Iterable
 from typing import Any
 
 import pyarrow as pa
@@ -36,6 +37,16 @@ def system_rows(address: str, table: str, seconds: float = PATIENCE_SECONDS) -> 
         if time.monotonic() < deadline - _SECONDS_PER_TABLE:  # gRPC has its own clock
             raise
         raise SlowReport(f"{address} responds, but did not return system.{table} in {seconds:.0f} s") from None
+    return _rows(block)
+
+
+def local_system_tables(address: str, tables: Iterable[str]) -> dict[str, list[dict[str, Any]]]:
+    """Read several system tables over one connection. They must not need the coordinator. Raises NetworkError."""
+    with EndpointClient(address, PATIENCE_SECONDS) as client:
+        return {table: _rows(client.scan("system", table)) for table in tables}
+
+
+def _rows(block: pa.Table) -> list[dict[str, Any]]:
     rows: list[dict[str, Any]] = pa.table(list(map(_without_zone, block.columns)), block.column_names).to_pylist()
     return rows
 
