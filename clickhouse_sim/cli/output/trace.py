@@ -23,8 +23,8 @@ _OPERATION_WIDTH = 62
 
 _READS = ("Get", "Exists", "List", "Sync")
 _VERBS = {"CheckNotExists": "check"}
-_TABLE_PATH = re.compile(r"(.+)/(?:block_numbers|log|mutations|replicas)/.+")
-_BLOCK_ID = re.compile(r".*/(?:deduplication_hashes|blocks|async_blocks)/[^/]+")
+_TABLE_PATH = re.compile(r"(.+)/(?:block_numbers|deduplication_hashes|log|mutations|replicas)/.+")
+_BLOCK_ID = re.compile(r".*/(?:deduplication_hashes|blocks|async_blocks)/[^/]+_\d+_\d+")
 _BLOCK_NUMBER = re.compile(r".*/block_numbers/[^/]+/block-")
 _LOCK = re.compile(r".*/block_numbers/[^/]+/block-\d+")
 _MUTATION = re.compile(r".*/mutations/")
@@ -182,8 +182,9 @@ def _replication_steps(created: TracedOperation, entries: list[EntryProgress]) -
             verb = "has not copied" if progress.state is EntryState.NOT_COPIED else "may not have copied"
             yield _Step(progress.replica, f"{verb} {name}. {progress.reason}")
             continue
-        [pointer] = _matching(progress.requests[0], _LOG_POINTER)
-        copied = f"copied {name} to {_name(progress.queue_entry)}, and set its log_pointer to {pointer.data}"
+        copied = f"copied {name} to {_name(progress.queue_entry)}"
+        if pointers := _matching(progress.requests[0], _LOG_POINTER):  # not if it is cloning another replica
+            copied += f", and set its log_pointer to {pointers[0].data}"
         yield _Step(progress.replica, copied)
         yield _Step(progress.replica, _execution(progress))
 

@@ -201,6 +201,20 @@ def test_other_statements_are_traced(connected_cluster):
     )
 
 
+def test_a_table_named_blocks_has_no_block_ids_in_its_definition(connected_cluster):
+    engine = "ReplicatedMergeTree('/tables/blocks', '{replica}')"
+    assert "create metadata ok" in pretty(
+        connected_cluster, f"CREATE TABLE blocks (id UInt8) ENGINE = {engine} ORDER BY id"
+    )
+
+
+def test_the_strings_of_a_ddl_task_are_hidden(connected_cluster):
+    statement = "CREATE TABLE s ON CLUSTER default (token String DEFAULT 'hunter2') ENGINE = Memory"
+    trace = str(connected_cluster.records("sql", "--trace", statement)[-1]["trace"])
+    assert "CREATE TABLE" in trace
+    assert "hunter2" not in trace
+
+
 def test_a_trace_that_overflows_is_reported_and_the_insert_succeeds(connected_cluster, monkeypatch):
     monkeypatch.setattr(zookeeper_log, "MOST_TRACED_REQUESTS", 1)
     result = insert(connected_cluster, [1], "--format", "pretty")
