@@ -66,6 +66,12 @@ def ensure_table(
     database, name = parse_table_name(request.table, client.session.context.database)
     if not name or not name.isprintable() or database == SYSTEM:
         raise click.UsageError(f"Cannot create a table named {request.table!r}: choose another name.")
+    warnings: list[str] = []
+
+    def warn_and_remember(sentence: str) -> None:
+        warn(sentence)
+        warnings.append(sentence)
+
     with ExitStack() as stack:
         servers = stack.enter_context(closing(FlightServers(client.cluster, replica)))
         with _creation_lock(folder):
@@ -73,7 +79,7 @@ def ensure_table(
         if not exists:
             request = stack.enter_context(_rereadable(request))
             with _reporting_refusal(request), reporting_if_slow(f"Checking every row of {request.source}."):
-                schema = infer_schema(request.spooled or request.file, request.reading, warn)
+                schema = infer_schema(request.spooled or request.file, request.reading, warn_and_remember)
                 sorting_key = _key_sql("--order-by", order_by, schema)
                 partition_key = _key_sql("--partition-by", partition_by, schema)
                 table = InferredTable(database, name, schema, sorting_key, partition_key)
@@ -82,6 +88,8 @@ def ensure_table(
                 exists = _use_existing_table(database, name, servers)
                 if not exists:
                     _create(table, client, servers)
+        if warnings and not exists:  # a corrected file would otherwise be added to these rows
+            narrate(f"To load the file differently, first run DROP TABLE {_qualified(database, name)} SYNC.")
         if exists and (order_by or partition_by):
             narrate("The table keeps its keys: --order-by and --partition-by apply only to a new table.")
         yield request
@@ -99,6 +107,10 @@ def _creation_lock(folder: Path) -> Iterator[None]:
         os.close(descriptor)
 
 
+def _qualified(database: str, name: str) -> str:
+    return f"{backquote_if_needed(database)}.{backquote_if_needed(name)}"
+
+
 def _use_existing_table(database: str, name: str, servers: Servers) -> bool:
     """Return whether the table exists, and report it if so. Raises UnknownTable if only other replicas have it."""
     present, missing = [], []
@@ -112,7 +124,7 @@ def _use_existing_table(database: str, name: str, servers: Servers) -> bool:
                 missing.append(member.name)
     if not present:
         return False
-    table = f"{backquote_if_needed(database)}.{backquote_if_needed(name)}"
+    table = _qualified(database, name)
     if missing:
         problem = (
             f"Table {table} exists on {present[0]}, but not on {', '.join(missing)}. To add it, run its CREATE "

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -112,7 +113,8 @@ def _branches(log: TableLog, is_watched: bool) -> Iterator[Branch]:
 
     rows = [[*_cells(entry), *entry.states.values()] for entry in entries]
     header, *lines = aligned([["entry", "type", "new_part", "source", *log.replicas], *rows])
-    room = WIDTH - len(f"  {header}")
+    # A line that the terminal cut off would hide the last replicas.
+    room = min(WIDTH, shutil.get_terminal_size((WIDTH, 0)).columns) - len(f"  {header}")
     if room >= 0:
         has_details = room >= _SHORTEST_DETAIL
         yield Branch(1, header, "detail" if has_details else "")

@@ -64,6 +64,14 @@ def test_the_summary_counts_the_duplicate_rows_of_a_stored_block(served_cluster)
     assert max(map(len, result.stdout.splitlines())) <= 100
 
 
+def test_a_hint_to_read_the_file_differently_works_when_followed(served_cluster):
+    rows, drop = "id,score\n1,5\n2,NA\n", "DROP TABLE default.events SYNC"
+    assert drop in create(served_cluster, rows=rows).stderr
+    served_cluster.records("sql", drop)
+    assert drop not in create(served_cluster, "--null=NA", rows=rows).stderr
+    assert served_cluster.records("sql", "SELECT score FROM events") == [{"score": 5}, {"score": None}]
+
+
 def test_errors_name_the_option(served_cluster):
     insert = ("insert", "events", "-", "--input-format=csv")
     for options, exit_code in (([], 1), (["--order-by=id"], 2)):

@@ -15,7 +15,9 @@ import click
 import pytest
 from click.testing import CliRunner
 
+from clickhouse_sim.cli.actions.log import log_listing
 from clickhouse_sim.cli.main import main
+from clickhouse_sim.cli.output.pretty import picture
 from clickhouse_sim.cluster.cluster import Cluster
 from coordinator.api import Create
 from coordinator.clients.kazoo_client import KazooCoordinator
@@ -293,6 +295,15 @@ def test_long_replica_names_fit_100_columns(tree: Any) -> None:
     log, queue = (tree.chsim(command, "--format", "pretty").output for command in ("log", "queue"))
     assert "done on chi-analytics-production-0-1.clickhouse.svc.cluster.local; unknown on r1; queued on r2" in log
     assert max(map(len, (log + queue).splitlines())) <= 100
+
+
+def test_a_terminal_of_80_columns_shows_the_last_replica(tree: Any, monkeypatch) -> None:
+    for name, pointer in (("replica-3", "3"), ("replica-4", "0")):
+        root = f"/tables/t/replicas/{name}"
+        _write(tree, {root: "", f"{root}/log_pointer": pointer, f"{root}/queue": ""})
+    monkeypatch.setenv("COLUMNS", "80")
+    shown, _ = picture(log_listing("t", tree.folder.root), 80)
+    assert "not copied on replica-4" in shown.plain
 
 
 def test_one_value_whole(tree: Any) -> None:

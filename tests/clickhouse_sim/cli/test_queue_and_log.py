@@ -6,7 +6,9 @@ import threading
 import pytest
 
 from clickhouse_sim.cli.actions.log import log_listing
-from clickhouse_sim.cli.output.watch import changes
+from clickhouse_sim.cli.actions.queue import queue_listing
+from clickhouse_sim.cli.output.render import Renderer
+from clickhouse_sim.cli.output.watch import _print_changes, changes
 
 
 @pytest.fixture
@@ -88,3 +90,15 @@ def test_people_see_the_pools_and_the_order(behind):
 def test_an_unwatched_column_adds_no_record():
     before, now = {(1,): (1, "a", 5), (2,): (2, "a", 5)}, {(1,): (1, "a", 6), (2,): (2, "b", 6)}
     assert list(changes(before, now, unwatched=[2])) == [("changed", (2, "b", 6))]
+
+
+def test_a_watch_prints_only_the_new_entry_when_a_replica_copies_it(behind, capsys):
+    behind.records("sql", "SYSTEM STOP REPLICATION QUEUES t", "--replica", "r2")
+    folder = behind.folder.root
+    before = queue_listing("t", None, folder), log_listing("t", folder)
+    behind.records("sql", "SYSTEM START PULLING REPLICATION LOG t; SYSTEM SYNC REPLICA t PULL", "--replica", "r2")
+    after = queue_listing("t", None, folder), log_listing("t", folder)
+    for first, second in zip(before, after, strict=True):
+        assert first.rows != second.rows
+        _print_changes(iter([first, second]), Renderer("jsonl"))
+        assert len(capsys.readouterr().out.splitlines()) == len(second.rows)
