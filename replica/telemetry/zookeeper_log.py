@@ -1,7 +1,7 @@
 """A server's coordinator requests and their responses, for system.zookeeper_log and for traces.
 
 ClickHouse: ZooKeeperLog.cpp. The last messages are kept in memory, and become rows only when they are read. A busy
-server overwrites them within a second, so a trace keeps its own list.
+server soon overwrites them, so a trace keeps its own list.
 """
 
 from __future__ import annotations

@@ -25,7 +25,7 @@ from clickhouse_sim.cli.output.outcomes import (
     show_outcome,
 )
 from clickhouse_sim.cli.output.progress import insert_progress
-from clickhouse_sim.cli.output.render import Renderer, Tell
+from clickhouse_sim.cli.output.render import PrintRecord, Renderer
 from clickhouse_sim.client.flight import EndpointClient, Insert
 from clickhouse_sim.cluster.cluster import Cluster
 from clickhouse_sim.cluster.errors import ClusterUnreachable
@@ -165,7 +165,7 @@ def _table_schema(client: EndpointClient, database: str, table: str) -> TableSch
 
 
 @contextmanager
-def _block_records(cluster: Cluster, renderer: Renderer, trace: bool) -> Iterator[Tell]:
+def _block_records(cluster: Cluster, renderer: Renderer, trace: bool) -> Iterator[PrintRecord]:
     """Yield the function that prints the record of a block."""
     with renderer.records() as print_record:
         if not trace:
@@ -182,7 +182,7 @@ def _send_blocks(
     insert: Insert,
     options: InsertOptions,
     report_if_slow: Callable[[], AbstractContextManager[None]],
-    print_record: Tell,
+    print_record: PrintRecord,
     progress: _InsertProgress,
 ) -> None:
     """Send the blocks in order, print each outcome and add it to `progress`. Raises at the first failed block."""

@@ -24,7 +24,7 @@ from clickhouse_sim.cli.output.outcomes import (
     retry_advice,
     show_outcome,
 )
-from clickhouse_sim.cli.output.render import Renderer, Tell
+from clickhouse_sim.cli.output.render import PrintRecord, Renderer
 from clickhouse_sim.cli.output.screen import write
 from clickhouse_sim.cluster.cluster import Cluster
 from clickhouse_sim.cluster.errors import ClusterError
@@ -106,7 +106,7 @@ class SqlClient:
                     narrate(_which_failed(text, number))
                 raise
 
-    def _block_records(self) -> AbstractContextManager[Tell]:
+    def _block_records(self) -> AbstractContextManager[PrintRecord]:
         """Yield the function that prints the record of an inserted block, and trace the statement if requested."""
         if not self._is_traced:
             return nullcontext(self.renderer.record)
@@ -118,7 +118,7 @@ class SqlClient:
         with closing(FlightServers(self.cluster, self.replica)) as servers:
             return stored_functions(servers)
 
-    def _run(self, parsed: Parsed, servers: FlightServers, progress: Progress, print_block: Tell) -> None:
+    def _run(self, parsed: Parsed, servers: FlightServers, progress: Progress, print_block: PrintRecord) -> None:
         local = servers.local()
         needs_data = any(isinstance(step, InsertStatement) for step in parsed.steps)
         data = self._data() if needs_data else io.BytesIO()
@@ -150,7 +150,7 @@ class SqlClient:
                 summary.result_rows += output.rows
                 write(printable(output.text) if sys.stdout.isatty() else output.data)
 
-    def _insert(self, insert: PendingInsert, local: Member, progress: Progress, print_block: Tell) -> None:
+    def _insert(self, insert: PendingInsert, local: Member, progress: Progress, print_block: PrintRecord) -> None:
         outcomes: list[BlockOutcome] = []
 
         def send(sink: BlockSink, block: pa.Table) -> None:

@@ -9,7 +9,7 @@ from dataclasses import asdict
 from typing import Any
 
 from clickhouse_sim.cli.output.messages import counted, narrate
-from clickhouse_sim.cli.output.render import Renderer, Tell
+from clickhouse_sim.cli.output.render import PrintRecord, Renderer
 from clickhouse_sim.cli.output.trace import SHOWN_ENTRIES, TraceText, request_title
 from clickhouse_sim.client.trace import Trace, Tracer
 from clickhouse_sim.cluster.cluster import Cluster
@@ -25,7 +25,7 @@ _NO_REQUESTS = "The statement sent no request to the coordinator."
 class _TracePrinter:
     """Prints the trace of one statement: with each inserted block, and otherwise at the end."""
 
-    def __init__(self, tracer: Tracer, renderer: Renderer, print_record: Tell) -> None:
+    def __init__(self, tracer: Tracer, renderer: Renderer, print_record: PrintRecord) -> None:
         self._tracer = tracer
         self._is_pretty = renderer.is_pretty
         self._print_record = print_record
@@ -69,7 +69,7 @@ class _TracePrinter:
 
 
 @contextmanager
-def tracing(cluster: Cluster, renderer: Renderer, print_record: Tell) -> Iterator[Tell]:
+def tracing(cluster: Cluster, renderer: Renderer, print_record: PrintRecord) -> Iterator[PrintRecord]:
     """Trace the statement that the `with` block runs, even if a server refuses it.
 
     Yields a replacement for `print_record` that adds its trace to the record of each inserted block.

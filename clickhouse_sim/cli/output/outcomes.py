@@ -9,7 +9,7 @@ from typing import Any
 
 from clickhouse_sim.cli.output.lines import WIDTH, wrapped
 from clickhouse_sim.cli.output.messages import narrate, row_count
-from clickhouse_sim.cli.output.render import Tell
+from clickhouse_sim.cli.output.render import PrintRecord
 from replica.api.commands import BlockOutcome, InsertOptions, InsertStatus, PartOutcome, ShardOutcome, ViewOutcome
 from replica.api.errors import Aborted, ClickHouseError, NetworkError, UnknownStatusOfInsert
 from replica.dedup.mode import deduplication_of
@@ -18,7 +18,7 @@ from replica.protocol.plurals import counted
 _USUAL = str(deduplication_of(InsertOptions()))
 
 
-def show_outcome(outcome: BlockOutcome, tell: Tell) -> None:
+def show_outcome(outcome: BlockOutcome, tell: PrintRecord) -> None:
     """Print the record of one block."""
     values = {
         "block": outcome.source_number,
@@ -75,7 +75,7 @@ UNANSWERED = (NetworkError, Aborted, KeyboardInterrupt)
 
 
 @contextmanager
-def reporting_unknown_status(number: int, rows: int, tell: Tell) -> Iterator[None]:
+def reporting_unknown_status(number: int, rows: int, tell: PrintRecord) -> Iterator[None]:
     """Wrap the wait for a response. If it is interrupted, the block's status is *unknown*."""
     try:
         yield

@@ -16,8 +16,10 @@ from clickhouse_sim.cli.output.screen import write
 from clickhouse_sim.cli.output.values import json_text, output_bytes
 from clickhouse_sim.terminal.escaping import printable, printable_json
 
-Tell = Callable[[Mapping[str, Any], str], None]
+PrintRecord = Callable[[Mapping[str, Any], str], None]
 """Prints one record: its values for programs, or a sentence for people."""
+
+Tell = PrintRecord  # the released name
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,11 +55,11 @@ class Renderer:
         if self.format == "json":
             self._print(f"{json_text(values)}\n")
             return
-        with self.records() as tell:
-            tell(values, sentence)
+        with self.records() as print_record:
+            print_record(values, sentence)
 
     @contextmanager
-    def records(self) -> Iterator[Tell]:
+    def records(self) -> Iterator[PrintRecord]:
         """A document of records with the same fields, each printed as it arrives."""
         if self.is_pretty:
             yield lambda values, sentence: write(f"{printable(sentence)}\n")
@@ -65,7 +67,7 @@ class Renderer:
         writer = RECORD_FORMATS[self.format]()
         begun = False
 
-        def tell(values: Mapping[str, Any], sentence: str) -> None:
+        def print_record(values: Mapping[str, Any], sentence: str) -> None:
             nonlocal begun
             if not begun:
                 self._print(writer.begin(list(values)))
@@ -73,7 +75,7 @@ class Renderer:
             self._print(writer.row(list(values.values())))
 
         try:
-            yield tell
+            yield print_record
         finally:
             self._print(("" if begun else writer.begin(())) + writer.end() if begun or self.format == "json" else "")
 

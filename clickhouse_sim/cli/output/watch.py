@@ -91,7 +91,7 @@ def _print_changes(listings: Iterator[Listing], renderer: Renderer) -> None:
 def _reprint(listings: Iterator[Listing], renderer: Renderer) -> None:
     before: Listing | None = None
     for listing in listings:
-        if before is None or before != listing:
+        if before != listing:
             renderer.listing(listing)
         before = listing
 
