@@ -66,7 +66,8 @@ def test_each_source_gives_the_facts_that_it_has(behind, tmp_path):
     assert "A queued entry may be running" in behind.chsim("log", *znodes_only).stderr
 
 
-def test_people_see_the_pools_and_the_order(behind):
+def test_people_see_the_pools_and_the_order(behind, monkeypatch):
+    monkeypatch.setenv("COLUMNS", "100")
     assert behind.chsim("queue", "--format", "pretty").stdout.splitlines() == [
         "default.t (/t)",
         "  r1  log_pointer 5  fetch pool 0/16  merge pool 0/32  0 queued",
