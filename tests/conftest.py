@@ -29,6 +29,7 @@ pytest_plugins = [
     "tests.support.lag",
     "tests.support.teardown_timeout",
     "tests.support.served_cluster",
+    "tests.support.sources",
     "tests.tiers.selection",
     "tests.tiers.durations",
 ]
