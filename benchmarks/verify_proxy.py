@@ -19,6 +19,7 @@ from benchmarks.clickhouse_server import ClickHouseServer, HttpConnection
 from benchmarks.processes import LOOPBACK, NotInstalled, NotMeasured
 from benchmarks.report import Row, compared, in_turns
 from benchmarks.zookeeper import ZooKeeper
+from clickhouse_sim.verify.backends.authority import Authority
 from clickhouse_sim.verify.backends.server.backend import ServerBackend
 from clickhouse_sim.verify.history.schedule import Conditions, Injection
 from clickhouse_sim.verify.history.statements import Statement
@@ -116,7 +117,8 @@ def _peak_megabytes(proxy: Connection) -> float:
 
 
 def _serve(url: str, pipe: Connection) -> None:
-    with closing(ServerBackend(Options((), against=(url,)), _SCHEMA)) as backend:
+    options = Options((), against=(url,))
+    with TemporaryDirectory() as folder, closing(ServerBackend(options, _SCHEMA, Authority(Path(folder)))) as backend:
         backend.reset(Conditions(), None, _NoProgram())
         backend.start()
         pipe.send([int(backend.environment()[name]) for name in ("CLICKHOUSE_PORT", "CLICKHOUSE_NATIVE_PORT")])

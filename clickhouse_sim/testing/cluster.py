@@ -26,6 +26,7 @@ from clickhouse_sim.endpoints.http.protocol import KEEP_ALIVE_SECONDS
 from clickhouse_sim.endpoints.native.server import serve as serve_native
 from clickhouse_sim.endpoints.running_queries import RunningQueries
 from clickhouse_sim.endpoints.service import Service
+from clickhouse_sim.endpoints.tls import Tls, accepting
 from clickhouse_sim.formats.sql_text import read_sql
 from clickhouse_sim.sql.context import CLI, Context, Profile, cli_profile, network_profile
 from clickhouse_sim.sql.ddl.functions import stored_functions
@@ -70,8 +71,8 @@ class ThrowawayCluster:
     `urls` and `native_ports` have those of each replica. `clusters`, `macros` and `config` are `--cluster`,
     `--macro` and `--config` of `chsim up`. `schema` names one or more files of SQL for the cluster to start with; a
     process executes their leading definitions only once. With the `deployment` "cloud", the load balancer chooses a
-    replica for each connection. An idle HTTP connection is closed after `keep_alive_timeout` seconds.
-    Methods block, and raise `replica.api.errors.ClickHouseError`.
+    replica for each connection. An idle HTTP connection is closed after `keep_alive_timeout` seconds. `tls` is
+    for `chsim verify`, whose ports also accept TLS. Methods block, and raise `replica.api.errors.ClickHouseError`.
     """
 
     host = LOOPBACK
@@ -90,6 +91,7 @@ class ThrowawayCluster:
         schema: SchemaPaths = (),
         deployment: str = "default",
         keep_alive_timeout: int = KEEP_ALIVE_SECONDS,
+        tls: Tls | None = None,
     ) -> None:
         self._keep_alive_timeout = keep_alive_timeout
         self._schema = _read_schema(schema)
@@ -109,14 +111,17 @@ class ThrowawayCluster:
         self.observer: Callable[[ReplicaHost], AbstractContextManager[StatementObserver]] = _armed_faults
         """Observes each statement of a network client, until `reset`."""
         with ExitStack() as stack:
+
+            def opened(number: int = 0) -> socket.socket:
+                return stack.enter_context(accepting(tls, listen(LOOPBACK, number)))
+
             stack.enter_context(holding_server_zone(configured.time_zone))
-            balancer = stack.enter_context(listen(LOOPBACK, port))
-            native_balancer = stack.enter_context(listen(LOOPBACK, native_port))
-            sockets = {name: stack.enter_context(listen(LOOPBACK, 0)) for name in self.topology.servers}
+            balancer, native_balancer = opened(port), opened(native_port)
+            sockets = {name: opened() for name in self.topology.servers}
             self.port: int = balancer.getsockname()[1]
             self.url = _url(balancer)
             self.urls = {name: _url(each) for name, each in sockets.items()}
-            native_sockets = {name: stack.enter_context(listen(LOOPBACK, 0)) for name in sockets}
+            native_sockets = {name: opened() for name in sockets}
             self.native_port: int = native_balancer.getsockname()[1]
             self.native_ports: dict[str, int] = {name: each.getsockname()[1] for name, each in native_sockets.items()}
             self._workers = stack.enter_context(closing(ThreadWorkers(os.cpu_count() or 1)))

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Callable, Generator, Sequence
-from contextlib import closing
+from contextlib import ExitStack, closing
 from dataclasses import dataclass, field, replace
 from functools import partial
 from hashlib import sha256
@@ -14,6 +14,7 @@ from clickhouse_sim import __version__
 from clickhouse_sim.access.redaction import learn, learn_command, redacted_command, without_passwords
 from clickhouse_sim.faults.catalog import FAULTS
 from clickhouse_sim.verify.backends import Backend
+from clickhouse_sim.verify.backends.authority import Authority
 from clickhouse_sim.verify.backends.clock.partitions import clock_partitions
 from clickhouse_sim.verify.backends.model.backend import ModelBackend
 from clickhouse_sim.verify.backends.server.backend import ServerBackend
@@ -53,6 +54,7 @@ from clickhouse_sim.verify.run.execution import Execution
 from clickhouse_sim.verify.run.jobs import Backends
 from clickhouse_sim.verify.run.observe import Work, observe
 from clickhouse_sim.verify.run.process.launcher import PLAIN
+from clickhouse_sim.verify.run.process.watchdog import watchdog
 from clickhouse_sim.verify.run.progress import Progress, Watcher
 from clickhouse_sim.verify.run.scheduling.ports import Disturbed
 from clickhouse_sim.verify.run.scheduling.scheduler import Scheduler
@@ -109,10 +111,12 @@ def runs(
     for sql in (schema, options.setup, options.until, *options.assertions):
         learn(sql)
     learn_command(options.command)
-    backend_type: Callable[[Options, str], Backend] = ServerBackend if options.against else ModelBackend
+    backend_type: Callable[[Options, str, Authority], Backend] = ServerBackend if options.against else ModelBackend
     limit = TimeLimit(options)
-    backends = Backends(partial(backend_type, options, schema))
-    with closing(backends), closing(Shortcuts(options)) as shortcuts:
+    with ExitStack() as stack:
+        authority = Authority(stack.enter_context(watchdog()).state)
+        backends = stack.enter_context(closing(Backends(partial(backend_type, options, schema, authority))))
+        shortcuts = stack.enter_context(closing(Shortcuts(options)))
         with backends.borrowed() as backend:
             report = Report(redacted_command(options.command), backend.version(), options.seed)
         report.accepted = [*options.accept, NOT_SELECTED, OTHER_PART, NO_RESTART]

@@ -216,7 +216,7 @@ def verified(monkeypatch, program, **options):
         return seen
 
     backend = SimpleNamespace(version=lambda: "26.1", close=lambda: None)
-    monkeypatch.setattr(verification, "ModelBackend", lambda options, schema: backend)
+    monkeypatch.setattr(verification, "ModelBackend", lambda options, schema, authority: backend)
     monkeypatch.setattr(verification, "observe", observe)
     monkeypatch.setattr(baseline, "observe", observe)
     monkeypatch.setattr(History, "rest_of_second", lambda self: 0.0)

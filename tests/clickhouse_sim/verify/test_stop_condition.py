@@ -9,6 +9,7 @@ import pyarrow as pa
 import pytest
 
 from clickhouse_sim.faults.catalog import Kind
+from clickhouse_sim.verify.backends.authority import Authority
 from clickhouse_sim.verify.backends.model.backend import ModelBackend
 from clickhouse_sim.verify.history.attempts import Attempt
 from clickhouse_sim.verify.history.statements import Statement
@@ -160,8 +161,8 @@ def test_an_ordinary_program_has_no_condition():
     assert daemon.stop_condition(Options(("load",)), None, []) is None
 
 
-def holds(query):
-    with closing(ModelBackend(Options(("daemon",), replicas=2, until=query), "")) as backend:
+def holds(query, folder):
+    with closing(ModelBackend(Options(("daemon",), replicas=2, until=query), "", Authority(folder))) as backend:
         backend._cluster.sql(
             "CREATE TABLE t (id UInt8) ENGINE = MergeTree ORDER BY id; INSERT INTO t VALUES (1)", "r2"
         )
@@ -178,8 +179,8 @@ def holds(query):
         ("SELECT 1 FROM later.t", False),
     ],
 )
-def test_a_query_holds_if_it_is_true_on_any_replica(query, expected):
-    assert holds(query) is expected
+def test_a_query_holds_if_it_is_true_on_any_replica(query, expected, tmp_path):
+    assert holds(query, tmp_path) is expected
 
 
 @pytest.mark.parametrize(
@@ -191,6 +192,6 @@ def test_a_query_holds_if_it_is_true_on_any_replica(query, expected):
         ("SELECT 'false'", "must return a condition"),
     ],
 )
-def test_an_invalid_query_is_a_usage_error(query, message):
+def test_an_invalid_query_is_a_usage_error(query, message, tmp_path):
     with pytest.raises(BadOptions, match=message):
-        holds(query)
+        holds(query, tmp_path)

@@ -17,6 +17,7 @@ from tests.clickhouse_sim.verify.test_orphans import is_running, wait_until
 
 LIBRARY = "import os, uuid; PID = os.getpid(); ID = uuid.uuid4().hex"
 PRELUDE = "import json, os, signal, subprocess, sys, time, library\nis_warm = library.PID != os.getpid()\n"
+BUNDLE = f"{starts.folder_prefix()}0/roots.pem"
 PYTHON = shlex.quote(sys.executable)
 
 
@@ -25,6 +26,7 @@ class Warm:
 
     def __init__(self, folder, stack):
         self.folder, self._stack = folder, stack
+        self.trust = {}  # the variables of the authority after the first run
 
     def prepare(self, script, command=f"exec {PYTHON} load.py", imports="", monitor=None, **modules):
         for name, code in {"library": LIBRARY, **modules}.items():
@@ -32,15 +34,16 @@ class Warm:
         (self.folder / "load.py").write_text(f"{PRELUDE}{imports}\nif os.getenv('RECORDS'): sys.exit()\n{script}")
         self._command = ["sh", "-c", command]
         warm = self._stack.enter_context(closing(starts.WarmStarts()))
-        recorded = {"RECORDS": "1", "CLICKHOUSE_URL": "http://127.0.0.1:50001"}
-        Program(self._command, recorded, 60, folder=self.folder, launcher=Launcher(None, [warm.recording()])).run()
+        recorded = {"RECORDS": "1", "CLICKHOUSE_URL": "http://127.0.0.1:50001", **self.trust}
+        first = recorded | {"SSL_CERT_FILE": BUNDLE}
+        Program(self._command, first, 60, folder=self.folder, launcher=Launcher(None, [warm.recording()])).run()
         warm.prepare(recorded, monitor)
         self._launcher = Launcher(monitor, warm.variables(60))
         self.left_out = warm.left_out()
         return self
 
     def program(self, **options):
-        environment = {"CLICKHOUSE_URL": "http://127.0.0.1:50002"}
+        environment = {"CLICKHOUSE_URL": "http://127.0.0.1:50002", **self.trust}
         return Program(self._command, environment, 60, folder=self.folder, launcher=self._launcher, **options)
 
     def output(self):
@@ -65,6 +68,17 @@ def warm(tmp_path, monkeypatch):
     monkeypatch.setattr(starts, "_FEWEST_MODULES", 1)
     with ExitStack() as stack:
         yield Warm(tmp_path, stack)
+
+
+@pytest.mark.parametrize(("own", "kept"), [(None, None), ("/own.pem", None), ("/own.pem", BUNDLE)])
+def test_an_import_may_read_a_variable_of_the_authority(warm, monkeypatch, own, kept):
+    monkeypatch.delenv("SSL_CERT_FILE", raising=False)
+    if own:
+        monkeypatch.setenv("SSL_CERT_FILE", own)
+    if kept:
+        warm.trust = {"SSL_CERT_FILE": kept}
+    warm.prepare("print(is_warm, library.ROOTS)", library=f"{LIBRARY}; ROOTS = os.getenv('SSL_CERT_FILE')")
+    assert warm.output() == f"True {kept or own}"
 
 
 @pytest.mark.parametrize(

@@ -11,6 +11,7 @@ from clickhouse_sim.sql.select import Query
 from clickhouse_sim.sql.statements import parse_statements
 from clickhouse_sim.testing.cluster import ThrowawayCluster
 from clickhouse_sim.verify.backends import Listener
+from clickhouse_sim.verify.backends.authority import Authority
 from clickhouse_sim.verify.backends.balancer import address_variables
 from clickhouse_sim.verify.backends.description import facts_of
 from clickhouse_sim.verify.backends.model.contents import Unused, read_definitions, read_tables
@@ -40,11 +41,12 @@ _USE_SERVER = (
 class ModelBackend:
     """See `Backend`. `schema` is the text of `options.schema`. Raises BadOptions, and ClusterError."""
 
-    def __init__(self, options: Options, schema: str) -> None:
+    def __init__(self, options: Options, schema: str, authority: Authority) -> None:
         check_options(options)
         if options.until:
             _check_until(options.until)
         self._options = options
+        self._authority = authority
         self._schema = None if options.schema is None else schema
         self._unused: Unused = {}
         self._uncollected_statements = 0
@@ -59,6 +61,7 @@ class ModelBackend:
             macros=options.macros,
             deployment=options.deployment,
             keep_alive_timeout=_KEEP_ALIVE_SECONDS,
+            tls=authority.tls,
         )
 
     def close(self) -> None:
@@ -71,7 +74,8 @@ class ModelBackend:
     def environment(self) -> dict[str, str]:
         cluster = self._cluster
         ports = (cluster.port, cluster.native_port)
-        return address_variables(cluster.topology, *ports, cluster.urls, cluster.native_ports)
+        addresses = address_variables(cluster.topology, *ports, cluster.urls, cluster.native_ports)
+        return addresses | self._authority.variables
 
     def reset(self, conditions: Conditions, places: Places | None, listener: Listener) -> History:
         self._trial = Trial(self._options, conditions, places, listener)
@@ -125,6 +129,8 @@ class ModelBackend:
             is_late = self._writes() > writes
         except errors.ClickHouseError as error:
             problem = f"{error.message} ({error.name})"
+        if exit.status == 0:
+            self._authority.drop_unused()
         self._uncollected_statements += len(trial.history.statements)
         return Observation(
             trial.conditions,
@@ -141,7 +147,7 @@ class ModelBackend:
             settled_at=settled_at,
             refreshable_views=trial.refreshable_views,
             sharding_keys=trial.placement.keys,
-            advice=_USE_SERVER if trial.history.last_refusal() in _UNSUPPORTED else "",
+            advice=_USE_SERVER if trial.history.last_refusal() in _UNSUPPORTED else self._authority.advice(),
         )
 
     async def _settle(self) -> int:

@@ -10,6 +10,7 @@ from functools import cache, partial
 from clickhouse_sim.cluster.settings import LOOPBACK
 from clickhouse_sim.sql.query.definitions import quoted
 from clickhouse_sim.verify.backends import Listener
+from clickhouse_sim.verify.backends.authority import Authority
 from clickhouse_sim.verify.backends.balancer import address_variables
 from clickhouse_sim.verify.backends.description import facts_of
 from clickhouse_sim.verify.backends.server.blind_spots import blind_spots, row_counts
@@ -43,13 +44,14 @@ from replica.protocol.quoting import backquote
 class ServerBackend:
     """See `Backend`. `schema` is the text of `options.schema`. Raises BadOptions, and ClusterError."""
 
-    def __init__(self, options: Options, schema: str) -> None:
+    def __init__(self, options: Options, schema: str, authority: Authority) -> None:
         check_options(options, check_query)
         if options.until:
             with as_usage_error("--until"):
                 check_query(options.until)
         self._options = options
         self._schema = schema
+        self._authority = authority
         self._native_port = cache(self._find_native_port)
         with ExitStack() as stack:
             self._ledgers = stack.enter_context(reserved(options))
@@ -60,7 +62,7 @@ class ServerBackend:
                     self._native_port(server)
             self._run = stack.enter_context(ExitStack())
             names = [server.name for server in self._servers]
-            self._proxy = stack.enter_context(closing(Proxy(names, options.port, options.native_port)))
+            self._proxy = stack.enter_context(closing(Proxy(names, options.port, options.native_port, authority.tls)))
             self._stack = stack.pop_all()
 
     def close(self) -> None:
@@ -74,6 +76,7 @@ class ServerBackend:
         balancer = (ports.pop(""), native_ports.pop(""))
         urls = {name: f"http://{LOOPBACK}:{port}" for name, port in ports.items()}
         return address_variables(self._trial.replicas.topology, *balancer, urls, native_ports) | {
+            **self._authority.variables,
             "CLICKHOUSE_USER": first.user,
             "CLICKHOUSE_PASSWORD": first.password,
             "CLICKHOUSE_DATABASE": self._options.database or first.database,
@@ -131,6 +134,9 @@ class ServerBackend:
         if trial.problem and exit.status is None and not trial.unfollowed:
             why = f"The program ran out of time, and a server did not finish its work: {trial.problem}."
             trial.unfollowed = Cause("not-settled", why, "See the server's log.")
+        if exit.status == 0:
+            self._authority.drop_unused()
+        seen = replace(seen, advice=self._authority.advice())
         if trial.history.last_refusal() in WRONG_ACCOUNT:
             seen = replace(seen, advice="Let the program log in with CLICKHOUSE_USER and CLICKHOUSE_PASSWORD.")
         seen = replace(seen, problem=trial.problem, unfollowed=trial.unfollowed)

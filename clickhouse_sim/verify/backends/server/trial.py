@@ -195,7 +195,7 @@ class Trial:
 
     def lost_track(self, reason: str) -> None:
         why = f"The proxy could not follow a connection: {redacted(reason)}."
-        remedy = "Change that, or let the program use the other protocol: HTTP or native, both without TLS."
+        remedy = "Change that, or let the program use the other protocol: HTTP or native."
         self.unfollowed = self.unfollowed or Cause("not-followed", why, remedy)
 
 

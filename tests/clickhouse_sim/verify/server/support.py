@@ -1,8 +1,11 @@
 """Servers to verify against, and the backend without a program."""
 
 from contextlib import closing, contextmanager
+from pathlib import Path
+from tempfile import TemporaryDirectory
 from unittest.mock import Mock
 
+from clickhouse_sim.verify.backends.authority import Authority
 from clickhouse_sim.verify.backends.server.backend import ServerBackend
 from clickhouse_sim.verify.backends.server.connection import CATALOGS, Server
 from clickhouse_sim.verify.history.observation import Exit
@@ -80,5 +83,6 @@ class Run:
 
 @contextmanager
 def started(urls, schema=PLAIN, database=""):
-    with closing(ServerBackend(Options((), against=tuple(urls), database=database), schema)) as backend:
+    options = Options((), against=tuple(urls), database=database)
+    with TemporaryDirectory() as folder, closing(ServerBackend(options, schema, Authority(Path(folder)))) as backend:
         yield Run(backend)

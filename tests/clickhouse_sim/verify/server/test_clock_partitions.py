@@ -6,6 +6,7 @@ from contextlib import closing
 import pytest
 
 from clickhouse_sim.sql.script import split_script
+from clickhouse_sim.verify.backends.authority import Authority
 from clickhouse_sim.verify.backends.clock.partitions import clock_partitions
 from clickhouse_sim.verify.backends.model.backend import ModelBackend
 from clickhouse_sim.verify.options import Options
@@ -160,8 +161,10 @@ ON_THE_MODEL = {
 
 
 @pytest.fixture(scope="module")
-def model():
-    with closing(ModelBackend(Options((), replicas=1), "")) as backend:
+def model(tmp_path_factory):
+    with closing(
+        ModelBackend(Options((), replicas=1), "", Authority(tmp_path_factory.mktemp("authority")))
+    ) as backend:
         yield backend
 
 

@@ -144,7 +144,7 @@ def test_a_client_that_cannot_be_followed_is_a_gap(real):
     form = b'--b\r\nContent-Disposition: form-data; name="database"\r\n\r\nown\r\n--b--\r\n'
     with started(real.urls[:1]) as run:
         for port, data in [
-            (run.proxy.port, b"\x16\x03\x01 a TLS handshake"),
+            (run.proxy.port, b"\x00\x03\x01 not HTTP"),
             (run.proxy.port, b"POST /handler HTTP/1.0\r\n\r\n"),
             (run.proxy.port, b"POST /?query=DROP+TABLE+x&query=SELECT+1 HTTP/1.0\r\n\r\n"),
             (run.proxy.port, b"POST / HTTP/1.0\r\nContent-Encoding: snappy\r\nContent-Length: 1\r\n\r\nx"),

@@ -74,7 +74,7 @@ class Message:
                 self._parser.receive_data(self.last)
         except h11.RemoteProtocolError:
             if not self._parser.trailing_data[1]:
-                raise Refusal("a message is not valid HTTP/1.1. The proxy's own ports do not use TLS") from None
+                raise Refusal("a message is not valid HTTP/1.1") from None
         else:
             if not isinstance(event, h11.ConnectionClosed):
                 return event

@@ -9,6 +9,7 @@ from contextlib import ExitStack, closing, suppress
 
 from clickhouse_sim.cluster.client_ports import listen
 from clickhouse_sim.cluster.settings import LOOPBACK
+from clickhouse_sim.endpoints.tls import Tls, accepting
 from clickhouse_sim.verify.backends.server.proxy.http import serve_http
 from clickhouse_sim.verify.backends.server.proxy.native import serve_native
 from clickhouse_sim.verify.backends.server.proxy.request import Handler, Wire, readable
@@ -19,7 +20,7 @@ _Serve = Callable[[Wire, Handler, str], None]
 class Proxy:
     """Has a port of each protocol for each server, and under an empty name for the load balancer."""
 
-    def __init__(self, servers: Sequence[str], port: int = 0, native_port: int = 0) -> None:
+    def __init__(self, servers: Sequence[str], port: int = 0, native_port: int = 0, tls: Tls | None = None) -> None:
         """Raises ClusterError."""
         self._handler: Handler | None = None
         self._clients: set[Wire] = set()
@@ -32,7 +33,7 @@ class Proxy:
                     (self.ports, serve_http, port, "--port"),
                     (self.native_ports, serve_native, native_port, "--native-port"),
                 ):
-                    listener = stack.enter_context(listen(LOOPBACK, 0 if name else wanted, option))
+                    listener = stack.enter_context(accepting(tls, listen(LOOPBACK, 0 if name else wanted, option)))
                     listener.setblocking(False)
                     self._routes[Wire(listener)], ports[name] = (serve, name), listener.getsockname()[1]
             self._stop, self._stopped = (Wire(stack.enter_context(end)) for end in socket.socketpair())
@@ -58,7 +59,8 @@ class Proxy:
                 with suppress(OSError):  # the client has already gone
                     client = Wire(listener.socket.accept()[0])
                     client.socket.setblocking(True)
-                    client.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                    if client.socket.family == socket.AF_INET:  # a TLS client arrives through a socket pair
+                        client.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
                     threading.Thread(target=self._serve, args=(client, *self._routes[listener]), daemon=True).start()
 
     def _serve(self, client: Wire, serve: _Serve, server: str) -> None:

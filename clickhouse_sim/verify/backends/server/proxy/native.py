@@ -55,7 +55,7 @@ def serve_native(wire: Wire, handler: Handler, name: str) -> None:
     client = _Side(wire)
     try:
         if client.tap.varint() != ClientPacket.HELLO:
-            raise Refusal("a client does not speak the native protocol on its port, or uses TLS there")
+            raise Refusal("a client does not speak the native protocol on its port")
         server = handler.route(name)
         with closing(Wire(server.connect(handler.native_port(server)))) as upstream:
             _Connection(client, _Side(upstream), server, handler.session(server)).serve(handler)

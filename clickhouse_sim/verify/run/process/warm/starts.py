@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from contextlib import ExitStack
 from pathlib import Path
 
+from clickhouse_sim.verify.backends.authority import TRUST_VARIABLES
 from clickhouse_sim.verify.backends.balancer import ports_in
 from clickhouse_sim.verify.run.process.launcher import spawn
 from clickhouse_sim.verify.run.process.processes import STATE_VARIABLE
@@ -67,6 +68,11 @@ class WarmStarts:
         command, folder, environment = ast.literal_eval(header)
         marks = (folder_prefix(), *map(str, ports_in(addresses)))
         varying = [name for name, value in environment.items() if any(mark in value for mark in marks)]
+        for name in set(varying).intersection(TRUST_VARIABLES):  # all later runs have the same value, or none
+            varying.remove(name)
+            del environment[name]
+            if value := addresses.get(name) or os.environ.get(name):
+                environment[name] = value
         varying += [line[1:] for line in lines if line.startswith(hook.VARIABLE)]
         has_varying_arguments = any(mark in word for word in command for mark in marks)
         (self._folder / hook.PLAN).write_text(ascii((modules, varying, has_varying_arguments)))
