@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import shlex
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor, as_completed
 from dataclasses import asdict
@@ -14,13 +13,16 @@ import click
 
 from tests.verdicts.case import Case
 from tests.verdicts.generator import generate
-from tests.verdicts.measurement import OUTCOMES, SCHEMAS, NoVerdict, Outcome, Result, measure, verify_command
+from tests.verdicts.measurement import OUTCOMES, SCHEMAS, NoVerdict, Outcome, Result, measure, repeat_command
 from tests.verdicts.reference import Judgement, Truth, judge
+from tests.verdicts.sources import generator as source_generator
+from tests.verdicts.sources.case import SourceCase
 
 
 @click.command()
 @click.argument("names", nargs=-1)
-@click.option("--loaders", "count", type=click.IntRange(1), default=300, show_default=True, help="How many.")
+@click.option("--sources", is_flag=True, help="Use the loaders that read Redis or PostgreSQL.")
+@click.option("--loaders", "count", type=click.IntRange(1), help="How many. Default: 300, or 60 with --sources.")
 @click.option("--skip", type=click.IntRange(0), default=0, help="Begin after this many generated loaders.")
 @click.option("--seed", type=int, default=0, show_default=True, help="Chooses the loaders.")
 @click.option("--jobs", type=click.IntRange(1), default=2, show_default=True, help="Verifications at once.")
@@ -29,20 +31,27 @@ from tests.verdicts.reference import Judgement, Truth, judge
     type=click.Path(dir_okay=False, path_type=Path),
     help="Append each result to this file as JSON, and do not verify the loaders that it has.",
 )
-def main(names: tuple[str, ...], count: int, skip: int, seed: int, jobs: int, results: Path | None) -> None:
+def main(
+    names: tuple[str, ...], sources: bool, count: int | None, skip: int, seed: int, jobs: int, results: Path | None
+) -> None:
     """Count the false passes, false alarms and gaps of chsim verify on generated loaders.
 
     NAMES, as printed, select loaders in place of the generated ones. The exit code is 1 if a verdict is false or
     missing.
     """
     try:
-        named = [Case.named(name) for name in names]
+        named = [_judged(name, sources) for name in names]
     except ValueError as problem:
         raise click.UsageError(str(problem)) from None
     stored = _read(results) if results else {}
-    chosen = [(case, judge(case)) for case in named] or islice(generate(seed), skip, skip + count)
+    if named:
+        chosen = named
+    elif sources:
+        chosen = islice(source_generator.generate(seed), skip, skip + (count or source_generator.COUNT))
+    else:
+        chosen = islice(generate(seed), skip, skip + (count or 300))
 
-    measured: list[tuple[Case, Judgement, Result]] = []
+    measured: list[tuple[Case | SourceCase, Judgement, Result]] = []
     pending, missing = {}, 0
     pool = ThreadPoolExecutor(jobs)
     try:
@@ -73,6 +82,14 @@ def main(names: tuple[str, ...], count: int, skip: int, seed: int, jobs: int, re
     raise SystemExit(int(missing + outcomes[Outcome.FALSE_PASS] + outcomes[Outcome.FALSE_ALARM] > 0))
 
 
+def _judged(name: str, has_source: bool) -> tuple[Case | SourceCase, Judgement]:
+    if has_source:
+        case = SourceCase.named(name)
+        return case, case.judgement
+    case = Case.named(name)
+    return case, judge(case)
+
+
 def _read(path: Path) -> dict[str, Result]:
     try:
         with path.open("a+") as file:  # fails now if results cannot be appended later
@@ -82,18 +99,21 @@ def _read(path: Path) -> dict[str, Result]:
         raise click.UsageError(f"Cannot use {path} for results: {problem}. Name another file.") from None
 
 
-def _print(case: Case, judgement: Judgement, result: Result) -> None:
+def _print(case: Case | SourceCase, judgement: Judgement, result: Result) -> None:
     outcome = OUTCOMES[judgement.truth][result.exit_code]
-    click.echo(f"{outcome}: {case.name} ({result.runs} runs, {result.seconds:.0f} s)")
+    facts = f"truth {judgement.truth}, verdict {result.verdict or 'not recorded'}"
+    if result.causes:
+        facts += f", cause {' and '.join(result.causes)}"
+    click.echo(f"{outcome}: {case.name} ({result.runs} runs, {result.seconds:.0f} s; {facts})")
     if outcome not in (Outcome.TRUE_PASS, Outcome.TRUE_ALARM):
         causes = ", ".join(f"{kind} ({fault})" for kind, fault in result.causes.items())
         witness = judgement.witness or "it can exit with an error at an insert" * judgement.gives_up
         click.echo(f"    model:  {judgement.truth}" + f"; {witness}" * bool(witness))
         click.echo(f"    verify: exit code {result.exit_code}" + f"; {causes}" * bool(causes))
-        click.echo(f"    repeat: {shlex.join(verify_command(case, SCHEMAS))}")
+        click.echo(f"    repeat: {repeat_command(case, SCHEMAS)}")
 
 
-def _summarize(measured: list[tuple[Case, Judgement, Result]]) -> Counter[Outcome]:
+def _summarize(measured: list[tuple[Case | SourceCase, Judgement, Result]]) -> Counter[Outcome]:
     outcomes: Counter[Outcome] = Counter()
     safe = runs = gave_up = 0
     for case, judgement, result in measured:
@@ -104,7 +124,7 @@ def _summarize(measured: list[tuple[Case, Judgement, Result]]) -> Counter[Outcom
         gave_up += outcome is Outcome.SAFE_GAP and judgement.gives_up and case.parts["restart"] == "no"
     warm = sum(result.is_warm for _, _, result in measured)
     click.echo(f"\n{len(measured)} loaders, {safe} safe, {warm} with warm starts, {runs:,} runs.")
-    click.echo("Repeat one with scripts/verdicts NAME.")
+    click.echo("Repeat one with scripts/verdicts [--sources] NAME.")
     for outcome in Outcome:
         remark = f", of which {gave_up} can give up at an insert without --restart"
         click.echo(f"{outcomes[outcome]:5} {outcome}" + remark * (outcome is Outcome.SAFE_GAP and gave_up > 0))

@@ -70,12 +70,12 @@ DELETES = {
 }
 
 
-def parts_named(name):
+def parts_named(name, known=PARTS):
     """Return the value of every part. Raises ValueError for an unknown part or value."""
-    parts = {part: values[0] for part, values in PARTS.items()}
+    parts = {part: values[0] for part, values in known.items()}
     for part, _, value in (each.partition("=") for each in name.split(",")):
-        if value not in PARTS.get(part, ()):
-            raise ValueError(f"There is no part {part}={value}. See PARTS in tests/verdicts/loader.py.")
+        if value not in known.get(part, ()):
+            raise ValueError(f"There is no part {part}={value}. See PARTS in the loaders under tests/verdicts.")
         parts[part] = value
     return parts
 

@@ -11,9 +11,12 @@ from dataclasses import dataclass
 from enum import StrEnum
 from pathlib import Path
 
+from benchmarks.processes import NotMeasured
 from tests.verdicts import loader
 from tests.verdicts.case import Case
 from tests.verdicts.reference import Truth
+from tests.verdicts.sources import deployment
+from tests.verdicts.sources.case import SourceCase
 
 _ROOT = Path(__file__).parents[2]
 SCHEMAS = _ROOT / "build" / "verdicts"  # they are kept, so that a printed command can be repeated
@@ -51,19 +54,38 @@ class Result:
     seconds: float
     causes: dict[str, str]
     is_warm: bool = False
+    verdict: str = ""
 
 
-def measure(case: Case, schemas: Path) -> Result:
+def measure(case: Case | SourceCase, schemas: Path) -> Result:
     """Raises NoVerdict."""
-    schemas.mkdir(parents=True, exist_ok=True)
-    _schema_path(case, schemas).write_text(_schema(case))
-    started = time.monotonic()
-    command = verify_command(case, schemas, "--format", "json", "--fail-fast")
+    options = ("--format", "json", "--fail-fast")
     try:
-        process = subprocess.run(command, cwd=_ROOT, capture_output=True, text=True, timeout=TIME_LIMIT_SECONDS)
+        if isinstance(case, SourceCase):
+            with deployment.running_source(case) as environment:
+                return _verify(case.name, deployment.verify_command(case, *options), environment)
+        schemas.mkdir(parents=True, exist_ok=True)
+        _schema_path(case, schemas).write_text(_schema(case))
+        return _verify(case.name, verify_command(case, schemas, *options))
+    except NotMeasured as problem:  # the source did not start
+        raise NoVerdict(str(problem)) from None
     except subprocess.TimeoutExpired:
-        one_job = shlex.join(verify_command(case, schemas, "--jobs", "1"))
+        one_job = repeat_command(case, schemas, "--jobs", "1")
         raise NoVerdict(f"stopped after {TIME_LIMIT_SECONDS} s. Try it with one job: {one_job}") from None
+
+
+def repeat_command(case: Case | SourceCase, schemas: Path, *options: str) -> str:
+    """Return a shell command that verifies the loader, and starts its source if it has one."""
+    if isinstance(case, SourceCase):
+        return shlex.join([sys.executable, "-m", deployment.__name__, case.name, *options])
+    return shlex.join(verify_command(case, schemas, *options))
+
+
+def _verify(name: str, command: list[str], environment: dict[str, str] | None = None) -> Result:
+    started = time.monotonic()
+    process = subprocess.run(
+        command, cwd=_ROOT, env=environment, capture_output=True, text=True, timeout=TIME_LIMIT_SECONDS
+    )
     try:
         report = json.loads(process.stdout)
     except ValueError:  # a traceback also exits with 1
@@ -77,7 +99,7 @@ def measure(case: Case, schemas: Path) -> Result:
                 run["cause"]["kind"], f"{run.get('fault') or 'no fault'}: {run['cause']['explanation']}"
             )
     seconds, is_warm = round(time.monotonic() - started, 1), report.get("warm_starts", False)
-    return Result(case.name, process.returncode, len(report["runs"]), seconds, causes, is_warm)
+    return Result(name, process.returncode, len(report["runs"]), seconds, causes, is_warm, report.get("verdict", ""))
 
 
 def verify_command(case: Case, schemas: Path, *options: str) -> list[str]:

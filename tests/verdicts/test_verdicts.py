@@ -63,7 +63,7 @@ def test_the_generator_repeats_its_loaders_and_a_third_are_safe():
 
 
 def test_nothing_is_imported_from_the_product():
-    for path in Path(__file__).parent.glob("*.py"):
+    for path in Path(__file__).parent.rglob("*.py"):
         assert not re.search(r"(from|import) (clickhouse_sim|replica|coordinator)\b", path.read_text()), path
 
 
