@@ -10,6 +10,7 @@ import pyarrow as pa
 
 from clickhouse_sim.formats.values import refuse_table_reads
 from replica.api.errors import MemoryLimitExceeded
+from replica.expression.engine_evaluator import without_lookup
 from replica.protocol.quoting import backquote, string_literal
 from replica.runtime.insert_memory import advice
 from replica.schema import Column, TableSchema
@@ -100,7 +101,7 @@ class Staging:
         """Omitted values get their defaults, which may read other columns of `table`."""
         definitions = [definition_of(column, "DEFAULT") for column in listed.columns]
         if table is not None and any(column.default for column in listed.columns):
-            others = (each for each in table.columns if each.name not in listed)
+            others = (without_lookup(each) for each in table.columns if each.name not in listed)
             definitions += [definition_of(each, each.default_kind) for each in others]
         if self._exists:
             self.connection.query(f"DROP TEMPORARY TABLE IF EXISTS {TABLE}")

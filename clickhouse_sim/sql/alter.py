@@ -9,7 +9,12 @@ from itertools import groupby
 from clickhouse_sim.sql.alter_partition import alter_sync, parse_partition_action
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.ddl.refresh import parse_refresh
-from clickhouse_sim.sql.ddl.tables import apply_column_settings, refuse_session_zone, validation_settings
+from clickhouse_sim.sql.ddl.tables import (
+    apply_column_settings,
+    qualify_lookups,
+    refuse_session_zone,
+    validation_settings,
+)
 from clickhouse_sim.sql.ddl.views import source_tables
 from clickhouse_sim.sql.mutations import parse_mutation
 from clickhouse_sim.sql.references import qualify
@@ -69,6 +74,7 @@ def parse_definition_change(
         return [settings_change(actions[0], *name)]
     columns = [action["col_decl"] for action in actions if "col_decl" in action]
     apply_column_settings(columns, context)
+    qualify_lookups(columns, context)
     refuse_session_zone(((column["name"], text_at(column, "data_type")) for column in columns), context)
     command = AlterTable(*name, tuple(map(to_sql, actions)), validation_settings(context), alter_sync(context))
     unlogged = [each for each in actions if changes_settings(each) or each["command_type"] == "MODIFY_COMMENT"]

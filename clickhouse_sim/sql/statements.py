@@ -11,7 +11,8 @@ from clickhouse_sim.sql.alter_partition import with_partition_in_tuple
 from clickhouse_sim.sql.cloud import apply_cloud_rules
 from clickhouse_sim.sql.context import Context, name_at
 from clickhouse_sim.sql.ddl.create import DerivedCreate, parse_create
-from clickhouse_sim.sql.ddl.credentials import remove_credentials
+from clickhouse_sim.sql.ddl.credentials import remove_call_credentials, remove_credentials
+from clickhouse_sim.sql.ddl.declared import executable_part, replace_table_functions
 from clickhouse_sim.sql.ddl.drop import parse_drop
 from clickhouse_sim.sql.ddl.entities import entity_tree, parse_entity
 from clickhouse_sim.sql.ddl.functions import expand_functions, functions_after, parse_function
@@ -141,8 +142,11 @@ def parse_statement(text: StatementText, context: Context) -> Parsed:
         tree = entity_tree(sql) or object_query_tree(sql)
     check_nesting(tree)
     expand_functions(tree, context.functions)
-    check_access(tree)
-    check_inner_settings(tree, context)
+    if tree["type"] == "CreateQuery":
+        remove_call_credentials(tree)
+        replace_table_functions(tree)
+    check_access(executable_part(tree))
+    check_inner_settings(executable_part(tree), context)
     context = parse_change(tree.pop("settings_ast", {})).applied_to(context)
     output_format = tree.pop("format_ast", {}).get("name", "")
     if context.is_cloud:

@@ -199,13 +199,16 @@ class ThrowawayCluster:
             raise ConnectionDropped("No replica is running. Start one before waiting for replication")
         self.call(self.replicas.drain(), timeout)
 
-    def reset(self, make_server: ServerFactory = Server, *, schema: str | None = None) -> None:
+    def reset(
+        self, make_server: ServerFactory = Server, *, schema: str | None = None, refreshes: bool = True
+    ) -> None:
         """Discard all tables, znodes and faults, start all replicas, and apply the schema. The ports stay the same.
 
-        `schema` is SQL text to apply in place of the cluster's own files.
+        `schema` is SQL text to apply in place of the cluster's own files. Pass `refreshes=False` if the servers never
+        refresh a view, so that such definitions need not be executed again each time.
         """
         schema = self._schema if schema is None else schema
-        stored = StoredSchema(is_whole=True) if schema is None else self._stored(schema)
+        stored = StoredSchema(is_whole=True) if schema is None else self._stored(schema, refreshes)
         self._restart(make_server, stored.state)
         if schema is not None and not stored.is_whole:
             run_script(schema, self.servers, pinned=False, omitted=stored.positions, profile=self._profile)
@@ -219,19 +222,21 @@ class ThrowawayCluster:
         self.replicas = self._new_replicas(make_server, stored)
         self.call(self.replicas.heal())
 
-    def _stored(self, schema: str) -> StoredSchema:
-        key = (schema, repr((self._settings, self._names, self.topology)))
+    def _stored(self, schema: str, refreshes: bool) -> StoredSchema:
+        key = (schema, repr((self._settings, self._names, self.topology, refreshes)))
         with _STORING:
-            stored = _STORED.pop(key, None) or self._store(schema)
+            stored = _STORED.pop(key, None) or self._store(schema, refreshes)
             _STORED[key] = stored
             if len(_STORED) > _MOST_STORED:
                 del _STORED[next(iter(_STORED))]
         return stored
 
-    def _store(self, schema: str) -> StoredSchema:
+    def _store(self, schema: str, refreshes: bool) -> StoredSchema:
         self._restart(Server, None)
+        for host in self.replicas.running.values():
+            host.server.views.refreshes = refreshes
         script = parse_script(schema, _context(Session(self._profile), self.servers))
-        leading = storable(script)
+        leading = storable(script, refreshes=refreshes)
         _execute(leading, Session(self._profile), self.servers, pinned=False)
         if (state := self.call(self.replicas.store())) is None:
             return StoredSchema()

@@ -65,11 +65,14 @@ class StoredSchema:
     is_whole: bool = False
 
 
-def storable(script: Sequence[Parsed]) -> Sequence[Parsed]:
-    """Return the leading statements that only change the catalog, or the session as SET and USE do."""
+def storable(script: Sequence[Parsed], *, refreshes: bool = True) -> Sequence[Parsed]:
+    """Return the leading statements that only change the catalog, or the session as SET and USE do.
+
+    A refreshable view is such a statement only without `refreshes`.
+    """
     sources: set[tuple[str, str]] = set()
     for position, statement in enumerate(script):
-        if not all(_is_storable(step) and not _unlinks_view(step, sources) for step in statement.steps):
+        if not all(_is_storable(step, refreshes) and not _unlinks_view(step, sources) for step in statement.steps):
             return script[:position]
         sources.update(*map(_view_sources, statement.steps))
     return script
@@ -79,11 +82,11 @@ def changes_context(statement: Parsed) -> bool:
     return any(isinstance(step, ContextChange) for step in statement.steps)
 
 
-def _is_storable(step: Statement) -> bool:
+def _is_storable(step: Statement, refreshes: bool) -> bool:
     if isinstance(step, DerivedCreate):
         is_lasting = step.context.table_of(step.tree)[0] != TEMPORARY_DATABASE
-        return is_lasting and not (step.fill_select or "refresh_strategy" in step.tree)
-    is_durable = isinstance(step, _Durable) and not isinstance(step, CreateRefreshableView)
+        return is_lasting and not (step.fill_select or (refreshes and "refresh_strategy" in step.tree))
+    is_durable = isinstance(step, _Durable) and not (refreshes and isinstance(step, CreateRefreshableView))
     return isinstance(step, ContextChange) or (is_durable and not is_temporary(step))
 
 

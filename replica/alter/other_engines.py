@@ -6,6 +6,8 @@ from dataclasses import replace
 
 from replica.alter.plan import actions_of, applied, next_column_ids
 from replica.api.commands import (
+    DECLARED_ENGINES,
+    UNKNOWN_COLUMNS,
     AlterTable,
     CreateDistributed,
     CreateMemoryTable,
@@ -28,9 +30,10 @@ def altered_memory(
 ) -> tuple[CreateMemoryTable, TableSchema]:
     """Raises ClickHouse's error for an invalid statement."""
     actions = actions_of(command)
+    has_no_rows = engine_name(old) in ("Merge", *DECLARED_ENGINES) and old.columns != UNKNOWN_COLUMNS
     for action in actions:
-        of_merge = engine_name(old) == "Merge" and action["command_type"].endswith("_COLUMN")
-        if changes_settings(action) or (isinstance(old, CreateSpecialTable) and not (of_merge or is_local(action))):
+        of_column = has_no_rows and action["command_type"].endswith("_COLUMN")
+        if changes_settings(action) or (isinstance(old, CreateSpecialTable) and not (of_column or is_local(action))):
             raise _unsupported(action, old)
         if engine_name(old) == "Dictionary" and action["command_type"] != "MODIFY_COMMENT":
             raise _unsupported(action, old)

@@ -127,6 +127,10 @@ class NotImplementedInModel(ClickHouseError):
     code, name = 48, "NOT_IMPLEMENTED"
 
 
+class OnlyDeclared(NotImplementedInModel):
+    """A use of something that the model stores but never runs. Another process gets NotImplementedInModel."""
+
+
 class LogicalError(ClickHouseError):
     """A bug in the server. Creating one notifies the observer set by `observing_logical_errors`."""
 

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, fields
 from typing import Any
 
-from replica.api.commands import CreateDatabase, CreateReplicatedDatabase
+from replica.api.commands import CreateDatabase, CreateDeclaredDatabase, CreateReplicatedDatabase
 from replica.api.errors import BadArguments, NotImplementedInModel, UnknownSetting
 from replica.database.znodes import DatabaseZnodes
 from replica.metadata.clauses import settings_text
@@ -71,6 +71,8 @@ def database_path(path: str) -> str:
 
 def database_engine(database: CreateDatabase) -> str:
     """Return the engine with its arguments and settings."""
+    if isinstance(database, CreateDeclaredDatabase):
+        return database.clauses
     if not isinstance(database, CreateReplicatedDatabase):
         return "Atomic"
     arguments = map(string_literal, (database.zookeeper_path, database.shard_name, database.replica_name))

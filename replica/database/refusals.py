@@ -41,16 +41,16 @@ def on_cluster_refusal() -> IncorrectQuery:
 
 
 def check_replicable(
-    database: str, steps: Sequence[Command], find: Callable[[tuple[str, str]], Definition | None]
+    database: str, steps: Sequence[Command], find: Callable[[tuple[str, str]], Definition | None], *, refreshes: bool
 ) -> None:
-    """Raise unless the steps of one statement can be an entry of the database's log."""
+    """Raise unless the steps of one statement can be an entry of the database's log. See `Views` for `refreshes`."""
     if any(getattr(step, "database", "") != database for step in steps):
         raise BadArguments(f"The log of {database} takes only statements about its own tables")
     if any(isinstance(step, AttachPartition | FetchPartition) for step in steps):
         raise NotImplementedInModel("Unsupported type of ALTER query: run ATTACH and FETCH in their own statements")
     check_one_kind(steps)
     match steps[0]:
-        case CreateRefreshableView():
+        case CreateRefreshableView() if refreshes:
             raise NotImplementedInModel(_REFRESH)
         case DetachTable(permanently=False):
             raise IncorrectQuery(
@@ -82,13 +82,13 @@ def check_one_kind(steps: Sequence[Command]) -> None:
         raise NotImplementedInModel(_MIXED)
 
 
-def check_unlogged(command: Command | None, replicated: Container[str]) -> None:
+def check_unlogged(command: Command | None, replicated: Container[str], *, refreshes: bool = True) -> None:
     """Raise if a command that does not come from a log would change a table of one of these databases."""
     if isinstance(command, RenameTable):
         if (command.database in replicated) != (command.to_database in replicated):
             raise NotImplementedInModel(_MOVING)
-        check_unlogged(command.then, replicated)
-    if isinstance(command, CreateRefreshableView) and command.target_database in replicated:
+        check_unlogged(command.then, replicated, refreshes=refreshes)
+    if refreshes and isinstance(command, CreateRefreshableView) and command.target_database in replicated:
         raise NotImplementedInModel(_REFRESH)
     if isinstance(command, MetadataChange) and command.database in replicated:
         raise on_cluster_refusal()

@@ -71,6 +71,7 @@ class Reads:
         return [row | {"version": version} for row in listed_parts(table.state, readable, command.settings)]
 
     def _with_parts(self, name: Name) -> Table:
+        self._views.check_read(self._views.chain(name)[-1])
         if not isinstance(table := self._views.storage(name), Table):
             raise NoSuchDataPart(f"Table {'.'.join(name)} has no parts")
         return table
@@ -112,6 +113,7 @@ class Reads:
     async def _stored(
         self, name: Name, columns: list[str], sequential: bool, enough_rows: int | None, trail: tuple[Name, ...]
     ) -> pa.Table:
+        self._views.check_read(name)
         schema = self._views.schema(name)
         if name in self._views.distributed:
             return await self._gathered(self._views.distributed[name], columns, schema)

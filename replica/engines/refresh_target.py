@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from replica.api.commands import CreateRefreshableView, Definition
+from replica.api.commands import CreateRefreshableView, Definition, Refresh
 from replica.api.errors import BadArguments, NotImplementedInModel
 from replica.engines.views import Views
 from replica.metadata.clauses import engine_name
@@ -10,6 +10,7 @@ from replica.metadata.clauses import engine_name
 
 def check_target(view: CreateRefreshableView, views: Views) -> None:
     """Raises ClickHouseError unless the view appends, or it alone replaces a table that can be replaced."""
+    check_schedule(view.refresh)
     if view.refresh.append:
         return
     target = (view.target_database, view.target_table)
@@ -25,6 +26,11 @@ def check_target(view: CreateRefreshableView, views: Views) -> None:
                 f"Table {'.'.join(target)} is already a target of another refreshable materialized view: "
                 f"{other.database}.{other.table}. Drop that view, or add APPEND"
             )
+
+
+def check_schedule(refresh: Refresh) -> None:
+    if refresh.depends_on and not refresh.is_every:
+        raise NotImplementedInModel("DEPENDS ON is supported only with REFRESH EVERY: use that")
 
 
 def check_replaceable(table: Definition) -> None:

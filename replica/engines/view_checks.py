@@ -9,6 +9,7 @@ from functools import partial
 import pyarrow as pa
 
 from replica.api.commands import (
+    UNKNOWN_COLUMNS,
     ColumnDefinition,
     CreateAlias,
     CreateDistributed,
@@ -65,7 +66,8 @@ async def checked(definition: Dependent, views: Views, workers: Workers) -> Depe
 async def check_lookups(definition: Definition, views: Views, workers: Workers) -> None:
     """Try the defaults that read a dictionary or a Join table, without loading it. Raises ClickHouseError."""
     columns = () if isinstance(definition, CreateAlias) else definition.columns
-    if not (reading := [column.name for column in columns if looked_up_by(column.default or "")]):
+    computed = (column for column in columns if column.default_kind != "ALIAS")
+    if not (reading := [column.name for column in computed if looked_up_by(column.default or "")]):
         return
     schema = TableSchema.from_definitions(columns)
     others = {name: views.empty_snapshot(name) for name in looked_up(schema) if views.find(name)}
@@ -110,6 +112,8 @@ def _all_read(names: tuple[Name, ...], views: Views) -> list[Name]:
 
 async def _checked_view(view: CreateView, views: Views, workers: Workers) -> CreateView:
     engine, source = views.engine, source_of(view)
+    if _never_runs(view, views):
+        return replace(view, columns=view.columns or _target_columns(view, views))
     for database, table in _all_read((source, *view.joined), views):
         if database == "system":
             raise NotImplementedInModel(f"A materialized view cannot read system.{table}: copy its rows to a table")
@@ -138,6 +142,21 @@ async def _checked_view(view: CreateView, views: Views, workers: Workers) -> Cre
     select = partial(engine.select, text, source, _no_rows(source_schema), source_schema, target)
     columns = await workers.run("check view", lambda: _columns(view, select(**select_extras(others)).schema, target))
     return replace(view, columns=view.columns or columns)
+
+
+def _never_runs(view: CreateView, views: Views) -> bool:
+    """Such a SELECT is not analyzed. An insert that would trigger it is refused."""
+    if isinstance(view, CreateRefreshableView) and not views.refreshes:
+        return True
+    names = (source_of(view), *view.joined, (view.target_database, view.target_table))
+    return any(map(views.unknown_structure, names))
+
+
+def _target_columns(view: CreateView, views: Views) -> tuple[ColumnDefinition, ...]:
+    target = (view.target_database, view.target_table)
+    if views.unknown_structure(target):
+        return UNKNOWN_COLUMNS
+    return tuple(ColumnDefinition(each.name, each.type.text) for each in views.schema(target).ordinary.columns)
 
 
 def _columns(view: CreateView, selected: pa.Schema, target: TableSchema) -> tuple[ColumnDefinition, ...]:

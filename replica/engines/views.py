@@ -8,8 +8,11 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 
 from replica.api.commands import (
+    TABLE_FUNCTIONS,
+    UNKNOWN_COLUMNS,
     ColumnDefinition,
     CreateAlias,
+    CreateDeclaredDatabase,
     CreateDistributed,
     CreatePlainView,
     CreateSpecialTable,
@@ -21,6 +24,7 @@ from replica.api.commands import (
 )
 from replica.api.errors import (
     NotImplementedInModel,
+    OnlyDeclared,
     SupportIsDisabled,
     TableIsReadOnly,
     TooDeepRecursion,
@@ -63,6 +67,8 @@ class Views:
     """Tables are created and dropped independently of views, so a target may be missing.
 
     `failed` are the names that could not be loaded. One that is also among the tables can be read.
+    Without `refreshes`, refreshable views are only declared. `check_read` gets each name whose rows are read, and
+    `check_write` each that receives rows; they can refuse that by raising ClickHouseError.
     """
 
     def __init__(
@@ -81,6 +87,9 @@ class Views:
         self.failed: dict[Name, FailedTable] = {}
         self.distributed: dict[Name, DistributedTable] = {}
         self.links = ViewLinks()
+        self.refreshes = True
+        self.check_read: Callable[[Name], None] = lambda _: None
+        self.check_write: Callable[[Name], None] = lambda _: None
 
     def __iter__(self) -> Iterator[Dependent]:
         """In order of name."""
@@ -134,9 +143,10 @@ class Views:
         return self.stored(name)
 
     def stored(self, name: Name) -> Definition:
-        """Return a definition, loaded or not. Raises UnknownDatabase and UnknownTable."""
+        """Return a definition, loaded or not. Raises UnknownDatabase, UnknownTable and OnlyDeclared."""
         if (found := self.find(name)) is not None:
             return found
+        self.check_not_external(name)
         self.check_database(name[0])
         known = [table if database == name[0] else f"{database}.{table}" for database, table in self.names()]
         raise UnknownTable(f"Table {'.'.join(name)} does not exist.{did_you_mean(name[1], known)}")
@@ -145,6 +155,45 @@ class Views:
         if database not in self._databases:
             advice = did_you_mean(database, self._databases) or " Create it with CREATE DATABASE"
             raise UnknownDatabase(f"Database {database} does not exist.{advice}")
+
+    def check_not_external(self, name: Name) -> None:
+        """Raise OnlyDeclared for a table that only another system has."""
+        if error := self._external(name):
+            raise error
+
+    def _external(self, name: Name) -> OnlyDeclared | None:
+        if name[0] == TABLE_FUNCTIONS:
+            return OnlyDeclared(
+                f"A view reads the table function {name[1]}, so it is only declared: nothing connects anywhere. "
+                "Use a MergeTree table"
+            )
+        if isinstance(self._databases.get(name[0]), CreateDeclaredDatabase):
+            return OnlyDeclared(
+                f"Table {'.'.join(name)} cannot be used: the database {name[0]} is only declared, and never connects "
+                "to its source. Use a table in an Atomic database"
+            )
+        return None
+
+    def unknown_structure(self, name: Name) -> OnlyDeclared | None:
+        """Return the error for a name whose columns, or those of a table behind it, only another system knows."""
+        names = [name]
+        for each in names:
+            found = self.find(each)
+            if isinstance(found, CreatePlainView):
+                names += [other for other in found.joined if other not in names]
+            elif (
+                isinstance(found, Forwarder) and (target := (found.target_database, found.target_table)) not in names
+            ):
+                names.append(target)
+        for each in reversed(names):  # the table before the views that read it
+            if error := self._external(each):
+                return error
+            if (found := self.find(each)) and not isinstance(found, CreateAlias) and found.columns == UNKNOWN_COLUMNS:
+                return OnlyDeclared(
+                    f"Table {'.'.join(each)} is only declared, and its columns would come from another system. "
+                    "Use a MergeTree table"
+                )
+        return None
 
     def chain(self, name: Name, ends_at: Callable[[Name], bool] = lambda name: False) -> list[Name]:
         """Return the name and those that it forwards to, in order. Raises as `definition`, and TooDeepRecursion."""
@@ -157,6 +206,7 @@ class Views:
                 raise TableIsReadOnly(f"Table {'.'.join(name)} forwards to a system table: use it only in a SELECT")
             if ends_at(names[-1]):
                 break
+            self.check_not_external(target)
             if self.find(target) is None and isinstance(self.get(name), CreateView):
                 of = f"view {'.'.join(name)}"
                 if isinstance(definition, CreateAlias):
@@ -257,5 +307,5 @@ class Views:
             return definition.columns
         try:
             return self.columns(self.written(name)[1])
-        except (UnknownTable, UnknownDatabase, TooDeepRecursion, TableIsReadOnly):
+        except (UnknownTable, UnknownDatabase, TooDeepRecursion, TableIsReadOnly, OnlyDeclared):
             return ()

@@ -131,7 +131,12 @@ class Writes:
 
     def _receiver(self, name: Name, options: InsertOptions) -> Table | MemoryTable | DistributedTable:
         last = self._views.written(name, options)[-1]
-        return self._views.distributed.get(last) or self._views.storage(last)
+        self._views.check_write(last)
+        table = self._views.distributed.get(last) or self._views.storage(last)
+        # Refuse before any table is written, also if a view leads here. A queue discards what views send.
+        if isinstance(table, SpecialTable) and table.definition.is_declared and not table.definition.is_queue:
+            raise table.unsupported("INSERT")
+        return table
 
     def _target(self, name: Name, options: InsertOptions) -> Table | MemoryTable | DistributedTable:
         table = self._receiver(name, options)
@@ -183,6 +188,7 @@ class Writes:
         for source in self._views.written(name, options):
             for view in self._views.fed_by(source):
                 own, target = (view.database, view.table), (view.target_database, view.target_table)
+                self._views.check_not_external(target)
                 if self._views.find(target) is None and _is_on(options, _IGNORE_DROPPED):
                     continue
                 onward = (*trail, ".".join(own), ".".join(target))

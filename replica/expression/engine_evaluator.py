@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager
+from dataclasses import replace
 from functools import cache, lru_cache
 
 import pyarrow as pa
@@ -19,6 +20,7 @@ from replica.api.errors import (
     ClickHouseError,
     IllegalColumn,
     NotImplementedInModel,
+    OnlyDeclared,
     SqlSyntaxError,
     TimeoutExceeded,
 )
@@ -34,7 +36,7 @@ from replica.sql_engine.arrow_export import survives_arrow
 from replica.sql_engine.engine import connect
 from replica.sql_engine.functions import built_in_functions
 from replica.sql_engine.guard import check_access, is_lookup
-from replica.sql_engine.port import Connection
+from replica.sql_engine.port import REFUSAL_MARK, Connection
 from replica.sql_engine.rows import (
     column_list,
     create_table,
@@ -59,8 +61,22 @@ _SCOPE = re.compile(rf"[:.]? [Ii]n scope \(?SELECT .* FROM {BLOCK}\)?", re.DOTAL
 
 
 def looked_up(schema: TableSchema) -> list[_Name]:
-    """Return the dictionaries and Join tables that the defaults read."""
-    return sorted({name for column in schema.columns for name in looked_up_by(column.default or "")})
+    """Return the dictionaries and Join tables that the defaults read. An ALIAS that reads one is never computed."""
+    computed = (column for column in schema.columns if column.default_kind != "ALIAS")
+    return sorted({name for column in computed for name in looked_up_by(column.default or "")})
+
+
+def without_lookup(column: Column) -> Column:
+    """Give an ALIAS that reads a dictionary an expression that needs none, and fails if it is computed for a row."""
+    if column.default_kind != "ALIAS" or not looked_up_by(column.default or ""):
+        return column
+    why = (
+        f"Column {column.name} is an ALIAS that reads a dictionary or Join table, and is only declared: "
+        "write its expression in the query"
+    )
+    refusal = f"throwIf(materialize(1), {string_literal(REFUSAL_MARK + why + REFUSAL_MARK)})"
+    value = f"defaultValueOfTypeName({string_literal(column.type.text)})"
+    return replace(column, default=f"arrayElement([{value}], 1 + {refusal})")
 
 
 def looked_up_by(expression: str) -> tuple[_Name, ...]:
@@ -171,8 +187,9 @@ def evaluate_in_engine(
             source = f"(SELECT * REPLACE ({replaced}) FROM {BLOCK})"
     if reading:
         if lookups is None:
-            raise NotImplementedInModel(
-                f"{reading} is supported only in an INSERT into a permanent table: copy the rows with INSERT … SELECT"
+            raise OnlyDeclared(
+                f"{reading} is supported only in a default, for an INSERT into a permanent table: copy the rows with "
+                "INSERT … SELECT"
             )
         return list(lookups(f"SELECT {select} FROM {source}", rows, inputs, results, settings).columns)
     with _session(inputs) as connection:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from replica.api.errors import NotImplementedInModel
 from replica.protocol.quoting import backquote, string_literal
 from replica.sql_engine.guard import is_lookup
@@ -11,14 +13,18 @@ _MARK = "masked lookup "
 
 
 class MaskedLookups:
-    """Replaces each such default of a CREATE with an expression of the same type that reads the same columns."""
+    """Replaces each such default with an expression of the same type that reads the same columns.
 
-    def __init__(self, create: Node) -> None:
+    Of the `alters`, only ALIAS columns are masked, because no stored row needs their values.
+    """
+
+    def __init__(self, create: Node, alters: Sequence[Node] = ()) -> None:
         self._defaults: dict[str, tuple[Node, str, list[str]]] = {}
-        names = {column["name"] for column in _columns(create)}
-        for column in _columns(create):
+        altered = [node for alter in alters for node in walk(alter) if node["type"] == "ColumnDeclaration"]
+        names = {column["name"] for column in (*_columns(create), *altered)}
+        for column in (*_columns(create), *(each for each in altered if each.get("default_specifier") == "ALIAS")):
             default = column.get("default_expression")
-            if not default or column["default_specifier"] == "ALIAS" or not any(map(is_lookup, walk(default))):
+            if not default or not any(map(is_lookup, walk(default))):
                 continue
             if "data_type" not in column:
                 raise NotImplementedInModel(f"The type of column {column['name']} cannot be inferred: declare it")
@@ -39,7 +45,7 @@ class MaskedLookups:
                 default, data_type, read = self._defaults[mark]
                 now_read = sorted(node["name"] for node in nodes if node["type"] == "Identifier")
                 is_changed = is_altered and (to_sql(column["data_type"]), now_read) != (data_type, read)
-                if is_changed or "ttl" in column or column["default_specifier"] == "ALIAS":
+                if is_changed or "ttl" in column:
                     raise NotImplementedInModel(
                         f"Column {column['name']} reads a dictionary or Join table, so a TTL, another type and a "
                         "rename of the columns that it reads are not supported: remove its default first"

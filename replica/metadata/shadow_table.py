@@ -77,7 +77,7 @@ def _executed(
     """The session is fresh and sees no tables, so the arguments are all that the engine has."""
     trees, settings = list(map(parse, statements)), dict(changed)
     check_access(trees[0])
-    masked = MaskedLookups(trees[0])
+    masked = MaskedLookups(trees[0], trees[1:])
     _refuse_lookups([node for tree in trees for node in walk(tree)])
     with connect() as connection:
         for tree in trees:
@@ -119,7 +119,7 @@ def _refuse_lookups(nodes: list[Node]) -> None:
         is_in = re.fullmatch(r"(?i)(global)?(not)?(null)?in", call["name"]) and len(given) == 2
         if is_lookup(call) or (is_in and given[1]["type"] == "Identifier" and given[1]["name"] not in local):
             raise NotImplementedInModel(
-                f"{to_sql(call)} is not supported here: an ALIAS, key, TTL, constraint or ALTER cannot read another "
+                f"{to_sql(call)} is not supported here: a key, TTL, constraint or ALTER cannot read another "
                 "table or a dictionary. Use dictGet or joinGet in a default of CREATE TABLE, or a materialized view"
             )
 

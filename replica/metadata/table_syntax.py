@@ -44,8 +44,8 @@ def table_definition(tree: Node, database: str, table: str) -> TableDefinition:
     family = _FAMILY.fullmatch(name)
     if family is None:
         raise UnknownStorage(
-            f"Table engine {name} is not supported: use ReplicatedMergeTree, MergeTree, one of their merging "
-            "variants, Log, Memory, Null, Distributed, Alias, Merge, Join, Set or KeeperMap "
+            f"Table engine {name} is unknown or not supported: use ReplicatedMergeTree, MergeTree, one of their "
+            "merging variants, Log, Memory, Null, Distributed, Alias, Merge, Join, Set or KeeperMap "
             "(docs/reference/tables.md)"
         )
     if "unique_key" in storage:

@@ -14,6 +14,7 @@ from functools import lru_cache
 from replica.api.commands import (
     CreateAlias,
     CreateDatabase,
+    CreateDeclaredDatabase,
     CreateDistributed,
     CreateMemoryTable,
     CreatePlainView,
@@ -45,6 +46,7 @@ _KINDS: dict[str, tuple[type[Entry], tuple[str, ...]]] = {
         CreateReplicatedDatabase,
         (*_DATABASE, "zookeeper_path", "shard_name", "replica_name", "settings"),
     ),
+    "CreateDeclaredDatabase": (CreateDeclaredDatabase, (*_DATABASE, "clauses")),
     "CreateDatabase": (CreateDatabase, _DATABASE),
     "CreateTable": (CreateTable, (*_COMMON, *_STORAGE, *_CLAUSES, "columns", "metadata_version", "column_ids")),
     "CreateSpecialTable": (

@@ -144,7 +144,8 @@ class Databases:
                     raise BadArguments("ReplicateDdl needs one or more commands")
                 if not (command.query or query_text(steps[0])):
                     raise BadArguments("ReplicateDdl needs the text of this statement")
-                check_replicable(command.database, steps, self._registry.views.find)
+                views = self._registry.views
+                check_replicable(command.database, steps, views.find, refreshes=views.refreshes)
                 return [await initiate(self._worker(command.database), command, steps)]
             case SyncDatabaseReplica():
                 seconds = command.timeout or self._host.share.settings.receive_timeout

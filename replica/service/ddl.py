@@ -189,6 +189,7 @@ class Ddl:
     def _existing(self, definition: Definition) -> Definition | None:
         """Return what has the name now. Raises if the statement does not allow for that."""
         name = _name(definition)
+        self._views.check_not_external(name)
         self._views.check_database(definition.database)
         if definition.database == SYSTEM_DATABASE:
             raise AccessDenied(f"Database {SYSTEM_DATABASE} is read-only: create the table in another one")

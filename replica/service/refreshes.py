@@ -24,7 +24,7 @@ from replica.api.commands import (
 )
 from replica.api.errors import BadArguments, NotImplementedInModel
 from replica.engines.reads import Reads
-from replica.engines.refresh_target import check_replaceable
+from replica.engines.refresh_target import check_replaceable, check_schedule
 from replica.engines.views import Name
 from replica.engines.writes import Writes
 from replica.refresh.task import RefreshTask
@@ -58,7 +58,7 @@ class Refreshes:
 
     def follow_catalog(self) -> None:
         """Start, update and end tasks. During a rename it does nothing, and must be called again afterwards."""
-        if not self._registry.names_are_stable.is_set():
+        if not (self._views.refreshes and self._registry.names_are_stable.is_set()):
             return
         views = {each.uuid: each for each in self._views if isinstance(each, CreateRefreshableView)}
         for uuid in [each for each in self.tasks if each not in views]:
@@ -101,6 +101,8 @@ class Refreshes:
                 raise NotImplementedInModel(f"MODIFY REFRESH needs a refreshable view: {'.'.join(name)} is not one")
             if view.refresh.append != command.refresh.append:
                 raise NotImplementedInModel("Adding or removing APPEND is not supported: create the view again")
+            if self._views.refreshes:
+                check_schedule(command.refresh)
             await to_the_end(store(replace(view, refresh=command.refresh)))
 
     def _find(self, name: Name) -> RefreshTask | None:

@@ -30,6 +30,7 @@ from replica.api.errors import (
     CannotGetCreateTableQuery,
     ClickHouseError,
     NotImplementedInModel,
+    OnlyDeclared,
     UnknownTable,
     error_class,
 )
@@ -82,6 +83,11 @@ class TableRegistry:
     def table(self, database: str, name: str) -> Table:
         """Return a table that has parts. Raises as `Views.definition`, and NotImplementedInModel."""
         found = self.views.definition(self.owned(database, name))
+        if isinstance(found, CreateSpecialTable) and found.is_declared:
+            raise OnlyDeclared(
+                f"{database}.{name} has the engine {found.engine} and is only declared: this statement requires a "
+                "MergeTree table"
+            )
         if not isinstance(found, CreateTable):
             wanted = "a MergeTree table"
             if isinstance(found, Forwarder):
@@ -166,6 +172,8 @@ class TableRegistry:
         name = (command.database, command.table)
         if command.database == SYSTEM_DATABASE:
             columns = tuple(ColumnDefinition(c.name, c.type) for c in system_table(command.table).columns.columns)
+        elif error := self.views.unknown_structure(name):
+            raise error
         else:
             self.views.schema(name)  # raises for an Alias without a target
             columns = self.views.columns(name)

@@ -224,7 +224,7 @@ class Server:
     async def _execute_in_turn(self, command: Command) -> list[dict[str, Any]]:
         await self._registry.names_are_stable.wait()
         if current_transaction() is None:
-            check_unlogged(command, self.replicated_databases)
+            check_unlogged(command, self.replicated_databases, refreshes=self.views.refreshes)
         if isinstance(command, RestartReplica) and not command.table:
             loaded = sorted(name for name, each in self._tables.items() if isinstance(each, ReplicatedTable))
             for name in (*loaded, *sorted(name for name, each in self.views.failed.items() if each.znodes)):

@@ -174,6 +174,7 @@ class TableNames:
 
     def _renamed(self, old: Name, new: Name) -> Definition:
         definition = self._own_definition(old)
+        self._views.check_not_external(new)
         self._views.check_database(new[0])
         table_folder(*new)  # checks the name
         if new[0] == SYSTEM_DATABASE:

@@ -11,6 +11,7 @@ from typing import Any
 from replica.api.errors import (
     Aborted,
     ClickHouseError,
+    OnlyDeclared,
     QueryWasCancelled,
     TimeoutExceeded,
     UnknownTable,
@@ -18,7 +19,7 @@ from replica.api.errors import (
     error_with_code,
 )
 from replica.protocol.quoting import backquote, string_literal
-from replica.sql_engine.port import PRIVATE_MARK, Output
+from replica.sql_engine.port import PRIVATE_MARK, REFUSAL_MARK, Output
 from replica.sql_engine.process import EngineProcess
 
 _CODE = re.compile(r"Code: (\d+)\. (?:DB::\w*Exception: )?")
@@ -43,6 +44,8 @@ def engine_error(text: str) -> ClickHouseError:
         return UnknownTable("A table or dictionary cannot be read here: use INSERT … SELECT or a materialized view")
     name = names[-1]
     message = text[code.end() : name.start()] + text[name.end() :]
+    if name[1] == "FUNCTION_THROW_IF_VALUE_IS_NON_ZERO" and message.lstrip().startswith(REFUSAL_MARK):
+        return OnlyDeclared(message.split(REFUSAL_MARK)[1])
     return error_class(int(code[1]), name[1])(message.strip())
 
 

@@ -12,6 +12,9 @@ from typing import Protocol
 PRIVATE_MARK = "@chsim"
 """Follows a name that stands in for another in the engine, with an optional number. Errors omit it."""
 
+REFUSAL_MARK = "<only declared>"
+"""Encloses the message of a `throwIf` that the model has put in a definition. The error becomes OnlyDeclared."""
+
 
 @dataclass(frozen=True, slots=True)
 class Limits:

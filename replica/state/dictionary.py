@@ -10,7 +10,7 @@ import pyarrow as pa
 
 from replica.api.errors import (
     ClickHouseError,
-    NotImplementedInModel,
+    OnlyDeclared,
     SupportIsDisabled,
     UnknownIdentifier,
     error_class,
@@ -60,7 +60,7 @@ class Dictionary(SpecialTable):
         arguments, now = self.definition.arguments, self.server.environment.clock.now()
         try:
             if refusal := arguments.get("refusal"):
-                raise NotImplementedInModel(f"Dictionary {self.full_name} cannot be loaded: {refusal}")
+                raise OnlyDeclared(f"Dictionary {self.full_name} cannot be loaded: {refusal}")
             tables = await others.snapshots(list(self.definition.joined))
             version, rows = await self.workers.run("scan", partial(self._loaded, tables))
         except ClickHouseError as problem:

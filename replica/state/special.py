@@ -9,7 +9,7 @@ import pyarrow as pa
 
 from replica.api.commands import CreateSpecialTable, InsertOptions, Mutate, PartOutcome
 from replica.api.commands.inserts import accepted
-from replica.api.errors import NotImplementedInModel
+from replica.api.errors import NotImplementedInModel, OnlyDeclared
 from replica.metadata.table_structure import compile_schema
 from replica.runtime.environment import OtherTables
 from replica.schema import TableSchema
@@ -64,8 +64,13 @@ class SpecialTable(MemoryTable):
     def unsupported(self, statement: str) -> NotImplementedInModel:
         engine = self.definition.engine
         if self.definition.is_queue:
-            return NotImplementedInModel(
+            return OnlyDeclared(
                 f"{statement} is not supported for {self.full_name}: a {engine} table is only declared, and never "
                 "connects to its broker. Use the target table of its materialized view"
+            )
+        if self.definition.is_declared:
+            return OnlyDeclared(
+                f"{statement} is not supported for {self.full_name}: a table with the engine {engine} is only "
+                "declared, and has no rows. Use a MergeTree table"
             )
         return NotImplementedInModel(f"{statement} is not supported by storage {engine} of {self.full_name}")

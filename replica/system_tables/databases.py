@@ -31,7 +31,7 @@ async def _rows(asked: Asked) -> list[Row]:
     return [
         {
             "name": each.database,
-            "engine": reported_engine(each, asked.share.configured).partition("(")[0],
+            "engine": reported_engine(each, asked.share.configured).replace("(", " ").split()[0],
             "data_path": f"data/{escape_for_file_name(each.database)}/",
             "metadata_path": f"metadata/{escape_for_file_name(each.database)}/",
             "uuid": each.uuid or NO_UUID,

@@ -7,28 +7,46 @@ from typing import Any
 
 from clickhouse_sim.sql.columns import select_columns
 from clickhouse_sim.sql.context import Context, name_at
+from clickhouse_sim.sql.ddl.declared import is_declared
 from clickhouse_sim.sql.ddl.dictionaries import parse_dictionary
 from clickhouse_sim.sql.ddl.parameterized import is_parameterized, parse_parameterized_view
 from clickhouse_sim.sql.ddl.refresh import with_refresh
 from clickhouse_sim.sql.ddl.special import merged_columns
-from clickhouse_sim.sql.ddl.tables import copy_structure, fold_constant, merge_table, parse_table, set_columns
+from clickhouse_sim.sql.ddl.tables import (
+    copy_structure,
+    fold_constant,
+    merge_table,
+    parse_table,
+    qualify_lookups,
+    set_columns,
+)
 from clickhouse_sim.sql.ddl.views import apply_aliases, parse_materialized_view, parse_plain_view, target_of
 from clickhouse_sim.sql.query_settings import setting_type
-from clickhouse_sim.sql.references import Reference, identifier, is_lookup_call, qualify, references
+from clickhouse_sim.sql.references import Reference, identifier, is_lookup_call, qualify, references, table_references
 from clickhouse_sim.sql.servers import Replica
 from clickhouse_sim.sql.setting_rules import refuse_settings
 from clickhouse_sim.sql.temporary.names import TEMPORARY_DATABASE
 from replica.api.commands import (
+    UNKNOWN_COLUMNS,
     CreateDatabase,
+    CreateDeclaredDatabase,
     CreateDistributed,
     CreateReplicatedDatabase,
     CreateView,
     Definition,
+    DescribeTable,
     ListTables,
 )
-from replica.api.errors import BadArguments, IncorrectQuery, NotImplementedInModel, UnknownDatabaseEngine
+from replica.api.errors import (
+    BadArguments,
+    ClickHouseError,
+    IncorrectQuery,
+    NotImplementedInModel,
+    UnknownDatabaseEngine,
+)
 from replica.metadata.table_syntax import KEYS, columns_of, comment_of
-from replica.sql_engine.syntax import Node, children, copied, name_parts, settings_of, string_of, to_sql, walk
+from replica.protocol.quoting import backquote, string_literal
+from replica.sql_engine.syntax import Node, children, copied, name_parts, parse, settings_of, string_of, to_sql, walk
 
 _UNSUPPORTED = {
     "is_window_view": "WINDOW VIEW is not supported: use a materialized view",
@@ -50,8 +68,12 @@ class DerivedCreate:
         tree = copied(self.tree)
         if tree.get("as_table"):
             copy_structure(tree, self.context, server)
+        elif aliases := _untyped_lookups(tree):
+            _set_types(aliases, tree, self.context, server)
         elif "select" not in tree:
             set_columns(tree, merged_columns(merge_table(tree, self.context), server))
+        elif _reads_unknown_structure(tree, self.context, server):
+            return _unanalyzed(tree, self.context)
         else:
             existing = {(row["database"], row["name"]) for row in server.execute(ListTables())}
             for each in _ambiguous_names(tree, self.context):
@@ -84,13 +106,11 @@ def parse_create(tree: Node, context: Context) -> Definition | CreateDatabase | 
         return _database(tree, context)
     if name_at(tree, "database") == TEMPORARY_DATABASE:
         _set_temporary_engine(tree, context)
-    for column in children(tree.get("columns_list", {}), "columns"):
-        if any(map(is_lookup_call, walk(default := column.get("default_expression", {})))):
-            qualify(default, context.database)
+    qualify_lookups(children(tree.get("columns_list", {}), "columns"), context)
     if tree.get("is_dictionary"):
         return _with_options(parse_dictionary(tree, context), tree)
     is_merge = tree.get("storage", {}).get("engine", {}).get("name") == "Merge"
-    if tree.get("as_table") or (is_merge and not tree.keys() & {"columns_list", "select"}):
+    if tree.get("as_table") or _untyped_lookups(tree) or (is_merge and not tree.keys() & {"columns_list", "select"}):
         return DerivedCreate(tree, context)
     if "select" in tree:
         qualify(tree["select"], context.database)
@@ -111,6 +131,48 @@ def parse_create(tree: Node, context: Context) -> Definition | CreateDatabase | 
     return definition
 
 
+def _untyped_lookups(tree: Node) -> list[Node]:
+    """Return the ALIAS columns of a table whose type depends on a dictionary."""
+    columns = [] if "select" in tree else children(tree.get("columns_list", {}), "columns")
+    untyped = (each for each in columns if each.get("default_specifier") == "ALIAS" and "data_type" not in each)
+    return [each for each in untyped if any(map(is_lookup_call, walk(each["default_expression"])))]
+
+
+def _set_types(aliases: list[Node], tree: Node, context: Context, server: Replica) -> None:
+    typed = (each for each in columns_of(tree) if each.type)
+    structure = string_literal(", ".join(f"{backquote(each.name)} {each.type}" for each in typed))
+    for alias in aliases:
+        select = f"SELECT {to_sql(alias['default_expression'])} AS __value FROM null({structure})"
+        declared: Node = {}
+        set_columns(declared, select_columns(select, context, server))
+        alias["data_type"] = children(declared["columns_list"], "columns")[0]["data_type"]
+
+
+def _reads_unknown_structure(tree: Node, context: Context, server: Replica) -> bool:
+    """Return True for a view that depends on columns which only another system knows."""
+    if not (tree.get("is_ordinary_view") or tree.get("is_materialized_view")):
+        return False
+    for name in table_references(tree["select"], context.database):
+        try:
+            server.execute(DescribeTable(name.database, name.table))
+        except NotImplementedInModel:
+            return True
+        except ClickHouseError:
+            pass  # the analysis reports it, unless the SQL engine has that table
+    return False
+
+
+def _unanalyzed(tree: Node, context: Context) -> Definition:
+    """Return a view whose SELECT can never run, with the columns that it lists."""
+    if tree.get("is_ordinary_view"):
+        return _with_options(parse_plain_view(tree, context, columns_of(tree) or UNKNOWN_COLUMNS), tree)
+    if not columns_of(tree) and target_of(tree, context) is None:
+        set_columns(tree, UNKNOWN_COLUMNS)
+        # The keys of its own engine would name unknown columns.
+        tree["targets"] = parse("CREATE MATERIALIZED VIEW v ENGINE = Null AS SELECT 1")["targets"]
+    return _definition(tree, context)
+
+
 def _set_temporary_engine(tree: Node, context: Context) -> None:
     refuse_settings("CREATE TEMPORARY TABLE", context.settings)
     default = {"name": context.settings.get("default_temporary_table_engine", "Memory")}
@@ -128,8 +190,8 @@ def _ambiguous_names(tree: Node, context: Context) -> list[Reference]:
 
 
 def _definition(tree: Node, context: Context) -> Definition:
-    parse = parse_materialized_view if tree.get("is_materialized_view") else parse_table
-    found = parse(tree, context)
+    parser = parse_materialized_view if tree.get("is_materialized_view") else parse_table
+    found = parser(tree, context)
     return _with_options(with_refresh(found, tree) if isinstance(found, CreateView) else found, tree)
 
 
@@ -156,6 +218,8 @@ def _database(tree: Node, context: Context) -> CreateDatabase:
         return CreateReplicatedDatabase(*common)
     if engine["name"] == "Atomic":
         return CreateDatabase(*common)
+    if is_declared(storage):
+        return CreateDeclaredDatabase(*common, clauses=to_sql(storage).strip().removeprefix("ENGINE = "))
     if engine["name"] != "Replicated":
         raise UnknownDatabaseEngine(f"Database engine {engine['name']} is not supported: use Atomic or Replicated")
     if storage.keys() & {*KEYS, "ttl_table"}:

@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 from clickhouse_sim.access.redaction import HIDDEN, is_secret, without_passwords
-from replica.api.commands import QUEUE_ENGINES
-from replica.sql_engine.syntax import Node, children, string_node, walk
+from clickhouse_sim.sql.ddl.declared import is_declared
+from replica.api.errors import SqlSyntaxError
+from replica.sql_engine.syntax import Node, children, parse, parse_expressions, string_node, to_sql, walk
 
 _EXECUTED = ("query", "where", "invalidate_query")  # in SOURCE(CLICKHOUSE(…))
 
 
 def remove_credentials(statement: Node) -> None:
-    """Change a dictionary's source, a table's settings and a queue engine's arguments, but no expression."""
+    """Change a dictionary's source, a table's settings and a declared engine's arguments, but no expression."""
     if source := statement.get("dictionary", {}).get("source"):
         _remove_from_source(source)
     for node in walk(statement):
@@ -19,13 +20,34 @@ def remove_credentials(statement: Node) -> None:
             if is_secret(change["name"]):
                 change["value"] = string_node(HIDDEN)["value"]
             _remove_from_text(change)
-        if node["type"] == "Storage" and node.get("engine", {}).get("name") in QUEUE_ENGINES:
+        if node["type"] == "Storage" and is_declared(node):
             for argument in children(node["engine"], "arguments"):
                 pair = children(argument, "arguments")  # `name = value`, after a named collection
                 if len(pair) == 2 and is_secret(pair[0].get("name", "")):
                     pair[1] = string_node(HIDDEN)
                 for part in walk(argument):
                     _remove_from_text(part)
+            _remove_by_position(node["engine"])
+
+
+def remove_call_credentials(create: Node) -> None:
+    """Change the call of `CREATE TABLE … AS s3(…)`, whose arguments can have other positions than the engine's."""
+    if call := create.get("as_table_function"):
+        _remove_by_position(call)
+
+
+def _remove_by_position(call: Node) -> None:
+    """Only the name of the engine or function tells which of its arguments is a password."""
+    if not children(call, "arguments"):
+        return
+    try:
+        if call.get("kind") == "DATABASE_ENGINE":
+            hidden = parse(without_passwords(f"CREATE DATABASE d ENGINE = {to_sql(call)}"))["storage"]["engine"]
+        else:
+            hidden = parse_expressions(without_passwords(to_sql(call)))[0]
+        call["arguments"] = hidden["arguments"]
+    except SqlSyntaxError:  # what looks like a password spans several arguments
+        call["arguments"]["children"] = [string_node(HIDDEN)]
 
 
 def _remove_from_source(source: Node) -> None:

@@ -30,8 +30,6 @@ def parse_refresh(clause: Node, database: str) -> Refresh:
     if unknown := sorted(key for key in clause.keys() - _KEYS if clause[key]):
         raise NotImplementedInModel(f"REFRESH … {unknown[0].upper()} is not supported: remove it")
     clause, is_every = copied(clause), clause["schedule_kind"] == "EVERY"
-    if "dependencies" in clause and not is_every:
-        raise NotImplementedInModel("DEPENDS ON is supported only with REFRESH EVERY: use that")
     names = []
     for node in children(clause, "dependencies"):
         *given, table = name_parts(node)

@@ -1,4 +1,4 @@
-"""CREATE TABLE with the engines Merge, Join, Set and KeeperMap, and with those that read a queue."""
+"""CREATE TABLE with the engines Merge, Join, Set and KeeperMap, and with those that are only declared."""
 
 from __future__ import annotations
 
@@ -6,9 +6,10 @@ import re
 from collections.abc import Iterable
 from dataclasses import replace
 
+from clickhouse_sim.sql.ddl.declared import own_engine
 from clickhouse_sim.sql.servers import Replica
 from replica.api.commands import (
-    QUEUE_ENGINES,
+    DECLARED_ENGINES,
     ColumnDefinition,
     CreateMemoryTable,
     CreateSpecialTable,
@@ -24,7 +25,7 @@ from replica.sql_engine.engine import connect
 from replica.sql_engine.rows import describe
 from replica.sql_engine.syntax import Node, children, settings_of, string_node, string_of, to_sql, walk
 
-SPECIAL_ENGINES = ("Merge", "Join", "Set", "KeeperMap", *QUEUE_ENGINES)
+SPECIAL_ENGINES = ("Merge", "Join", "Set", "KeeperMap")
 JOIN_SETTINGS = (
     *("join_use_nulls", "max_rows_in_join", "max_bytes_in_join", "join_overflow_mode", "join_any_take_last_row"),
     "any_join_distinct_right_table_keys",
@@ -34,9 +35,9 @@ JOIN_SETTINGS = (
 
 def special_table(storage: Node, table: CreateMemoryTable, database: str) -> CreateSpecialTable:
     """Give validated columns their engine. `database` is the current one. Raises ClickHouse's errors."""
-    engine, arguments = storage["engine"]["name"], children(storage["engine"], "arguments")
+    engine, arguments = own_engine(storage), children(storage["engine"], "arguments")
     allowed = {"primary_key", "order_by"} if engine == "KeeperMap" else set()
-    if {*KEYS, "ttl_table"} & (storage.keys() - allowed):
+    if engine not in DECLARED_ENGINES and {*KEYS, "ttl_table"} & (storage.keys() - allowed):
         raise BadArguments(f"Engine {engine} does not support this key or TTL: remove it")
     if engine in ("Merge", "KeeperMap") and settings_of(storage.get("settings")):
         raise BadArguments(f"Engine {engine} has no settings: remove them")
@@ -46,7 +47,7 @@ def special_table(storage: Node, table: CreateMemoryTable, database: str) -> Cre
         facts = _merge(arguments, database)
     elif engine == "KeeperMap":
         facts = _keeper_map(storage, table)
-    elif engine in QUEUE_ENGINES:
+    elif engine in DECLARED_ENGINES:
         facts = {}
     else:
         facts = _join_or_set(storage, table)

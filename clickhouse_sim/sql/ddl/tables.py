@@ -8,6 +8,7 @@ from dataclasses import replace
 from clickhouse_sim.sql.cloud import replicate_engine
 from clickhouse_sim.sql.columns import select_columns
 from clickhouse_sim.sql.context import Context
+from clickhouse_sim.sql.ddl.declared import is_declared
 from clickhouse_sim.sql.ddl.forwarders import parse_alias, parse_distributed
 from clickhouse_sim.sql.ddl.lenient import was_accepted
 from clickhouse_sim.sql.ddl.special import JOIN_SETTINGS, SPECIAL_ENGINES, special_table
@@ -15,11 +16,11 @@ from clickhouse_sim.sql.query.result import QueryResult
 from clickhouse_sim.sql.query.server_functions import refuse_server_calls
 from clickhouse_sim.sql.query.sources import GivenSource
 from clickhouse_sim.sql.query.system_views import is_built_in
-from clickhouse_sim.sql.references import TableName
+from clickhouse_sim.sql.references import TableName, is_lookup_call, qualify
 from clickhouse_sim.sql.servers import Replica
 from clickhouse_sim.sql.setting_rules import refuse_settings
 from replica.api.commands import (
-    QUEUE_ENGINES,
+    UNKNOWN_COLUMNS,
     ColumnDefinition,
     CreateMemoryTable,
     CreateSpecialTable,
@@ -90,7 +91,9 @@ def parse_storing_table(tree: Node, context: Context) -> TableDefinition:
         raise UnknownStorage(f"Table engine {_engine(tree)} exists only on ClickHouse Cloud: use --deployment cloud")
     if _engine(tree) in _LOG_ENGINES:
         _store_as_merge_tree(storage)
-    if _engine(tree) in SPECIAL_ENGINES:
+    if is_declared(storage):
+        _keep_only_columns(tree)
+    if _engine(tree) in SPECIAL_ENGINES or is_declared(storage):
         if any(children(tree.get("columns_list", {}), key) for key in ("indices", "projections")):
             raise BadArguments(f"Engine {_engine(tree)} has no indices or projections: remove them")
         columns = parse_storing_table({**tree, "storage": {"engine": {"name": "Memory"}}}, context)
@@ -150,6 +153,19 @@ def merge_table(tree: Node, context: Context) -> CreateSpecialTable:
     return special_table(tree["storage"], CreateMemoryTable(*context.table_of(tree), ()), context.database)
 
 
+def _keep_only_columns(tree: Node) -> None:
+    """The columns of a declared table are validated as those of a Memory table."""
+    if not children(tree.get("columns_list", {}), "columns"):
+        set_columns(tree, UNKNOWN_COLUMNS)
+    _remove_merge_tree_elements(tree["columns_list"])
+
+
+def _remove_merge_tree_elements(elements: Node) -> None:
+    elements.update(indices={}, projections={})
+    for column in children(elements, "columns"):
+        column.pop("ttl", None)
+
+
 def _store_as_merge_tree(storage: Node) -> None:
     """Migration tools keep their versions in a Log table. An unsorted MergeTree also just appends rows."""
     if storage.keys() & {*KEYS, "ttl_table"}:
@@ -169,6 +185,13 @@ def apply_column_settings(columns: Iterable[Node], context: Context) -> None:
             refuse_settings("a column without a type", context.settings)
         if family not in (None, "Nullable") and context.is_on("data_type_default_nullable"):
             column.setdefault("null_modifier", True)
+
+
+def qualify_lookups(columns: Iterable[Node], context: Context) -> None:
+    """Add the current database to the dictionaries that column declarations read, in place."""
+    for column in columns:
+        if any(map(is_lookup_call, walk(default := column.get("default_expression", {})))):
+            qualify(default, context.database)
 
 
 def validation_settings(context: Context) -> dict[str, str]:
@@ -229,9 +252,7 @@ def copy_structure(tree: Node, context: Context, server: Replica) -> None:
         inherited = {key: node for key, node in other.get("storage", {}).items() if key in KEYS}
         tree["storage"] = {**inherited, **tree["storage"]}
         return
-    elements.update(indices={}, projections={})
-    for column in children(elements, "columns"):
-        column.pop("ttl", None)
+    _remove_merge_tree_elements(elements)
 
 
 def _engine(tree: Node) -> str:
@@ -241,7 +262,7 @@ def _engine(tree: Node) -> str:
 def _take_query_settings(tree: Node) -> dict[str, str]:
     """Remove and return the query's settings, which ClickHouse also accepts among the table's."""
     clause = tree["storage"].get("settings", {"changes": []})
-    if _engine(tree) in QUEUE_ENGINES:  # they also have all format settings
+    if is_declared(tree["storage"]):  # many also have all format settings
         return settings_of(tree.get("settings_ast"))
     own = JOIN_SETTINGS if _engine(tree) == "Join" else ()
     taken = {

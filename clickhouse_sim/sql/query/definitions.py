@@ -9,6 +9,7 @@ import pyarrow as pa
 from clickhouse_sim.sql.mirror.objects import Mirrored
 from clickhouse_sim.sql.query.usage import needed_columns
 from clickhouse_sim.sql.references import TableName
+from replica.expression.engine_evaluator import without_lookup
 from replica.protocol.quoting import backquote, string_literal
 from replica.schema import Column, TableSchema, parse_type
 from replica.sql_engine.syntax import children, parse, to_sql
@@ -27,7 +28,7 @@ def column_list(columns: Iterable[Column], *elements: str) -> str:
 
 
 def _declaration(column: Column) -> str:
-    column = hidden(column) if column.default_kind == "MATERIALIZED" else column
+    column = hidden(column) if column.default_kind == "MATERIALIZED" else without_lookup(column)
     default = "" if column.default_kind == "DEFAULT" else f" {column.default_kind} {column.default}"
     return f"{backquote(column.name)} {column.type.text}{default}"
 

@@ -26,6 +26,7 @@ from clickhouse_sim.sql.query.shards import distributed_table
 from clickhouse_sim.sql.query.sources import SYSTEM, ClusterSource, GivenSource, Source
 from clickhouse_sim.sql.query.usage import mentioned_names, only_counts, takes_all_columns
 from clickhouse_sim.sql.references import Reference, TableName, lookups, possible_tables, references, requalify
+from replica.api.commands import DECLARED_ENGINES
 from replica.api.errors import UnknownDatabase, UnknownFunction, UnknownTable
 from replica.sql_engine.guard import check_access
 from replica.sql_engine.port import PRIVATE_MARK
@@ -150,6 +151,10 @@ class Plan:
         if isinstance(self._source, GivenSource) and "is_inserted" in self._source.clauses.get(name, {}):
             for each in group:
                 (each.table_expression or {}).pop("final", None)
+        # A declared table is here only for the analysis of a view, as a Memory table without FINAL.
+        for table in (each.table_expression or {} for each in group):
+            if "final" in table and self._clause(name, "own_engine") in DECLARED_ENGINES:
+                del table["final"]
         return place
 
     def _clause(self, name: TableName, key: str) -> str:

@@ -17,6 +17,9 @@ from replica.api.commands import Mutate
 from replica.api.fault_points import Point
 from replica.protocol.plurals import counted
 
+OTHER_WRITER = "other-writer"
+"""The kind of a blind spot that is no gap: a source of rows that the backend did not run."""
+
 _NAMED = 3
 _WAIT_FOR_ALL = (
     "Before that read, wait for earlier mutations with mutations_sync = 2, and for other writes with SYSTEM SYNC "
@@ -27,7 +30,8 @@ _ORDER_DEPENDENT = re.compile(r"any|argM|groupArray|\w+_value|\w+InFrame|rowNumb
 
 def gaps(clean: Observation, again: Tables, options: Options) -> list[Cause]:
     key = None if options.shards or options.clickhouse_config else untested_key(clean, again)
-    causes = [key, skipping_read(clean), *scattered_versions(clean), *clean.blind_spots]
+    causes = [key, skipping_read(clean), *scattered_versions(clean)]
+    causes += [spot for spot in clean.blind_spots if spot.kind != OTHER_WRITER]
     if clean.exit.has_used_state and clean.exit.is_unwatched and options.restart is not False and not options.faults:
         why = "The program could not be killed between two changes of its files, because inotify cannot follow them."
         causes.append(Cause("not-fired", why, "Use Linux, and raise the limits under fs.inotify."))
@@ -52,7 +56,11 @@ def ended_lag(seen: Observation) -> Cause | None:
 
 
 def warnings(clean: Observation, keys: Keys) -> Iterator[str]:
-    """Name the tables that have a row twice without any fault. A comparison between runs takes both for right."""
+    """Name the tables that have other writers, and those that have a row twice without any fault.
+
+    A comparison between runs takes both rows for right.
+    """
+    yield from (f"{spot.explanation} {spot.remedy}" for spot in clean.blind_spots if spot.kind == OTHER_WRITER)
     for table in sorted(clean.tables_written(clean.attempts) & clean.tables.contents.keys() - clean.stated.tables):
         contents = clean.tables.contents[table]
         rows = contents.projected(keys.get(table, contents.columns)).rows

@@ -13,6 +13,7 @@ from replica.api.commands.clients import (
     UseCluster,
 )
 from replica.api.commands.databases import (
+    CreateDeclaredDatabase,
     CreateReplicatedDatabase,
     DropDatabaseReplica,
     ReplicateDdl,
@@ -70,7 +71,13 @@ from replica.api.commands.system import (
 )
 from replica.api.commands.table_statements import AttachTable, CheckTable, DetachTable, NameCommand, RenameTable
 from replica.api.commands.tables import (
+    DECLARED_ENGINES,
+    DICTIONARY_TABLE,
+    FILE_ENGINES,
     QUEUE_ENGINES,
+    STREAM_ENGINES,
+    TABLE_FUNCTIONS,
+    UNKNOWN_COLUMNS,
     AlterCommand,
     AlterSettings,
     ColumnDefinition,
@@ -103,7 +110,13 @@ from replica.api.commands.tables import (
 )
 
 __all__ = [
+    "DECLARED_ENGINES",
+    "DICTIONARY_TABLE",
+    "FILE_ENGINES",
     "QUEUE_ENGINES",
+    "STREAM_ENGINES",
+    "TABLE_FUNCTIONS",
+    "UNKNOWN_COLUMNS",
     "Action",
     "AlterCommand",
     "AlterSettings",
@@ -120,6 +133,7 @@ __all__ = [
     "ControlView",
     "CreateAlias",
     "CreateDatabase",
+    "CreateDeclaredDatabase",
     "CreateDistributed",
     "CreateMemoryTable",
     "CreatePlainView",

@@ -1,4 +1,4 @@
-"""Requests about databases with the Replicated engine."""
+"""Requests about databases with another engine than Atomic."""
 
 from __future__ import annotations
 
@@ -6,6 +6,13 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from replica.api.commands.tables import CreateDatabase
+
+
+@dataclass(frozen=True, slots=True)
+class CreateDeclaredDatabase(CreateDatabase):
+    """A database whose tables are those of another system. `clauses` is the SQL after `ENGINE =`."""
+
+    clauses: str = field(kw_only=True)
 
 
 @dataclass(frozen=True, slots=True)

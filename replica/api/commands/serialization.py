@@ -11,7 +11,7 @@ from types import NoneType, UnionType
 from typing import Any, TypeVar, get_args, get_origin, get_type_hints
 
 from replica.api.commands.alter import AlterTable, ModifyQuery
-from replica.api.commands.databases import CreateReplicatedDatabase, DatabaseLogCommand
+from replica.api.commands.databases import CreateDeclaredDatabase, CreateReplicatedDatabase, DatabaseLogCommand
 from replica.api.commands.entities import EntityCommand
 from replica.api.commands.faults import FaultCommand
 from replica.api.commands.inserts import BlockOutcome, InsertOptions
@@ -43,6 +43,7 @@ Command = (
     | NameCommand
     | CheckTable
     | EntityCommand
+    | CreateDeclaredDatabase
     | CreateReplicatedDatabase
     | DatabaseLogCommand
 )

@@ -126,11 +126,37 @@ class CreateMemoryTable:
 
 
 QUEUE_ENGINES = ("Kafka", "RabbitMQ", "NATS")
+STREAM_ENGINES = (*QUEUE_ENGINES, "S3Queue", "AzureQueue", "FileLog")
+"""The engines that push rows to their materialized views by themselves."""
+
+FILE_ENGINES = (
+    *("S3", "GCS", "OSS", "COSN", "AzureBlobStorage", "HDFS", "URL", "File", "Hive", "Hudi", "S3Queue", "AzureQueue"),
+    *(lake + store for lake in ("Iceberg", "DeltaLake", "Paimon") for store in ("", "S3", "Azure", "HDFS", "Local")),
+)
+DICTIONARY_TABLE = "DictionaryTable"  # ENGINE = Dictionary(…), whose own name stands for dictionaries here
+DECLARED_ENGINES = frozenset(
+    (
+        *STREAM_ENGINES,
+        *FILE_ENGINES,
+        *("PostgreSQL", "MaterializedPostgreSQL", "MySQL", "SQLite", "MongoDB", "Redis", "ODBC", "JDBC", "BigQuery"),
+        *("Elasticsearch", "YTsaurus", "ArrowFlight", "ArrowStream", "ExternalDistributed", "Remote", "RemoteSecure"),
+        *("Buffer", "EmbeddedRocksDB", "TimeSeries", "Executable", "ExecutablePool", "QueryRunner", DICTIONARY_TABLE),
+        *("GenerateRandom", "FuzzJSON", "FuzzQuery", "Loop", "Obfuscate"),
+        *(f"{kind}{mode}MergeTree" for kind in ("", "Replicated") for mode in ("Coalescing", "Graphite")),
+    )
+)
+"""ClickHouse's table engines that the model lacks. Such a table is stored and shown, and every use is refused."""
+
+UNKNOWN_COLUMNS = (ColumnDefinition("_unknown_structure", "UInt8"),)
+"""Stands for the columns that ClickHouse would get from another system."""
+
+TABLE_FUNCTIONS = "_table_function"
+"""A view names `_table_function.s3` in place of a call such as `s3(…)`, so that no address is stored or reached."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CreateSpecialTable(CreateMemoryTable):
-    """A dictionary, or a table with the engine Merge, Join, Set, KeeperMap or one of the `QUEUE_ENGINES`.
+    """A dictionary, or a table with the engine Merge, Join, Set, KeeperMap or one of the `DECLARED_ENGINES`.
 
     `clauses` is the SQL after `ENGINE =`, or after a dictionary's name. `arguments` are the values from it that the
     engine's class needs, and `joined` the tables that a dictionary reads.
@@ -148,6 +174,10 @@ class CreateSpecialTable(CreateMemoryTable):
     @property
     def is_queue(self) -> bool:
         return self.engine in QUEUE_ENGINES
+
+    @property
+    def is_declared(self) -> bool:
+        return self.engine in DECLARED_ENGINES
 
 
 TableDefinition = CreateTable | CreateSpecialTable | CreateMemoryTable

@@ -102,7 +102,7 @@ _BODY = "(a Int8) ENGINE = ReplicatedMergeTree('/t', 'r') ORDER BY a"
     ("text", "name", "part"),
     [
         ("CREATE TABLE t (a Int8) ENGINE = Log ORDER BY a", "BAD_ARGUMENTS", "Log"),
-        ("CREATE TABLE t (a Int8) ENGINE = Buffer", "UNKNOWN_STORAGE", "Buffer"),
+        ("CREATE TABLE t (a Int8) ENGINE = Bufer", "UNKNOWN_STORAGE", "Bufer"),
         ("CREATE TABLE t (a Int8) ENGINE = MergeTree(a) ORDER BY a", "NUMBER_OF_ARGUMENTS", "no arguments"),
         ("CREATE TABLE t (a Int8) ENGINE = ReplicatedMergeTree('/t') ORDER BY a", "BAD_ARGUMENTS", "two"),
         (
@@ -130,8 +130,7 @@ _BODY = "(a Int8) ENGINE = ReplicatedMergeTree('/t', 'r') ORDER BY a"
         (f"CREATE TABLE t {_BODY} SETTINGS max_partitions_to_read = 1", "NOT_IMPLEMENTED", "max_partitions_to_read"),
         ("CREATE TABLE t (n Nested(a Int8)) SETTINGS flatten_nested = 0", "NOT_IMPLEMENTED", "flatten_nested"),
         ("CREATE TABLE t (s String) ENGINE = Distributed(c, d, u, s)", "TYPE_MISMATCH", "Sharding key"),
-        ("CREATE MATERIALIZED VIEW v REFRESH DEPENDS ON u TO t AS SELECT 1", "NOT_IMPLEMENTED", "REFRESH EVERY"),
-        ("CREATE DATABASE d ENGINE = SQLite('d.db')", "UNKNOWN_DATABASE_ENGINE", "SQLite"),
+        ("CREATE DATABASE d ENGINE = Ordinary", "UNKNOWN_DATABASE_ENGINE", "Ordinary"),
         ("ALTER TABLE t FREEZE", "NOT_IMPLEMENTED", "ALTER"),
         ("HELLO", "SYNTAX_ERROR", "HELLO"),
         ("SELECT 'open", "SYNTAX_ERROR", "never closed"),

@@ -89,7 +89,6 @@ async def test_what_would_compute_it_later_is_refused(cluster):
         "ALTER TABLE u CLEAR COLUMN name",
         "ALTER TABLE u MATERIALIZE COLUMN known",
         "ALTER TABLE u UPDATE k = 1 WHERE 1",
-        f"CREATE TABLE n (k UInt64, name String ALIAS {LOOKUP}) ORDER BY k",
         f"CREATE TABLE n (k UInt64, name DEFAULT {LOOKUP}) ORDER BY k",
         f"CREATE TABLE n (k UInt64, name String DEFAULT {LOOKUP} TTL toDate(k)) ORDER BY k",
         "CREATE TABLE n (k UInt64, name String DEFAULT dictGet('d.' || 'names', 'name', k)) ORDER BY k",

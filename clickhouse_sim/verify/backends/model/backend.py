@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import gc
 import time
+from dataclasses import replace
 from functools import partial
 
 from clickhouse_sim.sql.select import Query
@@ -15,6 +16,7 @@ from clickhouse_sim.verify.backends.authority import Authority
 from clickhouse_sim.verify.backends.balancer import address_variables
 from clickhouse_sim.verify.backends.description import facts_of
 from clickhouse_sim.verify.backends.model.contents import Unused, read_definitions, read_tables
+from clickhouse_sim.verify.backends.model.declared import other_writers
 from clickhouse_sim.verify.backends.model.expectations import check_options, check_stated
 from clickhouse_sim.verify.backends.model.recording import RecordingServer, load_dictionaries, observed
 from clickhouse_sim.verify.backends.model.trial import Trial
@@ -25,6 +27,7 @@ from clickhouse_sim.verify.history.statements import History
 from clickhouse_sim.verify.history.tables import Stated, Tables
 from clickhouse_sim.verify.options import BadOptions, Options
 from clickhouse_sim.verify.plan.places import Places
+from clickhouse_sim.verify.report import Cause
 from replica.api import errors
 from replica.metadata.releases import CURRENT
 
@@ -80,7 +83,7 @@ class ModelBackend:
     def reset(self, conditions: Conditions, places: Places | None, listener: Listener) -> History:
         self._trial = Trial(self._options, conditions, places, listener)
         try:
-            self._cluster.reset(partial(RecordingServer, self._trial), schema=self._schema)
+            self._cluster.reset(partial(RecordingServer, self._trial), schema=self._schema, refreshes=False)
         except errors.ClickHouseError as error:
             advice = f". {_USE_SERVER}" if error.name in _UNSUPPORTED else ""
             raise BadOptions(f"Cannot apply {self._options.schema}: {error.message} ({error.name}){advice}") from None
@@ -123,8 +126,10 @@ class ModelBackend:
         try:
             writes = cluster.call(self._settle(), _SETTLE_SECONDS)
             settled_at = time.time()
+            trial.is_comparing = True
             tables = read_tables(cluster, self._unused)
-            if first or exit.status == 0:
+            trial.is_comparing = False  # an assertion about the rows of a refresh must not pass for lack of them
+            if (first or exit.status == 0) and not trial.refused_use:
                 stated = check_stated(cluster, self._options, tables, first)
             is_late = self._writes() > writes
         except errors.ClickHouseError as error:
@@ -132,7 +137,7 @@ class ModelBackend:
         if exit.status == 0:
             self._authority.drop_unused()
         self._uncollected_statements += len(trial.history.statements)
-        return Observation(
+        seen = Observation(
             trial.conditions,
             cluster.topology,
             trial.history,
@@ -145,10 +150,16 @@ class ModelBackend:
             has_abandoned_insert=cluster.has_abandoned_insert,
             unsent=cluster.call(trial.lag.sends.unsent()),
             settled_at=settled_at,
-            refreshable_views=trial.refreshable_views,
+            unfollowed=trial.refused_use,
             sharding_keys=trial.placement.keys,
             advice=_USE_SERVER if trial.history.last_refusal() in _UNSUPPORTED else self._authority.advice(),
         )
+        return seen if trial.conditions.schedule else replace(seen, blind_spots=self._other_writers(seen))
+
+    def _other_writers(self, seen: Observation) -> list[Cause]:
+        used = seen.tables_written(seen.attempts).union(*(each.reads for each in seen.history.statements))
+        hosts = self._cluster.replicas.running.values()
+        return list(dict.fromkeys(note for host in hosts for note in other_writers(host.server.views, used)))
 
     async def _settle(self) -> int:
         """Return the number of writing statements that the tables are known to reflect."""

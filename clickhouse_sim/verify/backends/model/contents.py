@@ -12,6 +12,7 @@ from clickhouse_sim.sql.query.sources import ClusterSource, GivenSource, Storage
 from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.testing.cluster import ThrowawayCluster
 from clickhouse_sim.verify.backends.column_roles import column_roles, key_sources
+from clickhouse_sim.verify.backends.model.declared import declarations, replaced_tables
 from clickhouse_sim.verify.backends.model.shards import (
     Gathered,
     Groups,
@@ -23,7 +24,7 @@ from clickhouse_sim.verify.backends.model.shards import (
 )
 from clickhouse_sim.verify.backends.rows import read_rows, rows_in, types_of
 from clickhouse_sim.verify.history.tables import Contents, Roles, Rows, Tables
-from replica.api.commands import QUEUE_ENGINES, CreateSpecialTable
+from replica.api.commands import DECLARED_ENGINES, CreateSpecialTable
 from replica.expression import compile_expression
 from replica.expression.key import Key
 from replica.metadata.table_structure import TableStructure
@@ -55,17 +56,18 @@ def read_tables(cluster: ThrowawayCluster, unused: Unused | None = None) -> Tabl
     reader, without_effect, keeper_maps = _Reader(), set[str](), set[str]()
     for replica in cluster.urls:
         source = ClusterSource(cluster.servers(replica))
-        without_effect.update(_entities(source))
+        catalog = cluster.replicas.host(replica).server.views
+        without_effect.update(_entities(source), declarations(catalog))
+        replaced = replaced_tables(catalog)
         for name, shown, engine, partition_key in _tables(source):
-            if engine in QUEUE_ENGINES:
-                without_effect.add(f"{engine} table {shown}")
+            if engine in DECLARED_ENGINES or (name.database, name.table) in replaced:
                 continue
             if engine == "KeeperMap":
                 keeper_maps.add(shown)
                 continue
             if engine == "Distributed":
                 distributed.add(shown)
-                if found := cluster.replicas.host(replica).server.views.distributed.get((name.database, name.table)):
+                if found := catalog.distributed.get((name.database, name.table)):
                     targets[shown] = ".".join(found.target)
                 continue
             views[str(name)] = names[name] = shown
@@ -242,8 +244,6 @@ def _tables(source: ClusterSource) -> Iterator[tuple[TableName, str, str, str]]:
         tables = server.scan("system", "tables", ["database", "name", "engine", "uuid", "partition_key"]).to_pylist()
     owners = {f"{_INNER}{each['uuid']}": each["name"] for each in tables}
     for each in tables:
-        if each["engine"].endswith(
-            ("MergeTree", "Memory", "Distributed", "Join", "Set", "KeeperMap", *QUEUE_ENGINES)
-        ):
+        if each["engine"].endswith(("MergeTree", "Memory", "Distributed", "Join", "Set", "KeeperMap")):
             shown = f"{each['database']}.{owners.get(each['name'], each['name'])}"
             yield TableName(each["database"], each["name"]), shown, each["engine"], each["partition_key"]

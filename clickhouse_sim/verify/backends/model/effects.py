@@ -45,12 +45,16 @@ class Effects:
 
 
 def tables_named(command: Command) -> list[str]:
+    return [".".join(name) for name in names_in(command)]
+
+
+def names_in(command: Command) -> list[tuple[str, str]]:
     """Return the tables that a command acts on, including the source or target of a RENAME or partition command."""
     names = (
         (getattr(command, f"{prefix}database", ""), getattr(command, f"{prefix}table", ""))
         for prefix in ("", "from_", "to_")
     )
-    return [f"{database}.{table}" for database, table in names if table]
+    return [(database, table) for database, table in names if table]
 
 
 def without_wait(command: Command) -> Command:

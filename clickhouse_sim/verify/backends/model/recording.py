@@ -44,7 +44,8 @@ from clickhouse_sim.verify.backends.model.attribution import (
     current_statement,
 )
 from clickhouse_sim.verify.backends.model.contents import read_definitions
-from clickhouse_sim.verify.backends.model.effects import without_wait
+from clickhouse_sim.verify.backends.model.declared import check_read, check_write, refreshable
+from clickhouse_sim.verify.backends.model.effects import names_in, without_wait
 from clickhouse_sim.verify.backends.model.placement import routes
 from clickhouse_sim.verify.backends.model.results import view_queries
 from clickhouse_sim.verify.backends.model.trial import Trial
@@ -53,21 +54,28 @@ from clickhouse_sim.verify.history.statements import NO_RESPONSE, Statement, err
 from replica.api.commands import (
     BlockOutcome,
     Command,
+    ControlView,
     CreateRefreshableView,
     DescribeStorage,
     InsertOptions,
     InsertStatus,
     KillQuery,
+    Mutate,
+    PartitionCommand,
+    Question,
     RankReplicas,
+    RenameTable,
     ReplicateDdl,
+    ViewAction,
 )
-from replica.api.errors import ClickHouseError
+from replica.api.errors import ClickHouseError, OnlyDeclared
 from replica.api.fault_points import ConnectionDropped, Point
 from replica.dedup.tokens import SourceToken
 from replica.engines.views import Name
 from replica.keeper.metadata_transaction import current_transaction
 from replica.metadata.clauses import engine_name
 from replica.metadata.releases import CURRENT
+from replica.mutations.commands import parse_commands
 from replica.runtime.environment import Environment
 from replica.service.server import Server, ServerConfig
 from replica.state.dictionary import Dictionary
@@ -207,6 +215,38 @@ class RecordingServer(Server):
         self.ddl_queue = self._observed_ddl = ObservedDdlQueue(trial, config.name)
         self._queued: list[Attempt] = []
         self._reads.on_memory_read = self._note_local_read
+        self.views.refreshes = False
+        self.views.check_read, self.views.check_write = self._check_read, self._check_write
+
+    def _check_read(self, name: Name) -> None:
+        if not self._trial.is_comparing:
+            check_read(self.views, name)
+
+    def _check_write(self, name: Name) -> None:
+        if self._trial.is_recording:  # the schema and the setup may fill any table
+            check_write(self.views, name)
+
+    def _check_command(self, command: Command) -> None:
+        """Refuse the commands of the program that need a refresh, and that no read or insert would show."""
+        names: list[Name] = []
+        if isinstance(command, ControlView) and command.action in (ViewAction.REFRESH, ViewAction.WAIT):
+            names.append((command.database, command.table))
+        if isinstance(command, Mutate | PartitionCommand | RenameTable):
+            names += names_in(command)
+        if isinstance(command, Mutate):
+            names += [name for each in parse_commands(command.commands) for name in each.tables]
+        for name in names:
+            check_read(self.views, name)
+
+    @contextmanager
+    def _noting_refusal(self, statement: Statement | None) -> Iterator[None]:
+        """The error may not reach the client: after ON CLUSTER, or from an insert that it did not wait for."""
+        try:
+            yield
+        except OnlyDeclared as error:
+            if statement:
+                self._trial.refused(statement, error)
+            raise
 
     def _note_local_read(self, table: MemoryTable) -> None:
         definition = table.definition
@@ -249,7 +289,8 @@ class RecordingServer(Server):
         attempt.error = NO_RESPONSE  # unless it gets further
         outer = ATTEMPTS.set([attempt])
         try:
-            outcome = await super().insert(database, table, attempt.options, source_number, block)
+            with self._noting_refusal(self._trial.statement_of(attempt)):
+                outcome = await super().insert(database, table, attempt.options, source_number, block)
             attempt.error = failure.name if (failure := outcome.failure()) else ""
             if statement and statement.error:  # a late request, whose client has left
                 attempt.error = statement.error
@@ -295,7 +336,8 @@ class RecordingServer(Server):
         STATEMENT.set(self._trial.statement_of(flushed[0]) if flushed else None)  # for the reads of views
         error = "a crash of the replica"
         try:
-            outcome = await super().insert_together(database, table, options, tokens, block)
+            with self._noting_refusal(STATEMENT.get()):
+                outcome = await super().insert_together(database, table, options, tokens, block)
             error = failure.name if (failure := outcome.failure()) else ""
             for attempt, parts in zip(flushed, outcome.inserts or [outcome.parts] * len(flushed), strict=False):
                 attempt.outcome = replace(outcome, parts=parts)
@@ -311,10 +353,19 @@ class RecordingServer(Server):
                 attempt.flush_error = error
 
     async def execute(self, command: Command) -> list[dict[str, Any]]:
+        # A CREATE VIEW asks for the columns of its tables, and goes on after a refusal.
+        with self._noting_refusal(None if isinstance(command, Question) else current_statement()):
+            return await self._execute_observed(command)
+
+    async def _execute_observed(self, command: Command) -> list[dict[str, Any]]:
         if isinstance(command, RankReplicas):
             IS_READING.set(True)
-        if isinstance(command, CreateRefreshableView):
-            self._trial.refreshable_views.append(f"{command.database}.{command.table}")
+        if current_statement() and refreshable(self.views):
+            self._check_command(command)
+        if isinstance(command, ControlView) and isinstance(
+            self.views.get((command.database, command.table)), CreateRefreshableView
+        ):
+            return []  # it has no task to control
         if statement := current_statement():
             if isinstance(command, ReplicateDdl):
                 return await self._replicate(statement, command)
@@ -354,5 +405,8 @@ class RecordingServer(Server):
         self, database: str, table: str, columns: list[str] | None = None, *arguments: Any, **options: Any
     ) -> pa.Table:
         if (statement := current_statement()) and database == "system":
+            if table == "view_refreshes":
+                for view in refreshable(self.views):
+                    check_read(self.views, (view.database, view.table))
             await self._trial.inspecting(statement, self._config.name, table, columns or ())
         return await super().scan(database, table, columns, *arguments, **options)

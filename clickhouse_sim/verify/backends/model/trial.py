@@ -34,7 +34,7 @@ from clickhouse_sim.verify.history.schedule import Conditions, Staleness
 from clickhouse_sim.verify.history.statements import REPLICATION_TABLES, History, Statement, error_name, is_detach
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.plan.places import Places
-from clickhouse_sim.verify.report import COORDINATOR, PROGRAM
+from clickhouse_sim.verify.report import COORDINATOR, PROGRAM, Cause
 from coordinator.api import CoordinationError
 from replica.api.commands import (
     Command,
@@ -51,7 +51,7 @@ from replica.api.commands import (
     SyncDatabaseReplica,
     SyncReplica,
 )
-from replica.api.errors import ClickHouseError
+from replica.api.errors import ClickHouseError, OnlyDeclared
 from replica.api.fault_points import ConnectionDropped, Point
 from replica.background.deduplication_window import DeduplicationWindows, window_of
 from replica.dedup.hashes import HashKind
@@ -75,7 +75,8 @@ class Trial:
         self.history = History(conditions.vocabulary)
         self.scopes = ScopeRecorder()
         self.is_recording = False
-        self.refreshable_views: list[str] = []
+        self.is_comparing = False  # verify itself reads the tables
+        self.refused_use: Cause | None = None
         self.dictionaries: dict[str, list[tuple[str, str]]] = {}  # by server, when the program started
         self.forwarded: dict[int, tuple[Sequence[Attempt], bool]] = {}  # by the id of a block on its way to a shard
         self.results = Results(conditions, self.history)
@@ -243,6 +244,8 @@ class Trial:
     async def ended(self, statement: Statement, error: ClickHouseError | None) -> None:
         if watch := self._watches.pop(statement, None):
             watch.cancel()
+        if isinstance(error, OnlyDeclared):
+            self.refused(statement, error)
         if error is not None and not statement.error:  # the client of a late request already has its error
             statement.error = error_name(error)
             is_injected = statement.fault and not FAULTS[statement.fault].changes_result
@@ -255,6 +258,14 @@ class Trial:
         self.history.add_step(statement, statement.replica, PROGRAM, statement.outcome, "response")
         if not self.lag.policy.is_visible:
             await self.lag.sends.flush()
+
+    def refused(self, statement: Statement, error: OnlyDeclared) -> None:
+        """The run has no verdict, even if the program ignores the error: on ClickHouse, it would have gone on."""
+        why = f"The model refused {statement.label}: {error.message}."
+        remedy = (
+            "Verify the program without that statement, or on a real server with --against http://localhost:8123."
+        )
+        self.refused_use = self.refused_use or Cause("refused-statement", why, remedy)
 
     def _watch(self, statement: Statement) -> None:
         """Call when a statement can begin to wait for replication. Other slow statements must not end the lag."""

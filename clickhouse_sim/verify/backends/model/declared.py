@@ -1,0 +1,92 @@
+"""What a schema declares but a verification never runs, and the uses of it that must be refused.
+
+Servers refuse most uses by themselves. Two things work outside a verification, and are refused only here: a
+refreshable view, whose rows would depend on the clock, and a view that writes to a queue, whose rows are discarded.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Set
+
+from clickhouse_sim.verify.oracle.limits import OTHER_WRITER
+from clickhouse_sim.verify.report import Cause
+from replica.api.commands import STREAM_ENGINES, CreateRefreshableView, CreateSpecialTable
+from replica.api.errors import OnlyDeclared
+from replica.engines.views import Forwarder, Name, Views
+from replica.metadata.clauses import engine_name
+
+
+def check_read(views: Views, name: Name) -> None:
+    """Raise OnlyDeclared if the table lacks the rows of a refresh."""
+    for view in refreshable(views):
+        if name in _filled_by(view, views):
+            raise _never_refreshed(name, view)
+
+
+def check_write(views: Views, name: Name) -> None:
+    """Raise OnlyDeclared if the rows would leave ClickHouse, or a refresh would replace them."""
+    table = views.find(name)
+    if isinstance(table, CreateSpecialTable) and table.is_queue:
+        raise OnlyDeclared(
+            f"INSERT is not supported for {'.'.join(name)}: a {table.engine} table is only declared, so verify "
+            "cannot compare the rows that are sent to it"
+        )
+    for view in refreshable(views):
+        if not view.refresh.append and name in _filled_by(view, views):
+            raise _never_refreshed(name, view)
+
+
+def refreshable(views: Views) -> list[CreateRefreshableView]:
+    return [view for view in views if isinstance(view, CreateRefreshableView)]
+
+
+def replaced_tables(views: Views) -> set[Name]:
+    """Return the tables whose rows come from refreshes alone."""
+    return {name for view in refreshable(views) if not view.refresh.append for name in _filled_by(view, views)}
+
+
+def declarations(views: Views) -> Iterator[str]:
+    """Describe each table and view that does nothing."""
+    for view in refreshable(views):
+        yield f"refreshable view {view.database}.{view.table}"
+    for table in map(views.stored, views.names()):
+        if isinstance(table, CreateSpecialTable) and table.is_declared:
+            yield f"{table.engine} table {table.database}.{table.table}"
+
+
+def other_writers(views: Views, used: Set[str]) -> Iterator[Cause]:
+    """Yield a note for each stream or refreshable view that would add rows to one of the `used` tables."""
+    writers = {
+        f"refreshable view {view.database}.{view.table}": _filled_by(view, views) for view in refreshable(views)
+    }
+    for name in views.names():
+        if (engine := engine_name(views.stored(name))) in STREAM_ENGINES:
+            writers[f"{engine} table {'.'.join(name)}"] = _reached(name, views)
+    for writer, names in writers.items():
+        if shared := sorted(used & {".".join(name) for name in names}):
+            why = f"In production, the {writer} also writes to {shared[0]}. It did not run here."
+            yield Cause(OTHER_WRITER, why, "The verdict covers only the program's own rows.")
+
+
+def _filled_by(view: CreateRefreshableView, views: Views) -> list[Name]:
+    """Without APPEND, a refresh exchanges its target, which triggers no materialized view."""
+    own = (view.database, view.table)
+    return _reached(own, views) if view.refresh.append else [own, (view.target_database, view.target_table)]
+
+
+def _reached(first: Name, views: Views) -> list[Name]:
+    """Return a name and all that its rows pass to, on any shard."""
+    names = [first]
+    for name in names:
+        following = [(view.database, view.table) for view in views.fed_by(name)]
+        if isinstance(found := views.find(name), Forwarder):
+            following.append((found.target_database, found.target_table))
+        names += [each for each in following if each not in names]
+    return names
+
+
+def _never_refreshed(name: Name, view: CreateRefreshableView) -> OnlyDeclared:
+    return OnlyDeclared(
+        f"{'.'.join(name)} cannot be used: it gets rows from the refreshable view {view.database}.{view.table}, "
+        "which verify never refreshes. To verify its query, run it as INSERT … SELECT"
+    )
