@@ -38,6 +38,27 @@ class Effect(Enum):
     KILL_IN_CHECKPOINT = auto()
     REORDER_RESULT = auto()
     CUT_RESULT = auto()  # to the fault's `rows`
+    KILL_AFTER_WAIT = auto()  # the statement hangs and fails first
+    # These fire at a request to another service, after the statement.
+    LOSE_SOURCE_REPLY = auto()
+    LOSE_SOURCE_REQUEST = auto()
+    SOURCE_OUTAGE = auto()
+    KILL_BEFORE_SOURCE_REQUEST = auto()
+
+
+_AT_SOURCE = (
+    Effect.LOSE_SOURCE_REPLY,
+    Effect.LOSE_SOURCE_REQUEST,
+    Effect.SOURCE_OUTAGE,
+    Effect.KILL_BEFORE_SOURCE_REQUEST,
+)
+_ENDING_PROGRAM = (
+    Effect.KILL_PROGRAM,
+    Effect.STOP_PROGRAM,
+    Effect.KILL_IN_CHECKPOINT,
+    Effect.KILL_AFTER_WAIT,
+    Effect.KILL_BEFORE_SOURCE_REQUEST,
+)
 
 
 class Kind(Flag):
@@ -102,7 +123,11 @@ class Fault:
 
     @property
     def ends_program(self) -> bool:
-        return self.effect in (Effect.KILL_PROGRAM, Effect.STOP_PROGRAM, Effect.KILL_IN_CHECKPOINT)
+        return self.effect in _ENDING_PROGRAM
+
+    @property
+    def hits_source(self) -> bool:
+        return self.effect in _AT_SOURCE
 
     @property
     def ends_query(self) -> bool:
@@ -119,11 +144,11 @@ class Fault:
         """True if the statement succeeds, and nothing happens to its server."""
         if self.effect is Effect.STOP_PROGRAM:
             return not self.lasts
-        return self.changes_result or self.effect is Effect.KILL_IN_CHECKPOINT
+        return self.changes_result or self.hits_source or self.effect is Effect.KILL_IN_CHECKPOINT
 
     @property
     def needs_verify(self) -> bool:
-        if self.lasts or self.waits_for_exit or self.ends_program or self.changes_result:
+        if self.lasts or self.waits_for_exit or self.ends_program or self.changes_result or self.hits_source:
             return True
         return self.effect in (Effect.LAG, Effect.DELAY_DDL, Effect.LOSE_POWER)
 
@@ -132,7 +157,7 @@ class Fault:
         """True if a proxy cannot apply it, because it happens inside a server or changes a query."""
         is_midway = self.point in (Point.BETWEEN_PARTITIONS, Point.BETWEEN_TABLE_AND_VIEW) or self.needs_shards
         is_visible = self.ends_program or self.effect in (Effect.FAIL, Effect.DELAY, Effect.LOSE_SESSION, Effect.LAG)
-        return is_midway or not is_visible
+        return is_midway or not (is_visible or self.hits_source)
 
     @property
     def is_held(self) -> bool:
@@ -473,6 +498,38 @@ FAULTS = {
             "The program gets SIGTERM during an outage, and is restarted",
             Kind.ANY,
             lasts=True,
+            is_default=False,
+        ),
+        Fault(
+            "kill-program-in-outage",
+            _BEFORE,
+            Effect.KILL_AFTER_WAIT,
+            "The insert hangs for some seconds and fails, and the program is then killed and restarted",
+            is_default=False,
+        ),
+        Fault(
+            "source-lost-reply",
+            _AFTER,
+            Effect.LOSE_SOURCE_REPLY,
+            "Another service executes a request, and the connection closes before its reply",
+        ),
+        Fault(
+            "source-lost-request",
+            _AFTER,
+            Effect.LOSE_SOURCE_REQUEST,
+            "The connection to another service closes before a request",
+        ),
+        Fault(
+            "source-outage",
+            _AFTER,
+            Effect.SOURCE_OUTAGE,
+            "All connections to another service close, for several attempts",
+        ),
+        Fault(
+            "kill-program-before-source-request",
+            _AFTER,
+            Effect.KILL_BEFORE_SOURCE_REQUEST,
+            "The program is killed before a request to another service, and restarted",
             is_default=False,
         ),
     )

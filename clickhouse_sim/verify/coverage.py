@@ -18,6 +18,7 @@ GAPS = (
     BUDGET,
     "clock-partition",
     "dead-letter",
+    "driver-failed",
     "ended-lag",
     "gave-up",
     "late-insert",

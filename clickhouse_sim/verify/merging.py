@@ -10,7 +10,7 @@ from typing import Any
 from clickhouse_sim.faults.catalog import FAULTS
 from clickhouse_sim.verify.coverage import NO_RESTART, OTHER_PART, Cells
 from clickhouse_sim.verify.options import BadOptions
-from clickhouse_sim.verify.report import EARLIER_VERSION, Report, Run, Split, StatementSummary, VariantRuns
+from clickhouse_sim.verify.report import EARLIER_VERSION, Report, Run, Service, Split, StatementSummary, VariantRuns
 from clickhouse_sim.verify.reports.text_report import report_lines
 from replica.api.commands.serialization import from_record
 
@@ -40,6 +40,7 @@ def _report(record: dict[str, Any]) -> Report:
     )
     report.coverage = [from_record(Cells, each) for each in record.get("coverage", ())]
     report.variants = [from_record(VariantRuns, variant) for variant in record.get("variants", ())]
+    report.services = [from_record(Service, service) for service in record.get("services", ())]
     if split := record.get("split"):
         report.split = from_record(Split, split)
         if not all(type(split[key]) is int for key in ("part", "parts", "promoted")):
@@ -82,6 +83,9 @@ def merged(parts: Mapping[str, Report]) -> Report:
         setattr(whole, name, list(dict.fromkeys(text for report in reports for text in getattr(report, name))))
     for name in ("executions", "starts", "executed_statements"):
         setattr(whole, name, sum(getattr(report, name) for report in reports))
+    services = sorted((service for report in reports for service in report.services), key=lambda s: s.faulted)
+    whole.services = list({service.address: service for service in services}.values())
+    whole.why_unwatched = next((report.why_unwatched for report in reports if report.why_unwatched), "")
     whole.variants = [
         VariantRuns.of(same[0].name, same[0].description, sum(variant.executions for variant in same))
         for same in zip(*(report.variants for report in reports), strict=False)

@@ -25,7 +25,17 @@ _SELECTS_RUNS = (
     "budget",
     "exhaustive",
 )
-_REPEATABLE = ("keys", "expect", "assertions", "tables", "clusters", "macros", "clickhouse_config", "accept")
+_REPEATABLE = (
+    "keys",
+    "expect",
+    "assertions",
+    "tables",
+    "clusters",
+    "macros",
+    "clickhouse_config",
+    "accept",
+    "sources",
+)
 MODEL_ONLY = (
     "replicas",
     "shards",
@@ -36,7 +46,8 @@ MODEL_ONLY = (
     "jobs",
     "deployment",
 )
-_FREE_TEXT = ("--setup", "--until", "--assert")
+_FREE_TEXT = ("--setup", "--teardown", "--more-input", "--driver", "--until", "--assert")
+_HANG_SHARE = 0.6  # of an outage
 
 
 class BadOptions(Exception):
@@ -97,6 +108,21 @@ class Options:
     budget: float | None = None  # in seconds
     exhaustive: bool = False
     cold: bool = False
+    teardown: str = ""
+    more_input: str = ""
+    driver: str = ""
+    redelivery: float | None = None  # in seconds
+    isolated: bool = False
+    sources: tuple[str, ...] = ()
+
+    @property
+    def is_daemon(self) -> bool:
+        return self.until_idle is not None or bool(self.until or self.driver)
+
+    @property
+    def hang_seconds(self) -> float:
+        """How long an insert hangs before a kill. By default, a timer of five seconds fires meanwhile."""
+        return _HANG_SHARE * self.outage_seconds
 
     @property
     def runs_every_cell(self) -> bool:
@@ -126,6 +152,7 @@ class Options:
             "--tables": [",".join(self.tables)] * bool(self.tables),
             "--clickhouse-config": list(map(str, self.clickhouse_config)),
             "--accept": list(self.accept),
+            "--source": list(self.sources),
             "--cluster": list(self.clusters),
             "--macro": [f"{name}={value}" for name, value in self.macros.items()],
         }

@@ -11,7 +11,7 @@ from clickhouse_sim.verify.coverage import BEHIND_FINDING, NOT_RUN, Cells, Verdi
 from replica.protocol.plurals import counted
 from replica.protocol.quoting import abbreviated
 
-__all__ = ["Cause", "Difference", "Report", "Run", "Split", "StatementSummary", "Step", "Verdict"]
+__all__ = ["Cause", "Difference", "Report", "Run", "Service", "Split", "StatementSummary", "Step", "Verdict"]
 
 SEVERAL = "several faults"
 EARLIER_VERSION = "0.3.0"  # in `stated` of a report that did not record it
@@ -174,6 +174,15 @@ class VariantRuns:
         return cls(name, description, executions, "run" if executions else "not needed")
 
 
+@dataclass(frozen=True, slots=True)
+class Service:
+    """Something other than ClickHouse that the program connected to. `reason` says why it was not faulted."""
+
+    address: str
+    faulted: bool
+    reason: str = ""
+
+
 @dataclass(slots=True)
 class Report:
     """The verdict follows from `coverage` and the `accepted` gaps alone. `unjudged` has the runs with such a gap.
@@ -215,6 +224,8 @@ class Report:
     warm_starts: bool = False
     why_serial: str = ""  # completes "because", if runs with faults went one at a time
     why_cold: str = ""  # likewise, if all their starts were cold
+    services: list[Service] = field(default_factory=list)
+    why_unwatched: str = ""  # completes "because", if `services` may lack some
 
     @property
     def verdict(self) -> Verdict:

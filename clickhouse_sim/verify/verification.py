@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Callable, Generator, Sequence
+from collections.abc import Callable, Collection, Generator, Sequence
 from contextlib import ExitStack, closing
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -53,15 +53,16 @@ from clickhouse_sim.verify.run.daemon import daemon_advice, daemon_assumptions
 from clickhouse_sim.verify.run.execution import Execution
 from clickhouse_sim.verify.run.jobs import Backends
 from clickhouse_sim.verify.run.observe import Work, observe
-from clickhouse_sim.verify.run.process.launcher import PLAIN
 from clickhouse_sim.verify.run.process.watchdog import watchdog
 from clickhouse_sim.verify.run.progress import Progress, Watcher
 from clickhouse_sim.verify.run.scheduling.ports import Disturbed
 from clickhouse_sim.verify.run.scheduling.scheduler import Scheduler
 from clickhouse_sim.verify.run.search.tasks import Result, Task, run_entry
 from clickhouse_sim.verify.run.search.variants import VARIANTS
+from clickhouse_sim.verify.run.services.choice import parse_source
 from clickhouse_sim.verify.run.shortcuts import Mode, Shortcuts
 from clickhouse_sim.verify.run.time_limit import TimeLimit
+from clickhouse_sim.verify.services import check_sources, services_of
 
 __all__ = ["Interrupted", "Progress", "Watcher", "runs", "verify"]
 
@@ -102,20 +103,24 @@ def runs(
 ) -> Generator[Report]:
     """As `verify`, but yield the growing report after each task."""
     _check_servers(options, parse_schedule(options.schedule) if options.schedule else ())
-    if (options.jobs or 1) > 1 and (options.port or options.native_port):
-        raise BadOptions("Each of the --jobs needs ports of its own: omit --port and --native-port, or --jobs")
-    if options.linger and options.until_idle is None and not options.until:
+    for source in options.sources:
+        parse_source(source)
+    if options.linger and not options.is_daemon:
         raise BadOptions("--linger delays the stop of a daemon: add --until or --until-idle, or omit it")
     if options.split and options.schedule:
         raise BadOptions("--schedule is a single run, which cannot be divided: omit --split")
-    for sql in (schema, options.setup, options.until, *options.assertions):
+    for sql in (schema, options.until, *options.assertions):
         learn(sql)
+    for script in (options.setup, options.teardown, options.more_input, options.driver):
+        learn(script)
     learn_command(options.command)
     backend_type: Callable[[Options, str, Authority], Backend] = ServerBackend if options.against else ModelBackend
     limit = TimeLimit(options)
     with ExitStack() as stack:
         authority = Authority(stack.enter_context(watchdog()).state)
-        backends = stack.enter_context(closing(Backends(partial(backend_type, options, schema, authority))))
+        create = partial(backend_type, options, schema, authority)
+        create_concurrent = partial(backend_type, replace(options, port=0, native_port=0), schema, authority)
+        backends = stack.enter_context(closing(Backends(create, create_concurrent)))
         shortcuts = stack.enter_context(closing(Shortcuts(options)))
         with backends.borrowed() as backend:
             report = Report(redacted_command(options.command), backend.version(), options.seed)
@@ -195,7 +200,9 @@ class _Verification:
         if not judgement.passed:
             self._add_clean(first, with_other_addresses(judgement, first, elsewhere))
             return None
-        shortcuts.prepare(backend)
+        shortcuts.prepare(backend, first)
+        if not shortcuts.why_unwatched:
+            check_sources(options, first)
         tick = (first.settled_at // _CLOCK_TICK_SECONDS + 1) * _CLOCK_TICK_SECONDS  # timestamps must differ
         time.sleep(max(0, tick - time.time()))
         second = self._observe(backend, first.stated)
@@ -215,6 +222,10 @@ class _Verification:
         if not (self._add_clean(clean, judgements[0]) and self._add_clean(again, judgements[1])):
             return None
         report.warnings += [*limits.warnings(clean, baseline.keys), *baseline.warnings]
+        if options.more_input and not any(
+            sent.has_rows for sent in clean.history.statements[clean.history.first_part :]
+        ):
+            report.warnings.append("The program inserted nothing after --more-input. Check that it reads that input.")
         report.warnings += limits.proxy_warnings(clean) if options.against else ()
         report.notes += () if options.against else limits.deployment_advice(clean)
         report.assumed += limits.assumptions(clean, options, report.clickhouse_version)
@@ -259,6 +270,8 @@ class _Verification:
             where = "no statement can be affected by it"
             if fault.needs_sent_status:
                 where = "the client asks for no progress headers, so every error has its own status"
+            elif fault.hits_source:
+                where = self.shortcuts.why_unwatched or "the program uses no other service that verify may fault"
             elif fault.point:
                 where = f"no insert reaches the point {fault.point}"
             why = f"The fault did not fire: {where}{' of a replicated table' if fault.needs_replication else ''}."
@@ -275,9 +288,11 @@ class _Verification:
             self.restarted = f"verify started over, one at a time and cold, because {event}. {_IF_DISTURBED}"
             report.notes.append(self.restarted)
             report.why_serial, report.why_cold = report.why_serial or str(event), report.why_cold or str(event)
-            self._tabulate(plan, Stages(options, plan, baseline.clean.history), {})
+            self._tabulate(plan, baseline, Stages(options, plan, baseline.clean.history), {})
             self._observe_again(baseline)  # it takes up the files that the cancelled copies have left
-            results = yield from self._collect(plan, baseline, Mode(baseline.run_seconds))
+            results = yield from self._collect(
+                plan, baseline, Mode(baseline.run_seconds, self.shortcuts.serial_launcher())
+            )
         self._add_notes(results)
         # A value such as the date may have changed since the start.
         if any(run.differences for run in report.runs) and (self.limit.has_finding or self.limit.seconds_left()):
@@ -287,7 +302,7 @@ class _Verification:
 
     def _observe_again(self, baseline: Baseline) -> Observation:
         with self.backends.borrowed() as backend:
-            return baseline.observe(backend, PLAIN, Conditions())
+            return baseline.observe(backend, self.shortcuts.serial_launcher(), Conditions())
 
     def _collect(self, plan: Plan, baseline: Baseline, mode: Mode) -> Generator[Report, None, list[Result]]:
         """Return the results in the order of the plan. Raises Disturbed."""
@@ -303,7 +318,7 @@ class _Verification:
             self.watcher.ran(earlier_runs + scheduler.runs)
             self.progress(name, *self.report.progress())
 
-        self._tabulate(plan, stages, results)
+        self._tabulate(plan, baseline, stages, results)
         execution = Execution(self.options, baseline, mode, self.limit)
         workload, ports = execution.workload(), execution.ports(self.backends)
         scheduler = Scheduler(self.options, stages, workload, ports, self.limit, show_progress, self.watcher.found)
@@ -317,9 +332,9 @@ class _Verification:
                     advice = " ".join([advice, *daemon_advice(self.options)])
                     self.watcher.forecast(scheduler.seconds_needed(), self.report.progress()[1], advice)
                 if result.decisions:
-                    self._tabulate(plan, stages, results)
+                    self._tabulate(plan, baseline, stages, results)
                     yield self.report
-        self._tabulate(plan, stages, results)
+        self._tabulate(plan, baseline, stages, results)
         return list(results.values())
 
     def _advice(self, mode: Mode, backoff: float) -> str:
@@ -333,7 +348,7 @@ class _Verification:
             ways.append("fewer batches")
         return f"It would be quicker with {' or '.join(reversed(ways))}."
 
-    def _tabulate(self, plan: Plan, stages: Stages, results: dict[Task, Result]) -> None:
+    def _tabulate(self, plan: Plan, baseline: Baseline, stages: Stages, results: dict[Task, Result]) -> None:
         """Where runs disagree about a cell, the worst one counts."""
         decisions = [decision for result in results.values() for decision in result.decisions]
         gap, undecided = BUDGET if self.limit.is_budget else NOT_RUN, []
@@ -354,7 +369,15 @@ class _Verification:
         whole_runs = [*fixed, *(decision.run for decision in decisions if decision.run and not decision.cells)]
         self.report.coverage = [*map(_cell_of, whole_runs), *tabulated(plan.open_table() | alike | decided), *waiting]
         self.report.set_runs([*fixed, *(decision.run for decision in decisions if decision.run)])
+        self._name_services(plan, baseline, results.values())
         self.count_work()
+
+    def _name_services(self, plan: Plan, baseline: Baseline, results: Collection[Result]) -> None:
+        report, shortcuts = self.report, self.shortcuts
+        report.services = list(services_of(plan, (baseline.clean, baseline.again), results, shortcuts.why_unwatched))
+        report.why_unwatched = shortcuts.why_unwatched
+        if shortcuts.has_hidden_process():
+            report.why_unwatched = "one of its processes does not let verify watch it"
 
     def _add_notes(self, results: Sequence[Result]) -> None:
         report = self.report
@@ -389,7 +412,7 @@ def _digest(options: Options, schema: str) -> str:
     common = replace(
         options, port=0, native_port=0, no_config=False, against=("",) * len(options.against), database=""
     )
-    common = replace(common, jobs=None, cold=False)
+    common = replace(common, jobs=None, cold=False, isolated=False)
     choice = (options.faults, options.positions, options.statements, options.max_positions, options.schedule)
     parts = (__version__, common.repeat_command("", 0), choice, options.explore, options.seed, options.exhaustive)
     return sha256(repr((*parts, without_passwords(schema))).encode()).hexdigest()[:16]

@@ -25,9 +25,10 @@ PACKAGES = {
         testing.replica_host testing.replica_set testing.cluster
         verify.__init__ verify.options verify.coverage verify.report verify.reports verify.history verify.plan
         verify.oracle verify.explain verify.backends
-        verify.run.process verify.run.daemon verify.run.observe verify.run.time_limit verify.run.confirmation
+        verify.run.process verify.run.services verify.run.daemon verify.run.redelivery verify.run.feed
+        verify.run.observe verify.run.time_limit verify.run.confirmation
         verify.run.search.knowledge verify.run.search.triggers verify.run.search
-        verify.run.scheduling verify.run verify.verification verify.merging
+        verify.run.scheduling verify.run verify.services verify.verification verify.merging
         cli.__init__ cli.output cli.actions cli.commands cli._released cli.main cli.entry testing __main__
     """,
 }

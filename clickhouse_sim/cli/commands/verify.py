@@ -30,6 +30,7 @@ _REPORT_OPTIONS = ("output", "junit", "html", "verbose")
 _OPTION_GROUPS = {
     "Common options": "--schema --key --restart --fail-fast --budget",
     "The program": "--setup --workdir --timeout --until-idle --until --linger --jobs --cold",
+    "Its source": "--source --isolated --teardown --more-input --driver --redelivery",
     "The right result": "--tables --expect --assert --accept",
     "The cluster": "--deployment --clickhouse-version --replicas --shards --routing --clickhouse-config --cluster "
     "--macro --port --native-port",
@@ -167,8 +168,9 @@ def _apply_stored(values: dict[str, Any], stored: set[str], folder: Path) -> Non
     """Run stored commands in the file's folder, and drop a stored choice of runs that the command line replaces."""
     if "command" in stored and folder != Path() and values["workdir"] is None:
         values["workdir"] = folder
-    if "setup" in stored and values["setup"] and "workdir" not in stored and (values["workdir"] or Path()) != folder:
-        values["setup"] = f"cd {shlex.quote(str(folder.absolute()))} || exit; {values['setup']}"
+    for name in stored.intersection(("setup", "teardown", "more_input", "driver")):
+        if values[name] and "workdir" not in stored and (values["workdir"] or Path()) != folder:
+            values[name] = f"cd {shlex.quote(str(folder.absolute()))} || exit; {values[name]}"
     plan = {"faults", "positions", "statements", "explore"}
     for given, replaced in (({"schedule"}, plan), (plan, {"schedule"})):
         if any(values[name] for name in given - stored):
@@ -226,10 +228,41 @@ def _apply_stored(values: dict[str, Any], stored: set[str], folder: Path) -> Non
     help="A query that must be true after each run. Repeatable.",
 )
 @click.option("--setup", default="", metavar="COMMAND", help="Shell command that refills the source before each run.")
+@click.option("--teardown", default="", metavar="COMMAND", help="Shell command that removes a run's source after it.")
+@click.option(
+    "--more-input",
+    default="",
+    metavar="COMMAND",
+    help="Shell command that adds a second part of the input: while the program is down after a fault, or else when "
+    "it has finished the first.",
+)
+@click.option(
+    "--driver",
+    default="",
+    metavar="COMMAND",
+    help="Shell command that sends requests to the program, at CHSIM_PORT. It survives the program's kills.",
+)
+@click.option(
+    "--redelivery",
+    type=Duration(),
+    help="Wait this long for the source's lease, such as 90s, and start the program again before a loss counts.",
+)
+@click.option(
+    "--isolated",
+    is_flag=True,
+    help="State that runs share nothing, as when CHSIM_RUN_ID names their sources, so that they can run at once.",
+)
+@click.option(
+    "--source",
+    "sources",
+    multiple=True,
+    metavar="HOST:PORT[=off]",
+    help="Also fault this service on another machine or, with =off, leave a service alone. Repeatable.",
+)
 @click.option(
     "--workdir",
     type=click.Path(exists=True, file_okay=False, path_type=Path),
-    help="Folder in which the program and --setup run.",
+    help="Folder in which the program and the other commands run.",
 )
 @click.option(
     "--restart/--no-restart",
@@ -403,7 +436,8 @@ def verify(
     The program runs many times, each time against an empty throwaway cluster: twice without faults, then until
     each fault has hit each insert and statement. It finds the cluster in CLICKHOUSE_URL, or in CLICKHOUSE_HOST and
     CLICKHOUSE_PORT (HTTP) or CLICKHOUSE_NATIVE_PORT. CLICKHOUSE_URLS lists the replicas, and CHSIM_STATE_DIR is an
-    empty folder for its checkpoints.
+    empty folder for its checkpoints. Its connections to other services on this machine, such as its broker or
+    database, fail too. CHSIM_RUN_ID is a name for each run's own topic, group or schema.
 
     Options and the command can be stored under [verify] in chsim.toml, or under [tool.chsim.verify] in
     pyproject.toml. The command line wins.

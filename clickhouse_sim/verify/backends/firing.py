@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import time
 from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from typing import NamedTuple
 
 from clickhouse_sim.faults.catalog import Effect, Fault, Kind, can_fire
 from clickhouse_sim.sql.request import Client
@@ -24,7 +26,16 @@ from clickhouse_sim.verify.plan.places import Cursor, Places
 from replica.api.fault_points import Point
 
 _QUIET_SECONDS = 0.3
+_POLL_SECONDS = 0.02
 _KILLS = (Effect.KILL_REPLICA, Effect.LOSE_POWER)
+
+
+class _Hang(NamedTuple):
+    """The statements of one start hang until `fails_at`, and later ones until the program is killed."""
+
+    fault: Fault
+    start: int
+    fails_at: float
 
 
 class Firing(ABC):
@@ -62,6 +73,7 @@ class Firing(ABC):
         self._shapes: Counter[str] = Counter()
         self._outages: dict[tuple[Fault, str], Outage] = {}  # by fault and table
         self._delayed: dict[Statement, asyncio.Event] = {}
+        self._hang: _Hang | None = None
 
     @abstractmethod
     async def _fire(self, fault: Fault, server: str, table: str) -> None:
@@ -83,6 +95,7 @@ class Firing(ABC):
         ]
         self._pending = [each for each in self._pending if each in queued]
         self._outages.clear()
+        self._hang = None
         self.requests.end()
         for each in self._delayed.values():
             each.set()
@@ -130,7 +143,7 @@ class Firing(ABC):
             armed = self._armed.get(attempt)
             if not (armed and can_fire(armed.fault, point, zookeeper_path)):
                 continue
-            if armed.change or attempt.times_at(*armed.fault.points) > armed.skip:
+            if armed.change or armed.turn or attempt.times_at(*armed.fault.points) > armed.skip:
                 # The program learns of a fault in a send queue only if its own server dies.
                 is_killed = server == statement.replica and armed.fault.effect in _KILLS
                 is_error = statement.ended is None or attempt.is_unconfirmed or is_killed
@@ -251,7 +264,11 @@ class Firing(ABC):
             await self._fail_over(statement)
         hit.next_server = balancer.primary
         await self._await_next_second(hit)  # after the failover, because the client may time out and continue
-        if fault.ends_program and self._conditions.is_concurrent and len(self.hits) == 1:
+        if fault.effect is Effect.KILL_AFTER_WAIT:
+            self._hang = _Hang(fault, statement.start, time.monotonic() + self._options.hang_seconds)
+            self._listener.on_fault(injection)
+            return await self._continue_hang(self._hang, server, table)
+        if fault.ends_program and not fault.hits_source and self._conditions.is_concurrent and len(self.hits) == 1:
             await self._let_others_overtake()
         self._listener.on_fault(injection)
         if fault.outlasts_client:
@@ -329,6 +346,9 @@ class Firing(ABC):
         return not await self.requests.hold(statement, self.clients[statement], injection, fail)
 
     async def _continue_outage(self, statement: Statement, point: Point, table: str, server: str) -> None:
+        if (hang := self._hang) and hang.start == statement.start and point is Point.INSERT_RECEIVED:
+            self._mark(statement, hang.fault, None, server)
+            await self._continue_hang(hang, server, table)
         for (fault, affected), outage in list(self._outages.items()):
             is_affected = fault.point is point and (bool(fault.statements) or affected == table)
             if is_affected and self._would_only_exit(statement, fault):
@@ -336,6 +356,13 @@ class Firing(ABC):
             elif is_affected and outage.fails_attempt():
                 self._mark(statement, fault, None, server)
                 await self._fire(fault, server, table)
+
+    async def _continue_hang(self, hang: _Hang, server: str, table: str) -> None:
+        """A timer on another thread fires during the wait, and one in the program's loop after the error."""
+        fails_at = hang.fails_at if time.monotonic() < hang.fails_at else math.inf
+        while self._hang is hang and self._history.restarts == hang.start and time.monotonic() < fails_at:
+            await asyncio.sleep(_POLL_SECONDS)
+        await self._fire(replace(hang.fault, effect=Effect.FAIL), server, table)
 
     def _would_only_exit(self, statement: Statement, fault: Fault) -> bool:
         """Return True if this would be the first error of a restart, and has ended an earlier start."""

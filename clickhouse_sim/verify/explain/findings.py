@@ -23,6 +23,7 @@ from clickhouse_sim.verify.explain.removal_causes import cancelled_rows, deleted
 from clickhouse_sim.verify.explain.session_causes import refilled_temporary_table
 from clickhouse_sim.verify.explain.shard_causes import scattered_rows, shared_flush
 from clickhouse_sim.verify.explain.sharding_keys import key_changes
+from clickhouse_sim.verify.explain.source_causes import source_cause
 from clickhouse_sim.verify.explain.stale_causes import stale_cause, stale_lookup
 from clickhouse_sim.verify.explain.statement_causes import (
     abandoned_statement,
@@ -87,6 +88,7 @@ def cause_of(seen: Observation, clean: Observation, judgement: Judgement) -> Cau
     late = None if cancelled_rows(seen, clean, tables) else still_running(seen, clean)  # any error has that effect
     cause = judgement.reason or late or other_result(seen) or _of_wrong_rows(seen, clean, found)
     cause = interrupted_program(seen, cause) or cause
+    cause = source_cause(seen, clean, cause, is_lost=any(difference.lost for difference in found)) or cause
     if any(hit.injection.fault.is_late and hit.statement.is_dropped for hit in seen.hits):
         cause = Cause(cause.kind, f"The late request failed or was killed. {cause.explanation}", cause.remedy)
     if cause.kind != "changed-sharding-key":
@@ -215,7 +217,9 @@ def _gave_up(seen: Observation) -> Cause:
         failed = [statement for statement in failed if statement.start == seen.history.restarts]
     elif not (failed and failed[-1].stale):
         failed = []  # a later start has finished, despite that error
-    if failed and failed[-1].refusal:
+    if source_hits := seen.history.traffic.hits:
+        why += f" after {source_hits[-1].injection.fault.name} at {source_hits[-1].turn.service}"
+    elif failed and failed[-1].refusal:
         why += f" after the server refused {failed[-1].label}: {failed[-1].summary().error} ({failed[-1].error})"
     elif hits := seen.hits[: min(seen.history.exits, default=0)]:
         why += f" after {hits[-1].statement.error or 'the fault'} at {hits[-1].place}"

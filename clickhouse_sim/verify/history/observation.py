@@ -37,6 +37,7 @@ class Exit:
     is_unwatched: bool = False
     memory_bytes: int = 0
     saved_seconds: float = 0.0
+    driver_failure: str = ""  # a sentence, if --driver did not finish
 
 
 @dataclass(frozen=True, slots=True)

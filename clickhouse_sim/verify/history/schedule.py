@@ -7,10 +7,14 @@ import time
 from collections.abc import Mapping, Set
 from dataclasses import dataclass, field
 from enum import Enum, auto
+from typing import TYPE_CHECKING
 
 from clickhouse_sim.faults.catalog import Effect, Fault, Kind, fault_named
 from clickhouse_sim.verify.options import BadOptions
 from replica.api.errors import BadArguments
+
+if TYPE_CHECKING:
+    from clickhouse_sim.verify.history.usual_rows import UsualRows
 
 MOST_MUTATED_PARTS = 8  # max_replicated_mutations_in_queue; each takes a run
 MOST_FILE_CHANGES = 16  # after one write, of files whose names differ only in numbers; each takes a run
@@ -31,6 +35,16 @@ class FileChange:
 
 
 @dataclass(frozen=True, slots=True)
+class Turn:
+    """A request to another service. See `traffic.py`."""
+
+    service: str
+    after: int  # the number of the latest statement, or 0
+    number: int  # from 1; 0 stands for the moment before that statement's response
+    word: str = ""
+
+
+@dataclass(frozen=True, slots=True)
 class Injection:
     """A fault at an insert or a statement, by their numbers in the run without faults. Lag has neither.
 
@@ -45,8 +59,9 @@ class Injection:
     shape: str = ""
     occurrence: int = 0
     kind: Kind = Kind.INSERT
-    skip: int = 0  # how often the insert passes the fault's point first, or the number of changes before `change`
+    skip: int = 0  # how often the insert passes the fault's point first, or the number of earlier changes or turns
     change: FileChange | None = None  # the one after which the program is killed
+    turn: Turn | None = None  # the one at which the fault fires; statement 1 also has those before it
     seconds: float = 0.0  # from the response to SIGTERM
     table: str = ""  # that of the insert; a shape omits names with digits
     is_by_chance: bool = False
@@ -144,6 +159,14 @@ class Conditions:
     trusts_record: bool = False
     is_cold: bool = False
     variant: str = ""
+    first_part: int = 0  # as in the `History` of the run without faults
+
+    # For a program with another service or a driver.
+    usual_rows: UsualRows | None = None
+    longest_pause: float = 0.0  # before a write of the runs without faults
+    awaits_source: bool = False  # a daemon keeps running while usual rows are missing
+    has_driver: bool = False
+    has_lease: bool = False  # --redelivery was given
 
     @property
     def is_only_lag(self) -> bool:
@@ -165,7 +188,8 @@ def parse_schedule(text: str) -> Schedule:
             raise BadOptions(f"--schedule: {error.message}") from None
         if not (found and fault) or bool(found[2]) == (fault.effect is Effect.LAG):
             raise BadOptions(f"--schedule: {entry!r} is not FAULT@insert:N, FAULT@statement:N, FAULT@recovery or lag")
-        if found[4] and found[2] == "statement" and fault.effect is not Effect.KILL_IN_CHECKPOINT:
+        counts_events = fault.hits_source or fault.effect is Effect.KILL_IN_CHECKPOINT
+        if found[4] and found[2] == "statement" and not counts_events:
             raise BadOptions(f"--schedule: in {entry!r}, only an insert has boundaries to skip. Use FAULT@insert:N+K")
         number = int(found[3] or 0)
         position, statement = (number, 0) if found[2] == "insert" else (0, number)

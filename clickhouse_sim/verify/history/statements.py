@@ -18,6 +18,7 @@ from clickhouse_sim.verify.history.attempts import Attempt
 from clickhouse_sim.verify.history.facts import Facts
 from clickhouse_sim.verify.history.schedule import FileChange, Injection, Place
 from clickhouse_sim.verify.history.scope import Scope
+from clickhouse_sim.verify.history.traffic import Traffic
 from clickhouse_sim.verify.report import Difference, StatementSummary, Step
 from clickhouse_sim.verify.reports.excerpt import one_line
 from replica.api.commands import (
@@ -279,7 +280,7 @@ class History:
         self.restarts = 0
         self.fatal: set[tuple[str, str]] = set()  # each fault and shape at which alone a start failed, and exited
         self.outwaited: list[Injection] = []  # the delays that the program waited for, or would have
-        self.missed: list[Injection] = []  # the hits whose pause or change of a file did not come
+        self.missed: list[Injection] = []  # the hits whose pause, turn or change of a file did not come
         self.trimmed: set[str] = set()  # the tables that got more ids than their window holds
         self.has_remote_change = False  # a replica that lags was chosen to execute a change with ON CLUSTER
         self.no_failover = ""  # why the load balancer stayed on its replica after a fault
@@ -289,6 +290,10 @@ class History:
         self.has_left_early = False  # the program gave up on a request while its fault waited for the next second
         self.unseen: Hit | None = None  # a fault whose client had already timed out
         self.could_fail_over = False  # at a request that outlasted its client
+        self.traffic = Traffic()
+        self.first_part = 0  # the number of statements before --more-input ran
+        self.waited_since = 0.0  # the time.monotonic() from which a daemon only waited for missing rows
+        self.missing_rows = 0  # those of `Conditions.usual_rows` that were not acknowledged in the end
         self.vocabulary = vocabulary
 
     def add(self, replica: str, sql: str) -> Statement:

@@ -17,7 +17,14 @@ from clickhouse_sim.verify.oracle.dropped_inserts import (
     is_sent_by_each_replica,
     unconfirmed_loss,
 )
-from clickhouse_sim.verify.oracle.judgement import PASSED, Judgement, inconclusive, judge_stated, unfinished
+from clickhouse_sim.verify.oracle.judgement import (
+    PASSED,
+    Judgement,
+    failed_driver,
+    inconclusive,
+    judge_stated,
+    unfinished,
+)
 from clickhouse_sim.verify.oracle.shards import (
     select_on_each_replica,
     shared_path,
@@ -52,6 +59,8 @@ def judge_clean(seen: Observation) -> Judgement:
         why = f"The program exited with status {seen.exit.status} although there was no fault.{''.join(errors[:1])}"
         remedy = "See its output. If it needs tables, pass them with --schema."
         return inconclusive("program-failed", why, seen.advice or remedy)
+    if seen.exit.driver_failure:
+        return failed_driver(seen.exit)
     if errors:
         why = f"The program exited with status 0, but not all of its rows may be stored.{errors[0]}"
         remedy = "Make every insert succeed when there is no fault."

@@ -90,7 +90,7 @@ def judge_fault(seen: Observation, clean: Observation, keys: Keys) -> Judgement:
     else:
         added = [difference.as_added() for difference in (*found, *left) if difference.table in side.tables]
         judgement = replace(_with_side_writes(judgement, side, seen, clean, added), differences=[*own, *added])
-    stated = PASSED if judgement.gap == "timeout" else judge_stated(seen)
+    stated = PASSED if judgement.gap in ("timeout", "driver-failed") else judge_stated(seen)
     if judgement.verdict in (Verdict.EXACTLY_ONCE, Verdict.INCONCLUSIVE) and not stated.passed:
         return replace(stated, differences=stated.differences or judgement.differences)
     return judgement
@@ -98,11 +98,14 @@ def judge_fault(seen: Observation, clean: Observation, keys: Keys) -> Judgement:
 
 def _judge_tables(seen: Observation, clean: Observation, keys: Keys, found: Sequence[Difference]) -> Judgement:
     is_cut_short = _is_cut_short(seen, clean, found)
-    if seen.exit.status or is_cut_short:  # rows may be missing or on their way, but none may be there twice
+    # Rows may then be missing or on their way, but none may be there twice.
+    if seen.exit.status or is_cut_short or seen.exit.driver_failure:
         if any(d.duplicated and has_copies(d.table, clean.tables, seen.tables, keys) for d in found):
             return Judgement(Verdict.DUPLICATED, None, found)
         if is_cut_short:
             return _timeout(seen.exit)
+        if not seen.exit.status:
+            return failed_driver(seen.exit)
         return Judgement(Verdict.GAVE_UP, None, found, "restart-failed" if seen.exit.restarts else "gave-up")
     if any(difference.lost for difference in found):
         return Judgement(Verdict.LOST, None, found)
@@ -127,6 +130,14 @@ def _judge_tables(seen: Observation, clean: Observation, keys: Keys, found: Sequ
     reliances.append(reliance_on_logs(clean.history, "the run without faults"))
     relied = next(filter(None, reliances), None)
     return Judgement(Verdict.INCONCLUSIVE, relied, gap=relied.kind) if relied else PASSED
+
+
+def failed_driver(exit: Exit) -> Judgement:
+    remedy = (
+        "Let the driver repeat each request to 127.0.0.1:$CHSIM_PORT until it is accepted, also while the program "
+        "starts and after a closed connection or an error."
+    )
+    return inconclusive("driver-failed", exit.driver_failure, remedy)
 
 
 def _is_cut_short(seen: Observation, clean: Observation, found: Sequence[Difference]) -> bool:

@@ -9,9 +9,11 @@ from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.schedule import MOST_FILE_CHANGES, MOST_MUTATED_PARTS
 from clickhouse_sim.verify.history.statements import MOST_ISOLATED, MOST_LATE_WRITES
 from clickhouse_sim.verify.history.tables import Tables
+from clickhouse_sim.verify.history.traffic import MOST_TURNS, MOST_TURNS_OF_A_KIND
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.oracle.comparison import Keys
 from clickhouse_sim.verify.oracle.shards import scattered_versions, skipping_read, untested_key
+from clickhouse_sim.verify.plan.table import kills_program
 from clickhouse_sim.verify.report import Cause
 from replica.api.commands import Mutate
 from replica.api.fault_points import Point
@@ -107,7 +109,9 @@ def assumptions(clean: Observation, options: Options, version: str) -> Iterator[
     if "lost-disk" not in options.faults and not clean.is_cloud:
         queued = ", even while rows wait in a send queue" if any(each.is_queued for each in clean.attempts) else ""
         yield f"no server loses its disk or power{queued}"
-    if options.restart or (options.restart is None and clean.exit.has_used_state):
+    yield from _about_services(clean)
+    if kills_program(options, clean):
+        yield f"a timer that records progress fires within {options.hang_seconds:g} s (0.6 of --outage-seconds)"
         yield "no kill leaves a file half-written, or comes between file changes before the first write"
         if any(len(statement.file_changes) >= MOST_FILE_CHANGES for statement in clean.history.statements):
             yield f"after a write, kills at the first {MOST_FILE_CHANGES} changes of a file stand for the later ones"
@@ -147,11 +151,22 @@ def _for_author(clean: Observation, options: Options) -> Iterator[str]:
         yield "the tables outside --tables do not matter"
     if options.restart is False:
         yield "nothing starts the program again (--no-restart)"
-    elif not (options.restart or clean.exit.has_used_state):
+    elif not kills_program(options, clean):
         yield "the program is started again after an error, but never killed (--restart also tests kills)"
     yield "a retry comes in the same minute, while ClickHouse remembers the insert (see --faults late-retry)"
     limit = f"{counted(options.outage_attempts, 'attempt')} or {options.outage_seconds:g} s"
     yield f"no outage or lag lasts longer than {limit} (--outage-attempts, --outage-seconds)"
+
+
+def _about_services(clean: Observation) -> Iterator[str]:
+    traffic = clean.history.traffic
+    if traffic.services:
+        yield "other services keep what they have confirmed, and one copy of the program reads its source"
+    if traffic.is_sampled:
+        yield (
+            f"between two statements, the first {MOST_TURNS} requests to a service, and the first "
+            f"{MOST_TURNS_OF_A_KIND} of a kind, stand for the later ones"
+        )
 
 
 def _deployment(options: Options) -> Iterator[str]:

@@ -8,7 +8,7 @@ from itertools import groupby
 from statistics import fmean
 from typing import NamedTuple
 
-from clickhouse_sim.faults.catalog import Effect
+from clickhouse_sim.faults.catalog import Effect, Fault
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.schedule import Injection, Schedule
 from clickhouse_sim.verify.options import Options
@@ -33,7 +33,7 @@ class Timing(NamedTuple):
     @classmethod
     def of(cls, seen: Observation) -> Timing | None:
         faults, statements = [hit.injection.fault for hit in seen.hits], seen.history.statements
-        if not faults or any(fault.lasts or fault.outlasts_client or fault.ends_program for fault in faults):
+        if not faults or any(map(_takes_long, faults)):
             return None
         backoffs = []
         for failed in (hit.statement for hit in seen.hits if hit.statement.number < len(statements)):
@@ -43,15 +43,25 @@ class Timing(NamedTuple):
         return cls(seen.exit.restarts / len(faults), min(backoffs, default=0.0))
 
 
+def _takes_long(fault: Fault) -> bool:
+    return fault.lasts or fault.outlasts_client or fault.ends_program or fault.hits_source
+
+
 class Durations:
     """`run_seconds` is the time of a run without faults, of which the cluster has worked for `server_seconds`.
 
-    With `waits_for_clock`, a fault awaits the next second.
+    With `waits_for_clock`, a fault awaits the next second. After a kill, the source may keep its rows for `lease`.
     """
 
     def __init__(
-        self, options: Options, run_seconds: float, waits_for_clock: bool = False, server_seconds: float = 0.0
+        self,
+        options: Options,
+        run_seconds: float,
+        waits_for_clock: bool = False,
+        server_seconds: float = 0.0,
+        lease: float = 0.0,
     ) -> None:
+        self._lease = lease
         self._core_seconds = _RESET_SECONDS + min(server_seconds, run_seconds)  # the least that any run needs
         self._options = options
         self._run_seconds = run_seconds
@@ -80,6 +90,10 @@ class Durations:
         """Return the time for which the program only waits."""
         if cell.fault.effect is Effect.DELAY:
             return self._options.delay
+        if cell.fault.effect is Effect.KILL_AFTER_WAIT:
+            return self._options.hang_seconds + self._lease
+        if cell.fault.ends_program:
+            return self._lease
         # A late request can hold the session of the retries, which then fail.
         if cell.fault.is_late and self.backoff > _SHORTEST_BACKOFF_SECONDS:
             return self._options.outage_seconds / 2

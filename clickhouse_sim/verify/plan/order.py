@@ -13,6 +13,8 @@ LEADING = (
     "lost-request",
     "kill-program-after-insert",
     "kill-program-before-insert",
+    "source-lost-reply",
+    "kill-program-in-outage",
     "kill-between-partitions",
     "kill-between-table-and-view",
     "shard-failure",
@@ -20,7 +22,7 @@ LEADING = (
     "session-lost-before-commit",
     "late-request",
 )
-LIKELY = (*LEADING, "memory-limit", "outage", "error-under-200", "proxy-502")
+LIKELY = (*LEADING, "memory-limit", "outage", "error-under-200", "proxy-502", "kill-program-before-source-request")
 _SWAP, _CHANGE, _INSERT, _OTHER = range(4)
 
 

@@ -148,6 +148,10 @@ class Record:
     def outcome_key(self, cell: Injection) -> Hashable | None:
         """Return a value that cells share if they must end alike, or None if only a run can show that."""
         fault = cell.fault
+        if fault.effect in (Effect.KILL_AFTER_WAIT, Effect.SOURCE_OUTAGE):
+            return self._key_of_long_wait(cell)
+        if fault.hits_source:
+            return None
         # Nothing happens during idle reads, so it does not matter at which of them the program ends.
         if fault.ends_program and fault.is_before and len(self._clean.statements[cell.statement - 1].attempts) < 2:
             return fault.effect, self._idle_reads.get(cell.statement, cell.statement)
@@ -164,6 +168,14 @@ class Record:
             return cell.place, signal
         gives_up = fault.needs_retry and bool(cell.position) and not self._restarts and self.exits(cell)
         return cell.place, cell.skip, situation, reaction, gives_up
+
+    def _key_of_long_wait(self, cell: Injection) -> Hashable | None:
+        """The batches of a loop share these runs. The shorter kills and errors still run at each of them."""
+        if self.is_threaded(cell):
+            return None
+        is_last = cell.statement in self._last_batches or cell.statement > self._last_write
+        turn = cell.turn and (cell.turn.service, bool(cell.turn.after), cell.turn.number, cell.turn.word)
+        return cell.fault, self._loops[cell.statement], cell.table, is_last, turn
 
     def _situation(self, cell: Injection) -> Situation:
         fault = cell.fault

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import random
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence, Set
 from dataclasses import replace
 from typing import NamedTuple, TypeVar
@@ -24,6 +24,7 @@ from clickhouse_sim.verify.history.schedule import Injection, Place, Schedule, p
 from clickhouse_sim.verify.history.statements import Statement
 from clickhouse_sim.verify.options import BadOptions, Options
 from clickhouse_sim.verify.plan.places import Places
+from clickhouse_sim.verify.plan.turns import Turns
 from replica.api.commands import FlushDistributed, Mutate, PartitionCommand
 from replica.api.errors import TimeoutExceeded
 from replica.api.fault_points import ConnectionDropped, Point
@@ -68,6 +69,13 @@ _DRAWS = 4  # for each random schedule, since some are equal
 _SHARE_WITH_LAG = _SHARE_AT_A_RETRY = _SHARE_IN_RECOVERY = 0.4
 
 
+def kills_program(options: Options, clean: Observation) -> bool:
+    """Return True if the default faults include kills: the user says so, or progress outlives the program."""
+    if options.restart is not None:
+        return options.restart
+    return clean.exit.has_used_state or bool(clean.history.traffic.services or options.driver or options.more_input)
+
+
 class Plan:
     """`selected` has the cells of each fault that the options ask for, and `own` those of this part of `--split`.
 
@@ -86,7 +94,8 @@ class Plan:
         self._pauses = (clean.history.pauses(), again.history.pauses())
         self._has_shards = len(clean.topology.shards) > 1
         self._check("--position", options.positions, "--statement", options.statements)
-        kills = clean.exit.has_used_state if options.restart is None else options.restart
+        self.turns = Turns(clean.history, again.history)
+        kills = kills_program(options, clean)
         defaults = [f for f in FAULTS.values() if f.is_default or (kills and f.ends_program)]
         faults = [FAULTS[name] for name in options.faults] or defaults
         self._cells = {fault: self._cells_of(fault) for fault in (*defaults, *faults)}
@@ -139,6 +148,8 @@ class Plan:
         loop of a thread has its own sweep. If threads share a loop, its first and last write run alone.
         """
         fault = cell.fault
+        if self._options.more_input and cell.position:
+            return cell.shape, cell.table  # the second part arrives after the sweep's last fault in the first
         if cell.statement not in self.places.threaded or self._clean.statements[cell.statement - 1].is_read:
             return None
         is_executed = fault.is_late or fault.point is Point.BEFORE_RESPONSE
@@ -176,6 +187,8 @@ class Plan:
             return [Injection(fault)] if self._has_queues() else []
         if fault.effect is Effect.KILL_IN_CHECKPOINT:
             return [cell for write in self._clean.statements for cell in self._in_checkpoint(fault, write)]
+        if fault.hits_source:
+            return list(self._at_turns(fault))
         cells = [self._at_insert(fault, attempt) for attempt in self._clean.attempts if self._reaches(attempt, fault)]
         if fault.name in _AT_EVERY_BOUNDARY:
             cells = [
@@ -219,8 +232,8 @@ class Plan:
         for entry in parse_schedule(self._options.schedule):
             fault = entry.fault
             self._check("--schedule: insert", [entry.position], "--schedule: statement", [entry.statement])
-            if fault.effect is Effect.KILL_IN_CHECKPOINT:
-                entry = self._given_checkpoint(entry)
+            if fault.hits_source or fault.effect is Effect.KILL_IN_CHECKPOINT:
+                entry = self._given_event(entry)
             elif entry.position:
                 entry = replace(self._at_insert(fault, self._clean.attempts[entry.position - 1]), skip=entry.skip)
             elif entry.statement:
@@ -235,14 +248,18 @@ class Plan:
             schedule.append(self._in_pause(entry) if fault.pause_share and entry.statement else entry)
         return tuple(schedule)
 
-    def _given_checkpoint(self, entry: Injection) -> Injection:
+    def _given_event(self, entry: Injection) -> Injection:
+        """Return the cell at a turn or at a change of a file."""
         cells = self._cells_of(entry.fault)
         for cell in cells:
             is_at_place = cell.position == entry.position if entry.position else cell.statement == entry.statement
             if is_at_place and cell.skip == entry.skip:
                 return cell
         advice = f"Use a place such as {cells[0]}" if cells else "Omit it"
-        raise BadOptions(f"--schedule: {entry} is not between two changes of files in CHSIM_STATE_DIR. {advice}")
+        where = "between two changes of files in CHSIM_STATE_DIR"
+        if entry.fault.hits_source:
+            where = "at a request to a service that verify can fault"
+        raise BadOptions(f"--schedule: {entry} is not {where}. {advice}")
 
     def combinations(self) -> list[Schedule]:
         """Return `--schedule`, or else those of `--explore` and failovers at a flush of queued rows."""
@@ -260,7 +277,7 @@ class Plan:
     def _drawn_schedules(self) -> Iterator[Schedule]:
         """A delay is included only on request."""
         chance, later = (random.Random(f"{name} {self._options.seed}") for name in ("explore", "recovery"))
-        skipped = (Effect.LAG,) if self._options.faults else (Effect.LAG, Effect.DELAY)
+        skipped = (Effect.LAG,) if self._options.faults else (Effect.LAG, Effect.DELAY, Effect.KILL_AFTER_WAIT)
         rows = [cells for fault, cells in self.selected.items() if cells and fault.effect not in skipped]
         lag = self.selected.get(FAULTS["lag"], [])
         messages = [cells[0].fault for cells in rows if cells[0].fault.statements is Kind.ANY]
@@ -309,6 +326,19 @@ class Plan:
         for skip, change in enumerate(() if write.error else write.file_changes):
             cell = self._at_insert(fault, write.attempts[-1]) if write.attempts else self._at_statement(fault, write)
             yield replace(cell, skip=skip, change=change, is_by_chance=not self._has_stable_files)
+
+    def _at_turns(self, fault: Fault) -> Iterator[Injection]:
+        statements, earlier = self._clean.statements, Counter[int]()
+        for turn in sorted(self.turns.of(fault), key=lambda turn: turn.after):
+            sent = statements[max(turn.after, 1) - 1]
+            if sent.error or sent.number in self.places.polls:
+                continue
+            cell = self._at_insert(fault, sent.attempts[-1]) if sent.attempts else self._at_statement(fault, sent)
+            is_certain = turn.service in self.turns.regular or not turn.number
+            is_last_poll = self._options.is_daemon and turn.after == len(statements) and turn.number > 1
+            by_chance = cell.is_by_chance or is_last_poll or not is_certain
+            yield replace(cell, skip=earlier[sent.number], turn=turn, is_by_chance=by_chance)
+            earlier[sent.number] += 1
 
     def _has_queues(self) -> bool:
         if self._options.deployment == "cloud":  # with lag, each connection also reaches another server

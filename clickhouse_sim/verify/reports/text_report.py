@@ -72,6 +72,7 @@ def _pass_lines(report: Report) -> Iterator[str]:
         more = f" (--verbose has {' and '.join(left_out)})" if left_out else ""
         yield f"Assumed: {_flat(report.assumed[0])}{more}"
         yield from (f"  - {_flat(phrase)}" for phrase in report.assumed[1 : 1 + _PASS_ASSUMPTIONS])
+    yield from _service_lines(report)
     yield from warnings
     yield conclusion(report)
 
@@ -134,7 +135,19 @@ def remarks(report: Report) -> Iterator[str]:
     if report.passed and report.assumed:
         yield "Assumed:"
         yield from (f"  - {_flat(phrase)}" for phrase in report.assumed)
+    yield from _service_lines(report)
     yield from _warnings(report)
+
+
+def _service_lines(report: Report) -> Iterator[str]:
+    """Say which other services were inside the test. Those with the same answer share a line."""
+    addresses: dict[str, list[str]] = defaultdict(list)
+    for service in report.services:
+        addresses["faulted" if service.faulted else f"not faulted, because {service.reason}"].append(service.address)
+    for answer, names in addresses.items():
+        yield f"Other service{'s' if names[1:] else ''} {', '.join(names)}: {answer}."
+    if report.why_unwatched:
+        yield f"Any other service that the program uses was not seen or faulted, because {report.why_unwatched}."
 
 
 def _notes(report: Report) -> Iterator[str]:

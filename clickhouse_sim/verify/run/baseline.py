@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import replace
+from itertools import pairwise
 
 from clickhouse_sim.verify.backends import Backend
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.schedule import Conditions
 from clickhouse_sim.verify.history.scope import CURRENT_TIME
 from clickhouse_sim.verify.history.tables import Tables
+from clickhouse_sim.verify.history.usual_rows import UsualRows
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.oracle.clean_runs import (
     CLIENT_TIMEOUT,
@@ -63,14 +65,23 @@ class Baseline:
             routing=options.routing,
             next_second=self.waits_for_clock,
             fixed_tokens=traits.fixed_tokens,
-            flushes_at_once=not (options.until or options.until_idle) and all(map(is_sequential, (first, second))),
+            flushes_at_once=not options.is_daemon and all(map(is_sequential, (first, second))),
             is_concurrent=traits.is_concurrent,
             first_threaded=self.places.threaded.start,
             vocabulary=first.history.vocabulary,
             only_created=first.history.only_created(),
             usual_keys=first.sharding_keys & second.sharding_keys,
             preloaded=_reloaded_on_one_server(first),
+            first_part=first.history.first_part,
         )
+        if first.history.traffic.services or options.driver or options.redelivery:
+            self._conditions = replace(
+                self._conditions,
+                usual_rows=UsualRows.of(first.history, second.history),
+                longest_pause=max(map(_longest_pause, (first, second))),
+                has_driver=bool(options.driver),
+                has_lease=bool(options.redelivery),
+            )
 
     def judgements(self, backend: Backend, launcher: Launcher) -> tuple[Judgement, Judgement]:
         """Judge both runs. This may take one in which every block is stored, and one in which a daemon lingers."""
@@ -139,6 +150,11 @@ class Baseline:
         tables, scratch = without_scratch(seen.tables, *self._raw)
         leftovers = Tables({name: seen.tables.contents[name] for name in scratch if not names}, {})
         return replace(seen, tables=selected(tables, names, strict=strict), leftovers=leftovers)
+
+
+def _longest_pause(seen: Observation) -> float:
+    times = [seen.history.started, *(sent.started for sent in seen.history.statements if not sent.is_read)]
+    return max((later - earlier for earlier, later in pairwise(times)), default=0.0)
 
 
 def _is_plainly_right(seen: Observation) -> bool:

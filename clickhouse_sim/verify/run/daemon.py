@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from clickhouse_sim.verify.backends import Backend
 from clickhouse_sim.verify.history.statements import Statement
 from clickhouse_sim.verify.options import Options
-from clickhouse_sim.verify.run.process.program import StopCondition
+from clickhouse_sim.verify.run.process.start import StopCondition
 from replica.api.commands import RowSource
 
 _BACKOFF_SECONDS = 10.0
@@ -24,6 +24,39 @@ _LINGER_SECONDS = 10.0
 LATER_STOP_SECONDS = _BACKOFF_SECONDS + _LINGER_SECONDS  # after a failure without a retry
 _QUIET_SECONDS = 1.0
 _QUERY_SECONDS = 0.2
+_USUAL_IDLE_SECONDS = 2.0  # without --until-idle: after the driver, and after the first part of the input
+
+
+class Input:
+    """What a stop condition knows of the daemon's input. This one is complete from the start; see `Feed`."""
+
+    has_more = False  # `add_more` has yet to be called
+
+    def has_failed(self) -> bool:
+        return False
+
+    def add_more(self) -> None:
+        pass
+
+    def arrives_until(self) -> float:
+        """Return the time.monotonic() until which input has arrived, or may arrive."""
+        return -math.inf
+
+    def usual_pause(self) -> float | None:
+        """Return how long the daemon may pause before a write, if the goal may never be reached."""
+        return None
+
+    def is_awaited(self) -> bool:
+        """Call when the daemon seems to have finished. Return True if its source may still deliver rows."""
+        return False
+
+    def deadline(self) -> float:
+        """Return the time at which `is_awaited` ends."""
+        return -math.inf
+
+    def may_be_retried(self, statements: list[Statement]) -> list[Statement]:
+        """Leave out the statements whose repetition is up to the source."""
+        return statements
 
 
 def stop_condition(
@@ -32,16 +65,18 @@ def stop_condition(
     statements: Sequence[Statement],
     backoff: float = 0.0,
     lingers: bool = False,
+    feed: Input | None = None,
 ) -> StopCondition | None:
     """Return the condition for one run, or None unless the program is a daemon. It raises BadOptions.
 
     `statements` is the run's live list. See `Conditions` for `backoff` and `lingers`.
     """
-    if options.until_idle is None and not options.until:
+    if not options.is_daemon:
         return None
     goal = _Goal(options.until, backend) if options.until else None
     linger = options.linger + (_LINGER_SECONDS if lingers else 0.0)
-    return _Finished(options.until_idle, goal, statements, max(backoff, _BACKOFF_SECONDS), linger)
+    idle_seconds = options.until_idle if goal else options.until_idle or _USUAL_IDLE_SECONDS
+    return _Finished(idle_seconds, goal, statements, max(backoff, _BACKOFF_SECONDS), linger, feed or Input())
 
 
 def longest_backoff(options: Options) -> float:
@@ -50,8 +85,7 @@ def longest_backoff(options: Options) -> float:
 
 def daemon_advice(options: Options) -> Iterator[str]:
     """Announce the one wait that no estimate includes."""
-    is_daemon = options.until_idle is not None or options.until
-    if is_daemon and (seconds := longest_backoff(options)) > LATER_STOP_SECONDS:
+    if options.is_daemon and (seconds := longest_backoff(options)) > LATER_STOP_SECONDS:
         yield (
             f"If the daemon drops a batch, verify waits {seconds:.0f} s for a retry. If its backoff is under 20 s, "
             "--timeout 30 is enough."
@@ -60,7 +94,7 @@ def daemon_advice(options: Options) -> Iterator[str]:
 
 def daemon_assumptions(options: Options) -> Iterator[str]:
     """State what every run waits for. The longer waits of some runs prove nothing about the others."""
-    if options.until_idle is not None or options.until:
+    if options.is_daemon:
         yield f"the daemon retries within {_BACKOFF_SECONDS + options.linger:g} s (--linger adds time)"
         yield "when it is stopped, it has nothing left to write, and no later statement would fail (--linger)"
 
@@ -92,6 +126,7 @@ class _Finished:
     statements: Sequence[Statement]
     backoff: float
     linger: float
+    feed: Input
 
     def __post_init__(self) -> None:
         self.has_goal = self.goal is not None
@@ -99,7 +134,14 @@ class _Finished:
         self._first_start = math.inf
 
     def __call__(self, started: float, /) -> bool:
-        if not self._is_met(started):
+        feed = self.feed
+        if feed.has_failed():
+            return True
+        if feed.has_more:  # the goal describes both parts
+            if self._is_met(started, self.idle_seconds or _USUAL_IDLE_SECONDS) or self._has_stalled(started):
+                feed.add_more()
+            return False
+        if not (self._is_met(started, self.idle_seconds) or self._has_stalled(started)) or feed.is_awaited():
             return False
         now, statements = time.monotonic(), list(self.statements)
         # Only a fault or an expected write starts the wait again, so that heartbeats cannot prolong it forever.
@@ -110,22 +152,33 @@ class _Finished:
     def extended(self, deadline: float, /) -> float:
         earlier = [statement for statement in list(self.statements) if (statement.ended or math.inf) < deadline]
         last_write = max((write.ended or 0.0 for write in earlier if not write.is_read), default=-math.inf)
-        resumed = max(last_write + _BACKOFF_SECONDS, _retry_deadline(earlier, self.backoff))
+        resumed = max(last_write + _BACKOFF_SECONDS, _retry_deadline(earlier, self.backoff), self.feed.deadline())
         return resumed + (self.idle_seconds or 0.0) + self.linger + _QUIET_SECONDS
 
-    def _is_met(self, started: float) -> bool:
+    def _has_stalled(self, started: float) -> bool:
+        """Return True if the daemon has long been silent without its first write, or short of its goal."""
+        now, statements = time.monotonic(), list(self.statements)
+        if (pause := self.feed.usual_pause()) is None:
+            return False
+        writes = (statement.ended or now for statement in statements if not statement.is_read)
+        silent_since = max(started, self.feed.arrives_until(), *writes)
+        is_silent = now >= silent_since + max(_BACKOFF_SECONDS, 2 * pause, self.idle_seconds or 0.0)
+        return is_silent and now >= _retry_deadline(self.feed.may_be_retried(statements), self.backoff)
+
+    def _is_met(self, started: float, idle_seconds: float | None) -> bool:
         now, statements = time.monotonic(), list(self.statements)
         self._first_start = min(self._first_start, started)
         writes = [each for each in statements if not each.is_read]
-        if not writes or now < _retry_deadline(statements, self.backoff):
+        last_input = self.feed.arrives_until()
+        if not writes or now < max(last_input, _retry_deadline(self.feed.may_be_retried(statements), self.backoff)):
             return False
-        last_write = max(now if each.ended is None else each.ended for each in writes)
+        last_write = max(last_input, *(now if write.ended is None else write.ended for write in writes))
         inserts = [each for each in writes if each.is_insert] or writes
         if inserts[-1].started < started:  # restarted: allow twice the time that the first start took to insert
             last_write = max(last_write, started + 2 * (inserts[0].started - self._first_start))
             if now < last_write + _QUIET_SECONDS:
                 return False
-        if self.idle_seconds is not None and now >= last_write + self.idle_seconds:
+        if idle_seconds is not None and now >= last_write + idle_seconds:
             return True
         if self.goal is None:
             return False
@@ -136,7 +189,8 @@ class _Finished:
         writes = [each for each in statements if not each.is_read]
         is_waiting = any(each.ended is None and each.started < since + _BACKOFF_SECONDS for each in writes)
         # A retry may be only the first statement of a step that is repeated.
-        return since <= now and not is_waiting and now >= _retry_deadline(statements, self.backoff, _QUIET_SECONDS)
+        retried_by = _retry_deadline(self.feed.may_be_retried(statements), self.backoff, _QUIET_SECONDS)
+        return since <= now and not is_waiting and now >= retried_by
 
 
 def retries(statements: Sequence[Statement]) -> Iterator[tuple[Statement, Statement | None]]:

@@ -19,6 +19,7 @@ from clickhouse_sim.verify.run.jobs import Backends, ForkedJobs, Link, OneJob
 from clickhouse_sim.verify.run.machine import MachineLoad
 from clickhouse_sim.verify.run.observe import Work
 from clickhouse_sim.verify.run.process.shared_files import SharedFiles
+from clickhouse_sim.verify.run.redelivery import DEFAULT_SECONDS
 from clickhouse_sim.verify.run.scheduling.ports import Disturbed, Jobs, Ports, Pulse
 from clickhouse_sim.verify.run.scheduling.scheduler import Workload
 from clickhouse_sim.verify.run.search.knowledge import Patience
@@ -41,9 +42,12 @@ class Execution:
         # A reaction shows whether a retry takes a new timestamp only if the fault has waited.
         records_clock = traits.sends_vary and not self.options.runs_every_cell
         server_seconds = sum(sent.ended - sent.started for sent in baseline.again.history.statements if sent.ended)
+        # A client that talks to its source in the background usually has a session there, which outlives a kill.
+        has_session = self.options.is_daemon and baseline.clean.history.traffic.concurrent
+        lease = self.options.redelivery or (DEFAULT_SECONDS if has_session else 0.0)
         return Workload(
             baseline.clean.history,
-            Durations(self.options, mode.run_seconds, baseline.waits_for_clock, server_seconds),
+            Durations(self.options, mode.run_seconds, baseline.waits_for_clock, server_seconds, lease),
             Patience(always_waits=records_clock or not traits.only_appends),
             baseline.work,
             mode.capacity.jobs,
@@ -93,14 +97,21 @@ class _Sharing:
 
     def __init__(self, options: Options, mode: Mode) -> None:
         self._is_concurrent, self._monitor = mode.is_concurrent, mode.launcher.monitor
+        self._is_isolated = options.isolated
         self._files = SharedFiles(options.workdir) if mode.is_concurrent and options.jobs else None
 
     def is_possible(self) -> bool:
-        return self._is_concurrent and (self._monitor is None or bool(self._monitor.shared()))
+        if self._monitor is None:
+            return self._is_concurrent and not self._is_isolated
+        return self._is_concurrent and bool(self._monitor.shared(is_isolated=self._is_isolated))
 
     def check(self, *, is_thorough: bool) -> None:
         if self._files is None:
-            if self._monitor and (shared := self._monitor.shared()):
+            if (
+                self._is_concurrent
+                and self._monitor
+                and (shared := self._monitor.shared(is_isolated=self._is_isolated))
+            ):
                 raise Disturbed(f"the program {shared}")
         elif is_thorough and self.is_possible() and (path := self._files.changed()):
             raise Disturbed(f"{os.path.abspath(path)} changed")

@@ -46,10 +46,14 @@ RunTask = Callable[[Backend, Link, Task], Result]
 
 
 class Backends:
-    """The idle backends of one process. They are created when they are needed, also after `close`."""
+    """The idle backends of one process. They are created when they are needed, also after `close`.
 
-    def __init__(self, create: Callable[[], Backend]) -> None:
+    Forks use `create_concurrent`, whose backends have no fixed port.
+    """
+
+    def __init__(self, create: Callable[[], Backend], create_concurrent: Callable[[], Backend] | None = None) -> None:
         self._create = create
+        self.create_concurrent = create_concurrent or create
         self._idle: list[Backend] = []
 
     @contextmanager
@@ -116,7 +120,9 @@ class ForkedJobs:
             with closing(theirs), warnings.catch_warnings():
                 warnings.simplefilter("ignore", DeprecationWarning)  # the remaining threads are asleep
                 if (pid := os.fork()) == 0:
-                    _Fork(theirs, backends, run_task).main(list(self._tasks), capacity.jobs)
+                    _Fork(theirs, Backends(backends.create_concurrent), run_task).main(
+                        list(self._tasks), capacity.jobs
+                    )
             self._pids.append(pid)
 
     def submit(self, task: Task) -> None:

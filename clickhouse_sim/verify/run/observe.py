@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import time
 from collections import Counter
-from collections.abc import Callable
-from dataclasses import dataclass, field
+from collections.abc import Callable, Mapping
+from contextlib import closing
+from dataclasses import dataclass, field, replace
 
 from clickhouse_sim.faults.catalog import Effect
 from clickhouse_sim.verify.backends import Backend
@@ -16,10 +17,14 @@ from clickhouse_sim.verify.history.tables import Stated
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.plan.places import Places
 from clickhouse_sim.verify.run.daemon import stop_condition
+from clickhouse_sim.verify.run.feed import Feed
 from clickhouse_sim.verify.run.process.launcher import PLAIN, Launcher
 from clickhouse_sim.verify.run.process.program import Program
+from clickhouse_sim.verify.run.services.faults import SourceFaults
+from clickhouse_sim.verify.run.services.relay import Relay
 
 _FUTILE_STARTS = 3
+_REACTION_SECONDS = 1.0  # from the end of a hang to the kill
 
 
 @dataclass(slots=True)
@@ -67,6 +72,8 @@ class _Supervisor:
         launcher: Launcher,
     ) -> None:
         self._backend = backend
+        self._schedule = conditions.schedule
+        self._hang_seconds = options.hang_seconds
         self._restart = options.restart
         self._has_faults = bool(conditions.schedule)
         self._start_phase = conditions.start_phase
@@ -75,34 +82,56 @@ class _Supervisor:
         self._faulted = self._futile = self._writes = 0
         self._last_write: Statement | None = None
         self._history = history = backend.reset(conditions, places, self)
-        self._program = Program(
+        environment = backend.environment()
+        self._program = program = Program(
             options.command,
-            backend.environment(),
+            environment,
             options.timeout,
             should_restart=self._should_restart,
             is_complete=lambda: places is not None and places.is_complete(history),
             watches_files=not self._has_faults or any(injection.change for injection in conditions.schedule),
             setup=options.setup,
-            should_stop=stop_condition(options, backend, history.statements, conditions.backoff, conditions.lingers),
+            teardown=options.teardown,
+            driver_command=options.driver,
             folder=options.workdir,
             check=check,
             launcher=launcher,
         )
+        self._feed = feed = Feed(options, conditions, history, program)
+        self._source_faults = SourceFaults(options, history, program.kill_and_restart)
+        self._relay = Relay(
+            options.sources,
+            _moved_ports(options, environment),
+            history.traffic,
+            self._source_faults,
+            program.processes,
+        )
+        program.route, program.should_continue = self._relay.route, feed.needs_start
+        program.should_stop = stop_condition(
+            options, backend, history.statements, conditions.backoff, conditions.lingers, feed
+        )
 
     def run(self) -> Exit:
-        exit = self._program.run(self._start, self._count_restart)
+        with closing(self._relay):
+            exit = self._program.run(self._start, self._count_restart)
+        self._history.missing_rows = self._feed.missing_rows()
         if self._last_write:
             self._last_write.file_changes = self._program.last_changes
-        return exit
+        return replace(exit, restarts=self._history.restarts)
 
     def _start(self) -> None:
         self._backend.start()
         if self._start_phase is not None:
             time.sleep((self._start_phase - time.time()) % 1)
         self._history.started = time.monotonic()
+        for injection in self._schedule:
+            if injection.turn and not injection.turn.after:
+                self._source_faults.arm(injection)
 
     def _count_restart(self) -> None:
         self._history.restarts += 1
+        self._relay.await_closed_connections()
+        self._feed.on_restart()
         if self._start_phase is not None:  # a warm restart could reach a second that a real one cannot
             time.sleep(self._program.launcher.saved_seconds)
 
@@ -119,8 +148,14 @@ class _Supervisor:
 
     def on_fault(self, injection: Injection) -> None:
         self._program.extend()
+        self._feed.on_fault()
         missed = self._history.missed
-        if injection.change:
+        if injection.turn:
+            if injection.turn.after:  # otherwise it was armed at the start
+                self._source_faults.arm(injection)
+        elif injection.fault.effect is Effect.KILL_AFTER_WAIT:
+            self._program.call_later(self._hang_seconds + _REACTION_SECONDS, self._program.kill_and_restart)
+        elif injection.change:
             missed.append(injection)
             self._program.kill_after(injection.change, lambda: missed.remove(injection))
         elif injection.seconds:
@@ -135,7 +170,8 @@ class _Supervisor:
         """A start is futile if it fails without meeting a fault. Before the last one, replicas catch up."""
         history = self._history
         history.add_exit()
-        before, self._faulted = self._faulted, sum(bool(statement.fault) for statement in history.statements)
+        faulted = sum(bool(statement.fault) for statement in history.statements) + history.traffic.failures
+        before, self._faulted = self._faulted, faulted
         self._futile = 0 if self._faulted > before else self._futile + 1
         if not self._restart:  # a person starts the program later than a supervisor would
             self._backend.release_requests()
@@ -146,3 +182,9 @@ class _Supervisor:
         if self._next_second:
             time.sleep(history.rest_of_second())
         return self._has_faults and self._restart is not False and self._futile < _FUTILE_STARTS
+
+
+def _moved_ports(options: Options, environment: Mapping[str, str]) -> dict[int, int]:
+    """Map each fixed port to the one that this run's cluster has instead, as it does among concurrent runs."""
+    fixed = {"CLICKHOUSE_PORT": options.port, "CLICKHOUSE_NATIVE_PORT": options.native_port}
+    return {port: int(environment[name]) for name, port in fixed.items() if port and str(port) != environment[name]}

@@ -11,6 +11,7 @@ from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.schedule import Conditions
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.oracle.clean_runs import judge_clean, judge_repetition
+from clickhouse_sim.verify.plan.turns import Turns
 from clickhouse_sim.verify.run.baseline import Baseline
 from clickhouse_sim.verify.run.machine import Capacity, Machine
 from clickhouse_sim.verify.run.process.launcher import PLAIN, Launcher
@@ -24,6 +25,7 @@ _COPIES_OF_ROWS = 20  # in replicas, histories and compared tables
 _ONE = Capacity(1, 1)
 _SMALL_PLAN = "the plan is small"
 _IF_HARMLESS = "If copies can run at once, add --jobs 8."
+_IF_PRIVATE = "Give each run a source of its own, named by $CHSIM_RUN_ID, and add --isolated."
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,12 +55,13 @@ class Shortcuts:
     """Watches and records the runs without faults, and then chooses the `Mode`.
 
     `why_serial` and `why_cold` complete "because", and are empty if the shortcut is used. `hint` and `notes` repeat
-    the reasons that a user would not expect.
+    the reasons that a user would not expect. `why_unwatched` does so if the runs with faults cannot be watched.
     """
 
     options: Options
     why_serial: str = ""
     why_cold: str = ""
+    why_unwatched: str = ""
     hint: str = ""
     notes: list[str] = field(default_factory=list)
 
@@ -67,17 +70,17 @@ class Shortcuts:
         self._resources = ExitStack()
         self._monitor: SharingMonitor | None = None
         self._warm: WarmStarts | None = None
-        self._why_unwatched = ""
         self._is_small = bool(options.schedule or options.positions or options.statements)
-        self._is_serial = options.jobs == 1 or (
-            options.jobs is None and (self._is_small or bool(_fixed_address(options)))
-        )
+        self._is_serial = options.jobs == 1 or (options.jobs is None and (self._is_small or bool(options.against)))
+        self._has_services = False
         # Watching takes sudo from a program, unless the user is root. These options are the way around that.
-        if not (options.jobs == 1 and options.cold and os.geteuid()):
+        if options.jobs == 1 and options.cold and os.geteuid():
+            self.why_unwatched = "--jobs 1 --cold turns off the watching of the program"
+        else:
             try:
                 self._monitor = self._resources.enter_context(closing(SharingMonitor(options.workdir)))
             except OSError as error:
-                self._why_unwatched = f"verify cannot see here what copies of the program share ({error.strerror})"
+                self.why_unwatched = f"verify cannot watch a program on this system ({error.strerror})"
         if options.cold:
             self.why_cold = "--cold was given"
         elif self._is_small:
@@ -103,18 +106,22 @@ class Shortcuts:
         if self._monitor is None:
             return False
         self._monitor = self._warm = None
-        self._why_unwatched = "the program failed while verify watched it"
-        self.why_cold = self.why_cold or self._why_unwatched
+        self.why_unwatched = "the program failed while verify watched it"
+        self.why_cold = self.why_cold or self.why_unwatched
         return True
 
     def changed_file(self) -> str:
         return self._monitor.changed_file() if self._monitor else ""
 
-    def prepare(self, backend: Backend) -> None:
+    def has_hidden_process(self) -> bool:
+        return bool(self._monitor and self._monitor.has_hidden_process)
+
+    def prepare(self, backend: Backend, first: Observation) -> None:
         """Call after the first run. The parents then import while the second one runs."""
+        self._has_services = bool(first.history.traffic.services)
         if self._monitor and self._monitor.has_timer:
             self._monitor = None
-            self._why_unwatched = "the program has a timer signal, which could interrupt a call that verify watches"
+            self.why_unwatched = "the program has a timer signal, which could interrupt a call that verify watches"
         if self._warm and not self.options.faults:
             with suppress(OnlyCold):  # `choose` reports it
                 self._warm.prepare(backend.environment(), self._monitor_for_faults())
@@ -138,6 +145,11 @@ class Shortcuts:
         capacity = machine.capacity(clean.exit.memory_bytes + _CLUSTER_BYTES + _COPIES_OF_ROWS * rows, parents)
         if self.options.jobs == 1:
             self.why_serial = "--jobs 1 was given"
+        elif self._monitor is None and (self.options.port or self.options.native_port):
+            self.why_serial = f"they share a fixed port, and {self.why_unwatched}"
+            self.hint = (
+                f"Runs go one at a time, because {self.why_serial}. If the program can use CLICKHOUSE_URL, omit it."
+            )
         elif jobs := self.options.jobs:
             capacity = Capacity(jobs, min(jobs, capacity.processes))
         elif not is_worthwhile:
@@ -145,23 +157,31 @@ class Shortcuts:
         elif obstacle := self._obstacle(capacity):
             self.why_serial, self.hint = obstacle.removesuffix("."), f"Runs go one at a time, because {obstacle}"
         if self.why_serial:
-            capacity, launcher = _ONE, replace(launcher, monitor=None)
+            capacity, launcher = _ONE, replace(launcher, monitor=self.serial_launcher().monitor)
         return Mode(seconds, launcher, capacity, machine.cores)
 
+    def serial_launcher(self) -> Launcher:
+        """Return the one for cold runs, one at a time. Only their relay needs them to be watched."""
+        return Launcher(self._monitor if self._has_services else None)
+
     def _monitor_for_faults(self) -> SharingMonitor | None:
-        return None if self._is_serial else self._monitor
+        return self.serial_launcher().monitor if self._is_serial else self._monitor
 
     def _obstacle(self, capacity: Capacity) -> str:
-        if obstacle := _fixed_address(self.options):
-            return obstacle
+        options = self.options
+        if options.against:
+            return "they share the servers of --against. Parts of --split can run at once, each with a --database."
         if self._monitor and (path := self._monitor.shared_file()):
             return f"the program changes {path}. Keep its checkpoints and logs in CHSIM_STATE_DIR."
-        if self.options.setup:
-            return f"--setup may fill a source that they share. {_IF_HARMLESS}"
-        if self._monitor is None:
-            return f"{self._why_unwatched}. {_IF_HARMLESS}"
-        if shared := self._monitor.shared():
-            return f"the program {shared}. {_IF_HARMLESS}"
+        if (options.setup or options.more_input) and not options.isolated:
+            return (
+                f"{'--setup' if options.setup else '--more-input'} may fill a source that they share. {_IF_PRIVATE}"
+            )
+        if self._monitor is None and not options.isolated:
+            return f"{self.why_unwatched}. {_IF_HARMLESS}"
+        if self._monitor and (shared := self._monitor.shared(is_isolated=options.isolated)):
+            is_own = self._monitor.shared(is_isolated=True) or not self._has_services
+            return f"the program {shared}. {_IF_HARMLESS if is_own else _IF_PRIVATE}"
         return "there is memory for only one." if capacity.jobs == 1 else ""
 
     def _warm_launcher(self, warm: WarmStarts, baseline: Baseline, backend: Backend) -> Launcher:
@@ -179,19 +199,15 @@ class Shortcuts:
         return Launcher(monitor, variables, saved)
 
 
-def _fixed_address(options: Options) -> str:
-    if options.against:
-        return "they share the servers of --against. Parts of --split can run at once, each with a --database."
-    if options.port or options.native_port:
-        return "they share a fixed port. If the program can use CLICKHOUSE_URL, omit --port and --native-port."
-    return ""
-
-
 def _difference(baseline: Baseline, warm: Observation) -> str:
     if not judge_clean(warm).passed:
         return "a warm run failed"
     if _shapes(warm) not in (_shapes(baseline.clean), _shapes(baseline.again)):
         return "a warm run sent other statements"
+    if not set(Turns(baseline.clean.history, baseline.again.history).services).issubset(
+        warm.history.traffic.services
+    ):
+        return "the connections of a warm run could not be followed"
     return "" if judge_repetition(baseline.clean, warm, baseline.keys).passed else "a warm run left other rows"
 
 

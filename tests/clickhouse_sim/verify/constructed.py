@@ -220,6 +220,7 @@ def verified(monkeypatch, program, **options):
     monkeypatch.setattr(verification, "observe", observe)
     monkeypatch.setattr(baseline, "observe", observe)
     monkeypatch.setattr(History, "rest_of_second", lambda self: 0.0)
+    monkeypatch.setattr(Options, "hang_seconds", 0.0)
     monkeypatch.setattr(History, "pauses", lambda self: {})
     return verification.verify(
         Options(("program",), **{"delay": 0.001, "jobs": 1, "cold": True, **options}), ""

@@ -10,8 +10,8 @@ from types import SimpleNamespace
 
 from clickhouse_sim.verify.backends.model import trial
 from clickhouse_sim.verify.history import statements
-from clickhouse_sim.verify.run import daemon, observe
-from clickhouse_sim.verify.run.process import program
+from clickhouse_sim.verify.run import daemon, feed, observe, redelivery
+from clickhouse_sim.verify.run.process import program, start
 
 # The daemon asks for one tick after another until its sleep is over.
 SLEEP_ON_CLOCK = """
@@ -35,9 +35,10 @@ class DaemonClock:
         self._socket = socket.socket(type=socket.SOCK_DGRAM)
         self._socket.bind(("127.0.0.1", 0))
         monkeypatch.setenv("DAEMON_CLOCK_PORT", str(self._socket.getsockname()[1]))
-        for module in (daemon, observe, statements, trial):
+        for module in (daemon, feed, observe, redelivery, statements, trial):
             monkeypatch.setattr(module, "time", SimpleNamespace(**vars(time) | {"monotonic": self._monotonic}))
-        monkeypatch.setattr(program, "time", SimpleNamespace(monotonic=self._monotonic, sleep=self._tick))
+        for module in (program, start):
+            monkeypatch.setattr(module, "time", SimpleNamespace(monotonic=self._monotonic, sleep=self._tick))
         add = statements.History.add
 
         def add_on_clock(*arguments):

@@ -5,11 +5,15 @@ from __future__ import annotations
 import os
 import subprocess
 from collections.abc import Mapping, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
 from pathlib import Path
 from typing import IO
 
 from clickhouse_sim.verify.backends.balancer import ports_in
+from clickhouse_sim.verify.run.process.ports import PORT_VARIABLES
+from clickhouse_sim.verify.run.process.processes import STATE_VARIABLE
+from clickhouse_sim.verify.run.process.routes import Route
 from clickhouse_sim.verify.run.process.sharing import SharingMonitor
 
 
@@ -26,6 +30,12 @@ class Launcher:
 
     def cold(self) -> Launcher:
         return Launcher(self.monitor)
+
+    def routed(self, environment: Mapping[str, str], route: Route) -> AbstractContextManager[None]:
+        """Within the block, `route` chooses the addresses of the run that has these variables, if it is watched."""
+        if self.monitor is None:
+            return nullcontext()
+        return self.monitor.routed(environment[STATE_VARIABLE], own_ports(environment), route)
 
     def start(
         self,
@@ -66,4 +76,12 @@ def spawn(
         )
 
     with open(os.devnull, "r+b") as nothing:  # a watched thread could not open it if the monitor had ended
-        return monitor.start(start, ports_in(environment)) if monitor else start()
+        return (
+            monitor.start(start, environment.get(STATE_VARIABLE, ""), own_ports(environment)) if monitor else start()
+        )
+
+
+def own_ports(environment: Mapping[str, str]) -> set[int]:
+    """Return the ports of a run's cluster, and the one that it has for `--driver`."""
+    port = environment.get(PORT_VARIABLES[0], "")
+    return ports_in(environment) | ({int(port)} if port.isdigit() else set())

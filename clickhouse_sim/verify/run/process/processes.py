@@ -12,6 +12,8 @@ from pathlib import Path
 import psutil
 
 STATE_VARIABLE = "CHSIM_STATE_DIR"
+RUN_VARIABLE = "CHSIM_RUN_ID"
+ROLE_VARIABLE = "CHSIM_ROLE"  # set for the commands of a run other than the program, such as its driver
 
 _EXEC_SECONDS = 0.02
 
@@ -20,10 +22,12 @@ class ProcessFinder:
     """`earlier` are the pids that existed before the program started, which need no check.
 
     A daemon has no parent that leads to the program. It is recognized by what it inherited: the run's own value of
-    STATE_VARIABLE, or the run's output file as stdout or stderr.
+    STATE_VARIABLE, or the run's output file as stdout or stderr. With the `role` None, the processes of
+    the run's other commands count too.
     """
 
-    def __init__(self, state: Path, output: Path, earlier: Iterable[int] = ()) -> None:
+    def __init__(self, state: Path, output: Path, earlier: Iterable[int] = (), role: str | None = "") -> None:
+        self._role = role
         self._state = str(state)
         self._output = os.path.realpath(output)
         self._earlier = set(earlier)
@@ -78,6 +82,7 @@ class ProcessFinder:
             return own_session == session
         if not process.cmdline():  # during exec, the arguments and the environment are empty for a moment
             time.sleep(_EXEC_SECONDS)
-        return process.environ().get(STATE_VARIABLE) == self._state or any(
-            each.fd in (1, 2) and each.path == self._output for each in process.open_files()
-        )
+        variables = process.environ()
+        if variables.get(STATE_VARIABLE) == self._state:
+            return self._role in (None, variables.get(ROLE_VARIABLE, ""))
+        return any(file.fd in (1, 2) and file.path == self._output for file in process.open_files())

@@ -3,47 +3,31 @@
 from __future__ import annotations
 
 import os
-import signal
-import subprocess
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import KW_ONLY, dataclass, replace
 from pathlib import Path
-from typing import IO, Protocol
+from typing import IO
 
 import psutil
 
-from clickhouse_sim.access.redaction import redacted
 from clickhouse_sim.cluster.processes import owner_only
 from clickhouse_sim.verify.history.observation import Exit
 from clickhouse_sim.verify.history.schedule import FileChange
 from clickhouse_sim.verify.options import BadOptions
 from clickhouse_sim.verify.run.process.checkpoints import CheckpointWatch
+from clickhouse_sim.verify.run.process.commands import Commands, Driver
 from clickhouse_sim.verify.run.process.launcher import PLAIN, Launcher
-from clickhouse_sim.verify.run.process.processes import STATE_VARIABLE, ProcessFinder
+from clickhouse_sim.verify.run.process.ports import PORT_VARIABLES, reserved_port
+from clickhouse_sim.verify.run.process.processes import RUN_VARIABLE, STATE_VARIABLE, ProcessFinder
+from clickhouse_sim.verify.run.process.routes import Route
 from clickhouse_sim.verify.run.process.shared_files import SharedFiles
+from clickhouse_sim.verify.run.process.start import CHECK_SECONDS, Start, StopCondition, output_tail
 from clickhouse_sim.verify.run.process.watchdog import Watchdog, watchdog
 
-_OUTPUT_BYTES = 16_000  # a Java exception's message precedes a long stack trace
-_SETUP_LINES = 20
-_POLL_SECONDS = 0.02
-_CHECK_SECONDS = 0.1
 _FILE_POLL_SECONDS = 0.005  # the program stands still at a change of a file until the next poll
-_TERMINATED = (0, -signal.SIGTERM, 128 + signal.SIGTERM)
-
-
-class StopCondition(Protocol):
-    """Decides when a daemon has finished. With `has_goal`, a daemon is also stopped and judged at the timeout."""
-
-    has_goal: bool
-
-    def __call__(self, started: float, /) -> bool:
-        """`started` is the time.monotonic() of the daemon's latest start."""
-
-    def extended(self, deadline: float, /) -> float:
-        """Return the time at which the condition's own waits end, if they began before the deadline."""
 
 
 @dataclass(eq=False, repr=False)
@@ -52,8 +36,8 @@ class Program:
 
     `timeout` applies separately to the setup, each start, and a daemon's shutdown. After each exit with an error,
     `should_restart` decides whether another start follows. After `stop_and_restart`, one follows unless
-    `is_complete`. `folder` is the working directory. `check` is called while the program runs. If it raises, `run`
-    kills the program.
+    `is_complete`. After a success, one follows if `should_continue`, and does not count as a restart. `folder` is the
+    working directory. `check` is called while the program runs. If it raises, `run` kills the program.
     """
 
     command: Sequence[str]
@@ -63,29 +47,29 @@ class Program:
     should_restart: Callable[[], bool] = lambda: False
     is_complete: Callable[[], bool] = lambda: False
     watches_files: bool = False
+    should_continue: Callable[[], bool] = lambda: False
     setup: str = ""
+    teardown: str = ""
+    driver_command: str = ""
+    route: Route | None = None  # for the program's connections, if the launcher watches them
     should_stop: StopCondition | None = None
     folder: Path | None = None
     check: Callable[[], None] = lambda: None
     launcher: Launcher = PLAIN
 
     def __post_init__(self) -> None:
-        self._restarts = self._memory_bytes = 0
+        self._starts = self._restarts = self._memory_bytes = 0
+        self.driver: Driver | None = None
         self._watch: CheckpointWatch | None = None
         self._on_kill: Callable[[], None] = lambda: None
         self.last_changes: list[FileChange] = []  # those from the last call of `file_changes` to the exit
-        self._current: _Start | None = None
+        self._current: Start | None = None
         self._killing = threading.RLock()  # a restarted program must not be found by the search for the killed one
 
     def run(self, on_start: Callable[[], None] = lambda: None, on_restart: Callable[[], None] = lambda: None) -> Exit:
-        """Run the setup, `on_start` and the program. Raises BadOptions if the setup or the start fails."""
+        """Run the setup, `on_start`, the program and the teardown. Raises BadOptions if one of them cannot run."""
         with watchdog() as watcher, open(watcher.output, "a+b", opener=owner_only) as output, ExitStack() as stack:
-            finder = ProcessFinder(watcher.state, watcher.output, psutil.pids())
-            if self.setup:
-                with self._started(PLAIN, ["/bin/sh", "-c", self.setup], watcher, finder, output) as start:
-                    exit = start.wait()
-                self._check_setup(exit, _tail(output))
-                output.truncate(0)
+            self._set_up(watcher, stack)
             on_start()
             with suppress(OSError):  # the setup may have removed it
                 os.utime(watcher.state, (0, 0))
@@ -93,22 +77,55 @@ class Program:
                 with suppress(OSError):
                     self._watch = stack.enter_context(closing(CheckpointWatch(watcher.state)))
             started, state = time.monotonic(), SharedFiles(watcher.state)
-            while True:
-                with self._started(self.launcher, self.command, watcher, finder, output) as start:
-                    exit = start.wait() if self.should_stop is None else start.stop_when(self.should_stop)
-                if not self._starts_again(start, exit):
-                    break
-                self._restarts += 1
-                on_restart()
+            if self.driver_command:
+                self.driver = stack.enter_context(self._commands.driver(self.driver_command))
+            exit = self._run_starts(watcher, output, on_restart)
             with self._killing:
                 self.last_changes = self.file_changes()
                 exit = replace(exit, is_unwatched=self._watch is None or self._watch.is_incomplete)
                 self._watch = None
             exit = replace(exit, has_used_state=not watcher.state.exists() or bool(state.changed()))
             exit = replace(exit, memory_bytes=self._memory_bytes, saved_seconds=self.launcher.saved_seconds)
-            return replace(exit, seconds=time.monotonic() - started, output=_tail(output), restarts=self._restarts)
+            exit = replace(exit, driver_failure=self.driver.failure() if self.driver else "")
+            return replace(
+                exit, seconds=time.monotonic() - started, output=output_tail(output), restarts=self._restarts
+            )
 
-    def _starts_again(self, start: _Start, exit: Exit) -> bool:
+    def _set_up(self, watcher: Watchdog, stack: ExitStack) -> None:
+        variables = {**self.environment, STATE_VARIABLE: str(watcher.state), RUN_VARIABLE: watcher.run_id}
+        if self.driver_command:
+            variables |= dict.fromkeys(PORT_VARIABLES, str(stack.enter_context(reserved_port())))
+        self._variables = variables
+        self._commands = Commands(variables, self.folder, self.timeout, watcher, self.check)
+        if self.teardown:
+            stack.enter_context(self._commands.teardown(self.teardown))
+        if self.setup:
+            self._commands.run("--setup", self.setup)
+        if self.route:
+            stack.enter_context(self.launcher.routed(variables, self.route))
+
+    def _run_starts(self, watcher: Watchdog, output: IO[bytes], on_restart: Callable[[], None]) -> Exit:
+        finder = ProcessFinder(watcher.state, watcher.output, psutil.pids())
+        while True:
+            with self._started(watcher, finder, output) as start:
+                exit = start.wait() if self.should_stop is None else start.stop_when(self.should_stop)
+            if self._starts_again(start, exit):
+                self._restarts += 1
+                on_restart()
+            elif exit.status != 0 or exit.timed_out_at or not self.should_continue():
+                return exit
+
+    def add_input(self, command: str) -> None:
+        """Run `--more-input`. Call on the thread of `run`. Raises BadOptions."""
+        self._commands.run("--more-input", command)
+        self.extend()
+
+    def processes(self) -> list[psutil.Process]:
+        """Any thread may call this."""
+        with self._killing:
+            return self._current.running() if self._current else []
+
+    def _starts_again(self, start: Start, exit: Exit) -> bool:
         if start.is_interrupted:  # a job may ignore the signal and finish, but a daemon is always started again
             return not (start.process.returncode == 0 and self.should_stop is None and self.is_complete())
         return start.is_killed or bool(exit.status and self.should_restart())
@@ -121,8 +138,8 @@ class Program:
     def measure_memory(self) -> None:
         """Any thread may call this. The result has the largest measurement."""
         with self._killing, suppress(psutil.Error):
-            running = self._current.running() if self._current else []
-            self._memory_bytes = max(self._memory_bytes, sum(process.memory_info().rss for process in running))
+            used = sum(process.memory_info().rss for process in self.processes())
+            self._memory_bytes = max(self._memory_bytes, used)
 
     def kill_and_restart(self) -> None:
         """Call from another thread while `run` waits. Does nothing if the program is not running."""
@@ -140,15 +157,23 @@ class Program:
 
     def stop_after(self, seconds: float, on_stop: Callable[[], None]) -> None:
         """Stop and restart the program after that time, unless this start has ended or had SIGTERM by then."""
-        start = self._current
 
         def interrupt() -> None:
+            on_stop()
+            self.stop_and_restart()
+
+        self.call_later(seconds, interrupt)
+
+    def call_later(self, seconds: float, action: Callable[[], None]) -> None:
+        """Call it after that time, unless this start has ended or had SIGTERM by then."""
+        start = self._current
+
+        def call() -> None:
             with self._killing:
                 if start is not None and start is self._current and not start.is_terminated:
-                    on_stop()
-                    self.stop_and_restart()
+                    action()
 
-        timer = threading.Timer(seconds, interrupt)
+        timer = threading.Timer(seconds, call)
         timer.daemon = True
         timer.start()
 
@@ -160,7 +185,7 @@ class Program:
     def kill_after(self, change: FileChange, on_kill: Callable[[], None]) -> None:
         """Kill and restart the program at that change from now, unless an earlier one is still awaited."""
         with self._killing, suppress(ProcessLookupError, psutil.Error):
-            running = self._current.running() if self._current else []
+            running = self.processes()
             if running and self._watch and not self._watch.remaining:
                 self._on_kill = on_kill
                 # A wrapper may have started the loader in a process group of its own.
@@ -174,17 +199,16 @@ class Program:
                 self.kill_and_restart()
 
     @contextmanager
-    def _started(
-        self, launcher: Launcher, command: Sequence[str], watcher: Watchdog, finder: ProcessFinder, output: IO[bytes]
-    ) -> Iterator[_Start]:
+    def _started(self, watcher: Watchdog, finder: ProcessFinder, output: IO[bytes]) -> Iterator[Start]:
+        command = self.command
         with self._killing:
             try:
-                environment = {**self.environment, STATE_VARIABLE: str(watcher.state)}
-                process = launcher.start(command, self._restarts, environment, self.folder, output)
+                process = self.launcher.start(command, self._starts, self._variables, self.folder, output)
             except OSError as problem:
                 raise BadOptions(f"Cannot run {command[0]}: {problem.strerror}. Check the command after --") from None
-            interval = _FILE_POLL_SECONDS if self._watch else _CHECK_SECONDS
-            start = self._current = _Start(process, finder, self.timeout, self.check, self._follow_files, interval)
+            self._starts += 1
+            interval = _FILE_POLL_SECONDS if self._watch else CHECK_SECONDS
+            start = self._current = Start(process, finder, self.timeout, self.check, self._follow_files, interval)
         try:
             watcher.follow(process.pid)
             yield start
@@ -196,96 +220,3 @@ class Program:
                 self._current = None
                 start.kill()
             process.wait()
-
-    def _check_setup(self, exit: Exit, output: str) -> None:
-        if exit.status == 0:
-            return
-        problem = f"--setup exited with status {exit.status}."
-        if exit.status is None:
-            problem = (
-                f"--setup or a process that it started was still running after {self.timeout:g} s. "
-                "Start servers before chsim verify, or raise --timeout."
-            )
-        lines = redacted(output).splitlines()[-_SETUP_LINES:]
-        raise BadOptions("\n".join([problem + " Its output ends with:" * bool(lines), *lines]))
-
-
-@dataclass(slots=True)
-class _Start:
-    """One start of a command: its first process and all that it starts."""
-
-    process: subprocess.Popen[bytes]
-    finder: ProcessFinder
-    timeout: float
-    check: Callable[[], None]
-    on_poll: Callable[[], None]
-    poll_seconds: float  # while it waits for the first process
-    deadline: float = 0.0
-    is_terminated: bool = False
-    is_interrupted: bool = False  # by a fault
-    is_killed: bool = False  # likewise
-
-    def wait(self) -> Exit:
-        self.deadline = time.monotonic() + self.timeout
-        # Popen.wait polls if it has a timeout, and each wake-up takes the GIL from a cluster.
-        waiter = threading.Thread(target=self.process.wait, name="chsim exit", daemon=True)
-        waiter.start()
-        while (status := self.process.poll()) is None:
-            if time.monotonic() > self.deadline:
-                return Exit(None)
-            self.on_poll()
-            waiter.join(self.poll_seconds)
-            self.check()
-        if status not in (_TERMINATED if self.is_terminated else (0,)):
-            return Exit(status)
-        while running := self.running():
-            if time.monotonic() > self.deadline:
-                return Exit(None, left_running=_names(running))
-            self._sleep(_POLL_SECONDS)
-        return Exit(0)
-
-    def stop_when(self, should_stop: StopCondition) -> Exit:
-        started = time.monotonic()
-        self.deadline = started + self.timeout
-        while (status := self.process.poll()) is None or (status == 0 and self.running()):
-            if self.is_interrupted:
-                break
-            is_met, now, deadline = should_stop(started), time.monotonic(), self.deadline
-            if is_met or (now > deadline and now > should_stop.extended(deadline)):
-                if not is_met and not should_stop.has_goal:
-                    return Exit(None, timed_out_at=deadline)
-                self.terminate()
-                return replace(self.wait(), stopped_at=now, timed_out_at=0.0 if is_met else deadline)
-            self._sleep(_POLL_SECONDS)
-        return self.wait()
-
-    def running(self) -> list[psutil.Process]:
-        return self.finder.running(self.process.pid)
-
-    def terminate(self) -> None:
-        """Send SIGTERM only once, since a second one often aborts a shutdown."""
-        if not self.is_terminated:
-            self.is_terminated = True
-            self.finder.terminate(self.process.pid)
-
-    def _sleep(self, seconds: float) -> None:
-        self.on_poll()
-        time.sleep(seconds)
-        self.check()
-
-    def kill(self) -> None:
-        self.finder.kill(self.process.pid)
-
-
-def _tail(output: IO[bytes]) -> str:
-    start = output.seek(max(0, output.seek(0, os.SEEK_END) - _OUTPUT_BYTES))
-    text = output.read().decode(errors="replace").strip()
-    return text.split("\n", 1)[-1] if start else text  # a credential in a cut line would not be recognized
-
-
-def _names(processes: Sequence[psutil.Process]) -> tuple[str, ...]:
-    names = set()
-    for each in processes:
-        with suppress(psutil.Error):
-            names.add(each.name())
-    return tuple(sorted(names))

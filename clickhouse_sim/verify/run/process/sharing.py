@@ -1,11 +1,13 @@
 """Find out whether the copies of a program share anything, and so cannot run at once.
 
 A file, a port or a service is shared once two runs have used it. A temporary file with a random name never is.
+The same watch sends a run's connections where its `Route` says.
 """
 
 from __future__ import annotations
 
 import ctypes
+import json
 import os
 import select
 import socket
@@ -13,12 +15,14 @@ import threading
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import TypeVar
+from typing import NamedTuple, TypeVar
 
+from clickhouse_sim.verify.run.process.addresses import Address
 from clickhouse_sim.verify.run.process.housekeeping import is_housekeeping
 from clickhouse_sim.verify.run.process.processes import STATE_VARIABLE
+from clickhouse_sim.verify.run.process.routes import RemoteRoute, Route, served
 from clickhouse_sim.verify.run.process.seccomp import Call, filter_this_thread, held_call, opens_for_writing
 from clickhouse_sim.verify.run.process.watchdog import folder_prefix
 
@@ -37,6 +41,7 @@ _PATHS: dict[str, dict[int, int | None]] = {
 _TIMERS = {"setitimer": 1, "timer_settime": 2}  # with the argument that points to the interval
 _AT_FDCWD = -100
 _PATH_MAX = 4096
+_ADDRESS_BYTES = 128
 _NAME_SERVICES = ("/run/nscd/", "/var/run/nscd/", "/run/systemd/", "/var/lib/sss/")
 
 
@@ -45,6 +50,7 @@ class SharingMonitor:
 
     A fork can also `start` programs. This process is still their ancestor, which it must be to read their memory.
     With `has_timer`, a program has asked for a periodic signal, which can interrupt a watched call.
+    With `has_hidden_process`, the system has refused access to one, as after a change of its user.
     """
 
     def __init__(self, folder: Path | None = None) -> None:
@@ -55,10 +61,11 @@ class SharingMonitor:
         self._lock = threading.Lock()
         self._runs: dict[str, set[str]] = defaultdict(set)  # by path or use of a socket
         self._addresses: list[str] = []
-        self.has_timer = False
+        self.has_timer = self.has_hidden_process = False
+        self._routes: dict[str, RemoteRoute] = {}  # by run
         self._first_states: dict[str, object] = {}
         self._suspects: list[str] = []  # the paths that two runs have used
-        self._found = ""
+        self._found: dict[str, str] = {}  # the first shared use of a socket, by the name of the call
         self._sender, self._receiver = socket.socketpair(type=socket.SOCK_SEQPACKET)
         self._thread = threading.Thread(target=self._listen, name="chsim sharing", daemon=True)
         self._thread.start()
@@ -69,22 +76,41 @@ class SharingMonitor:
         self._sender.close()
         self._receiver.close()
 
-    def start(self, spawn: Callable[[], T], ports: Iterable[int] = ()) -> T:
-        """Watch the processes that `spawn` starts. `ports` are those of their own cluster."""
+    def start(self, spawn: Callable[[], T], run: str = "", ports: Iterable[int] = ()) -> T:
+        """Watch the processes that `spawn` starts. `run` is their state folder, and `ports` are their own."""
 
         def watched() -> T:
             listener = filter_this_thread()
             try:
-                socket.send_fds(self._sender, [b" ".join(b"%d" % port for port in (0, *ports))], [listener])
+                self._send(_Message(False, run, list(ports)), listener)
             finally:
                 os.close(listener)
             return spawn()
 
         return _in_new_thread(watched)
 
-    def shared(self) -> str:
-        """Return what the program does with the first shared thing, such as `changes /tmp/state`, or nothing."""
-        return f"changes {path}" if (path := self.shared_file()) else self._found
+    @contextmanager
+    def routed(self, run: str, ports: Iterable[int], route: Route) -> Iterator[None]:
+        """Within the block, ask `route` about each address that the run connects to, except for its own ports."""
+        with served(route) as descriptor:
+            self._send(_Message(True, run, list(ports)), descriptor)
+            yield
+
+    def _send(self, message: _Message, descriptor: int) -> None:
+        socket.send_fds(self._sender, [json.dumps(message).encode()], [descriptor])
+
+    def shared(self, *, is_isolated: bool = False) -> str:
+        """Return what the program does with the first shared thing, such as `changes /tmp/state`, or nothing.
+
+        With `is_isolated`, the user has vouched for its services and for what verify cannot see.
+        """
+        if path := self.shared_file():
+            return f"changes {path}"
+        if is_isolated or "bind" in self._found:
+            return self._found.get("bind", "")
+        return self._found.get(
+            "connect", "has a process that verify cannot observe" if self.has_hidden_process else ""
+        )
 
     def shared_file(self) -> str:
         with self._lock:
@@ -105,41 +131,49 @@ class SharingMonitor:
         return addresses
 
     def _listen(self) -> None:
-        descriptors, listeners = select.poll(), set[int]()
+        descriptors = select.poll()
         descriptors.register(self._receiver, select.POLLIN)
+        received: dict[int, _Message] = {}  # by descriptor
         try:
             while True:
                 for descriptor, events in descriptors.poll():
-                    if descriptor not in listeners:
-                        ports, received, *_ = socket.recv_fds(self._receiver, 65_536, 1)
-                        if not received:
+                    if (message := received.get(descriptor)) is None:
+                        data, passed, *_ = socket.recv_fds(self._receiver, 65_536, 1)
+                        if not passed:
                             return
-                        self._ports.update(map(int, ports.split()))
-                        listeners.update(received)
-                        descriptors.register(received[0], select.POLLIN)
+                        message = received[passed[0]] = _Message(*json.loads(data))
+                        self._ports.update(message.ports)
+                        if message.is_route:
+                            self._routes[message.run] = RemoteRoute(passed[0], message.ports)
+                        descriptors.register(passed[0], 0 if message.is_route else select.POLLIN)
                     elif events & select.POLLIN:
                         with suppress(OSError), held_call(descriptor) as call, self._lock:
-                            self._inspect(call)
+                            self._inspect(call, message.run)
                     else:
                         descriptors.unregister(descriptor)
-                        listeners.remove(descriptor)
-                        os.close(descriptor)
+                        self._forget(descriptor, received.pop(descriptor))
         finally:
-            for listener in listeners:
-                os.close(listener)
+            for descriptor, message in received.items():
+                self._forget(descriptor, message)
 
-    def _inspect(self, call: Call) -> None:
-        """Raises OSError if the process has ended."""
+    def _forget(self, descriptor: int, message: _Message) -> None:
+        if message.is_route:
+            self._routes.pop(message.run).close()
+        else:
+            os.close(descriptor)
+
+    def _inspect(self, call: Call, started_by: str) -> None:
+        """`started_by` is the run of a cold start. Raises OSError if the process has ended."""
         try:
             if call.name in _TIMERS:
                 self.has_timer |= _is_periodic(call)
             elif call.name in _PATHS:
                 for path in filter(self._is_public, _changed_paths(call)):
                     self._add_file(path, call)
-            elif (use := self._use_of_socket(call)) and self._is_used_twice(use, call):
-                self._found = self._found or use
+            else:
+                self._add_socket(call, started_by)
         except PermissionError:
-            self._found = self._found or "has a process that verify cannot observe"
+            self.has_hidden_process = True
 
     def _is_used_twice(self, use: str, call: Call) -> bool:
         runs = self._runs[use]
@@ -157,42 +191,53 @@ class SharingMonitor:
         if self._is_used_twice(path, call) and path not in self._suspects:
             self._suspects.append(path)
 
-    def _add_address(self, address: str) -> None:
-        if address not in self._addresses:
-            self._addresses.append(address)
+    def _add_socket(self, call: Call, started_by: str) -> None:
+        address = self._public_address(call)
+        if address is None:
+            return
+        route = self._routes.get(_run_of(call.thread)) or self._routes.get(started_by)
+        if route and call.name == "connect" and (replacement := route.replacement(address)):
+            _write_memory(call.thread, call.arguments[1], replacement)
+        if address.port in self._ports and address.is_local:
+            return
+        if call.name == "bind":
+            use = f"listens on {address}" if address.is_unix else f"listens on port {address.port}"
+        else:
+            use = (
+                f"connects to {address}" if address.is_unix else f"connects to port {address.port} of {address.host}"
+            )
+            if str(address) not in self._addresses and not address.host.startswith("@"):
+                self._addresses.append(str(address))
+        if self._is_used_twice(use, call):
+            self._found.setdefault(call.name, use)
 
-    def _use_of_socket(self, call: Call) -> str:
+    def _public_address(self, call: Call) -> Address | None:
+        """Return the address of a `bind` or `connect`, unless it is one that runs cannot share."""
         descriptor, pointer, length = call.arguments[:3]
-        address = _memory(call.thread, pointer, min(length, 128)).ljust(24, b"\0")
-        family = int.from_bytes(address[:2], "little")
+        address = Address.parse(_memory(call.thread, pointer, min(length, _ADDRESS_BYTES)))
+        if address is None:
+            return None
         if call.name == "connect":
             protocol = os.getxattr(f"/proc/{call.thread}/fd/{descriptor}", "system.sockprotoname")
             if protocol.startswith(b"UDP"):  # name lookups, metrics and logs
-                return ""
-        if family == socket.AF_UNIX:
-            return self._use_of_unix_socket(call, address[2:].rstrip(b"\0"))
-        port = int.from_bytes(address[2:4], "big")
-        if family not in (socket.AF_INET, socket.AF_INET6) or port in self._ports:
-            return ""
-        if call.name == "bind":
-            return f"listens on port {port}"
-        host = socket.inet_ntop(family, address[4:8] if family == socket.AF_INET else address[8:24])
-        host = host.removeprefix("::ffff:")  # the JVM reaches IPv4 addresses through IPv6 sockets
-        self._add_address(f"[{host}]:{port}" if ":" in host else f"{host}:{port}")
-        return f"connects to port {port} of {host}"
+                return None
+        if not address.is_unix:
+            return address if address.port else None
+        if not address.host or address.host.startswith("@"):  # it has no file
+            return address if address.host else None
+        path = os.path.join(os.readlink(f"/proc/{call.thread}/cwd"), address.host)
+        is_missing = call.name == "connect" and not os.path.exists(path)
+        if is_missing or not self._is_public(path) or path.startswith(_NAME_SERVICES):
+            return None
+        return address._replace(host=path)
 
-    def _use_of_unix_socket(self, call: Call, name: bytes) -> str:
-        verb = "listens on" if call.name == "bind" else "connects to"
-        if not name or name.startswith(b"\0"):  # it has no file
-            return f"{verb} @{os.fsdecode(name[1:])}" if name else ""
-        path = os.path.join(os.readlink(f"/proc/{call.thread}/cwd"), os.fsdecode(name.partition(b"\0")[0]))
-        if not self._is_public(path) or path.startswith(_NAME_SERVICES):
-            return ""
-        if call.name == "connect":
-            if not os.path.exists(path):
-                return ""
-            self._add_address(path)
-        return f"{verb} {path}"
+
+class _Message(NamedTuple):
+    """Comes with a descriptor: the seccomp listener of a start, or the connection to a run's `Route`."""
+
+    is_route: bool
+    run: str
+    ports: list[int]
 
 
 def _in_new_thread(function: Callable[[], T]) -> T:
@@ -205,7 +250,8 @@ def _run_of(thread: int) -> str:
     """Identify a run by its state folder. Its processes can have several sessions, as in a warm start."""
     with open(f"/proc/{thread}/environ", "rb") as file:
         variables = os.fsdecode(file.read()).split("\0")
-    return next((line for line in variables if line.startswith(f"{STATE_VARIABLE}=")), str(os.getsid(thread)))
+    folders = (line.partition("=")[2] for line in variables if line.startswith(f"{STATE_VARIABLE}="))
+    return next(folders, str(os.getsid(thread)))
 
 
 def _is_periodic(call: Call) -> bool:
@@ -232,6 +278,14 @@ def _memory(thread: int, address: int, size: int) -> bytes:
     descriptor = os.open(f"/proc/{thread}/mem", os.O_RDONLY)
     try:
         return os.pread(descriptor, size, ctypes.c_long(address).value)
+    finally:
+        os.close(descriptor)
+
+
+def _write_memory(thread: int, address: int, data: bytes) -> None:
+    descriptor = os.open(f"/proc/{thread}/mem", os.O_WRONLY)
+    try:
+        os.pwrite(descriptor, data, ctypes.c_long(address).value)
     finally:
         os.close(descriptor)
 

@@ -32,6 +32,11 @@ class Watchdog:
     output: Path
     _pipe: IO[bytes]
 
+    @property
+    def run_id(self) -> str:
+        """Letters and digits alone are valid in the name of a topic, group, schema, bucket or key."""
+        return "chsim" + self.state.parent.name.rpartition("-")[2]
+
     def follow(self, pid: int) -> None:
         """Name the program's first process. Until then, the program is found by its environment."""
         with suppress(BrokenPipeError):  # the run does not depend on the watchdog
@@ -85,7 +90,7 @@ def _remove(folder: Path) -> None:
 
 
 def _clean_up(folder: str, pid: str = "") -> None:
-    ProcessFinder(*_contents(Path(folder))).kill(int(pid) if pid else None)
+    ProcessFinder(*_contents(Path(folder)), role=None).kill(int(pid) if pid else None)
     _remove(Path(folder))
 
 

@@ -14,6 +14,7 @@ from clickhouse_sim.verify.oracle.keys import attempt_columns
 from clickhouse_sim.verify.oracle.limits import ended_lag
 from clickhouse_sim.verify.report import Cause
 from clickhouse_sim.verify.run.search.knowledge import Knowledge, Lesson, Outcome, Search
+from clickhouse_sim.verify.run.search.triggers import redelivery
 from clickhouse_sim.verify.run.search.variants import DAEMON, VARIANTS, Variant, up_to
 from clickhouse_sim.verify.run.time_limit import TimeLimit
 
@@ -95,6 +96,8 @@ class Experiment:
             always_waits=conditions.always_waits or patience.always_waits,
             lingers=conditions.lingers or patience.lingers,
             backoff=patience.backoff,
+            awaits_source=conditions.awaits_source
+            or redelivery.is_worth_waiting(patience.merged(self.known.of_others())),
         )
         try:
             seen = self.observe(conditions, None if self.under_examination else self.limit)
@@ -107,6 +110,7 @@ class Experiment:
             why = f"The program timed out before the fault at {seen.history.unseen.place} could reach it."
             judgement = inconclusive("short-timeout", why, "Raise the client's timeout, or use a less busy machine.")
         self.under_examination |= judgement.is_wrong
+        self.known.learn(redelivery.lesson_of_run((seen, judgement)))
         return seen, judgement
 
     def _compared_columns(self, seen: Observation) -> Keys:

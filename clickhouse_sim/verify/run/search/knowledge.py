@@ -18,7 +18,8 @@ class Patience:
     """The waits that all later runs get, because an earlier one needed them. See `Conditions`.
 
     `waited_in_vain` and `lingered` are the kinds of runs in which a daemon did not use more time.
-    `cold_restarts` identifies those of the variant `cold-start`.
+    `cold_restarts` identifies those of the variant `cold-start`. With `has_redelivery`, a source has delivered rows
+    while a daemon seemed to have finished.
     """
 
     always_waits: bool = False
@@ -27,6 +28,7 @@ class Patience:
     waited_in_vain: frozenset[object] = frozenset()
     lingered: frozenset[object] = frozenset()
     cold_restarts: frozenset[tuple[Schedule, int]] = frozenset()
+    has_redelivery: bool = False
 
     def merged(self, other: Patience) -> Patience:
         return Patience(
@@ -36,6 +38,7 @@ class Patience:
             self.waited_in_vain | other.waited_in_vain,
             self.lingered | other.lingered,
             self.cold_restarts | other.cold_restarts,
+            self.has_redelivery or other.has_redelivery,
         )
 
 

@@ -25,7 +25,7 @@ from clickhouse_sim.verify.run.search.experiment import Experiment
 from clickhouse_sim.verify.run.search.knowledge import Patience
 from clickhouse_sim.verify.run.time_limit import OutOfTime
 
-_UNFINISHED = ("gave-up", "restart-failed", "timeout", "not-fired")
+_UNFINISHED = ("gave-up", "restart-failed", "timeout", "not-fired", "driver-failed")
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,6 +76,8 @@ class Result:
     patience: Patience = field(default_factory=Patience)
     timings: list[Timing] = field(default_factory=list)
     work: Work = field(default_factory=Work)
+    services: dict[str, str] = field(default_factory=dict)  # as in `Traffic`
+    faulted_services: set[str] = field(default_factory=set)
 
     @classmethod
     def interim(cls, seen: Observation, patience: Patience) -> Result:
@@ -159,7 +161,9 @@ class Worker:
             cause = cause_of(seen, self._experiment.known.clean, found)
             return run_entry(self._options, chosen, found, cause, seen, is_combination=self._task.is_combination)
 
-        if judgement.gap == NOT_FIRED.gap and all(cell.is_by_chance for cell in cells) and not self._is_exact:
+        is_followed = all(cell.turn.service in seen.history.traffic.services for cell in cells if cell.turn)
+        is_by_chance = is_followed and all(cell.is_by_chance for cell in cells)
+        if judgement.gap == NOT_FIRED.gap and is_by_chance and not self._is_exact:
             return Tried(cells, (), Verdict.EXACTLY_ONCE, "", entry, equivalent=cells)
         if judgement.passed:
             gave_up, doubtful = self._exits(seen, judgement, fired)
@@ -215,7 +219,9 @@ class Worker:
         return bool(cell.position) if cell.fault.needs_retry else cell.fault.name in self._options.faults
 
     def _note(self, seen: Observation, judgement: Judgement) -> None:
-        result = self._result
+        result, traffic = self._result, seen.history.traffic
+        result.services |= traffic.services
+        result.faulted_services.update(hit.turn.service for hit in traffic.hits)
         if seen.exit.stopped_at and judgement.verdict is Verdict.LOST:
             result.notes.append(
                 "Rows count as lost if they are missing when verify stops the daemon. If it was only pausing, set "
@@ -256,7 +262,9 @@ def run_entry(
     if len(cells) > 1:
         is_mixed = is_combination or any(cell.fault.name != fault for cell in cells)
         fault, position, statement = SEVERAL if is_mixed else fault, 0, 0
-    repeat = options.repeat_command(fault, position, statement, schedule)
+    # An insert or a statement has several turns, of which only a schedule can name one.
+    exact = str(cells[0]) if len(cells) == 1 and cells[0].turn else schedule
+    repeat = options.repeat_command(fault, position, statement, exact)
     run = Run(fault, position, judgement.verdict, repeat, cause, tuple(judgement.differences), statement=statement)
     run = replace(run, schedule=schedule, places=len(cells), gap=judgement.gap)
     if seen is None:
@@ -268,6 +276,6 @@ def run_entry(
     if schedule or len(cells) == 1:
         run = replace(run, renumbered=renumbered(cells, seen))
     if judgement.verdict.exit_code == 1 and (urls := confirming_servers(options, cells, judgement, seen)):
-        run = replace(run, confirm=options.on_servers(urls).repeat_command(fault, position, statement, schedule))
+        run = replace(run, confirm=options.on_servers(urls).repeat_command(fault, position, statement, exact))
     statements = tuple(statement.summary() for statement in history.statements)
     return replace(run, output=redacted(exit.output), steps=tuple(history.steps), statements=statements)

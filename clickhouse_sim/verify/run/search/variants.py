@@ -13,7 +13,15 @@ from dataclasses import dataclass
 
 from clickhouse_sim.verify.history.schedule import Conditions
 from clickhouse_sim.verify.run.search.knowledge import Lesson, Outcome, Patience, Search
-from clickhouse_sim.verify.run.search.triggers import clock, daemons, lag, late_requests, row_order, warm_starts
+from clickhouse_sim.verify.run.search.triggers import (
+    clock,
+    daemons,
+    lag,
+    late_requests,
+    redelivery,
+    row_order,
+    warm_starts,
+)
 
 
 def _worse(search: Search, other: Outcome) -> Outcome:
@@ -81,6 +89,14 @@ VARIANTS = (
         BUSY,
         clock.after_no_wait,
         learns=clock.lesson_of_no_wait,
+        explains=True,
+    ),
+    Variant(
+        "late-redelivery",
+        "With a wait for the source's lease",
+        redelivery.late_redelivery,
+        WAITS,
+        _instead,
         explains=True,
     ),
     Variant(

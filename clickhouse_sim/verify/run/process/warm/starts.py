@@ -11,9 +11,8 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from clickhouse_sim.verify.backends.authority import TRUST_VARIABLES
-from clickhouse_sim.verify.backends.balancer import ports_in
-from clickhouse_sim.verify.run.process.launcher import spawn
-from clickhouse_sim.verify.run.process.processes import STATE_VARIABLE
+from clickhouse_sim.verify.run.process.launcher import own_ports, spawn
+from clickhouse_sim.verify.run.process.processes import RUN_VARIABLE, STATE_VARIABLE
 from clickhouse_sim.verify.run.process.sharing import SharingMonitor
 from clickhouse_sim.verify.run.process.warm.hook import sitecustomize as hook
 from clickhouse_sim.verify.run.process.watchdog import folder_prefix, watchdog
@@ -66,7 +65,9 @@ class WarmStarts:
             if any(name.startswith(f"{package}.") for name in modules):
                 raise OnlyCold(f"{package} must patch the standard library before other modules import it")
         command, folder, environment = ast.literal_eval(header)
-        marks = (folder_prefix(), *map(str, ports_in(addresses)))
+        marks = [folder_prefix(), *map(str, own_ports({**environment, **addresses}))]
+        if run_id := environment.get(RUN_VARIABLE):
+            marks.append(run_id)
         varying = [name for name, value in environment.items() if any(mark in value for mark in marks)]
         for name in set(varying).intersection(TRUST_VARIABLES):  # all later runs have the same value, or none
             varying.remove(name)

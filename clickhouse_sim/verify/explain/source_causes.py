@@ -1,0 +1,203 @@
+"""Explain wrong rows by the program's requests to its source, or by its responses to the driver.
+
+verify cannot read those requests. It compares their first words before and after the first insert. A consumer that
+sends XREADGROUP before it, and XACK and XREADGROUP after it, acknowledges with XACK. One that sends only an UPDATE
+on both sides records its progress as it reads.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+
+from clickhouse_sim.faults.catalog import Effect
+from clickhouse_sim.verify.explain.remedies import safe_retry, sentences
+from clickhouse_sim.verify.history.observation import Observation
+from clickhouse_sim.verify.history.statements import Hit, Statement
+from clickhouse_sim.verify.history.traffic import Exchange, SourceHit
+from clickhouse_sim.verify.history.words import CHANGING
+from clickhouse_sim.verify.report import Cause
+
+# The causes which say no more than that rows were not sent.
+_NOT_SENT = ("early-checkpoint", "skipped-insert", "dropped-in-outage", "unexplained")
+_LEASE = "If the source hands them out again after a lease, give its length with --redelivery."
+_AFTER_INSERT = "Read without removing or marking the rows, and record them as done only after their insert."
+
+
+def source_cause(seen: Observation, clean: Observation, found: Cause, *, is_lost: bool) -> Cause | None:
+    """Return a better cause than `found`, which the statements alone suggest."""
+    is_unsent = is_lost and found.kind in _NOT_SENT
+    if hits := seen.history.traffic.hits:
+        hit = hits[-1]
+        cause = _torn_progress(seen, hit) if is_lost or found.kind == "changed-token" else None
+        if cause is None and is_unsent:
+            cause = _after_source_fault(seen, clean, hit)
+        cause = cause or found
+        return Cause(cause.kind, sentences(_event(seen, hit), cause.explanation), cause.remedy)
+    if not (is_unsent and seen.exit.restarts and seen.hits):
+        return None
+    if cause := _timed_progress(seen, clean, seen.hits[-1]):
+        return cause
+    if seen.exit.has_used_state:
+        return None
+    cause = _after_restart(seen, clean)
+    if cause is None:
+        return None
+    return Cause(cause.kind, f"The program ended at {seen.hits[-1].place}. {cause.explanation}", cause.remedy)
+
+
+def _event(seen: Observation, hit: SourceHit) -> str:
+    turn = hit.turn
+    when = "Before its first statement"
+    if turn.after:
+        when = f"After {seen.history.statements[turn.after - 1].label}"
+    if not turn.number:
+        return f"{when}, all connections to {turn.service} were closed."
+    request = f"request {turn.number}{f' ({turn.word})' if turn.word else ''} to {turn.service}"
+    events = {
+        Effect.LOSE_SOURCE_REPLY: f"{request} was executed, but its reply was lost",
+        Effect.LOSE_SOURCE_REQUEST: f"{request} was lost",
+        Effect.SOURCE_OUTAGE: f"an outage began at {request}",
+        Effect.KILL_BEFORE_SOURCE_REQUEST: f"the program was killed just before {request}",
+    }
+    return f"{when}, {events[hit.injection.fault.effect]}."
+
+
+def _torn_progress(seen: Observation, hit: SourceHit) -> Cause | None:
+    """Find an end of the program between two different changes that follow an insert."""
+    turn, history = hit.turn, seen.history
+    if not (turn.after and history.statements[turn.after - 1].attempts and history.restarts > hit.start):
+        return None
+    exchanges = history.traffic.between(turn.after, turn.after + 1)
+    done = [exchange.turn for exchange in exchanges if exchange.start == hit.start and exchange.turn.word in CHANGING]
+    if hit.injection.fault.effect is Effect.LOSE_SOURCE_REPLY or turn not in done[1:]:
+        return None
+    return Cause(
+        "torn-checkpoint",
+        f"The program had already sent {done[0].word}, so it restarted with only a part of its progress recorded.",
+        "Record the whole progress in one request or transaction. After a restart, resend a batch with the same rows "
+        "and token.",
+    )
+
+
+def _after_source_fault(seen: Observation, clean: Observation, hit: SourceHit) -> Cause | None:
+    is_executed = hit.injection.fault.effect is Effect.LOSE_SOURCE_REPLY
+    if is_executed and hit.is_repeated and _is_acknowledgement(clean, hit):
+        return Cause(
+            "repeated-acknowledgement",
+            "The program or its client sent it again, which acknowledged rows that had not been inserted.",
+            "Acknowledge by id or by an absolute position, so that a repetition changes nothing. Or turn off the "
+            "client's retries, and read the batch again after an error.",
+        )
+    if is_executed or seen.history.restarts > hit.start:
+        return _after_restart(seen, clean)
+    return Cause(
+        "ignored-source-error",
+        "The program then left out rows, and reported no failure.",
+        "Retry the request, or exit with an error. Do not take a failed read for the end of the input.",
+    )
+
+
+def _is_acknowledgement(clean: Observation, hit: SourceHit) -> bool:
+    if hit.turn.word:
+        return hit.turn.word in _acknowledgements(clean)
+    return bool(hit.turn.after) and hit.turn.number == 1
+
+
+def _timed_progress(seen: Observation, clean: Observation, hit: Hit) -> Cause | None:
+    """Find requests to the source that were sent in the background, while an insert hung."""
+    meanwhile = [turn for turn in _turns_after(seen, hit.statement) if turn.started < (hit.statement.ended or 0.0)]
+    if hit.injection.fault.effect is not Effect.KILL_AFTER_WAIT or not meanwhile:
+        return None
+    return Cause(
+        "early-checkpoint",
+        f"While {hit.place} hung, the program sent requests to {meanwhile[0].turn.service}, as a timer does that "
+        "commits the position of what was read. It was then killed, and its restart skipped those rows.",
+        sentences(
+            "Commit only the position of rows whose insert has succeeded. If the client commits by itself, as "
+            "Kafka's does with enable.auto.commit, turn that off.",
+            _for_replay(seen, clean),
+        ),
+    )
+
+
+def _after_restart(seen: Observation, clean: Observation) -> Cause | None:
+    """Explain why the rows that the program had taken did not come again."""
+    services = ", ".join(clean.history.traffic.services)
+    replay = _for_replay(seen, clean)
+    if seen.conditions.has_driver and not _acknowledgements(clean):
+        return Cause(
+            "early-response",
+            "It had already accepted requests whose rows were only in its memory, so the sender did not repeat them.",
+            sentences(
+                "Respond only after the insert has succeeded, or first write the rows to a durable queue.", replay
+            ),
+        )
+    if not services:
+        return None
+    failed = seen.hits[-1].statement if seen.hits else None
+    if failed and failed.error and (words := _changes(_turns_after(seen, failed)).keys() & _acknowledgements(clean)):
+        why = f"It sent {min(words)} to {services} although that statement had failed."
+        remedy = "Acknowledge a batch only if its insert has succeeded, also in a finally block or a signal handler."
+        return Cause("early-checkpoint", why, sentences(remedy, replay))
+    lease = "" if seen.conditions.has_lease else _LEASE
+    if words := _acknowledgements(clean):
+        return Cause(
+            "unread-pending",
+            f"The program sends {min(words)} to {services} only after an insert, but it never read the rows again "
+            "that it had taken and not acknowledged.",
+            sentences("At each start and after an error, first read or claim the pending entries.", replay, lease),
+        )
+    if _has_known_commands(clean):
+        why = (
+            f"The program's requests to {services} record its progress before the insert, so those rows were skipped."
+        )
+        return Cause("early-checkpoint", why, sentences(_AFTER_INSERT, replay, lease))
+    return Cause(
+        "not-redelivered",
+        f"{services} did not deliver those rows again. verify cannot read its protocol, so either their progress had "
+        "been recorded, or they are still reserved for the earlier process.",
+        sentences("If the program or its client acknowledges before the insert, do that afterwards.", replay, lease),
+    )
+
+
+def _for_replay(seen: Observation, clean: Observation) -> str:
+    """Return what else the program needs once a batch can come twice."""
+    for attempt in clean.attempts[:1]:
+        contents = clean.tables.contents.get(clean.tables.shown(attempt.table))
+        if not (contents and contents.unmerged):
+            return safe_retry(seen, clean, attempt)
+    return ""
+
+
+def _turns_after(seen: Observation, statement: Statement) -> list[Exchange]:
+    """Return the turns that follow a statement in the same start."""
+    later = seen.history.traffic.between(statement.number, len(seen.history.statements) + 1)
+    return [exchange for exchange in later if exchange.start == statement.start]
+
+
+def _changes(exchanges: list[Exchange]) -> Counter[str]:
+    return Counter(exchange.turn.word for exchange in exchanges if exchange.turn.word in CHANGING)
+
+
+def _acknowledgements(clean: Observation) -> set[str]:
+    """Return the changing commands that the program sends more often after its first batch than before it."""
+    history = clean.history
+    inserts = [statement.number for statement in history.statements if statement.attempts]
+    later = [
+        exchange.turn.after for exchange in history.traffic.exchanges if inserts and exchange.turn.after >= inserts[0]
+    ]
+    if not later:
+        return set()
+    before, after = history.traffic.between(0, inserts[0]), history.traffic.between(later[0], later[0] + 1)
+    found: set[str] = set()
+    for service in history.traffic.services:
+        own_before, own_after = ([e for e in side if e.turn.service == service] for side in (before, after))
+        found.update(_changes(own_after) - _changes(own_before))
+    return found
+
+
+def _has_known_commands(clean: Observation) -> bool:
+    traffic = clean.history.traffic
+    return bool(
+        _changes([exchange for exchange in traffic.exchanges if exchange.turn.service not in traffic.concurrent])
+    )

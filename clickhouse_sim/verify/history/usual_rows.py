@@ -1,0 +1,57 @@
+"""The rows that a program sends in every run without faults, by which a later run shows what is still to come."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+
+from clickhouse_sim.verify.history.attempts import Attempt
+from clickhouse_sim.verify.history.statements import History, Statement
+
+Rows = Counter[int]
+"""Counts hashes of a table's name and a row. Any other write counts as one row, by its shape."""
+
+
+@dataclass(frozen=True, slots=True)
+class UsualRows:
+    """`columns` are those of each table that had the same values in both runs. This only decides how long to wait."""
+
+    columns: Mapping[str, Sequence[str]]
+    rows: Rows
+
+    @classmethod
+    def of(cls, first: History, second: History) -> UsualRows:
+        ours, theirs = _distinct_values(first.attempts), _distinct_values(second.attempts)
+        columns: dict[str, list[str]] = {}
+        for (table, name), values in ours.items():
+            if values == theirs.get((table, name)):
+                columns.setdefault(table, []).append(name)
+        empty = cls(columns, Counter())
+        first_rows, second_rows = (
+            empty.rows_in(statement for statement in run.statements if not statement.error) for run in (first, second)
+        )
+        return cls(columns, first_rows & second_rows)
+
+    def rows_in(self, statements: Iterable[Statement]) -> Rows:
+        rows: Rows = Counter()
+        for statement in statements:
+            if not (statement.is_read or statement.is_insert):
+                rows[hash(statement.shape)] += 1
+            for attempt in statement.attempts:
+                rows.update(self._hashes(attempt))
+        return rows
+
+    def _hashes(self, attempt: Attempt) -> Iterable[int]:
+        values = [attempt.values[name] for name in self.columns.get(attempt.table, ()) if name in attempt.values]
+        if not values:  # such rows can only be counted
+            return [hash(attempt.table)] * attempt.block.num_rows
+        return (hash((attempt.table, row)) for row in zip(*values, strict=True))
+
+
+def _distinct_values(attempts: Sequence[Attempt]) -> dict[tuple[str, str], set[str]]:
+    distinct: dict[tuple[str, str], set[str]] = {}
+    for attempt in attempts:
+        for name, values in attempt.values.items():
+            distinct.setdefault((attempt.table, name), set()).update(values)
+    return distinct

@@ -1,0 +1,81 @@
+"""Decide how long a run waits for its source to deliver rows again.
+
+A broker keeps the messages of a dead consumer until its session or lease expires, which takes 45 s in Kafka. If the
+run ended earlier, it would report a loss that is only a delay, or miss the replay that duplicates rows. So a run
+waits while some of the usual rows have not been acknowledged to the program.
+"""
+
+from __future__ import annotations
+
+import math
+import time
+from collections import Counter
+
+from clickhouse_sim.verify.history.schedule import Conditions
+from clickhouse_sim.verify.history.statements import History, Statement
+from clickhouse_sim.verify.history.usual_rows import UsualRows
+from clickhouse_sim.verify.options import Options
+from clickhouse_sim.verify.run.daemon import longest_backoff, retries
+
+DEFAULT_SECONDS = 55.0  # Kafka's session, and the rebalance after it
+
+
+class Redelivery:
+    """Follows one run with faults."""
+
+    def __init__(self, options: Options, conditions: Conditions, history: History, usual: UsualRows) -> None:
+        self._options = options
+        self._is_patient = conditions.awaits_source
+        self._history = history
+        self._usual = usual
+        self._missing = Counter(usual.rows)
+        self._acknowledged: set[Statement] = set()
+        self._disturbed_at = -math.inf
+        self._final_starts: set[tuple[int, int]] = set()  # the state of the run before each
+
+    def on_disturbance(self) -> None:
+        """Call at each fault, and at each restart after one."""
+        self._disturbed_at = time.monotonic()
+
+    def missing_rows(self) -> int:
+        for statement in list(self._history.statements):
+            if statement.ended is not None and not statement.error and statement not in self._acknowledged:
+                self._acknowledged.add(statement)
+                self._missing -= self._usual.rows_in([statement])
+        return self._missing.total()
+
+    def deadline(self) -> float:
+        """Return the time.monotonic() until which rows may still come."""
+        seconds = self.seconds()
+        if not seconds:
+            return -math.inf
+        failures = (statement.ended or 0.0 for statement in list(self._history.statements) if statement.error)
+        return max(self._disturbed_at, self._history.traffic.failed_at, *failures) + seconds
+
+    def seconds(self) -> float:
+        """Return the length of the wait that the run needs now."""
+        options = self._options
+        if not self.missing_rows():
+            return (options.redelivery or 0.0) if self._may_be_unacknowledged() else 0.0
+        if not (self._is_patient and options.is_daemon):
+            return options.redelivery or 0.0
+        lease = options.redelivery or (DEFAULT_SECONDS if self._history.traffic.services else 0.0)
+        return max(lease, longest_backoff(options)) if self._may_be_backing_off() else lease
+
+    def needs_start(self) -> bool:
+        """Return True if `--redelivery` asks for another start. That is repeated for as long as it brings rows."""
+        state = (self.missing_rows(), len(self._history.hits))
+        if not (self._options.redelivery and self.seconds()) or state in self._final_starts:
+            return False
+        self._final_starts.add(state)
+        return True
+
+    def _may_be_unacknowledged(self) -> bool:
+        """Return True if a fault came after an insert had succeeded, so that the source may not know of it."""
+        faults = (hit.injection.fault for hit in list(self._history.hits))
+        return any(fault.is_silent and (fault.hits_source or fault.ends_program) for fault in faults)
+
+    def _may_be_backing_off(self) -> bool:
+        history = self._history
+        unretried = (failed for failed, retry in retries(list(history.statements)) if retry is None)
+        return any(failed.start == history.restarts for failed in unretried)

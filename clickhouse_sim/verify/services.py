@@ -1,0 +1,45 @@
+"""Say in the report which other services the program used, and why any of them was not faulted."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator
+
+from clickhouse_sim.verify.history.observation import Observation
+from clickhouse_sim.verify.options import BadOptions, Options
+from clickhouse_sim.verify.plan.table import Plan
+from clickhouse_sim.verify.report import Service
+from clickhouse_sim.verify.run.search.tasks import Result
+from clickhouse_sim.verify.run.services.choice import parse_source
+
+
+def check_sources(options: Options, clean: Observation) -> None:
+    """Raise BadOptions if `--source` asks for faults at a service that the program does not use."""
+    used = clean.history.traffic.services
+    for source in map(parse_source, options.sources):
+        if source.is_faulted and not any(map(source.is_named, used)):
+            others = f"Choose from {', '.join(used)}" if used else "Omit it"
+            raise BadOptions(f"--source {source.name}: verify saw no connection to it. {others}")
+
+
+def services_of(
+    plan: Plan, clean_runs: Iterable[Observation], results: Collection[Result], why_unwatched: str
+) -> Iterator[Service]:
+    """A service counts as faulted only if a fault has fired at it."""
+    obstacles: dict[str, str] = {}
+    for run in clean_runs:
+        obstacles |= run.history.traffic.services
+    usual = set(obstacles)
+    for result in results:
+        obstacles |= result.services
+    faulted = {name for result in results for name in result.faulted_services}
+    for name, obstacle in obstacles.items():
+        if name in faulted:
+            yield Service(name, True)
+        elif obstacle or why_unwatched:
+            yield Service(name, False, obstacle or why_unwatched)
+        elif name not in usual:
+            yield Service(name, False, "the program uses it only after a fault")
+        elif name not in plan.turns.services:
+            yield Service(name, False, "the program does not use it in every run")
+        else:
+            yield Service(name, False, "no cell with a request to it has run")
