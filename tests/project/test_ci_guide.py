@@ -1,4 +1,4 @@
-"""The GitHub Actions workflows of the CI guide are valid."""
+"""The GitHub Actions workflows of the guides are valid."""
 
 import os
 import shutil
@@ -15,7 +15,8 @@ pytestmark = pytest.mark.parametrize(
 
 
 def test_the_guide_shows_the_example_file(workflow):
-    assert f"```yaml\n{workflow.read_text()}```" in (ROOT / "docs" / "guides" / "ci.md").read_text()
+    guide = "sources.md" if workflow.stem == "github-actions-source" else "ci.md"
+    assert f"```yaml\n{workflow.read_text()}```" in (ROOT / "docs" / "guides" / guide).read_text()
 
 
 def test_the_workflow_passes_actionlint(workflow):
