@@ -267,7 +267,7 @@ class Firing(ABC):
         if fault.effect is Effect.KILL_AFTER_WAIT:
             self._hang = _Hang(fault, statement.start, time.monotonic() + self._options.hang_seconds)
             self._listener.on_fault(injection)
-            return await self._continue_hang(self._hang, server, table)
+            return await self._continue_hang(self._hang, self._hang.fails_at, server, table)
         if fault.ends_program and not fault.hits_source and self._conditions.is_concurrent and len(self.hits) == 1:
             await self._let_others_overtake()
         self._listener.on_fault(injection)
@@ -348,7 +348,8 @@ class Firing(ABC):
     async def _continue_outage(self, statement: Statement, point: Point, table: str, server: str) -> None:
         if (hang := self._hang) and hang.start == statement.start and point is Point.INSERT_RECEIVED:
             self._mark(statement, hang.fault, None, server)
-            await self._continue_hang(hang, server, table)
+            fails_at = hang.fails_at if time.monotonic() < hang.fails_at else math.inf
+            await self._continue_hang(hang, fails_at, server, table)
         for (fault, affected), outage in list(self._outages.items()):
             is_affected = fault.point is point and (bool(fault.statements) or affected == table)
             if is_affected and self._would_only_exit(statement, fault):
@@ -357,9 +358,8 @@ class Firing(ABC):
                 self._mark(statement, fault, None, server)
                 await self._fire(fault, server, table)
 
-    async def _continue_hang(self, hang: _Hang, server: str, table: str) -> None:
+    async def _continue_hang(self, hang: _Hang, fails_at: float, server: str, table: str) -> None:
         """A timer on another thread fires during the wait, and one in the program's loop after the error."""
-        fails_at = hang.fails_at if time.monotonic() < hang.fails_at else math.inf
         while self._hang is hang and self._history.restarts == hang.start and time.monotonic() < fails_at:
             await asyncio.sleep(_POLL_SECONDS)
         await self._fire(replace(hang.fault, effect=Effect.FAIL), server, table)

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections import Counter
 
 from clickhouse_sim.faults.catalog import Effect
-from clickhouse_sim.verify.explain.remedies import safe_retry, sentences
+from clickhouse_sim.verify.explain.remedies import sentences
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.statements import Hit, Statement
 from clickhouse_sim.verify.history.traffic import Exchange, SourceHit
@@ -23,26 +23,34 @@ _LEASE = "If the source hands them out again after a lease, give its length with
 _AFTER_INSERT = "Read without removing or marking the rows, and record them as done only after their insert."
 
 
-def source_cause(seen: Observation, clean: Observation, found: Cause, *, is_lost: bool) -> Cause | None:
-    """Return a better cause than `found`, which the statements alone suggest."""
+def source_cause(seen: Observation, clean: Observation, found: Cause, *, is_lost: bool) -> Cause:
+    """Improve on the cause that the statements alone suggest."""
     is_unsent = is_lost and found.kind in _NOT_SENT
+    if found.kind == "rebuilt-batch" and _is_redelivered(seen) and (remedy := _replacing_table(clean)):
+        found = Cause(found.kind, f"{found.explanation} Its input came again in other batches.", remedy)
     if hits := seen.history.traffic.hits:
         hit = hits[-1]
         cause = _torn_progress(seen, hit) if is_lost or found.kind == "changed-token" else None
         if cause is None and is_unsent:
             cause = _after_source_fault(seen, clean, hit)
-        cause = cause or found
-        return Cause(cause.kind, sentences(_event(seen, hit), cause.explanation), cause.remedy)
+        return _after_event(_event(seen, hit), cause or found)
     if not (is_unsent and seen.exit.restarts and seen.hits):
-        return None
+        return found
     if cause := _timed_progress(seen, clean, seen.hits[-1]):
         return cause
-    if seen.exit.has_used_state:
-        return None
-    cause = _after_restart(seen, clean)
-    if cause is None:
-        return None
-    return Cause(cause.kind, f"The program ended at {seen.hits[-1].place}. {cause.explanation}", cause.remedy)
+    if not seen.exit.has_used_state and (cause := _after_restart(seen, clean)):
+        return _after_event(f"The program was restarted after the fault at {seen.hits[-1].place}.", cause)
+    return found
+
+
+def _after_event(event: str, cause: Cause) -> Cause:
+    return Cause(cause.kind, f"{event} {cause.explanation}", cause.remedy)
+
+
+def _is_redelivered(seen: Observation) -> bool:
+    """Return True if the source or the sender has formed the second batch, and not the program's own retry."""
+    has_source = seen.conditions.has_service or seen.conditions.has_driver
+    return has_source and bool(seen.exit.restarts or seen.history.traffic.hits)
 
 
 def _event(seen: Observation, hit: SourceHit) -> str:
@@ -85,8 +93,11 @@ def _after_source_fault(seen: Observation, clean: Observation, hit: SourceHit) -
         return Cause(
             "repeated-acknowledgement",
             "The program or its client sent it again, which acknowledged rows that had not been inserted.",
-            "Acknowledge by id or by an absolute position, so that a repetition changes nothing. Or turn off the "
-            "client's retries, and read the batch again after an error.",
+            sentences(
+                "Acknowledge by id or by an absolute position, so that a repetition changes nothing. Or turn off the "
+                "client's retries, and read the batch again after an error.",
+                _replacing_table(clean),
+            ),
         )
     if is_executed or seen.history.restarts > hit.start:
         return _after_restart(seen, clean)
@@ -113,9 +124,9 @@ def _timed_progress(seen: Observation, clean: Observation, hit: Hit) -> Cause | 
         f"While {hit.place} hung, the program sent requests to {meanwhile[0].turn.service}, as a timer does that "
         "commits the position of what was read. It was then killed, and its restart skipped those rows.",
         sentences(
-            "Commit only the position of rows whose insert has succeeded. If the client commits by itself, as "
-            "Kafka's does with enable.auto.commit, turn that off.",
-            _for_replay(seen, clean),
+            "Commit a position only after its insert. If the client commits by itself, as Kafka's does with "
+            "enable.auto.commit, turn that off.",
+            _replacing_table(clean),
         ),
     )
 
@@ -123,7 +134,7 @@ def _timed_progress(seen: Observation, clean: Observation, hit: Hit) -> Cause | 
 def _after_restart(seen: Observation, clean: Observation) -> Cause | None:
     """Explain why the rows that the program had taken did not come again."""
     services = ", ".join(clean.history.traffic.services)
-    replay = _for_replay(seen, clean)
+    replay = _replacing_table(clean)
     if seen.conditions.has_driver and not _acknowledgements(clean):
         return Cause(
             "early-response",
@@ -141,31 +152,28 @@ def _after_restart(seen: Observation, clean: Observation) -> Cause | None:
         return Cause("early-checkpoint", why, sentences(remedy, replay))
     lease = "" if seen.conditions.has_lease else _LEASE
     if words := _acknowledgements(clean):
-        return Cause(
-            "unread-pending",
-            f"The program sends {min(words)} to {services} only after an insert, but it never read the rows again "
-            "that it had taken and not acknowledged.",
-            sentences("At each start and after an error, first read or claim the pending entries.", replay, lease),
-        )
-    if _has_known_commands(clean):
         why = (
-            f"The program's requests to {services} record its progress before the insert, so those rows were skipped."
+            f"It sends {min(words)} to {services} only after an insert, but did not read the rows again that it had "
+            "taken and not acknowledged."
         )
-        return Cause("early-checkpoint", why, sentences(_AFTER_INSERT, replay, lease))
-    return Cause(
-        "not-redelivered",
-        f"{services} did not deliver those rows again. verify cannot read its protocol, so either their progress had "
-        "been recorded, or they are still reserved for the earlier process.",
-        sentences("If the program or its client acknowledges before the insert, do that afterwards.", replay, lease),
+        remedy = "At each start and after an error, first read or claim the pending entries."
+        return Cause("unread-pending", sentences(why, lease), sentences(remedy, replay))
+    if _has_known_commands(clean):
+        why = f"Its requests to {services} record its progress before the insert, so those rows were skipped."
+        return Cause("early-checkpoint", sentences(why, lease), sentences(_AFTER_INSERT, replay))
+    why = (
+        f"{services} did not deliver those rows again: they had been acknowledged, or are still reserved for the "
+        "earlier process. verify cannot read its requests to tell which."
     )
+    remedy = "If the program or its client acknowledges rows before their insert, do that only afterwards."
+    return Cause("not-redelivered", sentences(why, lease), sentences(remedy, replay))
 
 
-def _for_replay(seen: Observation, clean: Observation) -> str:
-    """Return what else the program needs once a batch can come twice."""
-    for attempt in clean.attempts[:1]:
-        contents = clean.tables.contents.get(clean.tables.shown(attempt.table))
-        if not (contents and contents.unmerged):
-            return safe_retry(seen, clean, attempt)
+def _replacing_table(clean: Observation) -> str:
+    """Return the step that makes a second delivery harmless. No token does, since its batches can differ."""
+    for table in sorted(clean.tables_written(clean.attempts) & clean.tables.contents.keys()):
+        if not clean.tables.contents[table].unmerged:
+            return f"Make {table} a ReplacingMergeTree whose ORDER BY identifies each row, and read it with FINAL."
     return ""
 
 

@@ -92,7 +92,7 @@ class Durations:
             return self._options.delay
         if cell.fault.effect is Effect.KILL_AFTER_WAIT:
             return self._options.hang_seconds + self._lease
-        if cell.fault.ends_program:
+        if cell.fault.ends_program or cell.fault.hits_source:
             return self._lease
         # A late request can hold the session of the retries, which then fail.
         if cell.fault.is_late and self.backoff > _SHORTEST_BACKOFF_SECONDS:

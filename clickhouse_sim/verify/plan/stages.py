@@ -20,6 +20,7 @@ from clickhouse_sim.verify.plan.table import Plan
 
 _PLACES_PER_CHAIN = 12  # a wrong run is divided, which takes longer the more faults it has
 _PLACES_PER_SITE = _PLACES_PER_CHAIN - 1  # so that a loop and its last batch share a chain
+_FIRST_WITH_A_SOURCE = ("kill-program-before-insert", "kill-program-in-outage")  # a lease makes them long
 _LATER_DELAYS = ("stalled-request", "slow-response")  # each is usually alike to an earlier one
 
 
@@ -81,7 +82,7 @@ class Stages:
             return
         first = self._cells(lambda cell: self._is_first(cell) or (self._is_concurrent and _is_delay(cell)))
         self._expect(has_probes=True)
-        yield Stage(first, lambda group: not group.is_delay)
+        yield Stage(first, lambda group: not (group.is_delay or group.cells[0].fault.name in _FIRST_WITH_A_SOURCE))
         leading = self._cells(lambda cell: cell.fault.name in LEADING)
         self._expect(has_probes=True)
         yield Stage(leading)
@@ -100,6 +101,8 @@ class Stages:
     def _is_first(self, cell: Injection) -> bool:
         """These find most wrong places, and the sites. A swap is the riskiest statement, so it waits for no probe."""
         if cell.fault.name in ("lost-response", "lag", "lost-request"):
+            return True
+        if self._clean.traffic.services and cell.fault.name in _FIRST_WITH_A_SOURCE:
             return True
         return cell.fault.name in LIKELY and self._clean.statements[cell.statement - 1].is_swap
 

@@ -61,6 +61,9 @@ class Baseline:
         has_clock = any(CURRENT_TIME.fullmatch(function) for facts in described for function in facts.functions)
         may_hide_time = has_clock and not traits.only_appends
         self.waits_for_clock = may_hide_time or traits.sends_vary or any(differences(*tables, {}))
+        self.has_session = options.is_daemon and bool(
+            first.history.traffic.concurrent | second.history.traffic.concurrent
+        )
         self._conditions = Conditions(
             routing=options.routing,
             next_second=self.waits_for_clock,
@@ -79,6 +82,8 @@ class Baseline:
                 self._conditions,
                 usual_rows=UsualRows.of(first.history, second.history),
                 longest_pause=max(map(_longest_pause, (first, second))),
+                has_service=bool(first.history.traffic.services),
+                has_session=self.has_session,
                 has_driver=bool(options.driver),
                 has_lease=bool(options.redelivery),
             )

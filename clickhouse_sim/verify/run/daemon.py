@@ -160,8 +160,8 @@ class _Finished:
         now, statements = time.monotonic(), list(self.statements)
         if (pause := self.feed.usual_pause()) is None:
             return False
-        writes = (statement.ended or now for statement in statements if not statement.is_read)
-        silent_since = max(started, self.feed.arrives_until(), *writes)
+        ends = (statement.ended or now for statement in statements if statement.fault or not statement.is_read)
+        silent_since = max(started, self.feed.arrives_until(), *ends)
         is_silent = now >= silent_since + max(_BACKOFF_SECONDS, 2 * pause, self.idle_seconds or 0.0)
         return is_silent and now >= _retry_deadline(self.feed.may_be_retried(statements), self.backoff)
 

@@ -19,7 +19,7 @@ from clickhouse_sim.verify.run.jobs import Backends, ForkedJobs, Link, OneJob
 from clickhouse_sim.verify.run.machine import MachineLoad
 from clickhouse_sim.verify.run.observe import Work
 from clickhouse_sim.verify.run.process.shared_files import SharedFiles
-from clickhouse_sim.verify.run.redelivery import DEFAULT_SECONDS
+from clickhouse_sim.verify.run.redelivery import USUAL_SESSION_SECONDS
 from clickhouse_sim.verify.run.scheduling.ports import Disturbed, Jobs, Ports, Pulse
 from clickhouse_sim.verify.run.scheduling.scheduler import Workload
 from clickhouse_sim.verify.run.search.knowledge import Patience
@@ -42,9 +42,7 @@ class Execution:
         # A reaction shows whether a retry takes a new timestamp only if the fault has waited.
         records_clock = traits.sends_vary and not self.options.runs_every_cell
         server_seconds = sum(sent.ended - sent.started for sent in baseline.again.history.statements if sent.ended)
-        # A client that talks to its source in the background usually has a session there, which outlives a kill.
-        has_session = self.options.is_daemon and baseline.clean.history.traffic.concurrent
-        lease = self.options.redelivery or (DEFAULT_SECONDS if has_session else 0.0)
+        lease = self.options.redelivery or (USUAL_SESSION_SECONDS if baseline.has_session else 0.0)
         return Workload(
             baseline.clean.history,
             Durations(self.options, mode.run_seconds, baseline.waits_for_clock, server_seconds, lease),

@@ -17,7 +17,12 @@ from clickhouse_sim.verify.history.usual_rows import UsualRows
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.run.daemon import longest_backoff, retries
 
-DEFAULT_SECONDS = 55.0  # Kafka's session, and the rebalance after it
+USUAL_SESSION_SECONDS = 45.0
+
+# The waits without --redelivery.
+_LEASE_SECONDS = 45.0  # most leases last 30 s
+_SESSION_SECONDS = 2 * USUAL_SESSION_SECONDS + 15  # a session that ends during a rebalance causes another
+_MARGIN_SECONDS = 10.0
 
 
 class Redelivery:
@@ -25,7 +30,7 @@ class Redelivery:
 
     def __init__(self, options: Options, conditions: Conditions, history: History, usual: UsualRows) -> None:
         self._options = options
-        self._is_patient = conditions.awaits_source
+        self._conditions = conditions
         self._history = history
         self._usual = usual
         self._missing = Counter(usual.rows)
@@ -47,6 +52,10 @@ class Redelivery:
     def deadline(self) -> float:
         """Return the time.monotonic() until which rows may still come."""
         seconds = self.seconds()
+        if not self._options.redelivery and (admitted := self._end_of_lockout()):
+            self._history.was_locked_out = True
+            if not self._may_be_backing_off():
+                return admitted + _MARGIN_SECONDS  # it now has all that the source will give
         if not seconds:
             return -math.inf
         failures = (statement.ended or 0.0 for statement in list(self._history.statements) if statement.error)
@@ -57,10 +66,17 @@ class Redelivery:
         options = self._options
         if not self.missing_rows():
             return (options.redelivery or 0.0) if self._may_be_unacknowledged() else 0.0
-        if not (self._is_patient and options.is_daemon):
+        if not options.is_daemon:
             return options.redelivery or 0.0
-        lease = options.redelivery or (DEFAULT_SECONDS if self._history.traffic.services else 0.0)
-        return max(lease, longest_backoff(options)) if self._may_be_backing_off() else lease
+        seconds = 0.0
+        if self._conditions.has_service and not options.redelivery:
+            seconds = _SESSION_SECONDS if self._conditions.has_session else _LEASE_SECONDS
+        if self._may_be_backing_off():
+            seconds = max(seconds, longest_backoff(options))
+        if not self._conditions.awaits_source:
+            late_rows = self._conditions.late_rows
+            seconds = min(seconds, _MARGIN_SECONDS + 2 * late_rows) if late_rows else 0.0
+        return max(seconds, options.redelivery or 0.0)
 
     def needs_start(self) -> bool:
         """Return True if `--redelivery` asks for another start. That is repeated for as long as it brings rows."""
@@ -69,6 +85,14 @@ class Redelivery:
             return False
         self._final_starts.add(state)
         return True
+
+    def _end_of_lockout(self) -> float | None:
+        """Return the time of the first insert after the last disturbance, if it came much later than usual."""
+        since = max(self._disturbed_at, self._history.traffic.failed_at)
+        inserts = (sent.started for sent in list(self._history.statements) if sent.has_rows and sent.started > since)
+        first = next(inserts, None)
+        is_late = first is not None and first - since > _MARGIN_SECONDS + 2 * self._conditions.longest_pause
+        return first if is_late and self._conditions.has_session and self._history.restarts else None
 
     def _may_be_unacknowledged(self) -> bool:
         """Return True if a fault came after an insert had succeeded, so that the source may not know of it."""

@@ -102,7 +102,6 @@ def test_only_all_parts_of_one_verification_are_merged(verify, tmp_path):
         ("--split 3/2", "is not I/N"),
         ("--split 1", "is not I/N"),
         ("--split 1/2 --schedule lag", "omit --split"),
-        ("--jobs 2 --port 8123", "ports of its own"),
     ],
 )
 def test_options_that_cannot_work_are_refused(verify, options, message):

@@ -702,10 +702,10 @@ def kinds_in(paths):
 
 
 def test_every_cause_of_wrong_rows_has_a_case():
-    """Those of shards, results, checkpoint files, flushes and sessions have their case and remedy in other files."""
+    """Those of shards, results, checkpoints, flushes, sessions and sources have their cases in other files."""
     kinds = kinds_in(
         [*(VERIFY / "explain").glob("*.py"), VERIFY / "oracle/dropped_inserts.py", VERIFY / "oracle/shards.py"]
     ) - {"gave-up"}
-    topics = ("shards", "results", "checkpoints", "shared_flushes", "session_causes")
+    topics = ("shards", "results", "checkpoints", "shared_flushes", "session_causes", "sources")
     elsewhere = kinds & kinds_in([ROOT / f"tests/clickhouse_sim/verify/test_{topic}.py" for topic in topics])
     assert kinds == {each.kind for each in CASES} | elsewhere

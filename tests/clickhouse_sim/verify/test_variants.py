@@ -14,11 +14,13 @@ from clickhouse_sim.verify.history.observation import Exit, Observation
 from clickhouse_sim.verify.history.schedule import Conditions, Injection, Reversal, Staleness
 from clickhouse_sim.verify.history.statements import NO_RESPONSE, History, Hit
 from clickhouse_sim.verify.history.tables import Contents, Roles, Tables
+from clickhouse_sim.verify.history.usual_rows import UsualRows
 from clickhouse_sim.verify.plan.traits import Traits
 from clickhouse_sim.verify.reports.html_report import html_page
 from clickhouse_sim.verify.run.search import experiment
 from clickhouse_sim.verify.run.search.experiment import Experiment, Superseded
 from clickhouse_sim.verify.run.search.knowledge import Knowledge, Patience
+from clickhouse_sim.verify.run.search.triggers import redelivery
 from clickhouse_sim.verify.run.search.variants import VARIANTS
 from replica.api.commands import KillMutation
 from tests.clickhouse_sim.verify.constructed import TOPOLOGY, verified
@@ -293,6 +295,7 @@ CALLS = {
     "all-waits": ("proxy-502", skipped_wait),
     "second-chance": ("proxy-502", left_early),
     "no-wait": ("proxy-502", left_early),
+    "late-redelivery": ("proxy-502", reordered_and_lost),
     "long-backoff": ("proxy-502", not_retried),
     "cold-start": ("proxy-502", resumed),
     "later-stop": ("proxy-502", nothing),
@@ -368,8 +371,10 @@ def test_a_variant_changes_nothing_itself(monkeypatch, variant):
         seen = constructed(conditions, change)
         return replace(seen, exit=replace(seen.exit, stopped_at=float("inf"), saved_seconds=0.1))
 
-    known = Knowledge(clean, Traits(clean, clean), 80.0, Patience())
+    known = Knowledge(clean, Traits(clean, clean), 80.0, Patience(waited_in_vain=frozenset([redelivery._RIGHT])))
     monkeypatch.setattr(experiment, "VARIANTS", [guarded(variant, known)])
     conditions = Conditions(routing="failover", next_second=variant.name != "next-second")
+    if variant.name == "late-redelivery":
+        conditions = replace(conditions, usual_rows=UsualRows.of(clean.history, clean.history))
     Experiment(observe, conditions, known, {}, {}).outcome((Injection(FAULTS[fault], 0, 3),))
     assert variant.name in made

@@ -52,6 +52,8 @@ class Experiment:
             fault.name == "lost-response" or fault.ends_program or fault.effect is Effect.DELAY for fault in faults
         ):
             conditions = replace(conditions, fixed_tokens=frozenset())
+        if conditions.has_session and any(fault.ends_program for fault in faults):
+            conditions = replace(conditions, is_cold=True)  # a repetition with cold starts would wait for it again
         if not is_probe:
             return self._search(conditions, VARIANTS)
         return self._search(
@@ -96,9 +98,8 @@ class Experiment:
             always_waits=conditions.always_waits or patience.always_waits,
             lingers=conditions.lingers or patience.lingers,
             backoff=patience.backoff,
-            awaits_source=conditions.awaits_source
-            or redelivery.is_worth_waiting(patience.merged(self.known.of_others())),
         )
+        conditions = redelivery.with_wait(conditions, patience.merged(self.known.of_others()))
         try:
             seen = self.observe(conditions, None if self.under_examination else self.limit)
         finally:

@@ -18,8 +18,8 @@ class Patience:
     """The waits that all later runs get, because an earlier one needed them. See `Conditions`.
 
     `waited_in_vain` and `lingered` are the kinds of runs in which a daemon did not use more time.
-    `cold_restarts` identifies those of the variant `cold-start`. With `has_redelivery`, a source has delivered rows
-    while a daemon seemed to have finished.
+    `cold_restarts` identifies those of the variant `cold-start`. `late_rows` is the longest time after
+    which a source has delivered rows to a daemon that seemed to have finished.
     """
 
     always_waits: bool = False
@@ -28,7 +28,7 @@ class Patience:
     waited_in_vain: frozenset[object] = frozenset()
     lingered: frozenset[object] = frozenset()
     cold_restarts: frozenset[tuple[Schedule, int]] = frozenset()
-    has_redelivery: bool = False
+    late_rows: float = 0.0
 
     def merged(self, other: Patience) -> Patience:
         return Patience(
@@ -38,7 +38,7 @@ class Patience:
             self.waited_in_vain | other.waited_in_vain,
             self.lingered | other.lingered,
             self.cold_restarts | other.cold_restarts,
-            self.has_redelivery or other.has_redelivery,
+            max(self.late_rows, other.late_rows),
         )
 
 

@@ -37,12 +37,9 @@ def lesson_of_long_backoff(search: Search, other: Outcome) -> Lesson:
 
 def _not_retried(seen: Observation) -> list[Statement]:
     """Return the failed statements for which a daemon may have been backing off when it was stopped."""
-    if seen.exit.timed_out_at or not seen.exit.stopped_at or seen.history.missing_rows:
-        return []  # `Redelivery` has the wait for missing rows
-    statements = seen.history.statements
-    if seen.conditions.usual_rows:
-        statements = [statement for statement in statements if statement.start == seen.history.restarts]
-    unretried = (failed for failed, retry in retries(statements) if retry is None)
+    if seen.exit.timed_out_at or not seen.exit.stopped_at or seen.conditions.usual_rows:
+        return []  # with usual rows, `Redelivery` has waited for any missing write
+    unretried = (failed for failed, retry in retries(seen.history.statements) if retry is None)
     return [failed for failed in unretried if failed.ended and failed.ended < seen.exit.stopped_at]
 
 
@@ -53,7 +50,9 @@ def later_stop(search: Search) -> Iterator[Conditions]:
         return
     if seen.conditions.backoff >= LATER_STOP_SECONDS and _not_retried(seen):
         return  # it has just waited as long
-    if seen.history.missing_rows and search.judgement.is_wrong and seen.history.traffic.services:
+    if seen.history.was_locked_out:
+        return  # likewise
+    if seen.history.missing_rows and search.judgement.is_wrong and seen.conditions.has_service:
         return  # this run or another has waited longer, for the source
     if not has_lingered(search, search.patience_of_others):
         yield replace(search.conditions, lingers=True)

@@ -9,23 +9,30 @@ from clickhouse_sim.verify.coverage import Verdict
 from clickhouse_sim.verify.history.schedule import Conditions
 from clickhouse_sim.verify.run.search.knowledge import Lesson, Outcome, Patience, Search
 
-# In `Patience.waited_in_vain`: nothing came during a whole wait, in a run that was right, or in one that lost rows.
+# In `Patience.waited_in_vain`: rows were missing after a whole wait, in a right run or in one that lost them.
 _RIGHT, _LOST = "redelivery in a right run", "redelivery of lost rows"
 
 
-def is_worth_waiting(patience: Patience) -> bool:
-    """Rows also look missing if the program has found them stored, or gives them other values after a fault."""
-    return patience.has_redelivery or patience.waited_in_vain.isdisjoint((_RIGHT, _LOST))
+def with_wait(conditions: Conditions, patience: Patience) -> Conditions:
+    """Runs wait in full until that has been in vain once, and then only for as long as rows have taken so far.
+
+    Rows also look missing if the program has found them stored, or gives them other values after a fault.
+    """
+    is_untried = patience.waited_in_vain.isdisjoint((_RIGHT, _LOST))
+    return replace(conditions, awaits_source=conditions.awaits_source or is_untried, late_rows=patience.late_rows)
 
 
 def lesson_of_run(outcome: Outcome) -> Lesson:
     seen, judgement = outcome
     history = seen.history
-    if not (history.waited_since and seen.conditions.awaits_source):
+    if not history.waited_since:
         return Lesson()
-    if any(statement.started > history.waited_since and statement.has_rows for statement in history.statements):
-        return Lesson(Patience(has_redelivery=True))
-    return Lesson(Patience(waited_in_vain=frozenset([_LOST if judgement.verdict is Verdict.LOST else _RIGHT])))
+    delays = (statement.started - history.waited_since for statement in history.statements if statement.has_rows)
+    patience = Patience(late_rows=max([0.0, *delays]))
+    if history.missing_rows and seen.conditions.awaits_source:
+        in_vain = _LOST if judgement.verdict is Verdict.LOST else _RIGHT
+        patience = replace(patience, waited_in_vain=frozenset([in_vain]))
+    return Lesson(patience)
 
 
 def late_redelivery(search: Search) -> Iterator[Conditions]:
