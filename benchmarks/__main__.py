@@ -29,6 +29,7 @@ _NAMES = (
     "ordinary",
     "verify",
     "proxy",
+    "relay",
     "check",
     "rehearse",
     "catch-up",
@@ -127,6 +128,10 @@ def _bench(name: str, inserts: int, absent_for: int) -> Callable[[], list[Row]]:
             from benchmarks.verify_proxy import verify_proxy
 
             return verify_proxy
+        case "relay":
+            from benchmarks.verify_relay import verify_relay
+
+            return verify_relay
         case "select":
             from benchmarks.selects import selects
 

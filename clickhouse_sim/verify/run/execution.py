@@ -19,7 +19,7 @@ from clickhouse_sim.verify.run.jobs import Backends, ForkedJobs, Link, OneJob
 from clickhouse_sim.verify.run.machine import MachineLoad
 from clickhouse_sim.verify.run.observe import Work
 from clickhouse_sim.verify.run.process.shared_files import SharedFiles
-from clickhouse_sim.verify.run.redelivery import USUAL_SESSION_SECONDS
+from clickhouse_sim.verify.run.redelivery import LEASE_SECONDS, USUAL_SESSION_SECONDS
 from clickhouse_sim.verify.run.scheduling.ports import Disturbed, Jobs, Ports, Pulse
 from clickhouse_sim.verify.run.scheduling.scheduler import Workload
 from clickhouse_sim.verify.run.search.knowledge import Patience
@@ -43,6 +43,8 @@ class Execution:
         records_clock = traits.sends_vary and not self.options.runs_every_cell
         server_seconds = sum(sent.ended - sent.started for sent in baseline.again.history.statements if sent.ended)
         lease = self.options.redelivery or (USUAL_SESSION_SECONDS if baseline.has_session else 0.0)
+        may_wait = self.options.is_daemon and baseline.clean.history.traffic.services
+        source_wait = self.options.redelivery or (LEASE_SECONDS if may_wait else 0.0)
         return Workload(
             baseline.clean.history,
             Durations(self.options, mode.run_seconds, baseline.waits_for_clock, server_seconds, lease),
@@ -51,6 +53,7 @@ class Execution:
             mode.capacity.jobs,
             mode.cores,
             mode.has_shortcuts,
+            source_wait,
         )
 
     def ports(self, backends: Backends) -> Ports:

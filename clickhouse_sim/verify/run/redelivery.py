@@ -20,7 +20,7 @@ from clickhouse_sim.verify.run.daemon import longest_backoff, retries
 USUAL_SESSION_SECONDS = 45.0
 
 # The waits without --redelivery.
-_LEASE_SECONDS = 45.0  # most leases last 30 s
+LEASE_SECONDS = 45.0  # most leases last 30 s
 _SESSION_SECONDS = 2 * USUAL_SESSION_SECONDS + 15  # a session that ends during a rebalance causes another
 _MARGIN_SECONDS = 10.0
 
@@ -70,7 +70,7 @@ class Redelivery:
             return options.redelivery or 0.0
         seconds = 0.0
         if self._conditions.has_service and not options.redelivery:
-            seconds = _SESSION_SECONDS if self._conditions.has_session else _LEASE_SECONDS
+            seconds = _SESSION_SECONDS if self._conditions.has_session else LEASE_SECONDS
         if self._may_be_backing_off():
             seconds = max(seconds, longest_backoff(options))
         if not self._conditions.awaits_source:

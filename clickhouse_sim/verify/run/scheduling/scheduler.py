@@ -49,6 +49,7 @@ class Workload(NamedTuple):
     jobs: int  # the most that run at once
     cores: float
     has_shortcuts: bool  # with concurrent runs or warm starts, a finding needs a confirmation
+    source_wait: float = 0.0  # any run may wait so long for missing rows, which is no sign of a stall
 
 
 class _Unconfirmed(NamedTuple):
@@ -206,7 +207,7 @@ class Scheduler:
         """In a stall, cancel the newer half of the tasks."""
         active = [task for task in self._running if task not in self._cancelled]
         now, seconds = self.ports.clock(), self._durations.seconds
-        runs = [(seconds(task.cells), now - self._running[task]) for task in active]
+        runs = [(seconds(task.cells), now - self._running[task] - self.workload.source_wait) for task in active]
         self._cancel(active[self._throttle.shed(runs) :])
 
     def _cancel(self, tasks: Iterable[Task]) -> None:
