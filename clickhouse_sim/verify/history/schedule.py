@@ -162,12 +162,12 @@ class Conditions:
     first_part: int = 0  # as in the `History` of the run without faults
 
     # For a program with another service or a driver.
-    usual_rows: UsualRows | None = None
+    usual_rows: UsualRows | None = None  # if its runs can wait for them
     longest_pause: float = 0.0  # before a write of the runs without faults
     awaits_source: bool = False  # a daemon keeps running while usual rows are missing
     late_rows: float = 0.0  # otherwise it does so only if earlier runs needed that; see `Patience`
     has_service: bool = False
-    has_session: bool = False  # it is a daemon that talks to a service in the background, as a Kafka client does
+    has_session: bool = False  # it is a daemon, and a session may outlive it; see `Traffic`
     has_driver: bool = False
     has_lease: bool = False  # --redelivery was given
 

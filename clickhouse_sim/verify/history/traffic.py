@@ -85,6 +85,11 @@ class Traffic:
             self._has_left_out = True
         return exchange
 
+    def has_session(self) -> bool:
+        """Return True if a client sends binary requests in the background, as Kafka's sends its heartbeats."""
+        readable = {exchange.turn.service for exchange in self.exchanges if exchange.turn.word}
+        return bool(self.concurrent - readable)
+
     def between(self, first: int, last: int) -> list[Exchange]:
         """Return the turns after the statement `first` and before the statement `last`."""
         return [exchange for exchange in self.exchanges if first <= exchange.turn.after < last]

@@ -61,9 +61,7 @@ class Baseline:
         has_clock = any(CURRENT_TIME.fullmatch(function) for facts in described for function in facts.functions)
         may_hide_time = has_clock and not traits.only_appends
         self.waits_for_clock = may_hide_time or traits.sends_vary or any(differences(*tables, {}))
-        self.has_session = options.is_daemon and bool(
-            first.history.traffic.concurrent | second.history.traffic.concurrent
-        )
+        self.has_session = options.is_daemon and any(run.history.traffic.has_session() for run in (first, second))
         self._conditions = Conditions(
             routing=options.routing,
             next_second=self.waits_for_clock,
@@ -77,16 +75,17 @@ class Baseline:
             preloaded=_reloaded_on_one_server(first),
             first_part=first.history.first_part,
         )
-        if first.history.traffic.services or options.driver or options.redelivery:
-            self._conditions = replace(
-                self._conditions,
-                usual_rows=UsualRows.of(first.history, second.history),
-                longest_pause=max(map(_longest_pause, (first, second))),
-                has_service=bool(first.history.traffic.services),
-                has_session=self.has_session,
-                has_driver=bool(options.driver),
-                has_lease=bool(options.redelivery),
-            )
+        has_service = bool(first.history.traffic.services)
+        self._conditions = replace(
+            self._conditions,
+            longest_pause=max(map(_longest_pause, (first, second))),
+            has_service=has_service,
+            has_session=self.has_session,
+            has_driver=bool(options.driver),
+            has_lease=bool(options.redelivery),
+        )
+        if (has_service and options.is_daemon) or options.driver or options.redelivery:
+            self._conditions = replace(self._conditions, usual_rows=UsualRows.of(first.history, second.history))
 
     def judgements(self, backend: Backend, launcher: Launcher) -> tuple[Judgement, Judgement]:
         """Judge both runs. This may take one in which every block is stored, and one in which a daemon lingers."""

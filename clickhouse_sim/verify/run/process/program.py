@@ -63,6 +63,7 @@ class Program:
         self._watch: CheckpointWatch | None = None
         self._on_kill: Callable[[], None] = lambda: None
         self.last_changes: list[FileChange] = []  # those from the last call of `file_changes` to the exit
+        self._changes_before_input: list[FileChange] | None = None
         self._current: Start | None = None
         self._killing = threading.RLock()  # a restarted program must not be found by the search for the killed one
 
@@ -117,6 +118,7 @@ class Program:
 
     def add_input(self, command: str) -> None:
         """Run `--more-input`. Call on the thread of `run`. Raises BadOptions."""
+        self._changes_before_input = self.file_changes()
         self._commands.run("--more-input", command)
         self.extend()
 
@@ -180,7 +182,10 @@ class Program:
     def file_changes(self) -> list[FileChange]:
         """See `CheckpointWatch.changes`. This and `kill_after` need `watches_files`."""
         with self._killing:
-            return self._watch.changes() if self._watch else []
+            changes = self._watch.changes() if self._watch else []
+            if self._changes_before_input is not None:  # the later ones include those of that command
+                changes, self._changes_before_input = self._changes_before_input, None
+            return changes
 
     def kill_after(self, change: FileChange, on_kill: Callable[[], None]) -> None:
         """Kill and restart the program at that change from now, unless an earlier one is still awaited."""
