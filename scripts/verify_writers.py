@@ -1,7 +1,8 @@
 """Install published ClickHouse writers into build/writers, and verify them.
 
 Each folder in examples/writers has the options of verify in chsim.toml, and the pinned packages and the recorded
-verdict in writer.toml. Exits with 1 if a writer cannot be installed or gets another verdict.
+verdict in writer.toml. A writer that reads PostgreSQL or Kafka gets a throwaway server on loopback, whose address is
+in WRITER_SOURCE. Exits with 1 if a writer or its source cannot be installed, or if it gets another verdict.
 """
 
 from __future__ import annotations
@@ -15,14 +16,21 @@ import tempfile
 import time
 import tomllib
 from collections.abc import Sequence
+from contextlib import nullcontext
 from dataclasses import dataclass
 from pathlib import Path
 from xml.etree import ElementTree
 
 ROOT = Path(__file__).resolve().parent.parent
+sys.path.insert(0, str(ROOT))
+
+from benchmarks.processes import NotInstalled  # noqa: E402
+from tests.support.sources import running_kafka_mock, running_postgres  # noqa: E402
+
 EXAMPLES = ROOT / "examples/writers"
 CACHE = ROOT / "build/writers"
 PASSED = "passed"
+SOURCES = {"postgres": running_postgres, "kafka": running_kafka_mock}
 
 
 @dataclass(frozen=True)
@@ -30,7 +38,8 @@ class Writer:
     """`name` is the folder, and the other fields are the keys of writer.toml.
 
     `verdict` is PASSED, or a verdict that some run must get, such as `lost`. `release` names a Debian release other
-    than the machine's. Its packages come with all their dependencies, including the C library.
+    than the machine's. Its packages come with all their dependencies, including the C library. `source` is the
+    key in SOURCES of the service that the writer reads, if it reads one.
     """
 
     name: str
@@ -40,6 +49,7 @@ class Writer:
     packages: list[str]
     verdict: str
     release: str = ""
+    source: str = ""
 
     @property
     def prefix(self) -> Path:
@@ -113,13 +123,18 @@ def private_apt(prefix: Path, release: str) -> list[str]:
 
 
 def verify(writer: Writer, options: Sequence[str]) -> list[str]:
-    """Print the report. Return [PASSED], or the verdicts of the findings, or else those of the gaps."""
+    """Print the report. Return [PASSED], or the verdicts of the findings, or else those of the gaps.
+
+    Raises NotInstalled if the writer's source is missing.
+    """
     environment = os.environ | {
         "PATH": f"{writer.prefix / 'bin'}{os.pathsep}{os.environ['PATH']}",
         "WRITER_PREFIX": str(writer.prefix),
     }
     config = os.path.relpath(EXAMPLES / writer.name / "chsim.toml")
-    with tempfile.TemporaryDirectory() as folder:
+    source = SOURCES[writer.source]() if writer.source else nullcontext("")
+    with source as address, tempfile.TemporaryDirectory() as folder:
+        environment["WRITER_SOURCE"] = address
         report = Path(folder, "report.xml")
         command = [str(Path(sys.executable).with_name("chsim")), "verify", "--config", config]
         command += ["--budget", "24h"]  # without one, a plan with a finding ends after five minutes
@@ -149,7 +164,10 @@ def check(writer: Writer, options: Sequence[str], install_only: bool) -> tuple[b
     if install_only:
         return True, str(writer.prefix)
     start = time.monotonic()
-    found = verify(writer, options)
+    try:
+        found = verify(writer, options)
+    except NotInstalled as problem:
+        return False, f"no source: {problem}"
     text = f"{', '.join(found)} in {time.monotonic() - start:.0f} s" + " with the given options" * bool(options)
     return (True, text) if writer.verdict in found else (False, f"{text}, but {writer.verdict} is recorded")
 

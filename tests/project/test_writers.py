@@ -1,6 +1,7 @@
 """The folders in examples/writers, scripts/verify-writers and the page of results agree. Nothing is installed."""
 
 import re
+from contextlib import nullcontext
 from pathlib import Path
 
 import pytest
@@ -32,6 +33,7 @@ def test_the_page_has_a_command_for_each_finding():
 def test_a_writer_is_pinned_and_has_a_complete_plan(writer):
     assert writer.version in writer.pins[0]
     assert all(other.pins == writer.pins for other in WRITERS.values() if other.prefix == writer.prefix)
+    assert not writer.source or writer.source in script.SOURCES
     path = script.EXAMPLES / writer.name / "chsim.toml"
     options = read_config(path, verify.params)
     assert options["command"]
@@ -52,6 +54,25 @@ def test_only_the_recorded_verdict_succeeds(status, verdict, expected, monkeypat
     monkeypatch.setattr(script, "install", lambda writer: None)
     monkeypatch.setattr(script, "verify", lambda writer, options: script.verdicts(status, path))
     assert script.main(["dlt-replace"]) == expected
+
+
+def test_a_writer_with_a_source_gets_its_address(monkeypatch, tmp_path):
+    chsim = tmp_path / "chsim"
+    chsim.write_text('#!/bin/sh\ntest "$WRITER_SOURCE" = the-address\n')
+    chsim.chmod(0o755)
+    monkeypatch.setattr(script.sys, "executable", str(tmp_path / "python"))
+    monkeypatch.setitem(script.SOURCES, "kafka", lambda: nullcontext("the-address"))
+    assert script.verify(WRITERS["bytewax-kafka"], []) == [script.PASSED]
+
+
+def test_a_missing_source_fails_with_its_reason(monkeypatch, capsys):
+    def missing():
+        raise script.NotInstalled("PostgreSQL is not installed here")
+
+    monkeypatch.setattr(script, "install", lambda writer: None)
+    monkeypatch.setitem(script.SOURCES, "postgres", missing)
+    assert script.main(["dlt-postgres"]) == 1
+    assert "no source: PostgreSQL is not installed here" in capsys.readouterr().out
 
 
 @pytest.mark.parametrize("mirrors", ["http://one/debian/\\nhttp://two/debian/\\n", ""], ids=["mirrors", "no lists"])
