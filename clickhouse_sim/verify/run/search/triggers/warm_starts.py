@@ -20,7 +20,7 @@ def cold_start(search: Search) -> Iterator[Conditions]:
     seen, conditions = search.seen, search.conditions
     if not (search.passed and seen.exit.saved_seconds) or conditions.is_probe or conditions.variant:
         return
-    if seen.history.was_locked_out:
+    if conditions.has_session:
         return  # the kills of such a program are cold anyway
     if len(search.patience.cold_restarts | search.patience_of_others.cold_restarts) >= _COLD_RESTARTS:
         return

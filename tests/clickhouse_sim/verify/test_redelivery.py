@@ -1,0 +1,126 @@
+"""When a daemon with a source, a driver or more input is stopped, on a virtual clock."""
+
+import math
+from dataclasses import replace
+from types import SimpleNamespace
+
+import pytest
+
+from clickhouse_sim.faults.catalog import FAULTS
+from clickhouse_sim.verify.history.schedule import Conditions, Injection
+from clickhouse_sim.verify.history.statements import History, Hit
+from clickhouse_sim.verify.history.usual_rows import UsualRows
+from clickhouse_sim.verify.options import Options
+from clickhouse_sim.verify.run import daemon, feed, redelivery
+from tests.clickhouse_sim.verify.test_stop_condition import FAULT, read, write
+
+
+def history_of(*statements):
+    history = History()
+    history.statements = list(statements)
+    history.attempts = [attempt for statement in statements for attempt in statement.attempts]
+    return history
+
+
+CLEAN = history_of(write(1, rows=(1, 2)), write(2, rows=(3,)))
+KILLED = [write(1, rows=(1, 2)), write(2, rows=(3,), **FAULT)]  # the restart is at second 2
+
+
+@pytest.fixture
+def run(monkeypatch):
+    """Return the second at which the daemon is stopped, and that at which more input was added."""
+
+    def run(statements, restart=None, *, driver_ends=None, source_fault=None, conditions=None, **options):
+        clock, history, added = SimpleNamespace(now=0), History(), []
+        for module in (daemon, feed, redelivery):
+            monkeypatch.setattr(module, "time", SimpleNamespace(monotonic=lambda: clock.now))
+        options = Options(("daemon",), **{"until_idle": 2, **options})
+        usual = {"usual_rows": UsualRows.of(CLEAN, CLEAN), "has_service": True, "awaits_source": True}
+        driver = driver_ends and SimpleNamespace(
+            has_failed=False, ended_at=lambda: driver_ends if clock.now >= driver_ends else math.inf
+        )
+        program = SimpleNamespace(driver=driver, add_input=lambda command: added.append(clock.now))
+        supply = feed.Feed(options, Conditions(**usual | (conditions or {})), history, program)
+        backend = SimpleNamespace(holds=lambda sql: False, catch_up=lambda: None)
+        should_stop = daemon.stop_condition(options, backend, history.statements, feed=supply)
+        waiting = list(statements)
+        for clock.now in range(300):
+            while waiting and waiting[0].started <= clock.now:
+                history.statements.append(replace(waiting.pop(0), start=history.restarts))
+                if history.statements[-1].fault:
+                    supply.on_fault()
+            if clock.now == source_fault:
+                history.hits.append(
+                    Hit(Injection(FAULTS["source-lost-request"]), history.statements[-1], None, 0, "")
+                )
+                history.traffic.failed_at, history.traffic.recovered_at = clock.now, clock.now + 0.5
+            if clock.now == restart:
+                history.restarts += 1
+                supply.on_restart()
+            if should_stop(restart if restart and clock.now >= restart else 0):
+                return (clock.now, *added)
+        return (None, *added)
+
+    return run
+
+
+def test_a_daemon_that_has_sent_its_usual_rows_does_not_wait(run):
+    assert run([*KILLED, write(3, rows=(3,))], restart=2) == (5,)
+
+
+def test_the_rows_may_come_again_in_other_batches(run):
+    assert run([*KILLED, write(3, rows=(2, 3, 1))], restart=2) == (5,)
+
+
+@pytest.mark.parametrize(
+    ("conditions", "options", "stopped"),
+    [
+        ({}, {}, 47),
+        ({"has_session": True}, {}, 107),
+        ({}, {"redelivery": 200}, 202),
+        ({}, {"redelivery": 20}, 22),
+        ({}, {"until_idle": None, "until": "SELECT 0"}, 47),
+        ({"awaits_source": False}, {}, 4),
+        ({"awaits_source": False, "late_rows": 5}, {}, 22),
+        ({"awaits_source": False}, {"redelivery": 20}, 22),
+    ],
+)
+def test_missing_rows_are_awaited_for_the_lease(run, conditions, options, stopped):
+    assert run(KILLED, restart=2, conditions=conditions, **options) == (stopped,)
+
+
+def test_rows_that_come_after_the_lease_end_the_wait(run):
+    assert run([*KILLED, write(32, rows=(3,))], restart=2) == (34,)
+
+
+def test_a_restart_that_was_locked_out_gets_a_short_time_after_its_first_insert(run):
+    statements = [write(1, rows=(1, 2), **FAULT), write(46, rows=(3,))]
+    assert run(statements, restart=1, conditions={"has_session": True}) == (56,)
+
+
+def test_a_batch_that_the_same_process_has_not_retried_gets_the_longest_backoff(run):
+    assert run(KILLED) == (82,)
+
+
+def test_a_stalled_handshake_is_no_silence(run):
+    statements = [read(1, ended=30, fault="stalled-request"), write(31, rows=(1, 2, 3))]
+    assert run(statements, conditions={"awaits_source": False}) == (33,)
+
+
+@pytest.mark.parametrize(("options", "stopped"), [({}, 5), ({"redelivery": 20}, 22)])
+def test_a_lost_acknowledgement_is_awaited_only_on_request(run, options, stopped):
+    assert run(CLEAN.statements, source_fault=2, **options) == (stopped,)
+
+
+def test_a_service_is_idle_only_after_its_driver(run):
+    assert run(CLEAN.statements, driver_ends=30, until_idle=None, driver="send") == (32,)
+
+
+@pytest.mark.parametrize(("options", "stopped"), [({}, 11), ({"until_idle": None, "until": "SELECT 0"}, None)])
+def test_more_input_follows_the_first_part_and_gets_time_to_arrive(run, options, stopped):
+    statements = [write(1, rows=(1, 2)), write(9, rows=(3,))]
+    assert run(statements, more_input="add", **options) == (stopped, 3)
+
+
+def test_more_input_arrives_while_the_program_is_down(run):
+    assert run([*KILLED, write(3, rows=(3,))], restart=2, more_input="add") == (5, 2)
