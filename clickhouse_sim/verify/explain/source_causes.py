@@ -14,7 +14,7 @@ from clickhouse_sim.verify.explain.remedies import sentences
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.statements import Hit, Statement
 from clickhouse_sim.verify.history.traffic import Exchange, SourceHit
-from clickhouse_sim.verify.history.words import CHANGING
+from clickhouse_sim.verify.history.words import CHANGING, TAKING
 from clickhouse_sim.verify.report import Cause
 
 # The causes which say no more than that rows were not sent.
@@ -30,7 +30,7 @@ def source_cause(seen: Observation, clean: Observation, found: Cause, *, is_lost
         found = Cause(found.kind, f"{found.explanation} Its input came again in other batches.", remedy)
     if hits := seen.history.traffic.hits:
         hit = hits[-1]
-        cause = _torn_progress(seen, hit) if is_lost or found.kind == "changed-token" else None
+        cause = _torn_progress(clean, hit) if is_unsent or found.kind in ("changed-token", "reused-token") else None
         if cause is None and is_unsent:
             cause = _after_source_fault(seen, clean, hit)
         return _after_event(_event(seen, hit), cause or found)
@@ -70,18 +70,21 @@ def _event(seen: Observation, hit: SourceHit) -> str:
     return f"{when}, {events[hit.injection.fault.effect]}."
 
 
-def _torn_progress(seen: Observation, hit: SourceHit) -> Cause | None:
-    """Find an end of the program between two different changes that follow an insert."""
-    turn, history = hit.turn, seen.history
-    if not (turn.after and history.statements[turn.after - 1].attempts and history.restarts > hit.start):
+def _torn_progress(clean: Observation, hit: SourceHit) -> Cause | None:
+    """Find a fault between two of the requests that record the progress after an insert."""
+    turn, words = hit.injection.turn, _acknowledgements(clean)
+    if turn is None or not turn.after or hit.is_repeated:
         return None
-    exchanges = history.traffic.between(turn.after, turn.after + 1)
-    done = [exchange.turn for exchange in exchanges if exchange.start == hit.start and exchange.turn.word in CHANGING]
-    if hit.injection.fault.effect is Effect.LOSE_SOURCE_REPLY or turn not in done[1:]:
+    usual = (exchange.turn for exchange in clean.history.traffic.between(turn.after, turn.after + 1))
+    steps = [step for step in usual if step.word in words and step.service == turn.service]
+    is_executed = hit.injection.fault.effect is Effect.LOSE_SOURCE_REPLY
+    done = [step for step in steps if step.number < turn.number or (is_executed and step == turn)]
+    if not 0 < len(done) < len(steps):
         return None
     return Cause(
         "torn-checkpoint",
-        f"The program had already sent {done[0].word}, so it restarted with only a part of its progress recorded.",
+        f"The program records its progress in {len(steps)} requests, and continued from the state that only a part "
+        "of them had left.",
         "Record the whole progress in one request or transaction. After a restart, resend a batch with the same rows "
         "and token.",
     )
@@ -99,7 +102,8 @@ def _after_source_fault(seen: Observation, clean: Observation, hit: SourceHit) -
                 _replacing_table(clean),
             ),
         )
-    if is_executed or seen.history.restarts > hit.start:
+    may_have_taken_rows = is_executed and (hit.turn.word in TAKING or not hit.turn.word)
+    if may_have_taken_rows or seen.history.restarts > hit.start:
         return _after_restart(seen, clean)
     return Cause(
         "ignored-source-error",
@@ -152,6 +156,8 @@ def _after_restart(seen: Observation, clean: Observation) -> Cause | None:
         return Cause("early-checkpoint", why, sentences(remedy, replay))
     lease = "" if seen.conditions.has_lease else _LEASE
     if words := _acknowledgements(clean):
+        if not _takes_rows(clean):
+            return None  # it keeps a position, and the statements show better why that has passed these rows
         why = (
             f"It sends {min(words)} to {services} only after an insert, but did not read the rows again that it had "
             "taken and not acknowledged."
@@ -202,6 +208,12 @@ def _acknowledgements(clean: Observation) -> set[str]:
         own_before, own_after = ([e for e in side if e.turn.service == service] for side in (before, after))
         found.update(_changes(own_after) - _changes(own_before))
     return found
+
+
+def _takes_rows(clean: Observation) -> bool:
+    """Return True if a request before the first insert can have reserved or removed its rows."""
+    first = next((statement.number for statement in clean.history.statements if statement.attempts), 0)
+    return any(exchange.turn.word in TAKING for exchange in clean.history.traffic.between(0, first))
 
 
 def _has_known_commands(clean: Observation) -> bool:

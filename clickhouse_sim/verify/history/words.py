@@ -21,6 +21,8 @@ _OTHERS = """
     SMEMBERS START SUB WATCH XAUTOCLAIM XCLAIM XGROUP XINFO XPENDING XRANGE XREAD XREADGROUP ZRANGE ZRANGEBYSCORE
 """
 CHANGING = frozenset(_CHANGING.split())
+# Those that can take rows, which a plain read such as SELECT or LRANGE cannot.
+TAKING = CHANGING | {"COMMIT", "EXEC", "HPUB", "PUB", "XAUTOCLAIM", "XCLAIM", "XREADGROUP"}
 _KNOWN = CHANGING | frozenset(_OTHERS.split())
 _FIRST_WORD = re.compile(rb"([A-Za-z]{3,20})[\s\0;]|[A-Za-z]{3}")
 _HEAD_BYTES = 96

@@ -20,7 +20,8 @@ from clickhouse_sim.verify.plan.table import Plan
 
 _PLACES_PER_CHAIN = 12  # a wrong run is divided, which takes longer the more faults it has
 _PLACES_PER_SITE = _PLACES_PER_CHAIN - 1  # so that a loop and its last batch share a chain
-_FIRST_WITH_A_SOURCE = ("kill-program-before-insert", "kill-program-in-outage")  # a lease makes them long
+# These find most losses at a source, and a lease makes them long.
+_FIRST_WITH_A_SOURCE = ("kill-program-before-insert", "kill-program-after-insert", "kill-program-in-outage")
 _LATER_DELAYS = ("stalled-request", "slow-response")  # each is usually alike to an earlier one
 
 
@@ -102,7 +103,7 @@ class Stages:
         """These find most wrong places, and the sites. A swap is the riskiest statement, so it waits for no probe."""
         if cell.fault.name in ("lost-response", "lag", "lost-request"):
             return True
-        if self._clean.traffic.services and cell.fault.name in _FIRST_WITH_A_SOURCE:
+        if (self._clean.traffic.services or self._options.driver) and cell.fault.name in _FIRST_WITH_A_SOURCE:
             return True
         return cell.fault.name in LIKELY and self._clean.statements[cell.statement - 1].is_swap
 

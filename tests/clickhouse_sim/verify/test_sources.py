@@ -104,7 +104,7 @@ MISTAKES = {
     "early-checkpoint": (KILL, POP, SAFE),
     "not-redelivered": (KILL, POP.replace("LPOP", "lPoP"), SAFE),  # as unreadable as a request under TLS
     "unread-pending": (KILL, MOVE.format(""), MOVE.format(REQUEUE)),
-    "ignored-source-error": ("source-outage", f"try:\n{indent(SAFE, '  ')}\nexcept OSError: pass", SAFE),
+    "ignored-source-error": ("source-lost-reply", f"try:\n{indent(SAFE, '  ')}\nexcept OSError: pass", SAFE),
     "torn-checkpoint": (KILL_AT_SOURCE, NUMBERED.format(TWO_STEPS), NUMBERED.format(ONE_STEP)),
 }
 
