@@ -271,12 +271,14 @@ class _Verification:
             if fault.needs_sent_status:
                 where = "the client asks for no progress headers, so every error has its own status"
             elif fault.hits_source:
-                where = self.shortcuts.why_unwatched or "the program uses no other service that verify may fault"
+                where = self.shortcuts.why_unwatched or "no request to another service can have it"
             elif fault.point:
                 where = f"no insert reaches the point {fault.point}"
             why = f"The fault did not fire: {where}{' of a replicated table' if fault.needs_replication else ''}."
             gap = inconclusive("not-fired", why, "Omit it from --faults, or use input and settings that reach it.")
             self.fixed.append(run_entry(options, (Injection(fault),), gap, gap.reason))
+        for service in sorted(plan.turns.sessions.intersection(plan.turns.services)):
+            report.assumed.insert(1, f"faults around each insert stand for all requests to {service}, which vary")
         with self.backends.borrowed() as backend:
             mode = self.shortcuts.choose(baseline, backend, sum(map(len, plan.own.values())))
         report.hint = self.shortcuts.hint

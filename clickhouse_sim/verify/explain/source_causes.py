@@ -102,7 +102,10 @@ def _after_source_fault(seen: Observation, clean: Observation, hit: SourceHit) -
                 _replacing_table(clean),
             ),
         )
-    may_have_taken_rows = is_executed and (hit.turn.word in TAKING or not hit.turn.word)
+    is_unknown = not hit.turn.word and (
+        _takes_rows(clean) or hit.turn.service not in clean.history.traffic.readable()
+    )
+    may_have_taken_rows = is_executed and (hit.turn.word in TAKING or is_unknown)
     if may_have_taken_rows or seen.history.restarts > hit.start:
         return _after_restart(seen, clean)
     return Cause(

@@ -42,6 +42,7 @@ class Turn:
     after: int  # the number of the latest statement, or 0
     number: int  # from 1; 0 stands for the moment before that statement's response
     word: str = ""
+    occurrence: int = 1  # its number among the turns with that word, or without any
 
 
 @dataclass(frozen=True, slots=True)

@@ -67,7 +67,7 @@ class Traffic:
 
     _latest: int = 0  # the statement that `_kinds` and `_counts` follow
     _kinds: Counter[tuple[str, str | int]] = field(default_factory=Counter)
-    _counts: Counter[str] = field(default_factory=Counter)
+    _counts: Counter[tuple[str, str]] = field(default_factory=Counter)  # by service and word
     _has_left_out: bool = False
 
     def add(self, service: str, statements: int, start: int, word: str, size: int) -> Exchange:
@@ -75,8 +75,9 @@ class Traffic:
         if statements != self._latest:
             self.is_sampled |= self._has_left_out
             self._latest, self._kinds, self._counts = statements, Counter(), Counter()
-        self._counts[service] += 1
-        exchange = Exchange(Turn(service, statements, self._counts[service], word), start, size)
+        self._counts[service, word] += 1
+        number = sum(count for (other, _), count in self._counts.items() if other == service)
+        exchange = Exchange(Turn(service, statements, number, word, self._counts[service, word]), start, size)
         recorded = sum(count for (other, _), count in self._kinds.items() if other == service)
         if recorded < MOST_TURNS and self._kinds[service, exchange.kind] < MOST_TURNS_OF_A_KIND:
             self._kinds[service, exchange.kind] += 1
@@ -85,10 +86,13 @@ class Traffic:
             self._has_left_out = True
         return exchange
 
-    def has_session(self) -> bool:
-        """Return True if a client sends binary requests in the background, as Kafka's sends its heartbeats."""
-        readable = {exchange.turn.service for exchange in self.exchanges if exchange.turn.word}
-        return bool(self.concurrent - readable)
+    def readable(self) -> set[str]:
+        """Return the services that got a request with a known first word."""
+        return {exchange.turn.service for exchange in self.exchanges if exchange.turn.word}
+
+    def sessions(self) -> set[str]:
+        """Return the services that get binary requests in the background, as Kafka gets heartbeats."""
+        return self.concurrent - self.readable()
 
     def between(self, first: int, last: int) -> list[Exchange]:
         """Return the turns after the statement `first` and before the statement `last`."""

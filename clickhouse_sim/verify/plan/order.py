@@ -22,7 +22,15 @@ LEADING = (
     "session-lost-before-commit",
     "late-request",
 )
-LIKELY = (*LEADING, "memory-limit", "outage", "error-under-200", "proxy-502", "kill-program-before-source-request")
+LIKELY = (
+    *LEADING,
+    "memory-limit",
+    "outage",
+    "error-under-200",
+    "proxy-502",
+    "source-lost-request",
+    "kill-program-before-source-request",
+)
 _SWAP, _CHANGE, _INSERT, _OTHER = range(4)
 
 
@@ -43,6 +51,8 @@ def priority(cells: Schedule, clean: History) -> tuple[int, ...]:
 def _risk(cell: Injection, clean: History) -> int:
     if cell.is_lag:
         return _CHANGE
+    if cell.turn:
+        return _INSERT
     statement = clean.statements[cell.statement - 1]
     if statement.is_swap:
         return _SWAP

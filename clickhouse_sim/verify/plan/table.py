@@ -94,7 +94,7 @@ class Plan:
         self._pauses = (clean.history.pauses(), again.history.pauses())
         self._has_shards = len(clean.topology.shards) > 1
         self._check("--position", options.positions, "--statement", options.statements)
-        self.turns = Turns(clean.history, again.history)
+        self.turns = Turns(clean.history, again.history, is_daemon=options.is_daemon)
         kills = kills_program(options, clean)
         defaults = [f for f in FAULTS.values() if f.is_default or (kills and f.ends_program)]
         faults = [FAULTS[name] for name in options.faults] or defaults

@@ -1,8 +1,9 @@
 """Choose the turns with other services at which faults fire. See `history/traffic.py`.
 
-A single-threaded client of Redis or PostgreSQL has the same turns in every run, and each of them is a place. The
-turns of a Kafka client vary, because it sends heartbeats and fetches in the background. Its places follow the
-inserts alone: the moment before the insert's response, and the first turn afterwards, which is usually the commit.
+Each turn of the run without faults is a place. It is found again by its first word, so that a pool's health check
+does not displace it. A Kafka consumer is the exception: its turns are mostly heartbeats and fetches, which cannot be
+told apart. Its places follow the inserts alone: the moment before the insert's response, and the first turn
+afterwards, which is usually the commit.
 """
 
 from __future__ import annotations
@@ -14,16 +15,18 @@ from clickhouse_sim.verify.history.schedule import Turn
 from clickhouse_sim.verify.history.statements import History
 from clickhouse_sim.verify.history.traffic import Exchange
 
-_TURNS_OF_A_VARYING_SERVICE = 3  # after an insert, if their commands are known
-
 
 class Turns:
-    """Takes both runs without faults. `services` can be faulted, and `regular` ones had the same turns twice."""
+    """Takes both runs without faults."""
 
-    def __init__(self, clean: History, again: History) -> None:
+    def __init__(self, clean: History, again: History, *, is_daemon: bool) -> None:
         self._clean = clean
         ours, theirs = clean.traffic, again.traffic
+        # Those that can be faulted.
         self.services = [name for name, obstacle in ours.services.items() if not obstacle and name in theirs.services]
+        # Those whose places follow the inserts.
+        self.sessions = ours.sessions() | theirs.sessions() if is_daemon else set()
+        # Those that had the same turns in both runs, so that each place must come again.
         self.regular = {
             service
             for service in self.services
@@ -32,22 +35,19 @@ class Turns:
 
     def of(self, fault: Fault) -> Iterator[Turn]:
         for service in self.services:
-            exchanges = [exchange for exchange in self._clean.traffic.exchanges if exchange.turn.service == service]
-            if service in self.regular:
-                yield from (exchange.turn for exchange in exchanges if _can_fire(fault, exchange))
-            else:
-                yield from self._after_inserts(fault, service, exchanges)
+            if service in self.sessions:
+                yield from self._after_inserts(fault, service)
+                continue
+            for exchange in self._clean.traffic.exchanges:
+                if exchange.turn.service == service and _can_fire(fault, exchange):
+                    yield exchange.turn
 
-    def _after_inserts(self, fault: Fault, service: str, exchanges: list[Exchange]) -> Iterator[Turn]:
+    def _after_inserts(self, fault: Fault, service: str) -> Iterator[Turn]:
         for insert in (statement for statement in self._clean.statements if statement.attempts):
             if fault.effect in (Effect.LOSE_SOURCE_REQUEST, Effect.SOURCE_OUTAGE):
                 yield Turn(service, insert.number, 0)
             if fault.effect in (Effect.LOSE_SOURCE_REQUEST, Effect.LOSE_SOURCE_REPLY):
                 yield Turn(service, insert.number, 1)
-            for turn in (exchange.turn for exchange in exchanges if exchange.turn.after == insert.number):
-                is_early = 1 < turn.number <= _TURNS_OF_A_VARYING_SERVICE
-                if is_early and turn.word and fault.effect is not Effect.SOURCE_OUTAGE:
-                    yield turn
 
 
 def _can_fire(fault: Fault, exchange: Exchange) -> bool:

@@ -61,7 +61,7 @@ class Baseline:
         has_clock = any(CURRENT_TIME.fullmatch(function) for facts in described for function in facts.functions)
         may_hide_time = has_clock and not traits.only_appends
         self.waits_for_clock = may_hide_time or traits.sends_vary or any(differences(*tables, {}))
-        self.has_session = options.is_daemon and any(run.history.traffic.has_session() for run in (first, second))
+        self.has_session = options.is_daemon and any(run.history.traffic.sessions() for run in (first, second))
         self._conditions = Conditions(
             routing=options.routing,
             next_second=self.waits_for_clock,

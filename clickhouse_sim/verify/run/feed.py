@@ -29,6 +29,7 @@ class Feed(Input):
             self._redelivery = Redelivery(options, conditions, history, conditions.usual_rows)
         self.has_more = bool(options.more_input)
         self._added_at = -math.inf
+        self._has_second_start = bool(options.more_input) and not options.is_daemon
 
     def missing_rows(self) -> int:
         return self._redelivery.missing_rows() if self._redelivery else 0
@@ -61,8 +62,11 @@ class Feed(Input):
         """Call when the program has finished. If it must start again, prepare that and return True."""
         if self.has_failed():
             return False
-        if self.has_more:
-            self.add_more()
+        if self.has_more or self._has_second_start:
+            # A job that got the input while it was down may only have finished its interrupted load.
+            self._has_second_start = False
+            if self.has_more:
+                self.add_more()
             return True
         if not (self._redelivery and self._redelivery.needs_start()):
             return False

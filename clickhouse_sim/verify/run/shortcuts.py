@@ -11,7 +11,6 @@ from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.schedule import Conditions
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.oracle.clean_runs import judge_clean, judge_repetition
-from clickhouse_sim.verify.plan.turns import Turns
 from clickhouse_sim.verify.run.baseline import Baseline
 from clickhouse_sim.verify.run.machine import Capacity, Machine
 from clickhouse_sim.verify.run.process.launcher import PLAIN, Launcher
@@ -204,9 +203,8 @@ def _difference(baseline: Baseline, warm: Observation) -> str:
         return "a warm run failed"
     if _shapes(warm) not in (_shapes(baseline.clean), _shapes(baseline.again)):
         return "a warm run sent other statements"
-    if not set(Turns(baseline.clean.history, baseline.again.history).services).issubset(
-        warm.history.traffic.services
-    ):
+    first, second, third = (run.history.traffic.services.keys() for run in (baseline.clean, baseline.again, warm))
+    if not first & second <= third:
         return "the connections of a warm run could not be followed"
     return "" if judge_repetition(baseline.clean, warm, baseline.keys).passed else "a warm run left other rows"
 

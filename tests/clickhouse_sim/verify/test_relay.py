@@ -72,15 +72,15 @@ def serve():
         yield serve
 
 
-def run(code, family, address, fault="", number=0, fixed_ports=None, **options):
-    """Run a client through the relay. The fault fires at that turn."""
+def run(code, family, address, fault="", word="", fixed_ports=None, **options):
+    """Run a client through the relay. The fault fires at the first turn with that word."""
     history, options = History(), Options((), **options)
     with closing(SharingMonitor()) as monitor:
         variables = {"SERVICE": json.dumps([family, address])}
         program = Program([sys.executable, "-S", "-c", CLIENT + code], variables, 60, launcher=Launcher(monitor))
         faults = SourceFaults(options, history, program.kill_and_restart)
         if fault:
-            faults.arm(Injection(FAULTS[fault], turn=Turn("{}:{}".format(*address), 0, number)))
+            faults.arm(Injection(FAULTS[fault], turn=Turn("{}:{}".format(*address), 0, 1, word)))
         with closing(Relay(options.sources, fixed_ports or {}, history.traffic, faults, program.processes)) as relay:
             program.route = relay.route
             exit = program.run()
@@ -120,21 +120,21 @@ def test_each_kind_of_address_is_relayed(serve, tmp_path, monkeypatch, kind):
 )
 def test_a_fault_at_the_second_turn(serve, fault, replies, executed):
     server = serve()
-    seen = run(THREE, socket.AF_INET, server.server_address, fault, 2)
+    seen = run(THREE, socket.AF_INET, server.server_address, fault, "SET")
     assert (seen.output, server.executed) == (str(replies), executed)
     assert ([hit.turn.word for hit in seen.traffic.hits], seen.restarts) == (["SET"], int(fault.startswith("kill")))
 
 
 def test_an_outage_ends_after_its_attempts(serve):
     code = "print([ask('GET a') for _ in range(5)])"
-    seen = run(code, socket.AF_INET, serve().server_address, "source-outage", 1, outage_attempts=3)
+    seen = run(code, socket.AF_INET, serve().server_address, "source-outage", "GET", outage_attempts=3)
     assert (seen.output, seen.traffic.failures) == (str(["", "", "", "GET a", "GET a"]), 3)
     assert seen.traffic.recovered_at > seen.traffic.failed_at
 
 
 @pytest.mark.parametrize(("retry", "is_repeated"), [("DEL a", True), ("DEL b", False)])
 def test_a_request_that_is_sent_again_is_noticed(serve, retry, is_repeated):
-    seen = run(f"ask('DEL a'); ask({retry!r})", socket.AF_INET, serve().server_address, "source-lost-reply", 1)
+    seen = run(f"ask('DEL a'); ask({retry!r})", socket.AF_INET, serve().server_address, "source-lost-reply", "DEL")
     assert seen.traffic.hits[0].is_repeated is is_repeated
 
 

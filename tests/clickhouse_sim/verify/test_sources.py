@@ -176,6 +176,17 @@ def test_more_input_lengthens_the_last_batch_of_a_sweep(verify, schema, verdict)
     assert all("ReplacingMergeTree" in runs[0].cause.remedy for runs in report.findings())
 
 
+def test_a_job_whose_restart_only_finishes_its_last_load_still_gets_a_start_for_more_input(verify):
+    program = """
+if not (batch := ask('LRANGE', KEY + 'pending', 0, -1)):
+    batch = ask('LRANGE', KEY, 0, -1)
+    if batch: ask('RENAME', KEY, KEY + 'pending')
+if batch: store(batch)
+ask('DEL', KEY + 'pending')
+"""
+    assert verify(program, more_input=push(5), schedule="kill-program-before-insert@insert:1").passed
+
+
 def test_a_timer_that_commits_what_was_read_shows_only_after_a_wait(verify, monkeypatch):
     """The timer fires once the insert has hung, and the kill follows that, whatever the load on the machine."""
     monkeypatch.setattr(verify_options, "_HANG_SHARE", 0.1)

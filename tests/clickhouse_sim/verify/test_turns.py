@@ -23,35 +23,40 @@ def traffic(script, *, is_concurrent=False):
     return history
 
 
-def places(fault, clean, again=None):
-    return [(turn.after, turn.number) for turn in Turns(clean, again or clean).of(FAULTS[fault])]
+def places(fault, clean, again=None, *, is_daemon=True):
+    turns = Turns(clean, again or clean, is_daemon=is_daemon)
+    return [(turn.after, turn.number) for turn in turns.of(FAULTS[fault])]
 
 
-def test_each_turn_of_a_regular_service_is_a_place():
+def test_each_turn_is_a_place():
     clean = traffic("LRANGE | LTRIM LRANGE | LTRIM !")
     assert places("source-lost-request", clean) == [(0, 1), (1, 1), (1, 2), (2, 1), (2, 2)]
     assert places("source-lost-reply", clean) == [(0, 1), (1, 1), (1, 2), (2, 1)]
 
 
-def test_the_last_polls_of_a_daemon_do_not_make_its_service_irregular():
-    assert Turns(traffic("XREAD | XREAD"), traffic("XREAD | XREAD XREAD")).regular == {"source"}
+@pytest.mark.parametrize(("again", "regular"), [("XREAD | XREAD XREAD", {"source"}), ("PING XREAD | XREAD", set())])
+def test_only_the_last_polls_of_a_regular_service_vary(again, regular):
+    assert Turns(traffic("XREAD | XREAD"), traffic(again), is_daemon=True).regular == regular
 
 
 @pytest.mark.parametrize(
-    ("clean", "again"),
-    [(traffic("? ? | ? ? | ?"), traffic("? | ? ? | ?")), (traffic("? | ? ? | ?", is_concurrent=True), None)],
-    ids=["other counts", "background requests"],
+    ("clean", "again", "is_daemon"),
+    [
+        (traffic("SELECT | UPDATE"), traffic("PING SELECT | UPDATE"), True),
+        (traffic("SELECT | UPDATE", is_concurrent=True), None, True),
+        (traffic("? | ?", is_concurrent=True), None, False),
+    ],
+    ids=["a health check", "threads", "a job under TLS"],
 )
-def test_the_places_of_a_varying_service_follow_the_inserts(clean, again):
-    assert places("source-lost-request", clean, again) == [(1, 0), (1, 1), (2, 0), (2, 1)]
-    assert places("source-lost-reply", clean, again) == [(1, 1), (2, 1)]
-    assert places("source-outage", clean, again) == [(1, 0), (2, 0)]
+def test_turns_that_vary_still_include_the_first_read(clean, again, is_daemon):
+    assert places("source-lost-request", clean, again, is_daemon=is_daemon) == [(0, 1), (1, 1)]
 
 
-def test_a_varying_service_with_known_commands_is_also_killed_between_them():
-    clean = traffic("GET | SET INCR GET |", is_concurrent=True)
-    assert places("kill-program-before-source-request", clean) == [(1, 2), (1, 3)]
-    assert (clean.traffic.has_session(), traffic("? |", is_concurrent=True).traffic.has_session()) == (False, True)
+def test_the_places_of_a_session_follow_the_inserts():
+    clean = traffic("? | ? ? | ?", is_concurrent=True)
+    assert places("source-lost-request", clean) == [(1, 0), (1, 1), (2, 0), (2, 1)]
+    assert places("source-lost-reply", clean) == [(1, 1), (2, 1)]
+    assert places("source-outage", clean) == [(1, 0), (2, 0)]
 
 
 def test_a_service_that_only_one_run_uses_has_no_places():

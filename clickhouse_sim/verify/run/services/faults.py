@@ -22,7 +22,7 @@ _STARTS_IN_OUTAGE = 2  # the one that it interrupts, and one that begins in it
 class _Armed:
     injection: Injection
     turn: Turn
-    remaining: int  # the turns until it fires
+    remaining: int  # the turns with its word until it fires
 
 
 class SourceFaults:
@@ -46,7 +46,7 @@ class SourceFaults:
         with self._lock:
             self._history.missed.append(injection)
             if injection.turn.number:
-                self._armed = _Armed(injection, injection.turn, injection.turn.number)
+                self._armed = _Armed(injection, injection.turn, injection.turn.occurrence)
             elif injection.turn.service in self._traffic.services:
                 self._fire(injection, injection.turn)
                 self._cut_all(injection.turn.service)
@@ -80,7 +80,7 @@ class SourceFaults:
         with self._lock:
             turn = self._count(connection, request)
             armed = self._armed
-            if armed is None or armed.turn.service != turn.service:
+            if armed is None or (armed.turn.service, armed.turn.word) != (turn.service, turn.word):
                 return True
             armed.remaining -= 1
             if armed.remaining:
