@@ -13,11 +13,14 @@ from clickhouse_sim.verify.run.services.choice import parse_source
 
 
 def check_sources(options: Options, clean: Observation) -> None:
-    """Raise BadOptions if `--source` asks for faults at a service that the program does not use."""
+    """Raise BadOptions if `--source` names a service that the program does not use.
+
+    With `=off`, that matters only if another would be faulted, which may be the one that the user meant to protect.
+    """
     used = clean.history.traffic.services
     for source in map(parse_source, options.sources):
-        if source.is_faulted and not any(map(source.is_named, used)):
-            others = f"Choose from {', '.join(used)}" if used else "Omit it"
+        if (source.is_faulted or not all(used.values())) and not any(map(source.is_named, used)):
+            others = f"Choose from {', '.join(used)}, or omit it" if used else "Omit it"
             raise BadOptions(f"--source {source.name}: verify saw no connection to it. {others}")
 
 

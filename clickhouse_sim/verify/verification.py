@@ -76,6 +76,7 @@ _FEW_INSERTS = 3
 _RUNS_BEFORE_FORECAST = 12
 _CONCURRENT_RUNS_BEFORE_FORECAST = 24  # the first ones include the start of the jobs
 _IF_DISTURBED = "Keep the program's files in CHSIM_STATE_DIR. If it shares anything else, begin with --jobs 1 --cold."
+_IF_NOT_ISOLATED = "--isolated may be untrue: name every topic, group, key and table after $CHSIM_RUN_ID."
 _NOT_RUN = Cells(SEVERAL, Verdict.INCONCLUSIVE, NOT_RUN)
 
 
@@ -287,7 +288,8 @@ class _Verification:
         try:
             results = yield from self._collect(plan, baseline, mode)
         except Disturbed as event:
-            self.restarted = f"verify started over, one at a time and cold, because {event}. {_IF_DISTURBED}"
+            advice = _IF_NOT_ISOLATED if options.isolated else _IF_DISTURBED
+            self.restarted = f"verify started over, one at a time and cold, because {event}. {advice}"
             report.notes.append(self.restarted)
             report.why_serial, report.why_cold = report.why_serial or str(event), report.why_cold or str(event)
             self._tabulate(plan, baseline, Stages(options, plan, baseline.clean.history), {})

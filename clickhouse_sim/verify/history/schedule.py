@@ -22,7 +22,11 @@ MOST_FILE_CHANGES = 16  # after one write, of files whose names differ only in n
 Place = tuple[int, int]
 """The number of a statement in the run without faults, and that of one of its inserts or 0."""
 
-_ENTRY = re.compile(r"([^@]+)(?:@(insert(?=:)|statement(?=:)|recovery$)(?::([1-9][0-9]{0,8})(?:\+([0-9]{1,4}))?)?)?")
+_ENTRY = re.compile(
+    r"(?P<fault>[^@]+)"
+    r"(?:@(?:(?P<recovery>recovery)|(?:start(?=\+[A-Za-z])|(?P<noun>insert|statement):(?P<number>[1-9][0-9]{0,8}))"
+    r"(?:\+(?:(?P<skip>[0-9]{1,4})|(?P<turn>[A-Za-z]{1,20}(?:\.[0-9]{1,4})?)))?))?"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,6 +67,7 @@ class Injection:
     skip: int = 0  # how often the insert passes the fault's point first, or the number of earlier changes or turns
     change: FileChange | None = None  # the one after which the program is killed
     turn: Turn | None = None  # the one at which the fault fires; statement 1 also has those before it
+    turn_name: str = ""  # such as XACK, XACK.2 or request; unlike `skip`, it does not depend on other turns
     seconds: float = 0.0  # from the response to SIGTERM
     table: str = ""  # that of the insert; a shape omits names with digits
     is_by_chance: bool = False
@@ -72,6 +77,9 @@ class Injection:
         if self.is_recovery:
             return f"{self.fault.name}@recovery"
         place = f"@insert:{self.position}" if self.position else f"@statement:{self.statement}"
+        if self.turn_name:
+            is_after_statement = self.turn.after if self.turn else self.statement or self.position
+            return f"{self.fault.name}{place if is_after_statement else '@start'}+{self.turn_name}"
         place += f"+{self.skip}" if self.skip else ""
         return self.fault.name + place if self.statement or self.position else self.fault.name
 
@@ -183,24 +191,26 @@ class Conditions:
 
 def parse_schedule(text: str) -> Schedule:
     """Return the injections with only the numbers that the text gives. Raises BadOptions."""
-    schedule = []
-    for entry in map(str.strip, text.split(",")):
-        try:
-            found = _ENTRY.fullmatch(entry)
-            fault = fault_named(found[1]) if found else None
-        except BadArguments as error:
-            raise BadOptions(f"--schedule: {error.message}") from None
-        if not (found and fault) or bool(found[2]) == (fault.effect is Effect.LAG):
-            raise BadOptions(f"--schedule: {entry!r} is not FAULT@insert:N, FAULT@statement:N, FAULT@recovery or lag")
-        counts_events = fault.hits_source or fault.effect is Effect.KILL_IN_CHECKPOINT
-        if found[4] and found[2] == "statement" and not counts_events:
-            raise BadOptions(f"--schedule: in {entry!r}, only an insert has boundaries to skip. Use FAULT@insert:N+K")
-        number = int(found[3] or 0)
-        position, statement = (number, 0) if found[2] == "insert" else (0, number)
-        schedule.append(
-            Injection(fault, position, statement, skip=int(found[4] or 0), is_recovery=found[2] == "recovery")
-        )
-    return tuple(schedule)
+    return tuple(_parse_entry(entry.strip()) for entry in text.split(","))
+
+
+def _parse_entry(entry: str) -> Injection:
+    found = _ENTRY.fullmatch(entry)
+    try:
+        fault = fault_named(found["fault"]) if found else None
+    except BadArguments as error:
+        raise BadOptions(f"--schedule: {error.message}") from None
+    if not (found and fault) or ("@" in entry) == (fault.effect is Effect.LAG):
+        raise BadOptions(f"--schedule: {entry!r} is not FAULT@insert:N, FAULT@statement:N, FAULT@recovery or lag")
+    if found["turn"] and not fault.hits_source:
+        raise BadOptions(f"--schedule: in {entry!r}, the fault does not fire at a request to a service. Omit the +")
+    counts_events = fault.hits_source or fault.effect is Effect.KILL_IN_CHECKPOINT
+    if found["skip"] and found["noun"] == "statement" and not counts_events:
+        raise BadOptions(f"--schedule: in {entry!r}, only an insert has boundaries to skip. Use FAULT@insert:N+K")
+    number = int(found["number"] or 0)
+    position, statement = (number, 0) if found["noun"] == "insert" else (0, number)
+    skip, turn_name = int(found["skip"] or 0), found["turn"] or ""
+    return Injection(fault, position, statement, skip=skip, turn_name=turn_name, is_recovery=bool(found["recovery"]))
 
 
 @dataclass(slots=True)

@@ -120,6 +120,8 @@ def remembers_progress(changed_file: str, addresses: Sequence[str] = ()) -> Judg
     if changed_file:
         why += f" It changed {changed_file}."
     remedy = "Keep any checkpoint in $CHSIM_STATE_DIR, which is empty in each run. Use --setup to refill the input."
+    if addresses:
+        remedy += " If the progress is in that service, let --setup reset it, or name its keys after $CHSIM_RUN_ID."
     return inconclusive("no-inserts", why, remedy)
 
 

@@ -22,6 +22,7 @@ from clickhouse_sim.verify.history.attempts import Attempt
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.schedule import Injection, Place, Schedule, parse_schedule
 from clickhouse_sim.verify.history.statements import Statement
+from clickhouse_sim.verify.history.words import TAKING
 from clickhouse_sim.verify.options import BadOptions, Options
 from clickhouse_sim.verify.plan.places import Places
 from clickhouse_sim.verify.plan.turns import Turns
@@ -253,7 +254,7 @@ class Plan:
         cells = self._cells_of(entry.fault)
         for cell in cells:
             is_at_place = cell.position == entry.position if entry.position else cell.statement == entry.statement
-            if is_at_place and cell.skip == entry.skip:
+            if str(cell) == str(entry) or (is_at_place and cell.skip == entry.skip and not entry.turn_name):
                 return cell
         advice = f"Use a place such as {cells[0]}" if cells else "Omit it"
         where = "between two changes of files in CHSIM_STATE_DIR"
@@ -328,16 +329,21 @@ class Plan:
             yield replace(cell, skip=skip, change=change, is_by_chance=not self._has_stable_files)
 
     def _at_turns(self, fault: Fault) -> Iterator[Injection]:
-        statements, earlier = self._clean.statements, Counter[int]()
+        statements, earlier, namesakes = self._clean.statements, Counter[int](), Counter[tuple[int, str]]()
         for turn in sorted(self.turns.of(fault), key=lambda turn: turn.after):
             sent = statements[max(turn.after, 1) - 1]
             if sent.error or sent.number in self.places.polls:
                 continue
             cell = self._at_insert(fault, sent.attempts[-1]) if sent.attempts else self._at_statement(fault, sent)
-            is_certain = turn.service in self.turns.regular or not turn.number
+            # A client may send its other requests together, as in a handshake, and they then make one turn.
+            is_certain = (turn.service in self.turns.regular and turn.word in TAKING) or not turn.number
             is_last_poll = self._options.is_daemon and turn.after == len(statements) and turn.number > 1
             by_chance = cell.is_by_chance or is_last_poll or not is_certain
-            yield replace(cell, skip=earlier[sent.number], turn=turn, is_by_chance=by_chance)
+            name = turn.word or "request"
+            namesakes[turn.after, name] += 1
+            if (count := namesakes[turn.after, name]) > 1:
+                name += f".{count}"
+            yield replace(cell, skip=earlier[sent.number], turn=turn, turn_name=name, is_by_chance=by_chance)
             earlier[sent.number] += 1
 
     def _has_queues(self) -> bool:

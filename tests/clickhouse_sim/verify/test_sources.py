@@ -122,7 +122,9 @@ def test_the_repeat_command_names_the_turn(verify):
     run = verify(LIST.format("ask_again"), faults="source-lost-reply", fail_fast=True, restart=True).findings()[0][0]
     command = shlex.split(run.repeat)
     schedule = command[command.index("--schedule") + 1]
+    assert schedule == "source-lost-reply@insert:1+LTRIM"
     assert finding(verify(LIST.format("ask_again"), schedule=schedule)) == ("lost", "repeated-acknowledgement")
+    assert verify(POP, schedule="source-lost-reply@start+LPOP", restart=True).verdict == "lost"
 
 
 def test_a_program_with_a_service_is_killed_by_default_and_the_pass_says_what_was_not_faulted(
@@ -151,9 +153,10 @@ def test_a_pass_says_if_the_program_could_not_be_watched(verify, monkeypatch, ca
     assert "Any other service that the program uses was not seen or faulted" in capsys.readouterr().out
 
 
-def test_a_source_that_the_program_does_not_use_is_a_usage_error(verify, service):
+@pytest.mark.parametrize("source", ["1", "1=off"])
+def test_a_source_that_the_program_does_not_use_is_a_usage_error(verify, service, source):
     with pytest.raises(BadOptions, match=f"--source 1: verify saw no connection to it. Choose from {service}"):
-        verify(LIST.format("ask"), source="1")
+        verify(LIST.format("ask"), source=source)
 
 
 def test_redelivery_starts_a_job_again_after_the_lease(verify):

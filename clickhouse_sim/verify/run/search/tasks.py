@@ -222,7 +222,8 @@ class Worker:
         result, traffic = self._result, seen.history.traffic
         result.services |= traffic.services
         result.faulted_services.update(hit.turn.service for hit in traffic.hits)
-        if seen.exit.stopped_at and judgement.verdict is Verdict.LOST:
+        is_up_to_source = seen.conditions.usual_rows and seen.exit.restarts  # the cause names --redelivery
+        if seen.exit.stopped_at and judgement.verdict is Verdict.LOST and not is_up_to_source:
             result.notes.append(
                 "Rows count as lost if they are missing when verify stops the daemon. If it was only pausing, set "
                 "--linger above its longest interval plus any pause after an error."
