@@ -68,6 +68,9 @@ def cause_of_loss(seen: Observation, clean: Observation, hit: Hit) -> Cause | No
             "insert can be stored in only some of its partitions or views.",
             _BY_ACKNOWLEDGEMENT,
         )
+    is_stored_later = any(target.has_rows_of(later) and not later.error for later in seen.attempts[target.number :])
+    if effect is Effect.KILL_AFTER_WAIT and seen.exit.restarts and not is_stored_later:
+        return _early_checkpoint(insert)  # its retries in the hang do not count as rows that were sent
     is_repeated |= _successes(seen, hit.statement.shape) >= _successes(clean, hit.statement.shape) > 0
     if _rows_sent(seen, target.table) > _rows_sent(clean, target.table) or (is_select and is_repeated):
         return None
@@ -78,11 +81,7 @@ def cause_of_loss(seen: Observation, clean: Observation, hit: Hit) -> Cause | No
             f"{_BY_ACKNOWLEDGEMENT} Do not find the next batch by the current time.",
         )
     if effect is Effect.KILL_PROGRAM or seen.exit.restarts:
-        return Cause(
-            "early-checkpoint",
-            f"After its restart, the program did not repeat {insert}, which had not been acknowledged.",
-            "Record progress only after the insert has succeeded. With threads, wait for all earlier ones too.",
-        )
+        return _early_checkpoint(insert)
     if target.error == UnknownStatusOfInsert.name:
         why = f"The program took {target.error} for success, but {insert} was not stored completely."
         return Cause("unknown-status", why, retry)
@@ -99,6 +98,14 @@ def cause_of_loss(seen: Observation, clean: Observation, hit: Hit) -> Cause | No
     how = f"after its next attempt was refused with {refused}" if refused else "without retrying it"
     why = f"The program got {error} for {insert} and continued {how}."
     return Cause("ignored-error", why, retry)
+
+
+def _early_checkpoint(insert: str) -> Cause:
+    return Cause(
+        "early-checkpoint",
+        f"After its restart, the program did not repeat {insert}, which had not been acknowledged.",
+        "Record progress only after the insert has succeeded. With threads, wait for all earlier ones too.",
+    )
 
 
 def with_safe_retry(cause: Cause, seen: Observation, clean: Observation, hit: Hit) -> Cause:

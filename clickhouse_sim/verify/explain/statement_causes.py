@@ -269,6 +269,8 @@ def abandoned_statement(seen: Observation, hit: Hit) -> Cause | None:
     if not statement.error or not all(each.error for each in retries):
         return None
     failed = [sent for sent in seen.history.statements if sent.fault == statement.fault]
+    if hit.injection.fault.effect is Effect.KILL_AFTER_WAIT and all(sent.repeats(statement) for sent in failed):
+        return None  # it was still trying when it was killed
     if len(failed) > 1 and (hit.injection.fault.lasts or retries):
         return _dropped_in_outage(seen, hit, failed)
     if hit.attempt:
