@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import math
 import time
 from abc import ABC, abstractmethod
 from collections import Counter
@@ -31,11 +30,12 @@ _KILLS = (Effect.KILL_REPLICA, Effect.LOSE_POWER)
 
 
 class _Hang(NamedTuple):
-    """The statements of one start hang until `fails_at`, and later ones until the program is killed."""
+    """The statements of one start hang until `fails_at`, and later ones until `ends_at`. The kill comes first."""
 
     fault: Fault
     start: int
     fails_at: float
+    ends_at: float
 
 
 class Firing(ABC):
@@ -265,7 +265,8 @@ class Firing(ABC):
         hit.next_server = balancer.primary
         await self._await_next_second(hit)  # after the failover, because the client may time out and continue
         if fault.effect is Effect.KILL_AFTER_WAIT:
-            self._hang = _Hang(fault, statement.start, time.monotonic() + self._options.hang_seconds)
+            now, seconds = time.monotonic(), self._options.hang_seconds
+            self._hang = _Hang(fault, statement.start, now + seconds, now + 2 * seconds)
             self._listener.on_fault(injection)
             return await self._continue_hang(self._hang, self._hang.fails_at, server, table)
         if fault.ends_program and not fault.hits_source and self._conditions.is_concurrent and len(self.hits) == 1:
@@ -346,10 +347,10 @@ class Firing(ABC):
         return not await self.requests.hold(statement, self.clients[statement], injection, fail)
 
     async def _continue_outage(self, statement: Statement, point: Point, table: str, server: str) -> None:
-        if (hang := self._hang) and hang.start == statement.start and point is Point.INSERT_RECEIVED:
+        hang, now = self._hang, time.monotonic()
+        if hang and hang.start == statement.start and now < hang.ends_at and point is Point.INSERT_RECEIVED:
             self._mark(statement, hang.fault, None, server)
-            fails_at = hang.fails_at if time.monotonic() < hang.fails_at else math.inf
-            await self._continue_hang(hang, fails_at, server, table)
+            await self._continue_hang(hang, hang.fails_at if now < hang.fails_at else hang.ends_at, server, table)
         for (fault, affected), outage in list(self._outages.items()):
             is_affected = fault.point is point and (bool(fault.statements) or affected == table)
             if is_affected and self._would_only_exit(statement, fault):

@@ -9,7 +9,7 @@ from contextlib import suppress
 
 _BUFFER_BYTES = 2**18
 
-Gate = Callable[["Connection", bytes], bool]
+Gate = Callable[["Connection", memoryview], bool]
 """Takes the packet that begins a turn or its reply, and returns True if it may pass."""
 
 
@@ -52,7 +52,7 @@ class Connection:
             while size := source.recv_into(buffer):
                 if self.awaits_reply != is_request:
                     self.awaits_reply = is_request
-                    if not gate(self, bytes(buffer[:size])):
+                    if not gate(self, buffer[:size]):
                         break
                 target.sendall(buffer[:size])
             target.shutdown(socket.SHUT_WR)

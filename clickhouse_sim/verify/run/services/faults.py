@@ -76,7 +76,8 @@ class SourceFaults:
         with self._lock:
             return list(self._latest)
 
-    def _on_request(self, connection: Connection, request: bytes) -> bool:
+    def _on_request(self, connection: Connection, packet: memoryview) -> bool:
+        request = bytes(packet)
         with self._lock:
             turn = self._count(connection, request)
             armed = self._armed
@@ -109,7 +110,7 @@ class SourceFaults:
         self._latest[connection] = exchange
         return exchange.turn
 
-    def _on_reply(self, connection: Connection, reply: bytes) -> bool:
+    def _on_reply(self, connection: Connection, packet: memoryview) -> bool:
         traffic = self._traffic
         with self._lock:
             if (exchange := self._latest[connection]) is None:  # a greeting has crossed the first request

@@ -327,7 +327,7 @@ def test_a_finding_on_the_model_is_confirmed_with_its_command(verify, real):
     assert json.loads(confirmed.stdout)["against"] == [real.servers[0].url]
 
 
-@pytest.mark.parametrize(("schema", "sql"), [(BUFFER, "SELECT 1"), (TABLE, "SELECT * FROM file('x')")])
+@pytest.mark.parametrize(("schema", "sql"), [(BUFFER, "SELECT * FROM buffer"), (TABLE, "SELECT * FROM file('x')")])
 def test_a_feature_that_the_model_refuses_suggests_a_server(verify, schema, sql):
     assert "on a real server with --against" in verify("", f"sql({sql!r})", schema).output
 
