@@ -20,7 +20,7 @@ from clickhouse_sim.verify.run.daemon import longest_backoff, retries
 USUAL_SESSION_SECONDS = 45.0
 
 # The waits without --redelivery.
-LEASE_SECONDS = 45.0  # most leases last 30 s
+LEASE_SECONDS = 40.0  # most leases last 30 s
 _SESSION_SECONDS = 2 * USUAL_SESSION_SECONDS + 15  # a session that ends during a rebalance causes another
 _MARGIN_SECONDS = 10.0
 
@@ -35,7 +35,7 @@ class Redelivery:
         self._usual = usual
         self._missing = Counter(usual.rows)
         self._acknowledged: set[Statement] = set()
-        self._disturbed_at = -math.inf
+        self._disturbed_at = time.monotonic()  # on a busy machine, rows can also be late before any fault
         self._final_starts: set[tuple[int, int]] = set()  # the state of the run before each
 
     def on_disturbance(self) -> None:

@@ -75,11 +75,11 @@ def test_the_rows_may_come_again_in_other_batches(run):
 @pytest.mark.parametrize(
     ("conditions", "options", "stopped"),
     [
-        ({}, {}, 47),
+        ({}, {}, 42),
         ({"has_session": True}, {}, 107),
         ({}, {"redelivery": 200}, 202),
         ({}, {"redelivery": 20}, 22),
-        ({}, {"until_idle": None, "until": "SELECT 0"}, 47),
+        ({}, {"until_idle": None, "until": "SELECT 0"}, 42),
         ({"awaits_source": False}, {}, 4),
         ({"awaits_source": False, "late_rows": 5}, {}, 22),
         ({"awaits_source": False}, {"redelivery": 20}, 22),
@@ -87,6 +87,10 @@ def test_the_rows_may_come_again_in_other_batches(run):
 )
 def test_missing_rows_are_awaited_for_the_lease(run, conditions, options, stopped):
     assert run(KILLED, restart=2, conditions=conditions, **options) == (stopped,)
+
+
+def test_a_pause_before_any_fault_is_no_loss(run):
+    assert run([write(1, rows=(1, 2)), write(9, rows=(3,))]) == (11,)
 
 
 def test_rows_that_come_after_the_lease_end_the_wait(run):

@@ -28,7 +28,8 @@ def lesson_of_run(outcome: Outcome) -> Lesson:
     if not history.waited_since:
         return Lesson()
     delays = (statement.started - history.waited_since for statement in history.statements if statement.has_rows)
-    patience = Patience(late_rows=max([0.0, *delays]))
+    # Without a restart or a fault at the source, it was the program or the cluster that was slow.
+    patience = Patience(late_rows=max([0.0, *delays]) if history.restarts or history.traffic.hits else 0.0)
     if history.missing_rows and seen.conditions.awaits_source:
         in_vain = _LOST if judgement.verdict is Verdict.LOST else _RIGHT
         patience = replace(patience, waited_in_vain=frozenset([in_vain]))
