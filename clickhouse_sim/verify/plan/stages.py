@@ -65,6 +65,8 @@ class Stages:
 
     def __init__(self, options: Options, plan: Plan, clean: History, *, is_concurrent: bool = False) -> None:
         self._is_concurrent = is_concurrent
+        # After each exit, a consumer may wait for a lease. Separate runs have those waits side by side.
+        self._has_chains = not (is_concurrent and options.is_daemon and clean.traffic.services)
         self.expected: list[Schedule] = []
         self._options = options
         self._plan = plan
@@ -160,7 +162,7 @@ class Stages:
         So many failures in a row must not exceed an outage.
         """
         places, threaded = self._by_threads(self._probes(with_outages=False))
-        probes = [cells[: self._options.outage_attempts] for cells in places]
+        probes = [cells[: self._options.outage_attempts] for cells in places if self._has_chains]
         chunks = (probes[start : start + _PLACES_PER_CHAIN] for start in range(0, len(probes), _PLACES_PER_CHAIN))
         chains = [tuple(cell for cells in chunk for cell in cells) for chunk in chunks]
         return [Group(cells, Purpose.PROBES) for cells in (*chains, *self._rounds_of_one_thread(threaded))]
@@ -235,7 +237,7 @@ class Stages:
                 outages[cell.shape, cell.table].append(cell)
         groups = []
         for cells in outages.values():
-            is_shown = all(record.only_exits(cell) for cell in cells if cell.fault.ends_query)
+            is_shown = self._has_chains and all(record.only_exits(cell) for cell in cells if cell.fault.ends_query)
             sample = next(filter(record.exits, cells), None)
             if record.is_threaded(cells[0]) and all(record.outcome_key(cell) is None for cell in cells):
                 sample = cells[0]  # nothing shows whether the program exits

@@ -96,6 +96,7 @@ class Feed(Input):
     def is_awaited(self) -> bool:
         if time.monotonic() >= self.deadline():
             return False
+        self._program.extend()  # the rows that end this wait need time too
         if self.missing_rows():
             self._history.waited_since = self._history.waited_since or time.monotonic()
         return True

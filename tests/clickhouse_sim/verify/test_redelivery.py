@@ -27,7 +27,12 @@ KILLED = [write(1, rows=(1, 2)), write(2, rows=(3,), **FAULT)]  # the restart is
 
 
 @pytest.fixture
-def run(monkeypatch):
+def timeout_starts():
+    return []
+
+
+@pytest.fixture
+def run(monkeypatch, timeout_starts):
     """Return the second at which the daemon is stopped, and that at which more input was added."""
 
     def run(statements, restart=None, *, driver_ends=None, source_fault=None, conditions=None, **options):
@@ -40,6 +45,7 @@ def run(monkeypatch):
             has_failed=False, ended_at=lambda: driver_ends if clock.now >= driver_ends else math.inf
         )
         program = SimpleNamespace(driver=driver, add_input=lambda command: added.append(clock.now))
+        program.extend = lambda: timeout_starts.append(clock.now)
         supply = feed.Feed(options, Conditions(**usual | (conditions or {})), history, program)
         backend = SimpleNamespace(holds=lambda sql: False, catch_up=lambda: None)
         should_stop = daemon.stop_condition(options, backend, history.statements, feed=supply)
@@ -93,8 +99,9 @@ def test_a_pause_before_any_fault_is_no_loss(run):
     assert run([write(1, rows=(1, 2)), write(9, rows=(3,))]) == (11,)
 
 
-def test_rows_that_come_after_the_lease_end_the_wait(run):
+def test_rows_that_come_after_the_lease_end_the_wait(run, timeout_starts):
     assert run([*KILLED, write(32, rows=(3,))], restart=2) == (34,)
+    assert timeout_starts[-1] == 31
 
 
 def test_a_restart_that_was_locked_out_gets_a_short_time_after_its_first_insert(run):
