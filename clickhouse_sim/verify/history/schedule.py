@@ -7,14 +7,11 @@ import time
 from collections.abc import Mapping, Set
 from dataclasses import dataclass, field
 from enum import Enum, auto
-from typing import TYPE_CHECKING
 
 from clickhouse_sim.faults.catalog import Effect, Fault, Kind, fault_named
+from clickhouse_sim.verify.history.usual_rows import UsualRows
 from clickhouse_sim.verify.options import BadOptions
 from replica.api.errors import BadArguments
-
-if TYPE_CHECKING:
-    from clickhouse_sim.verify.history.usual_rows import UsualRows
 
 MOST_MUTATED_PARTS = 8  # max_replicated_mutations_in_queue; each takes a run
 MOST_FILE_CHANGES = 16  # after one write, of files whose names differ only in numbers; each takes a run

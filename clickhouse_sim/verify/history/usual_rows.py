@@ -5,12 +5,26 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
+from typing import Protocol
 
 from clickhouse_sim.verify.history.attempts import Attempt
-from clickhouse_sim.verify.history.statements import History, Statement
 
 Rows = Counter[int]
 """Counts hashes of a table's name and a row. Any other write counts as one row, by its shape."""
+
+
+class _Statement(Protocol):
+    """The part of a `Statement` that is needed here. Its module imports this one, through `Conditions`."""
+
+    shape: str
+    error: str
+    attempts: list[Attempt]
+
+    @property
+    def is_read(self) -> bool: ...
+
+    @property
+    def is_insert(self) -> bool: ...
 
 
 @dataclass(frozen=True, slots=True)
@@ -21,19 +35,19 @@ class UsualRows:
     rows: Rows
 
     @classmethod
-    def of(cls, first: History, second: History) -> UsualRows:
-        ours, theirs = _distinct_values(first.attempts), _distinct_values(second.attempts)
+    def of(cls, first: Sequence[_Statement], second: Sequence[_Statement]) -> UsualRows:
+        ours, theirs = _distinct_values(first), _distinct_values(second)
         columns: dict[str, list[str]] = {}
         for (table, name), values in ours.items():
             if values == theirs.get((table, name)):
                 columns.setdefault(table, []).append(name)
         empty = cls(columns, Counter())
         first_rows, second_rows = (
-            empty.rows_in(statement for statement in run.statements if not statement.error) for run in (first, second)
+            empty.rows_in(statement for statement in run if not statement.error) for run in (first, second)
         )
         return cls(columns, first_rows & second_rows)
 
-    def rows_in(self, statements: Iterable[Statement]) -> Rows:
+    def rows_in(self, statements: Iterable[_Statement]) -> Rows:
         rows: Rows = Counter()
         for statement in statements:
             if not (statement.is_read or statement.is_insert):
@@ -49,9 +63,9 @@ class UsualRows:
         return (hash((attempt.table, row)) for row in zip(*values, strict=True))
 
 
-def _distinct_values(attempts: Sequence[Attempt]) -> dict[tuple[str, str], set[str]]:
+def _distinct_values(statements: Sequence[_Statement]) -> dict[tuple[str, str], set[str]]:
     distinct: dict[tuple[str, str], set[str]] = {}
-    for attempt in attempts:
+    for attempt in (attempt for statement in statements for attempt in statement.attempts):
         for name, values in attempt.values.items():
             distinct.setdefault((attempt.table, name), set()).update(values)
     return distinct

@@ -85,7 +85,8 @@ class Baseline:
             has_lease=bool(options.redelivery),
         )
         if (has_service and options.is_daemon) or options.driver or options.redelivery:
-            self._conditions = replace(self._conditions, usual_rows=UsualRows.of(first.history, second.history))
+            usual_rows = UsualRows.of(first.history.statements, second.history.statements)
+            self._conditions = replace(self._conditions, usual_rows=usual_rows)
 
     def judgements(self, backend: Backend, launcher: Launcher) -> tuple[Judgement, Judgement]:
         """Judge both runs. This may take one in which every block is stored, and one in which a daemon lingers."""

@@ -217,6 +217,7 @@ def verified(monkeypatch, program, **options):
 
     backend = SimpleNamespace(version=lambda: "26.1", close=lambda: None)
     monkeypatch.setattr(verification, "ModelBackend", lambda options, schema, authority: backend)
+    monkeypatch.setattr(verification, "Authority", lambda folder: None)  # its keys take longer than all runs
     monkeypatch.setattr(verification, "observe", observe)
     monkeypatch.setattr(baseline, "observe", observe)
     monkeypatch.setattr(History, "rest_of_second", lambda self: 0.0)

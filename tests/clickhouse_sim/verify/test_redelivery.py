@@ -14,15 +14,7 @@ from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.run import daemon, feed, redelivery
 from tests.clickhouse_sim.verify.test_stop_condition import FAULT, read, write
 
-
-def history_of(*statements):
-    history = History()
-    history.statements = list(statements)
-    history.attempts = [attempt for statement in statements for attempt in statement.attempts]
-    return history
-
-
-CLEAN = history_of(write(1, rows=(1, 2)), write(2, rows=(3,)))
+CLEAN = [write(1, rows=(1, 2)), write(2, rows=(3,))]
 KILLED = [write(1, rows=(1, 2)), write(2, rows=(3,), **FAULT)]  # the restart is at second 2
 
 
@@ -120,11 +112,11 @@ def test_a_stalled_handshake_is_no_silence(run):
 
 @pytest.mark.parametrize(("options", "stopped"), [({}, 5), ({"redelivery": 20}, 22)])
 def test_a_lost_acknowledgement_is_awaited_only_on_request(run, options, stopped):
-    assert run(CLEAN.statements, source_fault=2, **options) == (stopped,)
+    assert run(CLEAN, source_fault=2, **options) == (stopped,)
 
 
 def test_a_service_is_idle_only_after_its_driver(run):
-    assert run(CLEAN.statements, driver_ends=30, until_idle=None, driver="send") == (32,)
+    assert run(CLEAN, driver_ends=30, until_idle=None, driver="send") == (32,)
 
 
 @pytest.mark.parametrize(("options", "stopped"), [({}, 11), ({"until_idle": None, "until": "SELECT 0"}, None)])

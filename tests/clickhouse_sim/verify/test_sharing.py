@@ -92,7 +92,7 @@ def test_a_periodic_signal_is_noticed(code, has_timer):
 
 @pytest.mark.skipif(tuple(map(int, re.findall(r"\d+", os.uname().release)[:2])) < (5, 19), reason="needs Linux 5.19")
 def test_a_signal_does_not_interrupt_a_call_that_is_being_inspected(shared, tmp_path, monkeypatch):
-    def signal_the_caller(monitor, call):
+    def signal_the_caller(monitor, call, started_by):
         if call.name.startswith("rename"):
             os.kill(call.thread, signal.SIGUSR1)
             wait_until(lambda: psutil.Process(call.thread).status() != psutil.STATUS_RUNNING)

@@ -375,6 +375,6 @@ def test_a_variant_changes_nothing_itself(monkeypatch, variant):
     monkeypatch.setattr(experiment, "VARIANTS", [guarded(variant, known)])
     conditions = Conditions(routing="failover", next_second=variant.name != "next-second")
     if variant.name == "late-redelivery":
-        conditions = replace(conditions, usual_rows=UsualRows.of(clean.history, clean.history))
+        conditions = replace(conditions, usual_rows=UsualRows.of([], []))
     Experiment(observe, conditions, known, {}, {}).outcome((Injection(FAULTS[fault], 0, 3),))
     assert variant.name in made
