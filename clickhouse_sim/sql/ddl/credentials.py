@@ -37,7 +37,7 @@ def remove_call_credentials(create: Node) -> None:
 
 
 def _remove_by_position(call: Node) -> None:
-    """Only the name of the engine or function tells which of its arguments is a password."""
+    """Only the name of the engine or function determines which of its arguments is a password."""
     if not children(call, "arguments"):
         return
     try:

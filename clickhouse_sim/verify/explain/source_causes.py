@@ -172,7 +172,7 @@ def _after_restart(seen: Observation, clean: Observation) -> Cause | None:
         return Cause("early-checkpoint", sentences(why, lease), sentences(_AFTER_INSERT, replay))
     why = (
         f"{services} did not deliver those rows again: they had been acknowledged, or are still reserved for the "
-        "earlier process. verify cannot read its requests to tell which."
+        "earlier process. verify cannot read its requests to determine which."
     )
     remedy = "If the program or its client acknowledges rows before their insert, do that only afterwards."
     return Cause("not-redelivered", sentences(why, lease), sentences(remedy, replay))

@@ -34,7 +34,7 @@ class Exchange:
 
     @property
     def kind(self) -> str | int:
-        """What tells it from other requests. Under TLS and in binary protocols, that is only its size."""
+        """What distinguishes it from other requests. Under TLS and in binary protocols, that is only its size."""
         return self.turn.word or self.size
 
 

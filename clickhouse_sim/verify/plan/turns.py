@@ -26,7 +26,7 @@ class Turns:
         self.services = [name for name, obstacle in ours.services.items() if not obstacle and name in theirs.services]
         # Those whose places follow the inserts.
         self.sessions = ours.sessions() | theirs.sessions() if is_daemon else set()
-        # Those that had the same turns in both runs, so that each place must come again.
+        # Those that had the same turns in both runs, so that a request which can take rows must come again.
         self.regular = {
             service
             for service in self.services

@@ -62,6 +62,9 @@ class Baseline:
         may_hide_time = has_clock and not traits.only_appends
         self.waits_for_clock = may_hide_time or traits.sends_vary or any(differences(*tables, {}))
         self.has_session = options.is_daemon and any(run.history.traffic.sessions() for run in (first, second))
+        has_service, usual_rows = bool(first.history.traffic.services), None
+        if (has_service and options.is_daemon) or options.driver or options.redelivery:
+            usual_rows = UsualRows.of(first.history.statements, second.history.statements)
         self._conditions = Conditions(
             routing=options.routing,
             next_second=self.waits_for_clock,
@@ -74,19 +77,13 @@ class Baseline:
             usual_keys=first.sharding_keys & second.sharding_keys,
             preloaded=_reloaded_on_one_server(first),
             first_part=first.history.first_part,
-        )
-        has_service = bool(first.history.traffic.services)
-        self._conditions = replace(
-            self._conditions,
+            usual_rows=usual_rows,
             longest_pause=max(map(_longest_pause, (first, second))),
             has_service=has_service,
             has_session=self.has_session,
             has_driver=bool(options.driver),
             has_lease=bool(options.redelivery),
         )
-        if (has_service and options.is_daemon) or options.driver or options.redelivery:
-            usual_rows = UsualRows.of(first.history.statements, second.history.statements)
-            self._conditions = replace(self._conditions, usual_rows=usual_rows)
 
     def judgements(self, backend: Backend, launcher: Launcher) -> tuple[Judgement, Judgement]:
         """Judge both runs. This may take one in which every block is stored, and one in which a daemon lingers."""

@@ -203,8 +203,8 @@ def _difference(baseline: Baseline, warm: Observation) -> str:
         return "a warm run failed"
     if _shapes(warm) not in (_shapes(baseline.clean), _shapes(baseline.again)):
         return "a warm run sent other statements"
-    first, second, third = (run.history.traffic.services.keys() for run in (baseline.clean, baseline.again, warm))
-    if not first & second <= third:
+    usual_services = baseline.clean.history.traffic.services.keys() & baseline.again.history.traffic.services.keys()
+    if not usual_services.issubset(warm.history.traffic.services):
         return "the connections of a warm run could not be followed"
     return "" if judge_repetition(baseline.clean, warm, baseline.keys).passed else "a warm run left other rows"
 
