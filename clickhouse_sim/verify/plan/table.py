@@ -148,16 +148,20 @@ class Plan:
         A thread that repeats the whole job after its error repairs what another has done after a later one. So each
         loop of a thread has its own sweep. If threads share a loop, its first and last write run alone.
         """
-        fault = cell.fault
-        if self._options.more_input and cell.position:
-            return cell.shape, cell.table  # the second part arrives after the sweep's last fault in the first
-        if cell.statement not in self.places.threaded or self._clean.statements[cell.statement - 1].is_read:
-            return None
-        is_executed = fault.is_late or fault.point is Point.BEFORE_RESPONSE
-        if fault.effect is Effect.DELAY or (is_executed and self._only_inserts):
-            return None  # most programs wait out a delay, and an insert can repair only a loss
         loop = cell.shape, cell.table
-        return cell if is_at_an_end and loop in self.places.parallel_loops else loop
+        if self._may_be_repaired_by_thread(cell):
+            return cell if is_at_an_end and loop in self.places.parallel_loops else loop
+        if self._options.more_input and cell.position:
+            return loop  # the second part arrives after the sweep's last fault in the first
+        return None
+
+    def _may_be_repaired_by_thread(self, cell: Injection) -> bool:
+        """Most programs wait out a delay, and an insert can repair only a loss."""
+        fault = cell.fault
+        if cell.statement not in self.places.threaded or self._clean.statements[cell.statement - 1].is_read:
+            return False
+        is_executed = fault.is_late or fault.point is Point.BEFORE_RESPONSE
+        return not (fault.effect is Effect.DELAY or (is_executed and self._only_inserts))
 
     def _runs_alone(self, cell: Injection, is_at_an_end: bool) -> bool:
         """Two swaps that are repeated or left out cancel out. So can other changes that a fault repeats."""

@@ -128,6 +128,14 @@ def test_a_batch_that_only_the_error_of_another_thread_brings_back_is_found(veri
     assert verdicts(verify, program) == [Verdict.LOST] * 2
 
 
+@pytest.mark.parametrize("more_input", ["", "true"])
+def test_the_ends_of_a_shared_loop_run_alone(monkeypatch, more_input):
+    """In a sweep, one thread's repetition of the job could bring back what another has skipped."""
+    _, runs = verified(monkeypatch, writers(ONE_TABLE), more_input=more_input, restart=False)
+    schedules = {",".join(map(str, seen.conditions.schedule)) for seen in runs}
+    assert {"lost-request@insert:1", "lost-request@insert:6"} <= schedules
+
+
 @pytest.mark.slow
 def test_a_limit_on_the_restarts_of_threads_is_found(verify):
     async def insert(session, table):
