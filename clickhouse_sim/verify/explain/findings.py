@@ -88,7 +88,7 @@ def cause_of(seen: Observation, clean: Observation, judgement: Judgement) -> Cau
     late = None if cancelled_rows(seen, clean, tables) else still_running(seen, clean)  # any error has that effect
     cause = judgement.reason or late or other_result(seen) or _of_wrong_rows(seen, clean, found)
     cause = interrupted_program(seen, cause) or cause
-    cause = source_cause(seen, clean, cause, is_lost=any(difference.lost for difference in found))
+    cause = source_cause(seen, clean, cause, found)
     if any(hit.injection.fault.is_late and hit.statement.is_dropped for hit in seen.hits):
         cause = Cause(cause.kind, f"The late request failed or was killed. {cause.explanation}", cause.remedy)
     if cause.kind != "changed-sharding-key":

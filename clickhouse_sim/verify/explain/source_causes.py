@@ -8,6 +8,7 @@ on both sides records its progress as it reads.
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Sequence
 
 from clickhouse_sim.faults.catalog import Effect
 from clickhouse_sim.verify.explain.remedies import sentences
@@ -15,7 +16,7 @@ from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.statements import Hit, Statement
 from clickhouse_sim.verify.history.traffic import Exchange, SourceHit
 from clickhouse_sim.verify.history.words import CHANGING, TAKING
-from clickhouse_sim.verify.report import Cause
+from clickhouse_sim.verify.report import Cause, Difference
 
 # The causes which say no more than that rows were not sent.
 _NOT_SENT = ("early-checkpoint", "skipped-insert", "dropped-in-outage", "unexplained")
@@ -23,22 +24,23 @@ _LEASE = "If the source hands them out again after a lease, give its length with
 _AFTER_INSERT = "Read without removing or marking the rows, and record them as done only after their insert."
 
 
-def source_cause(seen: Observation, clean: Observation, found: Cause, *, is_lost: bool) -> Cause:
+def source_cause(seen: Observation, clean: Observation, found: Cause, differences: Sequence[Difference]) -> Cause:
     """Improve on the cause that the statements alone suggest."""
-    is_unsent = is_lost and found.kind in _NOT_SENT
-    if found.kind == "rebuilt-batch" and _is_redelivered(seen) and (remedy := _replacing_table(clean)):
-        found = Cause(found.kind, f"{found.explanation} Its input came again in other batches.", remedy)
+    is_unsent = any(difference.lost for difference in differences) and found.kind in _NOT_SENT
+    replay = _replacing_table(clean, {difference.table for difference in differences})
+    if found.kind == "rebuilt-batch" and _is_redelivered(seen) and replay:
+        found = Cause(found.kind, f"{found.explanation} Its input came again in other batches.", replay)
     if hits := seen.history.traffic.hits:
         hit = hits[-1]
         cause = _torn_progress(clean, hit) if is_unsent or found.kind in ("changed-token", "reused-token") else None
         if cause is None and is_unsent:
-            cause = _after_source_fault(seen, clean, hit)
+            cause = _after_source_fault(seen, clean, hit, replay)
         return _after_event(_event(seen, hit), cause or found)
     if not (is_unsent and seen.exit.restarts and seen.hits):
         return found
-    if cause := _timed_progress(seen, clean, seen.hits[-1]):
+    if cause := _timed_progress(seen, seen.hits[-1], replay):
         return cause
-    if not seen.exit.has_used_state and (cause := _after_restart(seen, clean)):
+    if not seen.exit.has_used_state and (cause := _after_restart(seen, clean, replay)):
         return _after_event(f"The program was restarted after the fault at {seen.hits[-1].place}.", cause)
     return found
 
@@ -90,7 +92,7 @@ def _torn_progress(clean: Observation, hit: SourceHit) -> Cause | None:
     )
 
 
-def _after_source_fault(seen: Observation, clean: Observation, hit: SourceHit) -> Cause | None:
+def _after_source_fault(seen: Observation, clean: Observation, hit: SourceHit, replay: str) -> Cause | None:
     is_executed = hit.injection.fault.effect is Effect.LOSE_SOURCE_REPLY
     if is_executed and hit.is_repeated and _is_acknowledgement(clean, hit):
         return Cause(
@@ -99,7 +101,7 @@ def _after_source_fault(seen: Observation, clean: Observation, hit: SourceHit) -
             sentences(
                 "Acknowledge by id or by an absolute position, so that a repetition changes nothing. Or turn off the "
                 "client's retries, and read the batch again after an error.",
-                _replacing_table(clean),
+                replay,
             ),
         )
     is_unknown = not hit.turn.word and (
@@ -107,7 +109,7 @@ def _after_source_fault(seen: Observation, clean: Observation, hit: SourceHit) -
     )
     may_have_taken_rows = is_executed and (hit.turn.word in TAKING or is_unknown)
     if may_have_taken_rows or seen.history.restarts > hit.start:
-        return _after_restart(seen, clean)
+        return _after_restart(seen, clean, replay)
     return Cause(
         "ignored-source-error",
         "The program then left out rows, and reported no failure.",
@@ -121,7 +123,7 @@ def _is_acknowledgement(clean: Observation, hit: SourceHit) -> bool:
     return bool(hit.turn.after) and hit.turn.number == 1
 
 
-def _timed_progress(seen: Observation, clean: Observation, hit: Hit) -> Cause | None:
+def _timed_progress(seen: Observation, hit: Hit, replay: str) -> Cause | None:
     """Find requests to the source that were sent in the background, while an insert hung."""
     meanwhile = [turn for turn in _turns_after(seen, hit.statement) if turn.started < (hit.statement.ended or 0.0)]
     if hit.injection.fault.effect is not Effect.KILL_AFTER_WAIT or not meanwhile:
@@ -133,15 +135,14 @@ def _timed_progress(seen: Observation, clean: Observation, hit: Hit) -> Cause | 
         sentences(
             "Commit a position only after its insert. If the client commits by itself, as Kafka's does with "
             "enable.auto.commit, turn that off.",
-            _replacing_table(clean),
+            replay,
         ),
     )
 
 
-def _after_restart(seen: Observation, clean: Observation) -> Cause | None:
+def _after_restart(seen: Observation, clean: Observation, replay: str) -> Cause | None:
     """Explain why the rows that the program had taken did not come again."""
     services = ", ".join(clean.history.traffic.services)
-    replay = _replacing_table(clean)
     if seen.conditions.has_driver and not _acknowledgements(clean):
         return Cause(
             "early-response",
@@ -178,9 +179,14 @@ def _after_restart(seen: Observation, clean: Observation) -> Cause | None:
     return Cause("not-redelivered", sentences(why, lease), sentences(remedy, replay))
 
 
-def _replacing_table(clean: Observation) -> str:
-    """Return the step that makes a second delivery harmless. No token does, since its batches can differ."""
-    for table in sorted(clean.tables_written(clean.attempts) & clean.tables.contents.keys()):
+def _replacing_table(clean: Observation, wrong: set[str]) -> str:
+    """Return the step that makes a second delivery harmless. No token does, since its batches can differ.
+
+    It names a table with `wrong` rows, and preferably one that the program inserts into, not a view's target.
+    """
+    direct = {clean.tables.shown(attempt.table) for attempt in clean.attempts}
+    written = wrong & clean.tables_written(clean.attempts) & clean.tables.contents.keys()
+    for table in sorted(written, key=lambda table: (table not in direct, table)):
         if not clean.tables.contents[table].unmerged:
             return f"Make {table} a ReplacingMergeTree whose ORDER BY identifies each row, and read it with FINAL."
     return ""

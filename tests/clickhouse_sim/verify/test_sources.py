@@ -118,6 +118,12 @@ def test_each_mistake_with_a_source_has_its_own_cause_and_remedy(verify, kind):
     assert verify(corrected, faults=fault, restart=True).passed
 
 
+def test_the_remedy_names_the_table_with_wrong_rows(verify):
+    schema = PLAIN + "; CREATE TABLE copy AS events; CREATE MATERIALIZED VIEW v TO copy AS SELECT * FROM events"
+    report = verify(POP, schema, faults=KILL, restart=True, fail_fast=True)
+    assert "Make default.events a ReplacingMergeTree" in report.findings()[0][0].cause.remedy
+
+
 def test_the_repeat_command_names_the_turn(verify):
     run = verify(LIST.format("ask_again"), faults="source-lost-reply", fail_fast=True, restart=True).findings()[0][0]
     command = shlex.split(run.repeat)
