@@ -11,6 +11,7 @@ import time
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from typing import Protocol
 
 from clickhouse_sim.verify.backends import Backend
 from clickhouse_sim.verify.history.statements import Statement
@@ -27,45 +28,38 @@ _QUERY_SECONDS = 0.2
 _USUAL_IDLE_SECONDS = 2.0  # without --until-idle: after the driver, and after the first part of the input
 
 
-class Input:
-    """What a stop condition knows of the daemon's input. This one is complete from the start; see `Feed`."""
+class Input(Protocol):
+    """What a stop condition needs to know of the daemon's input. `Feed` supplies it."""
 
-    has_more = False  # `add_more` has yet to be called
+    has_more: bool  # `add_more` has yet to be called
 
-    def has_failed(self) -> bool:
-        return False
+    def has_failed(self) -> bool: ...
 
-    def add_more(self) -> None:
-        pass
+    def add_more(self) -> None: ...
 
     def arrives_until(self) -> float:
         """Return the time.monotonic() until which input has arrived, or may arrive."""
-        return -math.inf
 
     def usual_pause(self) -> float | None:
         """Return how long the daemon may pause before a write, if the goal may never be reached."""
-        return None
 
     def is_awaited(self) -> bool:
         """Call when the daemon seems to have finished. Return True if its source may still deliver rows."""
-        return False
 
     def deadline(self) -> float:
         """Return the time at which `is_awaited` ends."""
-        return -math.inf
 
     def may_be_retried(self, statements: list[Statement]) -> list[Statement]:
         """Leave out the statements whose repetition is up to the source."""
-        return statements
 
 
 def stop_condition(
     options: Options,
     backend: Backend,
     statements: Sequence[Statement],
+    feed: Input,
     backoff: float = 0.0,
     lingers: bool = False,
-    feed: Input | None = None,
 ) -> StopCondition | None:
     """Return the condition for one run, or None unless the program is a daemon. It raises BadOptions.
 
@@ -76,7 +70,7 @@ def stop_condition(
     goal = _Goal(options.until, backend) if options.until else None
     linger = options.linger + (_LINGER_SECONDS if lingers else 0.0)
     idle_seconds = options.until_idle if goal else options.until_idle or _USUAL_IDLE_SECONDS
-    return _Finished(idle_seconds, goal, statements, max(backoff, _BACKOFF_SECONDS), linger, feed or Input())
+    return _Finished(idle_seconds, goal, statements, max(backoff, _BACKOFF_SECONDS), linger, feed)
 
 
 def longest_backoff(options: Options) -> float:

@@ -8,7 +8,6 @@ import time
 from clickhouse_sim.verify.history.schedule import Conditions
 from clickhouse_sim.verify.history.statements import History, Statement
 from clickhouse_sim.verify.options import Options
-from clickhouse_sim.verify.run.daemon import Input
 from clickhouse_sim.verify.run.process.program import Program
 from clickhouse_sim.verify.run.redelivery import Redelivery
 
@@ -16,7 +15,7 @@ _REACTION_SECONDS = 10.0  # for a daemon to notice new input, or to connect to i
 _POLL_SECONDS = 0.1
 
 
-class Feed(Input):
+class Feed:
     """Only `on_fault` may be called from another thread than the program's supervisor."""
 
     def __init__(self, options: Options, conditions: Conditions, history: History, program: Program) -> None:
@@ -33,6 +32,9 @@ class Feed(Input):
 
     def missing_rows(self) -> int:
         return self._redelivery.missing_rows() if self._redelivery else 0
+
+    def was_locked_out(self) -> bool:
+        return bool(self._redelivery and self._redelivery.end_of_lockout())
 
     def on_fault(self) -> None:
         if self._redelivery:
@@ -76,7 +78,7 @@ class Feed(Input):
         self._history.restarts += 1
         return True
 
-    # --- for the stop condition of a daemon ----------------------------------------------------------------------
+    # --- the `Input` of a daemon's stop condition ----------------------------------------------------------------
 
     def has_failed(self) -> bool:
         return bool(self._program.driver and self._program.driver.has_failed)

@@ -108,13 +108,14 @@ class _Supervisor:
         )
         program.route, program.should_continue = self._relay.route, feed.needs_start
         program.should_stop = stop_condition(
-            options, backend, history.statements, conditions.backoff, conditions.lingers, feed
+            options, backend, history.statements, feed, conditions.backoff, conditions.lingers
         )
 
     def run(self) -> Exit:
         with closing(self._relay):
             exit = self._program.run(self._start, self._count_restart)
         self._history.missing_rows = self._feed.missing_rows()
+        self._history.was_locked_out = self._feed.was_locked_out()
         if self._last_write:
             self._last_write.file_changes = self._program.last_changes
         return replace(exit, restarts=self._history.restarts)

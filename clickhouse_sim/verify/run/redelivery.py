@@ -52,10 +52,8 @@ class Redelivery:
     def deadline(self) -> float:
         """Return the time.monotonic() until which rows may still come."""
         seconds = self.seconds()
-        if not self._options.redelivery and (admitted := self._end_of_lockout()):
-            self._history.was_locked_out = True
-            if not self._may_be_backing_off():
-                return admitted + _MARGIN_SECONDS  # it now has all that the source will give
+        if (admitted := self.end_of_lockout()) and not self._may_be_backing_off():
+            return admitted + _MARGIN_SECONDS  # it now has all that the source will give
         if not seconds:
             return -math.inf
         failures = (statement.ended or 0.0 for statement in list(self._history.statements) if statement.error)
@@ -86,13 +84,15 @@ class Redelivery:
         self._final_starts.add(state)
         return True
 
-    def _end_of_lockout(self) -> float | None:
-        """Return the time of the first insert after the last disturbance, if it came much later than usual."""
+    def end_of_lockout(self) -> float | None:
+        """Return the time of the first insert after the last disturbance, if a session seems to have delayed it."""
+        if self._options.redelivery or not (self._conditions.has_session and self._history.restarts):
+            return None
         since = max(self._disturbed_at, self._history.traffic.failed_at)
         inserts = (sent.started for sent in list(self._history.statements) if sent.has_rows and sent.started > since)
         first = next(inserts, None)
         is_late = first is not None and first - since > _MARGIN_SECONDS + 2 * self._conditions.longest_pause
-        return first if is_late and self._conditions.has_session and self._history.restarts else None
+        return first if is_late else None
 
     def _may_be_unacknowledged(self) -> bool:
         """Return True if a fault came after an insert had succeeded, so that the source may not know of it."""

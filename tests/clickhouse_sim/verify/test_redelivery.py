@@ -40,7 +40,7 @@ def run(monkeypatch, timeout_starts):
         program.extend = lambda: timeout_starts.append(clock.now)
         supply = feed.Feed(options, Conditions(**usual | (conditions or {})), history, program)
         backend = SimpleNamespace(holds=lambda sql: False, catch_up=lambda: None)
-        should_stop = daemon.stop_condition(options, backend, history.statements, feed=supply)
+        should_stop = daemon.stop_condition(options, backend, history.statements, supply)
         waiting = list(statements)
         for clock.now in range(300):
             while waiting and waiting[0].started <= clock.now:

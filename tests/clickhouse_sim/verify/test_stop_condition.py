@@ -12,9 +12,11 @@ from clickhouse_sim.faults.catalog import Kind
 from clickhouse_sim.verify.backends.authority import Authority
 from clickhouse_sim.verify.backends.model.backend import ModelBackend
 from clickhouse_sim.verify.history.attempts import Attempt
-from clickhouse_sim.verify.history.statements import Statement
+from clickhouse_sim.verify.history.schedule import Conditions
+from clickhouse_sim.verify.history.statements import History, Statement
 from clickhouse_sim.verify.options import BadOptions, Options
 from clickhouse_sim.verify.run import daemon
+from clickhouse_sim.verify.run.feed import Feed
 from replica.api.commands import InsertOptions
 
 FAULT = {"error": "a closed connection", "fault": "lost-response"}
@@ -37,6 +39,12 @@ def failed(at, **fields):
     return write(at, **FAULT, **fields)
 
 
+def stop_condition(options, backend, statements, lingers=False):
+    """For a daemon whose input is complete from the start."""
+    feed = Feed(options, Conditions(), History(), SimpleNamespace(driver=None))
+    return daemon.stop_condition(options, backend, statements, feed, lingers=lingers)
+
+
 @pytest.fixture
 def stops_at(monkeypatch):
     """Return the first whole second at which the daemon is stopped, and the times of the catch-ups."""
@@ -49,7 +57,7 @@ def stops_at(monkeypatch):
         )
         if true_from is not None:
             options["until"] = "SELECT 1"
-        should_stop = daemon.stop_condition(Options(("daemon",), **options), backend, statements, lingers=lingers)
+        should_stop = stop_condition(Options(("daemon",), **options), backend, statements, lingers=lingers)
         for clock.now in range(60):
             statements[:] = [
                 each if each.ended <= clock.now else replace(each, ended=None, error="")
@@ -101,7 +109,7 @@ AT_TIMEOUT = {
 
 @pytest.mark.parametrize(("history", "expected"), AT_TIMEOUT.values(), ids=AT_TIMEOUT)
 def test_waits_that_began_before_the_timeout_outlast_it(history, expected):
-    assert daemon.stop_condition(Options(("daemon",), until_idle=2), None, history).extended(10) == expected
+    assert stop_condition(Options(("daemon",), until_idle=2), None, history).extended(10) == expected
 
 
 LINGERING = {
@@ -151,14 +159,12 @@ def test_a_write_that_fails_during_the_query_is_retried_first():
         statements.append(failed(time.monotonic()))
         return True
 
-    should_stop = daemon.stop_condition(
-        Options(("daemon",), until="SELECT 1"), SimpleNamespace(holds=holds), statements
-    )
+    should_stop = stop_condition(Options(("daemon",), until="SELECT 1"), SimpleNamespace(holds=holds), statements)
     assert (should_stop(0), len(statements)) == (False, 2)
 
 
 def test_an_ordinary_program_has_no_condition():
-    assert daemon.stop_condition(Options(("load",)), None, []) is None
+    assert stop_condition(Options(("load",)), None, []) is None
 
 
 def holds(query, folder):
