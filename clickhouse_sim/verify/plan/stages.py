@@ -56,6 +56,11 @@ class Stage(NamedTuple):
     awaits_all: bool = False
 
 
+def is_consumer(options: Options, clean: History) -> bool:
+    """Return True for a daemon with another service, which may keep rows from it for a lease after each exit."""
+    return options.is_daemon and bool(clean.traffic.services)
+
+
 class Stages:
     """Iterate once, and `add` the awaited results of a stage before taking the next.
 
@@ -66,7 +71,8 @@ class Stages:
     def __init__(self, options: Options, plan: Plan, clean: History, *, is_concurrent: bool = False) -> None:
         self._is_concurrent = is_concurrent
         # After each exit, a consumer may wait for a lease. Separate runs have those waits side by side.
-        self._has_chains = not (is_concurrent and options.is_daemon and clean.traffic.services)
+        self._overlaps_leases = is_concurrent and is_consumer(options, clean)
+        self._has_chains = not self._overlaps_leases
         self.expected: list[Schedule] = []
         self._options = options
         self._plan = plan
@@ -83,9 +89,9 @@ class Stages:
         if self._options.runs_every_cell:
             yield Stage([*self._cells(lambda cell: True), *self.combinations])
             return
-        first = self._cells(lambda cell: self._is_first(cell) or (self._is_concurrent and _is_delay(cell)))
+        first = self._cells(lambda cell: self._is_first(cell) or self._waits_beside_others(cell))
         self._expect(has_probes=True)
-        yield Stage(first, lambda group: not (group.is_delay or group.cells[0].fault.name in _FIRST_WITH_A_SOURCE))
+        yield Stage(first, lambda group: not (group.is_delay or _may_await_lease(group.cells[0])))
         leading = self._cells(lambda cell: cell.fault.name in LEADING)
         self._expect(has_probes=True)
         yield Stage(leading)
@@ -108,6 +114,12 @@ class Stages:
         if (self._clean.traffic.services or self._options.driver) and cell.fault.name in _FIRST_WITH_A_SOURCE:
             return True
         return cell.fault.name in LIKELY and self._clean.statements[cell.statement - 1].is_swap
+
+    def _waits_beside_others(self, cell: Injection) -> bool:
+        """Long waits begin early. No reaction could make a cell with a lease alike, so none is run in vain."""
+        if _is_delay(cell):
+            return self._is_concurrent
+        return self._overlaps_leases and _may_await_lease(cell)
 
     def add(
         self,
@@ -252,6 +264,10 @@ def _place(cell: Injection) -> Place:
 
 def _is_delay(cell: Injection) -> bool:
     return cell.fault.effect is Effect.DELAY
+
+
+def _may_await_lease(cell: Injection) -> bool:
+    return cell.fault.ends_program or cell.fault.hits_source
 
 
 def _are_probes(group: Group) -> bool:

@@ -12,7 +12,7 @@ from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.schedule import Conditions
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.plan.duration import Durations
-from clickhouse_sim.verify.plan.stages import Purpose
+from clickhouse_sim.verify.plan.stages import Purpose, is_consumer
 from clickhouse_sim.verify.plan.sweeps import Decision
 from clickhouse_sim.verify.run.baseline import Baseline
 from clickhouse_sim.verify.run.jobs import Backends, ForkedJobs, Link, OneJob
@@ -43,7 +43,7 @@ class Execution:
         records_clock = traits.sends_vary and not self.options.runs_every_cell
         server_seconds = sum(sent.ended - sent.started for sent in baseline.again.history.statements if sent.ended)
         lease = self.options.redelivery or (USUAL_SESSION_SECONDS if baseline.has_session else 0.0)
-        may_wait = self.options.is_daemon and baseline.clean.history.traffic.services
+        may_wait = is_consumer(self.options, baseline.clean.history)
         source_wait = self.options.redelivery or (LEASE_SECONDS if may_wait else 0.0)
         return Workload(
             baseline.clean.history,

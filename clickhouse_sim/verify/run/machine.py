@@ -14,6 +14,7 @@ import psutil
 
 _MB = 2**20
 _BYTES_PER_CORE = 1400 * _MB
+_BYTES_PER_CORE_WITH_LEASES = 2 * _BYTES_PER_CORE  # a run can then be idle for a minute
 _PROCESS_BYTES = 350 * _MB  # an interpreter with our modules, and its SQL engine
 _JOBS_PER_CORE = 16  # most of a run is waiting
 _MOST_JOBS = 64
@@ -38,10 +39,11 @@ class Machine(NamedTuple):
             memory = min(memory, _free_bytes(group, memory))
         return cls(cores, memory)
 
-    def capacity(self, job_bytes: int, reserved_bytes: int = 0) -> Capacity:
+    def capacity(self, job_bytes: int, reserved_bytes: int = 0, *, has_leases: bool = False) -> Capacity:
         """`job_bytes` is the memory of one program with its cluster."""
         cores = math.ceil(self.cores)
-        budget = min(self.memory_bytes * 3 // 4, max(2, cores) * _BYTES_PER_CORE) - _PROCESS_BYTES - reserved_bytes
+        per_core = _BYTES_PER_CORE_WITH_LEASES if has_leases else _BYTES_PER_CORE
+        budget = min(self.memory_bytes * 3 // 4, max(2, cores) * per_core) - _PROCESS_BYTES - reserved_bytes
         processes = max(1, min(cores, _MOST_JOBS // 2, budget // (_PROCESS_BYTES + 2 * job_bytes)))
         jobs = (budget - processes * _PROCESS_BYTES) // job_bytes
         return Capacity(max(1, min(jobs, cores * _JOBS_PER_CORE, _MOST_JOBS)), processes)

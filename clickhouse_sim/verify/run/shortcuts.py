@@ -11,6 +11,7 @@ from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.schedule import Conditions
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.oracle.clean_runs import judge_clean, judge_repetition
+from clickhouse_sim.verify.plan.stages import is_consumer
 from clickhouse_sim.verify.run.baseline import Baseline
 from clickhouse_sim.verify.run.machine import Capacity, Machine
 from clickhouse_sim.verify.run.process.launcher import PLAIN, Launcher
@@ -141,7 +142,8 @@ class Shortcuts:
         machine, clean = Machine.detect(), baseline.again
         rows = sum(attempt.block.nbytes for attempt in clean.attempts)
         parents = PARENTS * clean.exit.memory_bytes if launcher.saved_seconds else 0
-        capacity = machine.capacity(clean.exit.memory_bytes + _CLUSTER_BYTES + _COPIES_OF_ROWS * rows, parents)
+        job_bytes = clean.exit.memory_bytes + _CLUSTER_BYTES + _COPIES_OF_ROWS * rows
+        capacity = machine.capacity(job_bytes, parents, has_leases=is_consumer(self.options, clean.history))
         if self.options.jobs == 1:
             self.why_serial = "--jobs 1 was given"
         elif self._monitor is None and (self.options.port or self.options.native_port):

@@ -63,6 +63,11 @@ def test_capacity(cores, memory, job_bytes, capacity):
     assert Machine(cores, memory).capacity(job_bytes) == capacity
 
 
+@pytest.mark.parametrize(("memory", "jobs"), [(24 * GB, 9), (3 * GB, 3)])
+def test_runs_that_wait_for_leases_get_more_memory_if_there_is_any(memory, jobs):
+    assert Machine(2, memory).capacity(500 * MB, has_leases=True).jobs == jobs
+
+
 @pytest.mark.parametrize(("host", "container", "idle"), [(30, 1, 1), (2, 2, 0), (64, 1, 0)])
 def test_a_quota_is_compared_with_the_containers_own_use(tmp_path, monkeypatch, host, container, idle):
     now = 0.0

@@ -13,11 +13,12 @@ from clickhouse_sim.verify import verification
 from clickhouse_sim.verify.history.schedule import Injection
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.plan.duration import Durations, Timing
+from clickhouse_sim.verify.plan.stages import Purpose
 from clickhouse_sim.verify.run import execution
 from clickhouse_sim.verify.run.progress import Watcher
 from clickhouse_sim.verify.run.scheduling import throttle
 from clickhouse_sim.verify.run.scheduling.throttle import Throttle
-from replica.api.errors import ClickHouseError
+from replica.api.errors import ClickHouseError, TooManyParts
 from tests.clickhouse_sim.verify.virtual_machine import RUN_TIMEOUT_SECONDS, Costs, VirtualMachine
 
 pytestmark = pytest.mark.usefixtures("no_clock_tick")
@@ -106,6 +107,98 @@ def test_a_task_that_ignores_its_cancellation_leads_to_the_fallback(monkeypatch)
     report = machine.verify(monkeypatch, loader("new token"), fail_fast=True)
     assert (report.verdict, machine.now < 60) == ("duplicated", True)
     assert "because a run did not end within 30 s after it was cancelled" in report.notes[0]
+
+
+def racing(races, on_error):
+    """Return a machine, and a loader whose retry takes a new token until `races` confirmations have missed that."""
+
+    class Machine(VirtualMachine):
+        is_alone, vanished = False, 0
+
+        def run_alone(self, task, notify):
+            self.is_alone = True
+            result = super().run_alone(task, notify)
+            self.is_alone = False
+            if not result.is_wrong:
+                self.vanished += 1
+            return result
+
+    machine = Machine(Costs())
+
+    async def program(session):
+        has_race = machine.vanished < races and not machine.is_alone
+        token = "first"
+        while True:
+            try:
+                return await session.insert("events", [1], token)
+            except ClickHouseError as error:
+                if on_error == "drop" and error.code == TooManyParts.code:
+                    return None
+                token = "second" if has_race else token
+
+    return machine, program
+
+
+@pytest.mark.parametrize(
+    ("races", "on_error", "isolated", "verdict", "starts_over"),
+    [
+        (1, "drop", True, "lost", False),
+        (1, "drop", False, "lost", True),
+        (1, "retry", True, "exactly once", True),
+    ],
+)
+def test_with_isolated_runs_a_race_waits_for_another_finding(
+    monkeypatch, races, on_error, isolated, verdict, starts_over
+):
+    machine, program = racing(races, on_error)
+    report = machine.verify(monkeypatch, program, isolated=isolated, fail_fast=True)
+    assert (report.verdict, any("started over" in note for note in report.notes)) == (verdict, starts_over)
+
+
+def test_the_third_finding_that_vanishes_leads_to_the_fallback(monkeypatch):
+    machine, program = racing(math.inf, "retry")
+    report = machine.verify(monkeypatch, program, isolated=True, fail_fast=True)
+    assert (machine.vanished, "--isolated may be untrue" in report.notes[0]) == (3, True)
+
+
+def test_a_consumer_that_waits_for_its_lease_is_no_stall(monkeypatch):
+    def cancelled_tasks(source_wait):
+        cancelled, workload = [], execution.Execution.workload
+
+        class Recording(VirtualMachine):
+            def cancel(self, task):
+                cancelled.append(task)
+                super().cancel(task)
+
+        with monkeypatch.context() as patch:
+            patch.setattr(
+                execution.Execution, "workload", lambda self: workload(self)._replace(source_wait=source_wait)
+            )
+            machine = Recording(Costs(delay=30), other_work=lambda now: 2)  # the plan expects no such wait
+            assert machine.verify(patch, loader(), faults=("slow-request", "slow-response"), positions=(1, 2)).passed
+        return len(cancelled)
+
+    assert cancelled_tasks(40) == 0 < cancelled_tasks(0)
+
+
+def test_a_consumer_has_its_leases_side_by_side_and_still_a_whole_outage(monkeypatch):
+    tasks = []
+
+    class Recording(VirtualMachine):
+        def submit(self, task):
+            tasks.append(task)
+            super().submit(task)
+
+    async def consumer(session):
+        session.history.traffic.services["broker"] = ""
+        await loader("exit")(session)
+
+    assert Recording(Costs()).verify(monkeypatch, consumer, until_idle=1, restart=True).passed
+    probes = [task for task in tasks if task.purpose is Purpose.PROBES]
+    kills = [task for task in tasks if task.cells[0].fault.ends_program]
+    assert max(task.number for task in kills) < min(task.number for task in probes)
+    assert all(len({cell.place for cell in task.cells}) == len(task.cells) for task in probes)
+    assert any(task.purpose is Purpose.WHOLE_OUTAGE for task in tasks)
 
 
 def test_no_task_starts_between_a_new_gap_and_its_confirmation(monkeypatch):

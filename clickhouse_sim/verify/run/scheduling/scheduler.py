@@ -37,6 +37,7 @@ from clickhouse_sim.verify.run.time_limit import TimeLimit
 _SHARE_OF_WAITING = 0.25  # the load of a task that mostly waits
 _CANCEL_SECONDS = 30.0
 _PROGRESS_SECONDS = 1.0
+_RACES = 2  # with --isolated, so many findings may vanish before the others are doubted too
 
 
 class Workload(NamedTuple):
@@ -91,6 +92,8 @@ class Scheduler:
         self._known: frozenset[str] = frozenset()  # those to which a combination has been reduced
         self._announced: set[str] = set()
 
+        self._vanished: list[str] = []  # the tasks whose wrong rows did not occur alone
+
         self._hanging: dict[str, Decision] = {}  # by fault; each of its other tasks would also wait for the timeout
 
     def results(self) -> Generator[tuple[Task, Result]]:
@@ -106,6 +109,7 @@ class Scheduler:
             while self._waiting or self._unfinished():
                 yield from self._step(Stage([]))
             self.ports.sharing.check(is_thorough=True)
+            self._check_vanished(allowed=0)
 
     def seconds_needed(self) -> float:
         """Estimate the time for the rest of the plan."""
@@ -324,15 +328,25 @@ class Scheduler:
         if not self._needs_confirmation(result):
             return result
         alone = self._run_alone(task)
-        if result.is_wrong and not (alone.is_wrong or self.limit.has_finding):
-            raise Disturbed(f"{name} left wrong rows, but not when it ran alone after cold starts")
+        if result.is_wrong and not alone.is_wrong:
+            self._vanished.append(name)
+            self._check_vanished(allowed=_RACES if self.options.isolated else 0)
         if alone.findings and not (result.findings or result.is_cut):
             raise Disturbed(f"{name} was right, but not when it ran alone")
-        if result.findings and not (alone.findings or alone.is_cut):
+        if result.findings and not (result.is_wrong or alone.findings or alone.is_cut):
             self._throttle.halve(running)  # the machine was too busy for the program's timeouts
         if alone.findings:
             alone.notes += result.notes
         return alone
+
+    def _check_vanished(self, allowed: int) -> None:
+        """Raise Disturbed if more findings have vanished, and none has been confirmed.
+
+        If runs share nothing, the likely reason is a race, as with a timer that commits offsets just before a kill.
+        Another fault then usually shows the same bug every time, and much sooner than a start over would.
+        """
+        if len(self._vanished) > allowed and not self.limit.has_finding:
+            raise Disturbed(f"{self._vanished[0]} left wrong rows, but not when it ran alone after cold starts")
 
     def _run_alone(self, task: Task) -> Result:
         result = self.ports.jobs.run_alone(task, self._notify)
