@@ -54,6 +54,7 @@ class Execution:
             mode.cores,
             mode.has_shortcuts,
             source_wait,
+            baseline.has_session,
         )
 
     def ports(self, backends: Backends) -> Ports:

@@ -201,6 +201,29 @@ def test_a_consumer_has_its_leases_side_by_side_and_still_a_whole_outage(monkeyp
     assert any(task.purpose is Purpose.WHOLE_OUTAGE for task in tasks)
 
 
+@pytest.mark.parametrize(
+    ("has_session", "first"), [(False, "kill-program-before-insert"), (True, "kill-program-in-outage")]
+)
+def test_with_a_session_a_kill_after_a_hang_is_confirmed_first(monkeypatch, has_session, first):
+    class Hanging(VirtualMachine):
+        def _take_time(self, seen, check):
+            is_hang = seen.conditions.schedule[0].fault.name == "kill-program-in-outage"
+            return super()._take_time(super()._take_time(seen, check) if is_hang else seen, check)
+
+    async def consumer(session):
+        if not session.files:
+            session.files["committed"] = True
+            await session.insert("events", [1])
+
+    workload = execution.Execution.workload
+    monkeypatch.setattr(
+        execution.Execution, "workload", lambda self: workload(self)._replace(has_session=has_session)
+    )
+    faults = ("kill-program-before-insert", "kill-program-in-outage")
+    report = Hanging(Costs(request=1)).verify(monkeypatch, consumer, faults=faults, fail_fast=True)
+    assert report.findings()[0][0].fault == first
+
+
 def test_no_task_starts_between_a_new_gap_and_its_confirmation(monkeypatch):
     events = []
 

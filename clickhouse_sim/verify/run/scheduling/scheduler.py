@@ -18,6 +18,7 @@ from dataclasses import dataclass, replace
 from itertools import count
 from typing import NamedTuple
 
+from clickhouse_sim.faults.catalog import Effect
 from clickhouse_sim.verify.history.statements import History
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.oracle.judgement import PASSED
@@ -51,6 +52,7 @@ class Workload(NamedTuple):
     cores: float
     has_shortcuts: bool  # with concurrent runs or warm starts, a finding needs a confirmation
     source_wait: float = 0.0  # any run may wait so long for missing rows, which is no sign of a stall
+    has_session: bool = False  # see `Conditions`
 
 
 class _Unconfirmed(NamedTuple):
@@ -173,17 +175,25 @@ class Scheduler:
             yield from self._wait()
 
     def _first_finding(self, stage: Stage) -> _Unconfirmed | None:
-        """Other tasks make way for the first wrong rows. Later findings wait until the jobs are idle.
+        """Other tasks make way for the first wrong rows. Later findings wait until the jobs are idle."""
+        if self.limit.has_finding:
+            return None
+        wrong = [entry for entry in self._unconfirmed if entry.result.is_wrong]
+        due = [entry for entry in wrong if not self._may_get_better(entry.task, stage)]
+        return min(due, key=lambda entry: (entry.task.group.is_delay, self._may_be_race(entry.task)), default=None)
+
+    def _may_get_better(self, task: Task, stage: Stage) -> bool:
+        """Return True if the task's finding should wait for a running task that would show it better.
 
         A delay waits for the faults that began with it, since they explain the same cause more simply.
         """
-        if self.limit.has_finding:
-            return None
-        is_early = any(stage.awaits(task.group) for task in self._running)
-        for entry in sorted(self._unconfirmed, key=lambda entry: entry.task.group.is_delay):
-            if entry.result.is_wrong and not (is_early and entry.task.group.is_delay):
-                return entry
-        return None
+        if task.group.is_delay:
+            return any(stage.awaits(other.group) for other in self._running)
+        return self._may_be_race(task) and any(map(_kills_after_hang, self._running))
+
+    def _may_be_race(self, task: Task) -> bool:
+        """A commit timer precedes a plain kill only by chance, and each attempt to confirm that costs a session."""
+        return self.workload.has_session and task.cells[0].fault.ends_program and not _kills_after_hang(task)
 
     def _foregone(self, task: Task) -> Result | None:
         """Return the result of a task that needs no run."""
@@ -354,3 +364,7 @@ class Scheduler:
         self.ports.sharing.check(is_thorough=False)
         self._confirmed |= result.findings
         return result
+
+
+def _kills_after_hang(task: Task) -> bool:
+    return task.cells[0].fault.effect is Effect.KILL_AFTER_WAIT
