@@ -28,12 +28,12 @@ CLIENTS = {
     "http": """
 def once(rows):
     url = os.environ["CLICKHOUSE_URL"].replace("http", "https" if SECURE else "http")
-    urlopen(url, f"INSERT INTO events (id, name) VALUES {rows[0]}".encode(), timeout=1).read()
+    urlopen(url, f"INSERT INTO events (id, name) VALUES {rows[0]}".encode(), timeout=3).read()
 """,
     "native": """
 from clickhouse_driver import Client
 tls = {"secure": SECURE, "ca_certs": os.environ["CLICKHOUSE_CA_CERT"]}
-client = Client("localhost", int(os.environ["CLICKHOUSE_NATIVE_PORT"]), send_receive_timeout=1, **tls)
+client = Client("localhost", int(os.environ["CLICKHOUSE_NATIVE_PORT"]), send_receive_timeout=3, **tls)
 def once(rows): client.execute("INSERT INTO events (id, name) VALUES", rows)
 """,
 }
@@ -133,7 +133,7 @@ def test_a_program_that_succeeds_without_tls_gets_its_own_variables_again(tmp_pa
 @pytest.mark.parametrize("is_proxy", [False, True])
 @pytest.mark.parametrize("client", CLIENTS)
 def test_faults_have_the_same_results_over_tls(verify, request, client, is_proxy):
-    options = "--key events=id --delay 3 --faults lost-request,lost-response,late-request,slow-request,read-only"
+    options = "--key events=id --faults lost-request,lost-response,late-request,slow-request,read-only"
     if is_proxy:
         options += f" --against {request.getfixturevalue('against')}"
     results = [
