@@ -72,7 +72,6 @@ class Stages:
         self._is_concurrent = is_concurrent
         # After each exit, a consumer may wait for a lease. Separate runs have those waits side by side.
         self._overlaps_leases = is_concurrent and is_consumer(options, clean)
-        self._has_chains = not self._overlaps_leases
         self.expected: list[Schedule] = []
         self._options = options
         self._plan = plan
@@ -174,7 +173,7 @@ class Stages:
         So many failures in a row must not exceed an outage.
         """
         places, threaded = self._by_threads(self._probes(with_outages=False))
-        probes = [cells[: self._options.outage_attempts] for cells in places if self._has_chains]
+        probes = [cells[: self._options.outage_attempts] for cells in places if not self._overlaps_leases]
         chunks = (probes[start : start + _PLACES_PER_CHAIN] for start in range(0, len(probes), _PLACES_PER_CHAIN))
         chains = [tuple(cell for cells in chunk for cell in cells) for chunk in chunks]
         return [Group(cells, Purpose.PROBES) for cells in (*chains, *self._rounds_of_one_thread(threaded))]
@@ -249,7 +248,8 @@ class Stages:
                 outages[cell.shape, cell.table].append(cell)
         groups = []
         for cells in outages.values():
-            is_shown = self._has_chains and all(record.only_exits(cell) for cell in cells if cell.fault.ends_query)
+            only_exits = all(record.only_exits(cell) for cell in cells if cell.fault.ends_query)
+            is_shown = only_exits and not self._overlaps_leases  # a consumer gets no chains
             sample = next(filter(record.exits, cells), None)
             if record.is_threaded(cells[0]) and all(record.outcome_key(cell) is None for cell in cells):
                 sample = cells[0]  # nothing shows whether the program exits

@@ -120,7 +120,10 @@ def test_each_mistake_with_a_source_has_its_own_cause_and_remedy(verify, kind):
 
 def test_the_remedy_names_the_table_with_wrong_rows(verify):
     schema = PLAIN + "; CREATE TABLE copy AS events; CREATE MATERIALIZED VIEW v TO copy AS SELECT * FROM events"
-    report = verify(POP, schema, faults=KILL, restart=True, fail_fast=True)
+    schema += "; CREATE TABLE audit AS events"
+    log = "\nfrom urllib.request import urlopen\n"
+    log += "urlopen(os.environ['CLICKHOUSE_URL'], b'INSERT INTO audit (id) VALUES (1)').read()\n"
+    report = verify(POP + log, schema, schedule=f"{KILL}@insert:1", restart=True)
     assert "Make default.events a ReplacingMergeTree" in report.findings()[0][0].cause.remedy
 
 

@@ -38,7 +38,7 @@ from clickhouse_sim.verify.run.time_limit import TimeLimit
 _SHARE_OF_WAITING = 0.25  # the load of a task that mostly waits
 _CANCEL_SECONDS = 30.0
 _PROGRESS_SECONDS = 1.0
-_RACES = 2  # with --isolated, so many findings may vanish before the others are doubted too
+_MOST_VANISHED_FINDINGS = 2  # with --isolated
 
 
 class Workload(NamedTuple):
@@ -340,10 +340,10 @@ class Scheduler:
         alone = self._run_alone(task)
         if result.is_wrong and not alone.is_wrong:
             self._vanished.append(name)
-            self._check_vanished(allowed=_RACES if self.options.isolated else 0)
+            self._check_vanished(allowed=_MOST_VANISHED_FINDINGS if self.options.isolated else 0)
         if alone.findings and not (result.findings or result.is_cut):
             raise Disturbed(f"{name} was right, but not when it ran alone")
-        if result.findings and not (result.is_wrong or alone.findings or alone.is_cut):
+        if result.findings and not (alone.findings or alone.is_cut):
             self._throttle.halve(running)  # the machine was too busy for the program's timeouts
         if alone.findings:
             alone.notes += result.notes
@@ -353,7 +353,7 @@ class Scheduler:
         """Raise Disturbed if more findings have vanished, and none has been confirmed.
 
         If runs share nothing, the likely reason is a race, as with a timer that commits offsets just before a kill.
-        Another fault then usually shows the same bug every time, and much sooner than a start over would.
+        Another fault then usually shows the same bug reliably, and much sooner than a start over would.
         """
         if len(self._vanished) > allowed and not self.limit.has_finding:
             raise Disturbed(f"{self._vanished[0]} left wrong rows, but not when it ran alone after cold starts")
