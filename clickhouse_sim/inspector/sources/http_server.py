@@ -169,10 +169,12 @@ def _condition(table: str, read: dict[str, list[Row]]) -> str | None:
 
     match table:
         case "parts":  # the selected columns need no file, and the server filters by engine before it lists parts
-            return " WHERE engine LIKE 'Replicated%'"
+            return " WHERE engine LIKE '%MergeTree' AND database != 'system'"
         case "tables":  # listing a database such as MySQL would query another server
             names = database_names(read.get("database_replicas", ()))
-            names |= {row["database"] for row in (*read["replicas"], *read.get("distribution_queue", ()))}
+            names |= {
+                row["database"] for name in ("replicas", "distribution_queue", "parts") for row in read.get(name, ())
+            }
             return among("database", names) if names else None
         case "merge_tree_settings" if "replicated_merge_tree_settings" in read:
             return None

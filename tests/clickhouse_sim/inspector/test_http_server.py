@@ -72,7 +72,7 @@ def test_parts_are_read_cheaply():
     connection = Connection(replicas=[replica()], parts=[PART], detached_parts=[PART, PART | {"table": "query_log"}])
     rows = connection.rows()
     assert (rows["parts"][0]["rows"], [each["table"] for each in rows["detached_parts"]]) == (7, ["t"])
-    assert any("system.parts WHERE engine LIKE 'Replicated%' LIMIT" in each for each in connection.queries)
+    assert any("system.parts WHERE engine LIKE '%MergeTree' AND database" in each for each in connection.queries)
     assert not any("zookeeper_exception" in each or "errors" in each for each in connection.queries)
 
 
