@@ -37,6 +37,7 @@ class Request:
     seeds: int
     stuck_after: float
     confirm: tuple[str, ...] = ()
+    details: bool = False
 
 
 def run_rehearsal(request: Request, origin: Origin, html: Path | None, *, as_json: bool) -> int:
@@ -63,7 +64,7 @@ def run_rehearsal(request: Request, origin: Origin, html: Path | None, *, as_jso
     steps = _steps(rehearsal, request, statements)
     with reporting_if_slow(f"Simulating {rehearsal.waits.table.name}. Use --seeds 1 for a quicker result."):
         report = rehearsal.run(steps, request.seeds, request.confirm)
-    print_rehearsal(report, as_json=as_json)
+    print_rehearsal(report, as_json=as_json, with_details=request.details)
     if html and report.without:
         command = shlex.join(
             ["chsim", "rehearse", report.zookeeper_path, *["--sql", request.sql or ""] * bool(statements)]
@@ -125,7 +126,7 @@ def _rehearse_database(
     steps = _database_steps(rehearsal, request, statements)
     with reporting_if_slow(f"Simulating {path}. Use --seeds 1 for a quicker result."):
         report = rehearsal.run(steps, request.seeds, request.confirm)
-    print_database_rehearsal(report, as_json=as_json)
+    print_database_rehearsal(report, as_json=as_json, with_details=request.details)
     return report.verdict.exit_code
 
 

@@ -90,6 +90,7 @@ def check(table: str | None, stuck_after: float, origin: Origin, renderer: Rende
     metavar="KIND[:REPLICA]",
     help="Take an unknown fact as settled, after running the query that the report gives for it. Repeatable.",
 )
+@click.option("--details", is_flag=True, help="Print the whole report even if the steps are safe.")
 @click.option("--seeds", type=click.IntRange(1, 1000), default=3, show_default=True, help="Number of seeds.")
 @click.option(
     "--html",
@@ -118,6 +119,7 @@ def rehearse(
     origin: Origin,
     output: str,
     confirm: tuple[str, ...] = (),
+    details: bool = False,
 ) -> None:
     """Try a remedy in the simulator before running it on the cluster.
 
@@ -133,7 +135,7 @@ def rehearse(
     """
     from clickhouse_sim.cli.actions.rehearse import Request, run_rehearsal
 
-    request = Request(table, sql, replica, start, seeds, stuck_after, confirm)
+    request = Request(table, sql, replica, start, seeds, stuck_after, confirm, details)
     raise click.exceptions.Exit(run_rehearsal(request, origin, html, as_json=output == "json"))
 
 

@@ -4,19 +4,24 @@ from __future__ import annotations
 
 import json
 import shlex
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import asdict, replace
 
 from clickhouse_sim.cli.output.messages import counted
 from clickhouse_sim.cli.output.screen import write
 from clickhouse_sim.inspector.diagnosis.advice import step_text
+from clickhouse_sim.inspector.diagnosis.steps import Step
 from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.simulation.rehearsal.database import DatabaseReport, DatabaseRun
 from clickhouse_sim.simulation.rehearsal.outcome import Range
 from clickhouse_sim.simulation.rehearsal.rehearsal import Report, Run, Verdict
+from clickhouse_sim.simulation.rehearsal.safety import Safety
 from clickhouse_sim.terminal.escaping import printable, printable_json
 
 _RANGES_SHOWN = 10
+# With these, the report of safe steps has at most 15 lines.
+_STEPS_IN_BRIEF = 7
+_REASONS_IN_BRIEF = 3
 
 
 def headline(report: Report) -> str:
@@ -42,8 +47,10 @@ def summary(report: Report) -> str:
 
 def _open_questions(report: Report) -> Iterator[str]:
     failed = [case for case in report.other_cases if not case.is_cured]
-    if all(case.run.is_harmless for case in failed):
+    if report.safety.is_safe:
         yield "The steps harm no intact row in any of these cases, but may not be enough."
+    elif all(case.run.is_harmless for case in failed):
+        yield "The steps may not be enough."
     else:
         yield "The cure depends on what the snapshot does not show. Find out before you run the steps."
     for reason, case in zip(report.reasons, failed, strict=True):
@@ -52,16 +59,22 @@ def _open_questions(report: Report) -> Iterator[str]:
     yield f"If the results rule out these cases, repeat the rehearsal with {' '.join(options)}"
 
 
-def print_rehearsal(report: Report, *, as_json: bool) -> None:
+def print_rehearsal(report: Report, *, as_json: bool, with_details: bool) -> None:
     if as_json:
         write(printable_json(json.dumps(_document(report), indent=2)) + "\n")
         return
-    place = f" ({report.zookeeper_path})" * (report.table != report.zookeeper_path)
-    lines = [f"Table {report.table}{place}"]
+    subject = f"{report.table}, given the confirmed facts" if report.confirmed else report.table
+    lines = _answer(report.safety, subject, report.steps)
+    if report.safety.is_safe and not with_details:
+        _write_brief(lines, report.steps, _brief_verdict(report))
+        return
+    place = "" if report.table == report.zookeeper_path else f" ({report.zookeeper_path})"
+    lines += [f"Table {report.table}{place}"]
     if report.without:
         lines += ["", "Without intervention:", *_run(report.without)]
+    if report.steps:
+        lines += ["", "Intervention:", *_numbered(report.steps)]
     if report.with_steps:
-        lines += ["", "Intervention:", *(f"  {n}. {step_text(each)}" for n, each in enumerate(report.steps, 1))]
         lines += ["", "With it:", *_run(report.with_steps)]
         lines += _fields({"Confirmed": report.confirmed})
     for case in report.other_cases:
@@ -69,35 +82,81 @@ def print_rehearsal(report: Report, *, as_json: bool) -> None:
             lines += ["", f"With it, if {case.otherwise}:", *_run(replace(case.run, assumptions=[]))]
         if case.other_run:
             lines += ["", f"The remedy if {case.otherwise}:"]
-            lines += (f"  {number}. {step_text(step)}" for number, step in enumerate(case.other_steps, 1))
+            lines += _numbered(case.other_steps)
             lines += ["", f"With that ({case.other_run.verdict.replace('-', ' ')}):", *_run(case.other_run)]
     write(printable("\n".join([*lines, "", f"{headline(report)}. {summary(report)}", ""])))
 
 
-def print_database_rehearsal(report: DatabaseReport, *, as_json: bool) -> None:
+def print_database_rehearsal(report: DatabaseReport, *, as_json: bool, with_details: bool) -> None:
     if as_json:
         write(printable_json(json.dumps({"exit_code": report.verdict.exit_code, **asdict(report)}, indent=2)) + "\n")
         return
-    lines = [f"Database {report.database} ({report.zookeeper_path})"]
+    conclusion = {
+        Verdict.CURED: f"CURED. The replicas follow the log and lose no rows with {counted(report.seeds, 'seed')}.",
+        Verdict.HARMFUL: "ROWS LOST. The database no longer has rows of which no other copy is known.",
+    }.get(report.verdict, f"{report.verdict.replace('-', ' ').upper()}.")
+    conclusion = " ".join([conclusion, *report.reasons])
+    lines = _answer(Safety(report.is_safe, report.safety_reasons), report.database, report.steps)
+    if report.is_safe and report.with_intervention and not with_details:
+        remaining = report.with_intervention.problems
+        _write_brief(
+            lines, report.steps, [f"{conclusion} It still has {listed(remaining)}." if remaining else conclusion]
+        )
+        return
+    lines += [f"Database {report.database} ({report.zookeeper_path})"]
     if report.without_intervention:
         lines += [
             "",
             "Without intervention:",
             *_fields({"Findings": report.without_intervention.problems or ["none"]}),
         ]
+    if report.steps:
+        lines += ["", "Intervention:", *_numbered(report.steps)]
     if report.with_intervention:
-        lines += ["", "Intervention:", *(f"  {n}. {step_text(step)}" for n, step in enumerate(report.steps, 1))]
         lines += [
             "",
             "With it:",
             *_database_run(report.with_intervention),
             *_fields({"Assumed": [*report.assumptions]}),
         ]
-    conclusion = {
-        Verdict.CURED: f"CURED. The replicas follow the log and lose no rows with {counted(report.seeds, 'seed')}.",
-        Verdict.HARMFUL: "ROWS LOST. The database no longer has rows of which no other copy is known.",
-    }.get(report.verdict, f"{report.verdict.replace('-', ' ').upper()}.")
-    write(printable("\n".join([*lines, "", " ".join([conclusion, *report.reasons]), ""])))
+    write(printable("\n".join([*lines, "", conclusion, ""])))
+
+
+def _answer(safety: Safety, subject: str, steps: Sequence[Step]) -> list[str]:
+    """Return the first lines of a report, which say whether the steps can be run."""
+    if not steps:
+        return []
+    if safety.is_safe:
+        return [f"SAFE TO RUN. The steps lose and duplicate no row of {subject}.", *safety.reasons]
+    if safety.is_safe is None:
+        return ["NOT KNOWN TO BE SAFE.", *(f"  {reason}" for reason in safety.reasons), ""]
+    return [" ".join(["DO NOT RUN.", *safety.reasons]), ""]
+
+
+def _brief_verdict(report: Report) -> list[str]:
+    if report.verdict is Verdict.CURED:
+        return [f"CURED. The stall ends with {counted(report.seeds, 'seed')}."]
+    if report.verdict is Verdict.INCONCLUSIVE:
+        cases = [f"  {case.otherwise}" for case in report.other_cases if not case.is_cured]
+        return ["INCONCLUSIVE. They end the stall, except if:", *_shortened(cases, _REASONS_IN_BRIEF, "case")]
+    error = f" {report.with_steps.failed_step}" if report.with_steps and report.with_steps.failed_step else ""
+    return [f"{headline(report)}. {summary(report)}{error}"]
+
+
+def _write_brief(answer: list[str], steps: Sequence[Step], verdict: list[str]) -> None:
+    shown = _shortened(_numbered(steps), _STEPS_IN_BRIEF, "step")
+    lines = [*answer, *shown, "", *verdict, "Run `chsim check` after the steps. --details prints the whole report."]
+    write(printable("".join(" ".join(line.splitlines()) + "\n" for line in lines)))
+
+
+def _shortened(lines: list[str], limit: int, noun: str) -> list[str]:
+    if len(lines) <= limit:
+        return lines
+    return [*lines[: limit - 1], f"  and {counted(len(lines) - limit + 1, f'more {noun}')}"]
+
+
+def _numbered(steps: Sequence[Step]) -> list[str]:
+    return [f"  {number}. {step_text(step)}" for number, step in enumerate(steps, 1)]
 
 
 def _database_run(run: DatabaseRun) -> Iterator[str]:
@@ -126,6 +185,8 @@ def _document(report: Report) -> dict[str, object]:
     return {
         "verdict": report.verdict,
         "exit_code": report.verdict.exit_code,
+        "is_safe": report.safety.is_safe,
+        "safety_reasons": report.safety.reasons,
         "table": report.table,
         "zookeeper_path": report.zookeeper_path,
         "seeds": report.seeds,

@@ -22,11 +22,12 @@ from clickhouse_sim.inspector.sources.snapshot import Node, Row, name_of
 from clickhouse_sim.simulation.rehearsal.database_stage import DatabaseStage, Machine
 from clickhouse_sim.simulation.rehearsal.facts import Unknown
 from clickhouse_sim.simulation.rehearsal.rehearsal import Verdict
+from clickhouse_sim.simulation.rehearsal.safety import Safety, statements_of
 from clickhouse_sim.simulation.rehearsal.statements import NotRehearsed
 from clickhouse_sim.simulation.world.loop import SimulationError, run
 from clickhouse_sim.simulation.world.tape import Tape
 from coordinator.api import CoordinationError
-from replica.api.commands import CreateReplicatedDatabase
+from replica.api import commands
 from replica.api.errors import ClickHouseError, NotImplementedInModel
 from replica.database.definition import DatabaseSettings, database_znodes
 
@@ -40,6 +41,8 @@ _NAME = r"(?:`(?:[^`\\]|\\.)*`|\w+)"
 _CREATE = re.compile(rf"^CREATE ([A-Z ]+) {_NAME}\.{_NAME}(?: UUID '[^']*')?")
 _UUID = re.compile(r"UUID '[^']*'")
 _NEEDS_ROWS = re.compile(r"\b(TRUNCATE|DELETE|UPDATE|PARTITION|MATERIALIZE|CLEAR|MODIFY (COLUMN|TTL)|CREATE)\b")
+_DELETES_ROWS = re.compile(r"\b(DROP|TRUNCATE|DELETE|UPDATE|CLEAR|REPLACE|TTL)\b")
+_KEEPS_PARTS = commands.SyncDatabaseReplica | commands.SyncReplica | commands.DropDatabaseReplica
 _SETTINGS = {setting.name for setting in fields(DatabaseSettings)}
 
 
@@ -83,6 +86,8 @@ class DatabaseReport:
     without_intervention: DatabaseRun | None = None
     with_intervention: DatabaseRun | None = None
     assumptions: Sequence[str] = ASSUMPTIONS
+    is_safe: bool | None = None
+    safety_reasons: Sequence[str] = ()
 
 
 def stalls(diagnosis: Diagnosis, database: Database) -> list[Finding]:
@@ -119,7 +124,40 @@ class DatabaseRehearsal:
                     f"a definition needs a string that snapshots hide ({error})" if HIDDEN in str(error) else error
                 )
                 report.reasons = [f"The database cannot be simulated: {reason}"]
+        if steps:
+            safety = self._safety(report)
+            report.is_safe, report.safety_reasons = safety.is_safe, safety.reasons
         return report
+
+    def _safety(self, report: DatabaseReport) -> Safety:
+        """Only the runs can prove it, because any step that lets a replica continue may start a recovery."""
+        worst = report.with_intervention
+        if worst and worst.lost:
+            return Safety(False, ["The steps lose rows."])
+        if not worst or worst.doubts or worst.failed_step:
+            return Safety(None, report.reasons or ["A step fails, so the others were not rehearsed."])
+        steps = enumerate(report.steps, 1)
+        if objections := [f"Step {number} {text}." for number, step in steps if (text := self._objection(step))]:
+            return Safety(None, objections)
+        pending = (task for replica in self.database.replicas for task in self.database.pending(replica))
+        if deletions := sorted({task.name for task in pending if _DELETES_ROWS.search(task.query)}):
+            return Safety(True, [f"Rows are still deleted or changed as requested by {listed(deletions)}."])
+        return Safety(True)
+
+    def _objection(self, step: Step) -> str:
+        """Return what the step does to the tables that the runs, whose tables are empty, do not show."""
+        if step.action is not Action.SQL:
+            return ""
+        statements = statements_of(step, self._name)
+        if statements is None:
+            return "is not simulated"
+        if any(isinstance(statement, commands.DropDatabase | commands.DropTable) for statement in statements):
+            return "deletes parts and detached/, and the files of the other copies were not read"
+        if step in self.proposed_steps():
+            return ""
+        if not all(isinstance(statement, _KEEPS_PARTS) for statement in statements):
+            return "can act on the parts or queues of the tables, which are not loaded"
+        return ""
 
     def _unloadable(self) -> Iterator[str]:
         if not self.findings:
@@ -170,7 +208,7 @@ class DatabaseRehearsal:
         server, (shard, _, name) = replica.server, replica.name.partition("|")
         # A stopped server's settings are unknown, so its cure must not rely on automatic recovery.
         settings = server.settings if server else {"max_retries_before_automatic_recovery": "0"}
-        definition = CreateReplicatedDatabase(
+        definition = commands.CreateReplicatedDatabase(
             server.database if server else self._name,
             zookeeper_path=self.database.path,
             shard_name=shard,

@@ -57,7 +57,7 @@ class Incident:
         self.false_fact = false_fact
         self.table = table = waits.table
         self.paths = TableZnodes(table.path)
-        self.name: TableName = table.table_name or (DEFAULT_DATABASE, name_of(table.path))
+        self.name = name_in_model(table)
         self._followers = _followers(table)
         self._late = {replica.name: _late_inserts(table, replica) for replica in table.replicas}
         # A file may lack the stat fields.
@@ -300,6 +300,11 @@ class Incident:
 
     def _time(self, real: float) -> float:
         return max(1, EPOCH - self.table.age(real))
+
+
+def name_in_model(table: Table) -> TableName:
+    """Return the table's name, or make one from its path if the snapshot has none."""
+    return table.table_name or (DEFAULT_DATABASE, name_of(table.path))
 
 
 def _unlogged_merges(table: Table) -> Iterator[list[PartName]]:

@@ -43,8 +43,8 @@ _KEEPING_COMMANDS = (
 class Intervention:
     """`facts` are what the steps rely on and the snapshot does not show. `doubts` rule out a cure.
 
-    `assumptions` explain why a failure is taken to persist. The definitions and types in the `proposed` steps are
-    known to be right, because they come from the servers.
+    `row_doubts` also rule out that the steps are safe. `assumptions` explain why a failure is taken to persist. The
+    definitions and types in the `proposed` steps are known to be right, because they come from the servers.
     """
 
     def __init__(self, stage: Stage, proposed: Collection[Step] = ()) -> None:
@@ -52,6 +52,7 @@ class Intervention:
         self.facts: list[Fact] = []
         self.assumptions: list[str] = []
         self.doubts: list[str] = []
+        self.row_doubts: list[str] = []
         self.may_remove_copies = False
         self._stage = stage
         self._world, self._incident, self._failures = stage.world, stage.incident, stage.failures
@@ -181,8 +182,8 @@ class Intervention:
     def review(self, outcome: Outcome, model: Diagnosis) -> None:
         """Add the facts, assumptions and doubts that only the final state shows."""
         for mutation in dict.fromkeys(self._kept_alters):
-            self.doubts.append(f"Killing mutation {mutation} keeps its ALTER, which may still be unable to run.")
-        if outcome.is_cured and not self._incident.false_fact:
+            self._doubt_rows(f"Killing mutation {mutation} keeps its ALTER, which may still be unable to run.")
+        if not self._incident.false_fact:
             self.facts += self._unread_files()
         if not outcome.is_cured:
             places = sorted({(each.kind, each.replica) for each in self._failures.in_force})
@@ -202,10 +203,13 @@ class Intervention:
         for each in (each for each in merges if each.replica in parts):
             if not any(map(frozenset(each.rows or ()).issubset, parts[each.replica])):
                 self.doubts.append(f"The merge that fails on {each.replica} may be assigned again.")
+        lost = [name for name, replica in self._replicas.items() if replica.is_lost]
+        if lost and self._incident.stored - self._incident.expected:
+            self.row_doubts.append(f"Cloning detaches the parts that only {listed(lost)} has, dropped or not.")
         if outcome.added:
-            self.doubts.append("The added rows may already be in the table under other block numbers, or deleted.")
+            self._doubt_rows("The added rows may already be in the table under other block numbers, or deleted.")
         if (dropped := self._pending_mutations()) and not any(table.mutations for table in model.tables):
-            self.doubts.append(f"Mutation {dropped[0]} is discarded, and may not have finished.")
+            self._doubt_rows(f"Mutation {dropped[0]} is discarded, and may not have finished.")
 
     def untried_mutations(self) -> list[str]:
         """Return the assumption about the pending mutations, if any. Their expressions do not run on placeholders."""
@@ -215,6 +219,10 @@ class Intervention:
     def _pending_mutations(self) -> list[str]:
         progresses = self._incident.waits.mutations.values()
         return sorted({mutation.id for progress in progresses for mutation in progress.unfinished} - self._killed)
+
+    def _doubt_rows(self, doubt: str) -> None:
+        self.doubts.append(doubt)
+        self.row_doubts.append(doubt)
 
     def _holds(self, fact: Fact) -> bool:
         """Note that the steps rely on the fact, and return whether it is true in this run."""
@@ -230,11 +238,16 @@ class Intervention:
         is_alter = any(
             each.id == mutation and each.entry.alter_version >= 0 for each in self._incident.table.mutations
         )
-        for each in self._failures.lift(lambda each: mutation in each.mutations):
+        ended = self._failures.lift(lambda each: mutation in each.mutations)
+        if not ended:
+            self.row_doubts.append(
+                f"Mutation {mutation} is not known to fail, and some rows may keep their old state."
+            )
+        for each in ended:
             if is_alter:
                 self._kept_alters.append(mutation)
             elif len(each.mutations) > 1:
-                self.doubts.append(f"The snapshot does not show which of {', '.join(each.mutations)} fails.")
+                self._doubt_rows(f"The snapshot does not show which of {', '.join(each.mutations)} fails.")
 
     def _restore_type(self) -> None:
         """The remedy names the type that the parts have, so nothing is left to convert."""
@@ -254,7 +267,7 @@ class Intervention:
         self._attached.add(command.part or command.partition_id)
         for pair in self._incident.table.identical_parts():
             if all(self._attached & {"", part.partition_id, str(part)} for part in pair):
-                self.doubts.append(
+                self._doubt_rows(
                     f"Parts {pair[0]} and {pair[1]} are identical, so ATTACH can deduplicate one of them."
                 )
                 return
@@ -266,4 +279,4 @@ class Intervention:
             for each in self._incident.table.mutations if command.partition_id in ("", part.partition_id) else ():
                 is_pending = part.data_version < each.entry.block_numbers.get(part.partition_id, 0)
                 if is_pending and each.id not in self._killed:
-                    self.doubts.append(f"The attached rows skip mutation {mutation_label(each)}.")
+                    self._doubt_rows(f"The attached rows skip mutation {mutation_label(each)}.")

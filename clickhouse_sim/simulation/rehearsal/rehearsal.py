@@ -29,10 +29,11 @@ from clickhouse_sim.inspector.model.entries import DecodedEntry, decode_part
 from clickhouse_sim.inspector.model.shards import has_pinned_parts, unfinished_moves
 from clickhouse_sim.simulation.harness.recording import Recording
 from clickhouse_sim.simulation.rehearsal.facts import Fact, Unknown
-from clickhouse_sim.simulation.rehearsal.incident import Incident
+from clickhouse_sim.simulation.rehearsal.incident import Incident, name_in_model
 from clickhouse_sim.simulation.rehearsal.intervention import Intervention
 from clickhouse_sim.simulation.rehearsal.obstacles import hidden_stops
 from clickhouse_sim.simulation.rehearsal.outcome import Outcome, diagnose, outcome_of
+from clickhouse_sim.simulation.rehearsal.safety import Safety, TableReview, requested_deletions
 from clickhouse_sim.simulation.rehearsal.stage import PATIENCE_SECONDS, Stage
 from clickhouse_sim.simulation.rehearsal.statements import NotRehearsed
 from clickhouse_sim.simulation.world.loop import SimulationError, run
@@ -82,6 +83,7 @@ class Run:
     facts: list[Fact] = field(default_factory=list)
     may_remove_copies: bool = False
     untried_mutations: list[str] = field(default_factory=list)
+    row_doubts: list[str] = field(default_factory=list)  # why the real rows may fare worse than the placeholders
 
     @property
     def is_harmless(self) -> bool:
@@ -134,6 +136,7 @@ class Report:
     with_steps: Run | None = None
     other_cases: list[OtherCase] = field(default_factory=list)
     confirmed: list[str] = field(default_factory=list)
+    safety: Safety = field(default_factory=Safety)
 
 
 class Rehearsal:
@@ -145,61 +148,87 @@ class Rehearsal:
         self.explanations = [each for each in explanations if each.verdict is not Wait.WAITING]
         self.findings = _problems(findings, waits.table.path)
         self._sizes = [
-            found.kind for found in findings if found.zookeeper_path == waits.table.path and found.kind in _SIZES
+            found for found in findings if found.zookeeper_path == waits.table.path and found.kind in _SIZES
         ]
+        self._review = TableReview(waits, name_in_model(waits.table), self._remedy_steps())
 
     def proposed_steps(self) -> list[Step]:
         """Return the remedies of `chsim why`, followed by those that only `chsim check` has."""
         causes = {each.cause for each in self.explanations}
         remedies = [each.steps for each in self.explanations]
         remedies += (each.steps for each in self.findings if each.kind not in causes)
+        if not any(remedies):
+            remedies = [found.steps for found in self._sizes if found.severity is not Severity.INFO]
         return list(_started_once([step for steps in dict.fromkeys(remedies) for step in steps]))
 
     def run(self, steps: Sequence[Step], seeds: int, confirmed: Collection[str] = ()) -> Report:
         """`confirmed` has the kinds or labels of the facts that are known to hold."""
         table = self.waits.table
         report = Report(table.name, table.path, list(steps), seeds, reasons=list(self._unloadable()))
-        if report.reasons:
-            return report
         try:
-            self._compare(report, confirmed)
+            by_runs = Safety(None, report.reasons) if report.reasons else self._compare(report, confirmed)
         except (ClickHouseError, CoordinationError, SimulationError, OSError) as error:
-            return Report(
-                table.name, table.path, list(steps), seeds, reasons=[f"The table cannot be simulated: {error}"]
-            )
+            report = Report(table.name, table.path, list(steps), seeds)
+            report.reasons = [f"The table cannot be simulated: {error}"]
+            by_runs = Safety(None, report.reasons)
+        if steps:
+            report.safety = self._safety(report, by_runs)
         return report
 
-    def _compare(self, report: Report, confirmed: Collection[str]) -> None:
+    def _safety(self, report: Report, by_runs: Safety) -> Safety:
+        """Combine what the runs show with what the steps themselves do."""
+        review = self._review.review(report.steps)
+        if by_runs.is_safe is False:
+            return by_runs
+        if review.objections:
+            return Safety(None, review.objections)
+        is_contradicted = any(case.run.outcome.harms_rows for case in report.other_cases)
+        if by_runs.is_safe is None and (review.need_runs or is_contradicted or _has_lost_rows(report)):
+            return by_runs
+        if deletions := requested_deletions(self.waits):
+            return Safety(True, [f"Rows are still deleted or changed as requested by {listed(deletions)}."])
+        return Safety(True)
+
+    def _compare(self, report: Report, confirmed: Collection[str]) -> Safety:
+        """Fill in the runs and the verdict, and return what the runs show about safety."""
         incident, seeds = self._incident(report.steps), range(1, report.seeds + 1)
         report.without = min((self._play(incident, None, seed) for seed in seeds), key=lambda each: each.is_complete)
         report.is_reproduced = report.without.is_complete
         report.reasons = [] if report.is_reproduced else report.without.doubts
         if not report.steps:
             report.reasons = report.reasons or ["There is no safe remedy to propose. Give statements with --sql."]
-            return
+            return Safety()
         runs = [self._play(incident, report.steps, seed) for seed in seeds]
         report.with_steps = worst = _worst(runs)
         if report.is_reproduced:
             report.verdict = worst.verdict
         if worst.verdict is Verdict.NONE:
             report.reasons = _unique([*report.reasons, *worst.doubts])
-        if report.verdict is Verdict.CURED and incident.damaged_copies and worst.may_remove_copies:
+        if report.is_reproduced and incident.damaged_copies and worst.may_remove_copies:
             known = self._other_case(Fact(Unknown.REMAINING_PARTS, ""), report.steps, seeds)
-            if not known.is_cured:
+            runs.append(known.run)
+            if report.verdict is Verdict.CURED and not known.is_cured:
                 report.with_steps, report.verdict, report.reasons = known.run, known.run.verdict, known.run.doubts
+        safety = _safety_of(runs, report)
+        if not (safety.is_safe or report.verdict is Verdict.CURED):
+            return safety
+        facts = [*(fact for run in runs for fact in run.facts), *self._unread_disks(), *self._other_stops()]
+        cases = []
+        for fact in dict.fromkeys(facts):
+            if fact.kind in confirmed or fact.label in confirmed:
+                report.confirmed.append(fact.texts(incident.table, incident.name)[0])
+            else:
+                cases.append(self._other_case(fact, report.steps, seeds))
         if report.verdict is Verdict.CURED:
-            facts = [*(fact for run in runs for fact in run.facts), *self._unread_disks(), *self._other_stops()]
-            for fact in dict.fromkeys(facts):
-                if fact.kind in confirmed or fact.label in confirmed:
-                    report.confirmed.append(fact.texts(incident.table, incident.name)[0])
-                else:
-                    report.other_cases.append(self._other_case(fact, report.steps, seeds))
-            failed = [case for case in report.other_cases if not case.is_cured]
+            report.other_cases = cases
+            failed = [case for case in cases if not case.is_cured]
             worst.assumptions = [*(case.assumed for case in failed), *worst.untried_mutations]
             if any(fact.kind is Unknown.OTHER_STOPS for fact in facts):
                 worst.assumptions.append(_LATER_WORK)
             report.reasons = list(map(_reason, failed))
             report.verdict = Verdict.INCONCLUSIVE if failed else Verdict.CURED
+        dangers = [danger for case in cases if (danger := _danger(case))]
+        return Safety(None, [*dangers, *safety.reasons]) if dangers else safety
 
     def _remedy_steps(self) -> set[Step]:
         steps = {step for found in self.findings for choice in found.alternatives for step in choice.steps}
@@ -303,6 +332,8 @@ class Rehearsal:
             except (ClickHouseError, CoordinationError, OSError) as error:
                 failed = f"Step {number} failed: {error}"
                 intervention.doubts.append(f"Step {number} failed, so the intervention was not rehearsed to its end.")
+                if not all(map(self._review.is_inert, (steps or ())[number:])):
+                    intervention.row_doubts.append(intervention.doubts[-1])
                 break
         is_idle = await stage.settle()
         model = await diagnose(stage)
@@ -333,6 +364,14 @@ class Rehearsal:
             facts,
             intervention.may_remove_copies,
             intervention.untried_mutations(),
+            # A step that removes a copy relies on the earlier steps having worked.
+            _unique(
+                [
+                    *obstacles,
+                    *intervention.row_doubts,
+                    *(doubts if intervention.may_remove_copies and not failed else ()),
+                ]
+            ),
         )
 
     def _difference(self, model: Diagnosis, findings: list[Finding], outcome: Outcome) -> str:
@@ -342,7 +381,9 @@ class Rehearsal:
         if cause := next(filter(None, causes), None):
             return f"The model cannot run a replica that works in the snapshot. {cause.root}"
         if outcome.is_cured and self._sizes and not (self.findings or self.explanations):
-            return f"The model cannot reproduce {self._sizes[0]}, because its parts have no real sizes or limits."
+            return (
+                f"The model cannot reproduce {self._sizes[0].kind}, because its parts have no real sizes or limits."
+            )
         if outcome.is_cured and not (self.findings or self.explanations):
             return "The table is not stalled, so there is nothing to cure. For a recent stall, lower --stuck-after."
         if outcome.is_cured:
@@ -404,6 +445,32 @@ def _with_lost_rows(names: Sequence[str], incident: Incident, outcome: Outcome) 
     )
     lost = {row for blocks in ranges for row in incident.blocks.rows(blocks)} - incident.damaged.keys()
     return tuple(name for name in names if (part := decode_part(name)) and lost & set(incident.blocks.rows(part)))
+
+
+def _safety_of(runs: Sequence[Run], report: Report) -> Safety:
+    """Judge the runs in which every unknown fact is favorable."""
+    if harmful := next((run for run in runs if run.is_complete and run.outcome.harms_rows), None):
+        effect = "duplicate" if harmful.outcome.duplicated else "lose"
+        if harmful.outcome.duplicated and harmful.outcome.lost:
+            effect = "lose and duplicate"
+        return Safety(False, [f"The steps {effect} rows."])
+    if not report.is_reproduced:
+        return Safety(None, report.reasons)
+    if any(run.outcome.lost for run in runs):
+        return Safety(None, ["Some rows have no intact copy even before the steps, which may give them up for good."])
+    doubts = _unique([doubt for run in runs for doubt in run.row_doubts])
+    return Safety(None, doubts) if doubts else Safety(True)
+
+
+def _has_lost_rows(report: Report) -> bool:
+    return bool(report.with_steps and report.with_steps.outcome.lost)
+
+
+def _danger(case: OtherCase) -> str:
+    """Return how the steps can harm rows in this case; "" if they cannot."""
+    if case.run.outcome.harms_rows:
+        return f"The steps lose or duplicate rows if {case.otherwise}."
+    return f"If {case.otherwise}: {case.run.row_doubts[0]}" if case.run.row_doubts else ""
 
 
 def _reason(case: OtherCase) -> str:

@@ -43,6 +43,7 @@ def test_no_verdict_contradicts_the_executed_remedy():
             continue
         for report in rehearsed(name):
             if name in LOSE_ROWS:
+                assert not report.safety.is_safe, name
                 assert report.verdict == "rows-lost-or-duplicated", name
             elif report.verdict != "no-verdict":
                 assert report.verdict in (("not-cured",) if incident.then else ("cured", "inconclusive")), name

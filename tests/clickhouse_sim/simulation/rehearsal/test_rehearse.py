@@ -310,7 +310,7 @@ def test_a_restart_does_not_vouch_for_the_copy_that_a_recreated_replica_fetches(
 )
 def test_the_printed_options_settle_an_inconclusive_rehearsal(tmp_path, tree, arguments, advice):
     save(tree.snapshot(), file := tmp_path / "snapshot.jsonl")
-    command = ("rehearse", "--snapshot", file, "--seeds", 1, *arguments)
+    command = ("rehearse", "--snapshot", file, "--seeds", 1, "--details", *arguments)
     result = chsim(*command)
     assert (result.exit_code, advice in result.stdout) == (3, True)
     options = result.stdout.rpartition("repeat the rehearsal with ")[2].split()

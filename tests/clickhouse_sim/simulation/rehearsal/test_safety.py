@@ -1,0 +1,134 @@
+"""When `chsim rehearse` says that steps are safe to run, and how briefly."""
+
+import json
+
+import pytest
+
+from clickhouse_sim.inspector.sources.snapshot_file import save
+from tests.support.inspected import HEAD, Tree, chsim, get
+from tests.support.paths import ROOT
+
+pytestmark = pytest.mark.slow
+
+CASES = ROOT / "tests/data/inspector"
+STOPPED = {"postpone_reason": "because fetches are cancelled now", "last_postpone_time": "2023-11-14 22:10:00"}
+DROP_R1 = "SYSTEM DROP REPLICA 'r1' FROM TABLE t"
+
+
+@pytest.fixture
+def rehearse(tmp_path):
+    def run(source, *arguments):
+        if isinstance(source, Tree):
+            save(source.snapshot(), source := tmp_path / "snapshot.jsonl")
+        return chsim("rehearse", "--snapshot", source, "--seeds", 1, *arguments).stdout
+
+    return run
+
+
+def stopped():
+    return Tree().behind(**STOPPED)
+
+
+def stranded():
+    return Tree().parts("r1", "all_1_1_0").stop("r1").queue("r2", get("all_1_1_0"))
+
+
+def unreadable():
+    return stopped().deny("replicas/r1/queue")
+
+
+def with_counts(*counts):
+    tree = Tree()
+    for replica, rows in zip(("r1", "r2"), counts, strict=True):
+        tree.report(replica, "parts", name="all_0_0_0", active=1, rows=rows)
+    return tree
+
+
+def lost_with_own_part():
+    return Tree().parts("r1", "all_1_1_0").stop("r1").put("replicas/r1/is_lost", "1")
+
+
+@pytest.mark.parametrize(
+    ("tree", "sql", "is_safe", "reason"),
+    [
+        (stopped(), None, True, ""),
+        (stranded(), None, True, ""),
+        (stranded(), "SYSTEM RESTART REPLICA t", True, ""),  # no cure
+        (stranded(), DROP_R1, False, "lose rows"),
+        (stopped(), "TRUNCATE TABLE t", False, "lose rows"),
+        (Tree().stop("r1"), DROP_R1, None, "if r2 lacks parts"),
+        (lost_with_own_part(), None, None, "only r1 has"),
+        # Without a reproduced stall, only the kind of a step can prove it.
+        (unreadable(), "SYSTEM START FETCHES t", True, ""),
+        (unreadable(), "SYSTEM RESTART REPLICA t", None, "cannot be read"),
+        (unreadable(), "SYSTEM START MERGES t", None, "not all of which could be read"),
+        (with_counts(1, 1), "SYSTEM SYNC REPLICA t", True, ""),
+        (with_counts(1, 1), "SYSTEM RESTART REPLICA t", None, "not stalled"),
+        (with_counts(1, 2), "SYSTEM SYNC REPLICA t", None, "different rows in part all_0_0_0"),
+        # The runs do not show what these do.
+        (stopped(), "ALTER TABLE t DELETE WHERE 1", None, "values in the rows"),
+        (stopped(), "SYSTEM RESTART REPLICAS", None, "other tables"),
+        (stopped(), "KILL MUTATION WHERE 1", None, "other tables"),
+        (stopped(), "SYSTEM START FETCHES ON CLUSTER default t", None, "ON CLUSTER"),
+        (stopped(), "CHECK TABLE t", None, "can detach parts"),
+        (
+            stopped(),
+            "ALTER TABLE t DROP DETACHED PART 'all_7_7_0' SETTINGS allow_drop_detached = 1",
+            None,
+            "detached/",
+        ),
+        (stopped(), "ALTER TABLE t MODIFY SETTING max_suspicious_broken_parts = 1000", None, "setting"),
+        (stopped().put("metadata", "mode: 5\n"), "OPTIMIZE TABLE t FINAL", None, "engine or TTL"),
+        (
+            stopped().mutation().stop("r1").parts("r2", "all_0_0_0_5"),
+            "KILL MUTATION WHERE table = 't'",
+            None,
+            "not known to fail",
+        ),
+        # A stop may hold back a wrong deletion.
+        (stopped().mutation(), "SYSTEM START MERGES t", None, "on purpose: mutation 0000000000"),
+        (stopped().put("metadata", "ttl: d\n"), "SYSTEM START TTL MERGES t", None, "TTL"),
+        (stopped().queue("r2", f"{HEAD}drop\n7_0_9_999999999\n"), "SYSTEM START REPLICATION QUEUES t", None, "drop"),
+        (stopped().mutation(), "SYSTEM START FETCHES t", True, "as requested by mutation 0000000000"),
+    ],
+)
+def test_the_answer(rehearse, tree, sql, is_safe, reason):
+    report = json.loads(rehearse(tree, "--format", "json", *(["--sql", sql] if sql else [])))
+    assert report["is_safe"] is is_safe, report["safety_reasons"]
+    assert reason in " ".join(report["safety_reasons"])
+
+
+def test_a_forced_restore_needs_the_parts_on_the_server(rehearse):
+    assert "were not read" in rehearse(CASES / "real-duplicate-data-part.jsonl.gz").splitlines()[1]
+
+
+def test_a_safe_report_is_short_whatever_the_steps(rehearse):
+    arguments = stopped().mutation(), "--sql", "SYSTEM START\nFETCHES t;" * 30
+    lines = rehearse(*arguments).splitlines()
+    assert (lines[0].startswith("SAFE TO RUN."), len(lines) <= 15) == (True, True)
+    details = rehearse(*arguments, "--details")
+    assert (details.startswith("SAFE TO RUN."), "  30. run on" in details) == (True, True)
+
+
+def test_the_other_answers_come_first_too(rehearse):
+    assert rehearse(stranded(), "--sql", DROP_R1).startswith("DO NOT RUN. The steps lose rows.")
+    assert rehearse(Tree().stop("r1"), "--sql", DROP_R1).startswith("NOT KNOWN TO BE SAFE.")
+
+
+def test_steps_for_too_many_parts_are_safe_without_a_verdict(rehearse):
+    text = rehearse(CASES / "incidents/too-many-parts-300.jsonl.gz")
+    assert (text.startswith("SAFE TO RUN."), "NO VERDICT" in text) == (True, True)
+
+
+def test_a_database(rehearse):
+    case = CASES / "incidents/lost-volume-database.jsonl.gz"
+    lines = rehearse(case).splitlines()
+    assert (lines[0].startswith("SAFE TO RUN."), len(lines) <= 15) == (True, True)
+    for sql, reason in [
+        ("DROP DATABASE IF EXISTS shop", "files of the other copies"),
+        ("SYSTEM RESTART REPLICA shop.a", "queues of the tables"),
+        ("TRUNCATE TABLE shop.a", "cannot be rehearsed"),
+    ]:
+        replica = "01|r2" if sql.startswith("DROP") else "01|r1"
+        report = json.loads(rehearse(case, "--format", "json", "--replica", replica, "--sql", sql))
+        assert (report["is_safe"], reason in report["safety_reasons"][0]) == (None, True), report["safety_reasons"]
