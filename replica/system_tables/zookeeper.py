@@ -6,6 +6,10 @@ that one query works on every shard. The column `path` shows the path as the que
 
 from __future__ import annotations
 
+from dataclasses import replace
+
+import pyarrow as pa
+
 from coordinator.api import CoordinationError, NoNode, Stat
 from replica.api.errors import BadArguments, KeeperException
 from replica.keeper.session import ServerSession
@@ -59,7 +63,7 @@ async def _children(session: ServerSession, path: str, asked: Asked) -> list[Row
 def _row(path: str, name: str, value: bytes, stat: Stat) -> Row:
     return {
         "name": name,
-        "value": value.decode("utf-8", "replace"),
+        "value": value,
         "czxid": stat.czxid,
         "mzxid": stat.mzxid,
         "ctime": stat.ctime // 1000,
@@ -75,4 +79,10 @@ def _row(path: str, name: str, value: bytes, stat: Stat) -> Row:
     }
 
 
-ZOOKEEPER = SystemTable(_COLUMNS, _rows)
+# A part's header is not UTF-8.
+ZOOKEEPER = SystemTable(
+    Columns(
+        tuple(replace(column, arrow=pa.binary()) if column.name == "value" else column for column in _COLUMNS.columns)
+    ),
+    _rows,
+)

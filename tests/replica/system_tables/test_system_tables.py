@@ -346,7 +346,7 @@ async def test_zookeeper_lists_the_children_of_the_paths(cluster: Cluster) -> No
     block_id = (await r1.insert()).parts[0].block_id
     path = "/clickhouse/tables/{shard}/t/deduplication_hashes"
     (row,) = await table_of(r1, "zookeeper", path)
-    assert (row["name"], row["value"], row["path"]) == (block_id, "all_0_0_0", path)
+    assert (row["name"], row["value"], row["path"]) == (block_id, b"all_0_0_0", path)
     assert (row["dataLength"], row["numChildren"], row["ephemeralOwner"], row["version"]) == (9, 0, 0, 0)
     assert row["ctime"].timestamp() > 0
     names = [each["name"] for each in await table_of(r1, "zookeeper", "clickhouse/", "/{no macro}", "/nowhere")]
