@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import operator
 import ssl
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from functools import cached_property, partial
 from pathlib import Path
@@ -25,7 +25,8 @@ from clickhouse_sim.inspector.model.shards import send_queues
 from clickhouse_sim.inspector.sources.capture import Detail
 from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport, Snapshot
 from clickhouse_sim.inspector.sources.snapshot_file import load
-from clickhouse_sim.inspector.sources.source import LiveSource, RecordedSource, Source
+from clickhouse_sim.inspector.sources.source import LiveSource, OnlyServersRespond, RecordedSource, Source
+from clickhouse_sim.inspector.sources.sql.source import SqlSource
 from clickhouse_sim.inspector.sources.system_tables import COLUMNS, server_report
 from replica.api.errors import ClickHouseError, UnknownTable
 from replica.protocol.part_name import PartName
@@ -47,13 +48,18 @@ class Origin:
     tls_cert: Path | None = None
     tls_key: Path | None = None
     rate: float = 5000
+    clusters: tuple[str, ...] = ()
 
     def __post_init__(self) -> None:
         uses_tls = self.tls or any(url.startswith("https:") for url in self.clickhouse)
         for is_wrong, message in (
             (self.zookeeper and self.snapshot, "Use either --zookeeper or --snapshot."),
-            (self.clickhouse and not self.zookeeper, "--clickhouse needs --zookeeper."),
-            (self.tls and not self.zookeeper, "--tls needs --zookeeper."),
+            (self.clickhouse and self.snapshot, "Use either --clickhouse or --snapshot."),
+            (
+                self.clusters and (self.zookeeper or len(self.clickhouse) != 1),
+                "--cluster needs a single --clickhouse URL, without --zookeeper.",
+            ),
+            (self.tls and not self.zookeeper, "--tls needs --zookeeper. For --clickhouse, use an https URL."),
             ((self.tls_ca or self.tls_cert) and not uses_tls, "Certificates need --tls or an https URL."),
             (self.tls_key and not self.tls_cert, "--tls-key needs --tls-cert."),
             (self.digest and ":" not in self.digest, "--digest must have the form USER:PASSWORD."),
@@ -67,7 +73,7 @@ class Origin:
 
     @property
     def is_local(self) -> bool:
-        return not (self.zookeeper or self.snapshot)
+        return not (self.zookeeper or self.snapshot or self.clickhouse)
 
     def source(self) -> Source:
         """Raises InvalidSource and ClusterUnreachable."""
@@ -97,8 +103,11 @@ class Origin:
         from clickhouse_sim.inspector.sources.http_server import HttpServer  # http.client is slow to import
 
         context = self._tls_context() if self.tls or self.tls_ca or self.tls_cert else None
-        reports = partial(_http_reports, [HttpServer(url, context).report for url in self.clickhouse])
-        return LiveSource(self.zookeeper or "", self.rate, reports, self.digest or "", context if self.tls else None)
+        servers = [HttpServer(url, context) for url in self.clickhouse]
+        if not self.zookeeper:
+            return SqlSource(servers, self.rate, self.clusters)
+        reports = partial(_http_reports, [server.report for server in servers])
+        return LiveSource(self.zookeeper, self.rate, reports, self.digest or "", context if self.tls else None)
 
     def _tls_context(self) -> ssl.SSLContext:
         try:
@@ -108,6 +117,17 @@ class Origin:
         except ssl.SSLError as error:
             raise InvalidSource(f"cannot load the TLS files, which must be in PEM format: {error}") from None
         return context
+
+
+@contextmanager
+def even_without_keeper(read: Callable[[], Snapshot]) -> Iterator[Snapshot]:
+    """Yield what was read. If only the servers respond, yield their reports, and raise Keeper's error afterwards."""
+    try:
+        snapshot = read()
+    except OnlyServersRespond as error:
+        yield error.snapshot
+        raise
+    yield snapshot
 
 
 def require_tables(table: str | None, paths: list[str], unsearched: dict[str, str]) -> None:

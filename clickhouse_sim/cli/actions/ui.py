@@ -39,6 +39,8 @@ def source_options(origin: Origin, stuck_after: float) -> list[str]:
     options += ["--tls"] * origin.tls
     for url in origin.clickhouse:
         options += ["--clickhouse", HttpServer(url).name]
+    for cluster in origin.clusters:
+        options += ["--cluster", cluster]
     for name, path in paths.items():
         options += [name, str(path.absolute())] if path else []
     options += ["--rate", f"{origin.rate:g}"] * (origin.rate != Origin.rate)

@@ -20,7 +20,7 @@ from clickhouse_sim.cli.output.values import clickhouse_text
 from clickhouse_sim.inspector import znodes
 from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.sources.readers import Reader
-from clickhouse_sim.inspector.sources.snapshot import parent_of
+from clickhouse_sim.inspector.sources.snapshot import is_path, parent_of
 from coordinator.api import NoNode, SessionLost, Stat, Watch, WatchOutcome
 
 _STAT_COLUMNS = (
@@ -77,6 +77,8 @@ def watch_znode(path: str, count: int | None, folder: Path | Origin, renderer: R
     top = _clean(path)
     if Origin.of(folder).snapshot:
         raise click.UsageError("A snapshot does not change. Use `chsim znodes ls`, or watch a running cluster.")
+    if Origin.of(folder).clickhouse and not Origin.of(folder).zookeeper:
+        raise click.UsageError("system.zookeeper has no watches. Use `chsim znodes ls --watch`, or --zookeeper.")
 
     async def follow(session: Reader) -> None:
         printed = 0
@@ -178,7 +180,7 @@ def _row(node: znodes.Znode, stat: bool) -> tuple[Any, ...]:
 
 
 def _clean(path: str) -> str:
-    if not path.startswith("/"):
+    if not is_path(path):
         raise click.UsageError(f"{path!r} is not a znode path: it must start with a slash, as in /{path}.")
     return path.rstrip("/") or "/"
 

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 import click
 
 from clickhouse_sim.cli.commands.options import FiniteRange, output_format, replica_option, table_argument
-from clickhouse_sim.cli.commands.source_options import clickhouse_option, source_options
+from clickhouse_sim.cli.commands.source_options import source_options
 
 if TYPE_CHECKING:
     from clickhouse_sim.cli.actions.origin import Origin
@@ -32,7 +32,6 @@ _stuck_after = click.option(
 @click.option("--mutation", metavar="ID", help="Only this mutation.")
 @_stuck_after
 @source_options
-@clickhouse_option
 @output_format
 def why(
     table: str | None,
@@ -62,7 +61,6 @@ def why(
 @table_argument
 @_stuck_after
 @source_options
-@clickhouse_option
 @output_format
 def check(table: str | None, stuck_after: float, origin: Origin, renderer: Renderer) -> None:
     """Check the health of replicated tables.
@@ -99,7 +97,6 @@ def check(table: str | None, stuck_after: float, origin: Origin, renderer: Rende
 )
 @_stuck_after
 @source_options
-@clickhouse_option
 @click.option(
     "--format",
     "output",
@@ -149,7 +146,6 @@ def rehearse(
     help="File to write; compressed if it ends in .gz.",
 )
 @source_options
-@clickhouse_option
 def snapshot(table: str | None, output: Path, origin: Origin) -> None:
     """Save the znodes of replicated tables to a file.
 
@@ -175,7 +171,6 @@ def snapshot(table: str | None, output: Path, origin: Origin) -> None:
 )
 @_stuck_after
 @source_options
-@clickhouse_option
 def ui(table: str | None, port: int, refresh: float | None, stuck_after: float, origin: Origin) -> None:
     """Show causes, queues, parts and znodes in a browser.
 

@@ -11,7 +11,7 @@ from clickhouse_sim.cli.commands.options import (
     table_argument,
     watch_option,
 )
-from clickhouse_sim.cli.commands.source_options import clickhouse_option, source_options
+from clickhouse_sim.cli.commands.source_options import source_options
 
 if TYPE_CHECKING:
     from clickhouse_sim.cli.actions.origin import Origin
@@ -22,7 +22,6 @@ if TYPE_CHECKING:
 @table_argument
 @watch_option
 @source_options
-@clickhouse_option
 @output_format
 def log(table: str | None, watch: float | None, origin: Origin, renderer: Renderer) -> None:
     """Show the shared log, and how far each replica has executed it.

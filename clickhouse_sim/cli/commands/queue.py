@@ -12,7 +12,7 @@ from clickhouse_sim.cli.commands.options import (
     table_argument,
     watch_option,
 )
-from clickhouse_sim.cli.commands.source_options import clickhouse_option, source_options
+from clickhouse_sim.cli.commands.source_options import source_options
 
 if TYPE_CHECKING:
     from clickhouse_sim.cli.actions.origin import Origin
@@ -24,7 +24,6 @@ if TYPE_CHECKING:
 @replica_option("Only this replica's queue.")
 @watch_option
 @source_options
-@clickhouse_option
 @output_format
 def queue(table: str | None, replica: str | None, watch: float | None, origin: Origin, renderer: Renderer) -> None:
     """Show each replica's queue and pools, and why entries wait.

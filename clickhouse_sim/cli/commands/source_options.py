@@ -22,6 +22,19 @@ _OPTIONS = (
         metavar="HOSTS[/chroot]",
         help="Read this ZooKeeper or Keeper instead of the local cluster.",
     ),
+    click.option(
+        "--clickhouse",
+        multiple=True,
+        metavar="URL",
+        help="Read a real cluster through this server's HTTP interface. With --zookeeper, repeat it for each server.",
+    ),
+    click.option(
+        "--cluster",
+        "clusters",
+        multiple=True,
+        metavar="NAME",
+        help="With one --clickhouse, read the servers of this cluster. Default: the clusters that have that server.",
+    ),
     click.option("--snapshot", type=_FILE, help="Read a snapshot or an export of system.zookeeper."),
     click.option(
         "--digest",
@@ -43,16 +56,9 @@ _OPTIONS = (
     ),
 )
 
-clickhouse_option = click.option(
-    "--clickhouse",
-    multiple=True,
-    metavar="URL",
-    help="With --zookeeper, also read attempts and exceptions from this server over HTTP. Repeat for each server.",
-)
-
 
 def source_options(command: Callable[..., None]) -> Callable[..., None]:
-    """Add the options, and pass them and `--clickhouse` to the command as one argument, `origin`."""
+    """Add the options, and pass them to the command as one argument, `origin`."""
 
     @wraps(command)
     def with_origin(**arguments: Any) -> None:

@@ -7,11 +7,12 @@ its parts, and the shared log last. An entry that moves meanwhile may be seen tw
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from enum import IntEnum
 
 from clickhouse_sim.inspector.sources.discovery import (
     MAX_CHILDREN,
+    others_at_top_level,
     search,
     select_databases,
     select_tables,
@@ -21,7 +22,15 @@ from clickhouse_sim.inspector.sources.discovery import (
 from clickhouse_sim.inspector.sources.readers import Reader, concurrently
 from clickhouse_sim.inspector.sources.secrets import hide_secrets
 from clickhouse_sim.inspector.sources.shapes import TASK
-from clickhouse_sim.inspector.sources.snapshot import NOT_RECORDED, Node, ServerReport, Snapshot, Structure, child_of
+from clickhouse_sim.inspector.sources.snapshot import (
+    NOT_RECORDED,
+    Node,
+    ServerReport,
+    Snapshot,
+    Structure,
+    child_of,
+    is_path,
+)
 from coordinator.api import NoNode, RequestRefused
 
 ID_DIRECTORIES = ("blocks", "async_blocks", "deduplication_hashes")
@@ -50,9 +59,11 @@ class Detail(IntEnum):
     EVERYTHING = 3
 
 
-async def capture(reader: Reader, scope: str, detail: Detail, servers: Iterable[ServerReport] = ()) -> Snapshot:
+async def capture(
+    reader: Reader, scope: str, detail: Detail, servers: Iterable[ServerReport] = (), roots: Sequence[str] = ()
+) -> Snapshot:
     """Read what `scope` selects. Raises SessionLost."""
-    snapshot = await locate(reader, scope, detail, servers)
+    snapshot = await locate(reader, scope, detail, servers, roots)
     copy = _Capture(reader, snapshot.nodes, detail)
     await concurrently(copy.table, snapshot.tables, _TABLES_AT_ONCE)
     snapshot.tables = [path for path in snapshot.tables if path in snapshot.nodes]
@@ -68,17 +79,24 @@ async def capture(reader: Reader, scope: str, detail: Detail, servers: Iterable[
     return snapshot
 
 
-async def locate(reader: Reader, scope: str, detail: Detail, servers: Iterable[ServerReport] = ()) -> Snapshot:
+async def locate(
+    reader: Reader, scope: str, detail: Detail, servers: Iterable[ServerReport] = (), roots: Sequence[str] = ()
+) -> Snapshot:
     """Return a snapshot without znodes of what a name, a path, or "" for everything selects.
 
-    `servers` know further names of Replicated databases.
+    `servers` know further names of Replicated databases. Unless the scope is a path, only `roots` are searched; the
+    default is the whole tree.
     """
-    now, root = time.time(), (scope.rstrip("/") if scope.startswith("/") else "") or "/"
-    found = await search(reader, root)
-    structures = found.structures | await zero_copy_above(reader, root)
+    now = time.time()
+    if is_path(scope) or not roots:
+        roots = [(scope.rstrip("/") if is_path(scope) else "") or "/"]
+    found = await search(reader, roots[0], roots[1:])
+    structures = found.structures | await zero_copy_above(reader, *roots)
+    if not scope and "/" not in roots:
+        structures |= await others_at_top_level(reader, roots)
     snapshot = Snapshot(now, servers=list(servers), unsearched=found.unsearched, scope=scope, structures=structures)
     databases = snapshot.paths(Structure.DATABASE)
-    if scope[:1] in ("", "/"):
+    if not scope or is_path(scope):
         snapshot.ddl_logs = sorted([*snapshot.paths(Structure.DDL_QUEUE), *databases])
     elif detail >= Detail.DIAGNOSIS:
         snapshot.ddl_logs = await select_databases(reader, databases, scope, snapshot.servers)
@@ -108,12 +126,15 @@ class _Capture:
         await concurrently(self.tree, _paths(f"{path}/log", entries))
 
     async def database(self, path: str) -> None:
-        """Its log is read last, like a table's. Only a rehearsal needs its table definitions."""
-        names = set(await self._read(path))
-        self._skip(_paths(path, names & {"metadata", "counter"}))
-        definitions = ["metadata"] * (self._detail is Detail.EVERYTHING)
-        for name in ("first_replica_database_name", "max_log_ptr", "logs_to_keep", *definitions, "replicas"):
+        """Its log is read last, like a table's. Only a rehearsal needs more than the names of its tables."""
+        self._skip(_paths(path, set(await self._read(path)) & {"counter"}))
+        for name in ("first_replica_database_name", "max_log_ptr", "logs_to_keep", "replicas"):
             await self.tree(child_of(path, name))
+        metadata = child_of(path, "metadata")
+        if self._detail is Detail.EVERYTHING:
+            await self.tree(metadata)
+        else:
+            self._skip(_paths(metadata, await self._read(metadata)))
         await self.tasks(child_of(path, "log"))
 
     async def tasks(self, path: str) -> None:
@@ -159,7 +180,7 @@ class _Capture:
                 node.gap = too_many(node.stat.num_children)
             elif not with_children:
                 node.gap = NOT_RECORDED
-            elif node.stat.num_children:
+            elif node.stat.num_children or path.endswith("/queue"):  # its stat can be as old as the log_pointer
                 names = await self._reader.children(path)
         except NoNode:
             return []

@@ -6,11 +6,20 @@ import re
 from collections.abc import Awaitable, Collection, Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import partial
 from typing import TypeVar
 
 from clickhouse_sim.inspector.sources.readers import Reader, concurrently
 from clickhouse_sim.inspector.sources.shapes import TASK, is_table, may_be_dropped_table, structure_of
-from clickhouse_sim.inspector.sources.snapshot import ServerReport, Structure, child_of, name_of, parent_of
+from clickhouse_sim.inspector.sources.snapshot import (
+    ServerReport,
+    Structure,
+    child_of,
+    is_path,
+    is_root,
+    name_of,
+    parent_of,
+)
 from coordinator.api import NoNode, RequestRefused
 from replica.api.errors import ClickHouseError
 from replica.protocol.quoting import backquote_if_needed, unescape
@@ -43,8 +52,8 @@ async def find_tables(reader: Reader, root: str = "/") -> tuple[list[str], dict[
     return found.tables, found.unsearched
 
 
-async def search(reader: Reader, root: str = "/") -> Found:
-    """Return everything at or below `root`, in the order of the paths."""
+async def search(reader: Reader, root: str = "/", further_roots: Collection[str] = ()) -> Found:
+    """Return everything at or below the roots, in the order of the paths."""
     found = Found()
     unrecognized: list[str] = []
 
@@ -72,23 +81,34 @@ async def search(reader: Reader, root: str = "/") -> Found:
             unrecognized.append(path)
         return _worth_searching(path, names, structure)
 
-    level = [root]
+    level = sorted(visited := {root, *further_roots})
     while level:
-        level = [path for paths in await concurrently(visit, level) for path in paths]
-    known = {root, *_ancestors([*found.tables, *found.structures, *found.unsearched])}
+        level = [path for paths in await concurrently(visit, level) for path in paths if path not in visited]
+    known = {*visited, *_ancestors([*found.tables, *found.structures, *found.unsearched])}
     for path in unrecognized:
         if path not in known and parent_of(path) in known and name_of(path) not in _HOUSEKEEPING:
             found.structures[path] = Structure.OTHER
     return Found(sorted(found.tables), dict(sorted(found.structures.items())), dict(sorted(found.unsearched.items())))
 
 
-async def zero_copy_above(reader: Reader, root: str) -> dict[str, Structure]:
-    """Return the lock directories that a search from `root` misses, if they have the default name."""
-    paths = []
-    for directory in sorted(child_of(each, "zero_copy") for each in _ancestors([root])):
-        with suppress(RequestRefused):
-            paths += [child_of(directory, name) for name in await reader.children(directory)]
+async def zero_copy_above(reader: Reader, *roots: str) -> dict[str, Structure]:
+    """Return the lock directories that a search from the roots misses, if they have the default name."""
+    directories = sorted(child_of(ancestor, "zero_copy") for ancestor in _ancestors(roots))
+    paths = [path for found in await concurrently(partial(readable_children, reader), directories) for path in found]
     return {path: Structure.ZERO_COPY for path in paths if structure_of(path, ()) is Structure.ZERO_COPY}
+
+
+async def readable_children(reader: Reader, path: str) -> list[str]:
+    """Return their paths, or none if the znode is absent or protected."""
+    with suppress(RequestRefused):
+        return [child_of(path, name) for name in await reader.children(path)]
+    return []
+
+
+async def others_at_top_level(reader: Reader, searched: Collection[str]) -> dict[str, Structure]:
+    """Return the children of the root that are not among the `searched` paths, and may belong to other programs."""
+    paths = await readable_children(reader, "/")
+    return {path: Structure.OTHER for path in paths if path not in searched and not _NOT_SEARCHED.search(path)}
 
 
 def too_many(children: int) -> str:
@@ -113,7 +133,7 @@ def _worth_searching(path: str, names: list[str], structure: Structure | None) -
 def _ancestors(paths: Iterable[str]) -> set[str]:
     found: set[str] = set()
     for path in paths:
-        while path != "/" and (path := parent_of(path)) not in found:
+        while not is_root(path) and (path := parent_of(path)) not in found:
             found.add(path)
     return found
 
@@ -126,7 +146,7 @@ async def select_tables(
     `unnamed` gets the other tables whose names could not be read, each with the reason. They may be further shards.
     All tables of `database` are selected too.
     """
-    if not wanted or wanted.startswith("/"):
+    if not wanted or is_path(wanted):
         return [path for path in paths if is_below(path, wanted)]
     refusals: dict[str, str] = {}
     names = dict(zip(paths, await concurrently(lambda path: _names(reader, path, refusals), paths), strict=True))
@@ -160,7 +180,8 @@ def databases_named(wanted: str, paths: Collection[str], servers: Iterable[Serve
 
 
 def is_below(path: str, prefix: str) -> bool:
-    return f"{path}/".startswith(f"{prefix.rstrip('/')}/")
+    """The prefixes "" and "/" select everything, also in auxiliary Keepers."""
+    return not prefix.strip("/") or f"{path}/".startswith(f"{prefix.rstrip('/')}/")
 
 
 def is_named(names: Iterable[TableName], wanted: str) -> bool:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Sequence
+from contextvars import ContextVar
 from typing import Protocol, TypeVar
 
 from clickhouse_sim.inspector.sources.snapshot import Node, Snapshot
@@ -14,6 +15,9 @@ R = TypeVar("R")
 
 MAX_IN_FLIGHT = 128
 _BURST_SECONDS = 0.02
+
+least_tasks = ContextVar("least_tasks", default=1)
+"""Raises the limit of `concurrently`. A reader that sends requests in batches needs many of them at once."""
 
 
 class Reader(Protocol):
@@ -113,7 +117,7 @@ async def concurrently(
         for index, item in pending:
             results[index] = await work(item)
 
-    tasks = [asyncio.create_task(worker()) for _ in range(min(limit, len(items)))]
+    tasks = [asyncio.create_task(worker()) for _ in range(min(max(limit, least_tasks.get()), len(items)))]
     try:
         await asyncio.gather(*tasks)
     finally:

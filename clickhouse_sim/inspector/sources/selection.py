@@ -6,7 +6,7 @@ from collections.abc import Container
 from dataclasses import replace
 
 from clickhouse_sim.inspector.sources.discovery import is_below, is_named
-from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport, Snapshot, Structure, child_of
+from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport, Snapshot, Structure, child_of, is_path
 from clickhouse_sim.inspector.sources.system_tables import DEFINITIONS, database_names
 
 
@@ -18,7 +18,7 @@ def only_selected(snapshot: Snapshot, names: Container[object]) -> Snapshot:
         for path, structure in snapshot.structures.items()
         if structure is Structure.ZERO_COPY
         or path in snapshot.ddl_logs
-        or (snapshot.scope.startswith("/") and is_below(path, snapshot.scope))
+        or (is_path(snapshot.scope) and is_below(path, snapshot.scope))
     }
     hosts = [path for path in snapshot.paths(Structure.DDL_HOSTS) if path in structures and path in snapshot.nodes]
     paths = [*snapshot.tables, *snapshot.ddl_logs, *locks, *hosts]

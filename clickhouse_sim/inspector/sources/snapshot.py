@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Any
@@ -10,6 +11,8 @@ from coordinator.api import Stat
 
 NO_STAT = Stat(0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0)
 NOT_RECORDED = "not in the snapshot"
+
+_AUXILIARY = re.compile(r"([\w-]+):(/.*)?", re.DOTALL)
 
 Row = dict[str, Any]
 
@@ -66,6 +69,7 @@ class Snapshot:
     `scope` is the table name or path that was selected. `unsearched` has the paths that may hide more tables, each
     with the reason. `structures` has everything else that was seen, and `ddl_logs` those of its DDL queues and
     Replicated databases that are selected. `is_partial` marks a file that may omit structures without a trace.
+    With `is_from_sql`, the znodes were read through a server, and every other server should have been read too.
     """
 
     time: float
@@ -80,6 +84,7 @@ class Snapshot:
     is_partial: bool = False
     changed: list[str] | None = None  # the result of `changed_znodes`; None if the znodes were read only once
     unsettled: list[str] = field(default_factory=list)  # the result of `unsettled_znodes`
+    is_from_sql: bool = False
 
     def paths(self, structure: Structure) -> list[str]:
         return [path for path, found in self.structures.items() if found is structure]
@@ -93,10 +98,9 @@ class Snapshot:
         """The scope, if it is the name of a Replicated database, which may have lost its znodes."""
         name = self.scope.strip('`"')
         rows = (row for server in self.servers for row in server.rows.get("database_replicas", ()))
-        is_database = self.scope[:1] not in ("", "/") and (
-            self.ddl_logs or any(row["database"] == name for row in rows)
-        )
-        return name if is_database else None
+        if not self.scope or is_path(self.scope):
+            return None
+        return name if self.ddl_logs or any(row["database"] == name for row in rows) else None
 
     def zero_copy_paths(self, table: str) -> list[str]:
         """Return the directories that can hold the table's zero-copy locks, which are outside of it."""
@@ -108,7 +112,7 @@ class Snapshot:
         """Return None only if the znode is known not to exist, and a node without data if that is unknown."""
         if found := self.nodes.get(path):
             return found
-        while path != "/":
+        while not is_root(path):
             path = parent_of(path)
             if ancestor := self.nodes.get(path):
                 return Node(gap=ancestor.gap) if ancestor.gap else None
@@ -120,7 +124,7 @@ class Snapshot:
             node.children = []
         pending = list(self.nodes)
         for path in pending:
-            if path != "/":
+            if not is_root(path):
                 parent = parent_of(path)
                 if parent not in self.nodes:
                     self.nodes[parent] = Node(gap=NOT_RECORDED)
@@ -128,6 +132,21 @@ class Snapshot:
                 self.nodes[parent].children.append(name_of(path))
         for node in self.nodes.values():
             node.children.sort()
+
+
+def split_keeper(path: str) -> tuple[str, str]:
+    """Return the name of an auxiliary Keeper, or "", and the path in it. ClickHouse writes `zk2:/tables/t`."""
+    found = _AUXILIARY.fullmatch(path)
+    return (found[1], found[2] or "/") if found else ("", path)
+
+
+def is_path(text: str) -> bool:
+    return split_keeper(text)[1].startswith("/")
+
+
+def is_root(path: str) -> bool:
+    """The root of an auxiliary Keeper is its name and a colon."""
+    return path == "/" or "/" not in path
 
 
 def parent_of(path: str) -> str:

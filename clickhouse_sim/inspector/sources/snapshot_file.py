@@ -18,7 +18,7 @@ from clickhouse_sim.inspector.errors import InvalidSource
 from clickhouse_sim.inspector.sources.records import records
 from clickhouse_sim.inspector.sources.secrets import hide_secrets
 from clickhouse_sim.inspector.sources.shapes import is_table, structure_of
-from clickhouse_sim.inspector.sources.snapshot import NOT_RECORDED, Row, Snapshot, Structure, child_of
+from clickhouse_sim.inspector.sources.snapshot import NOT_RECORDED, Row, Snapshot, Structure, child_of, is_root
 from clickhouse_sim.inspector.sources.system_tables import server_report
 from clickhouse_sim.inspector.sources.znode_records import from_record, milliseconds, normalised, to_record
 from replica.api.errors import ClickHouseError
@@ -39,6 +39,7 @@ def snapshot_lines(snapshot: Snapshot) -> Iterator[bytes]:
         "is_partial": snapshot.is_partial,
         "changed": snapshot.changed,
         "unsettled": snapshot.unsettled,
+        "is_from_sql": snapshot.is_from_sql,
         "servers": [asdict(server) for server in snapshot.servers],
     }
     for record in chain([header], (to_record(path, snapshot.nodes[path]) for path in sorted(snapshot.nodes))):
@@ -90,7 +91,7 @@ def parse(content: Iterable[Any]) -> Snapshot:
 
 def _add_structures(snapshot: Snapshot) -> None:
     """Look everywhere but inside tables and the logs of databases, which have the shapes of other structures."""
-    paths, tables = ["/"] if snapshot.nodes else [], set(snapshot.tables)
+    paths, tables = list(filter(is_root, snapshot.nodes)), set(snapshot.tables)
     for path in paths:
         if path in tables:
             continue
@@ -135,6 +136,7 @@ def _own(header: Row, content: Iterable[Any]) -> Snapshot:
         is_partial=bool(header.get("is_partial", True)),
         changed=None if header.get("changed") is None else sorted(map(str, header["changed"])),
         unsettled=list(map(str, header.get("unsettled", ()))),
+        is_from_sql=bool(header.get("is_from_sql")),
     )
     _add_nodes(snapshot, content)
     if len(snapshot.nodes) != header["znodes"]:

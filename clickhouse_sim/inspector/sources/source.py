@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import ssl
-from collections.abc import Awaitable, Callable
+import time
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field, replace
-from typing import TypeVar
+from typing import Protocol, TypeVar
 
 from clickhouse_sim.inspector import znodes
 from clickhouse_sim.inspector.sources.capture import Detail, capture, locate
@@ -19,30 +20,74 @@ from clickhouse_sim.inspector.sources.recheck import (
     suspect_tables,
     unsettled_znodes,
 )
-from clickhouse_sim.inspector.sources.snapshot import ServerReport, Snapshot, Structure
+from clickhouse_sim.inspector.sources.snapshot import ServerReport, Snapshot, Structure, is_path, is_root
+from clickhouse_sim.inspector.sources.sql.znodes import SqlZnodes
+from coordinator.api import CoordinatorUnreachable, SessionLost
 
 T = TypeVar("T")
 
 _SETTLING_SECONDS = 1.0
 
 
+class OnlyServersRespond(CoordinatorUnreachable):
+    """Keeper is unreachable. `snapshot` has what the servers report, and no znodes."""
+
+    def __init__(self, reason: str, snapshot: Snapshot) -> None:
+        super().__init__(reason)
+        self.snapshot = snapshot
+
+
+class Source(Protocol):
+    @property
+    def name(self) -> str: ...
+
+    def read(self, work: Callable[[Reader], Awaitable[T]]) -> T: ...
+
+    def snapshot(self, scope: str = "", detail: Detail = Detail.DIAGNOSIS) -> Snapshot: ...
+
+    def confirm(self, snapshot: Snapshot) -> None:
+        """Set `snapshot.unsettled`, unless it is set already."""
+        ...
+
+
 @dataclass(frozen=True, slots=True)
 class LiveSource:
-    """`rate` is in requests per second. Each call opens a session, and raises CoordinationError."""
+    """`rate` is in requests per second. Each call opens a session, and raises CoordinationError.
+
+    With `through`, a server reads the znodes instead. `roots` are the paths to search, by default all.
+    """
 
     name: str
     rate: float
     servers: Callable[[], list[ServerReport]] = list
     digest: str = field(default="", repr=False)
     tls: ssl.SSLContext | None = None
+    through: SqlZnodes | None = None
+    roots: Sequence[str] = ()
 
     def read(self, work: Callable[[Reader], Awaitable[T]]) -> T:
+        if self.through:
+            return self.through.read(work)
         return znodes.with_session(
             self.name, lambda session: work(PacedReader(session, self.rate)), digest=self.digest, tls=self.tls
         )
 
     def snapshot(self, scope: str = "", detail: Detail = Detail.DIAGNOSIS) -> Snapshot:
-        snapshot = self.read(lambda reader: capture(reader, scope, detail))
+        """Raises OnlyServersRespond instead of another error of Keeper, if a server responds."""
+        try:
+            snapshot = self._snapshot(scope, detail)
+        except (CoordinatorUnreachable, SessionLost) as error:
+            servers = self.servers()
+            if not any(server.rows for server in servers):
+                raise
+            unsearched = {"/": str(error).rstrip(".")}
+            found = Snapshot(time.time(), servers=servers, unsearched=unsearched, scope=scope)
+            raise OnlyServersRespond(str(error), found) from error
+        snapshot.is_from_sql = self.through is not None
+        return snapshot
+
+    def _snapshot(self, scope: str, detail: Detail) -> Snapshot:
+        snapshot = self.read(lambda reader: capture(reader, scope, detail, roots=self.roots))
         if detail is Detail.LOG:
             snapshot.servers = self.servers()
         else:
@@ -51,7 +96,7 @@ class LiveSource:
                 snapshot.ddl_logs
             )
             if unread or snapshot.named_database != database:
-                snapshot = self.read(lambda reader: capture(reader, scope, detail, snapshot.servers))
+                snapshot = self.read(lambda reader: capture(reader, scope, detail, snapshot.servers, self.roots))
                 snapshot.servers = self.servers()
             snapshot.changed = self.read(lambda reader: changed_znodes(reader, snapshot))
         if detail is Detail.DIAGNOSIS and any(server.rows.get("detached_parts") for server in snapshot.servers):
@@ -81,11 +126,10 @@ class RecordedSource:
 
     def snapshot(self, scope: str = "", detail: Detail = Detail.DIAGNOSIS) -> Snapshot:
         servers = self.recorded.servers
-        # A snapshot without znodes records that the search found no tables.
-        found = (
-            self.read(lambda reader: locate(reader, scope, detail, servers)) if self.recorded.nodes else Snapshot(0)
-        )
-        prefix = scope if scope.startswith("/") else "/"
+        found = Snapshot(0)  # a snapshot without znodes records that the search found no tables
+        if roots := list(filter(is_root, self.recorded.nodes)):
+            found = self.read(lambda reader: locate(reader, scope, detail, servers, roots))
+        prefix = scope if is_path(scope) else "/"
         hidden = {path: reason for path, reason in self.recorded.unsearched.items() if is_below(path, prefix)}
         return replace(
             self.recorded,
@@ -98,6 +142,3 @@ class RecordedSource:
 
     def confirm(self, snapshot: Snapshot) -> None:
         """The file has the result of the second read."""
-
-
-Source = LiveSource | RecordedSource

@@ -6,7 +6,7 @@ from datetime import UTC, datetime
 from functools import lru_cache
 from typing import Any
 
-from clickhouse_sim.inspector.sources.snapshot import Node, Row, child_of
+from clickhouse_sim.inspector.sources.snapshot import Node, Row, child_of, is_path, split_keeper
 from coordinator.api import Stat
 
 _STAT_KEYS = (
@@ -43,11 +43,14 @@ def _key(name: str) -> str:
 def from_record(record: Row) -> tuple[str, Node]:
     """Decode a normalised record. With a `name`, its `path` is the parent's. Raises ValueError."""
     path = _text(record, "path")
-    if not path.startswith("/"):
+    if not is_path(path):
         raise ValueError(f"the path {path[:100]!r} does not start with a slash")
     if "name" in record:
         path = child_of(path, _text(record, "name"))
+    keeper, path = split_keeper(path)
     path = "/" + "/".join(filter(None, path.split("/")))
+    if keeper:
+        path = f"{keeper}:{path}".rstrip("/")
     gap = _text(record, "gap") if "gap" in record else ""
     if gap and "value" not in record:
         return path, Node(gap=gap)

@@ -11,7 +11,7 @@ from typing import NamedTuple
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.sources.capture import Detail
 from clickhouse_sim.inspector.sources.snapshot import Row
-from clickhouse_sim.inspector.sources.source import LiveSource, Source
+from clickhouse_sim.inspector.sources.source import RecordedSource, Source
 from clickhouse_sim.inspector.ui.ddl_views import ddl_logs, ddl_view
 from clickhouse_sim.inspector.ui.harm import Harm, cause_groups, harms
 from clickhouse_sim.inspector.ui.search import search_view
@@ -89,7 +89,10 @@ class Documents:
                 diagnosis = Diagnosis(source.snapshot(self._scope, Detail.DIAGNOSIS), self._stuck_after)
                 found = harms(diagnosis, self._options)
                 document = overview(diagnosis, found)
-                document |= {"source": source.name, "refresh": self._refresh * isinstance(source, LiveSource)}
+                document |= {
+                    "source": source.name,
+                    "refresh": 0 if isinstance(source, RecordedSource) else self._refresh,
+                }
                 self._overview = _Cached(self._expiry(source, started, _OVERVIEW_REST), document, diagnosis, found)
             return self._overview
 
@@ -112,7 +115,7 @@ class Documents:
         raise UnknownTable(f"no znodes found for table {path}")
 
     def _expiry(self, source: Source, started: float, rest: float) -> float:
-        if not isinstance(source, LiveSource):
+        if isinstance(source, RecordedSource):
             return math.inf
         now = time.monotonic()
         return max(started + self._refresh, now + rest * (now - started))

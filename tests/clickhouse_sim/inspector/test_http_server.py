@@ -10,6 +10,7 @@ import pytest
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.sources import http_server
 from clickhouse_sim.inspector.sources.snapshot_file import load, save
+from clickhouse_sim.inspector.sources.sql import reports
 from clickhouse_sim.inspector.sources.system_tables import COLUMNS
 from clickhouse_sim.inspector.ui.views import overview
 from tests.support.inspected import Tree, chsim
@@ -51,6 +52,9 @@ class Connection:
     def getresponse(self):
         return self
 
+    def getheader(self, name):
+        return None
+
     def read(self):
         return self.body
 
@@ -81,7 +85,7 @@ def test_parts_that_are_refused_too_many_or_of_a_renamed_table_are_not_empty(mon
     assert {"parts", "detached_parts"}.isdisjoint(Connection(replicas=[replica()]).rows())
     assert "parts" not in Connection(replicas=[replica()], parts=time_out).rows()
     assert "parts" not in Connection(replicas=[[replica("u")], [replica()]].pop, parts=[]).rows()
-    monkeypatch.setattr(http_server, "_MOST_PARTS", 1)
+    monkeypatch.setattr(reports, "MOST_ROWS", 1)
     assert "parts" not in Connection(replicas=[replica()], parts=[PART, PART]).rows()
 
 

@@ -1,0 +1,221 @@
+"""Read the system tables of the servers on a route."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+from dataclasses import dataclass, field, replace
+
+from clickhouse_sim.inspector.sources.discovery import TableName
+from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport
+from clickhouse_sim.inspector.sources.sql.queries import UNKNOWN_TABLE, NoResponse, QueryFailed, among
+from clickhouse_sim.inspector.sources.sql.routes import Route
+from clickhouse_sim.inspector.sources.system_tables import (
+    CLICKHOUSE_COLUMNS,
+    REQUIRED,
+    database_names,
+    server_report,
+)
+
+MOST_ROWS = 500_000
+"""Of one system table on one server."""
+
+_MOST_ROWS_IN_ALL = 2_000_000
+_MOST_READONLY = 50
+# In system.replicas, this column makes ClickHouse query ZooKeeper, so it is read only for read-only tables.
+_EXPENSIVE = "zookeeper_exception"
+_TIMES = ("last_attempt_time", "last_postpone_time", "modification_time")
+# A table that fails to attach only logs the reason (ReplicatedMergeTreeAttachThread.cpp), but it is counted here.
+_LOAD_ERRORS = ("TOO_MANY_UNEXPECTED_DATA_PARTS", "INCOMPATIBLE_COLUMNS", "METADATA_MISMATCH")
+# Merges of all tables share the server's slots, and the send queues of other tables are named as not checked.
+_NEVER_NARROWED = ("merges", "distribution_queue")
+
+_RowsByServer = dict[str, list[Row]]
+
+
+@dataclass(frozen=True, slots=True)
+class Request:
+    """What to read. Without `table_names`, rows about all tables are wanted.
+
+    With `names_keepers`, a path in an auxiliary Keeper gets its name as a prefix, as in `zk2:/tables/t`.
+    `columns` caches the columns of each system table, and has None for one that the release lacks.
+    """
+
+    system_tables: Collection[str] = tuple(CLICKHOUSE_COLUMNS)
+    table_names: Collection[str] = ()
+    names_keepers: bool = False
+    columns: dict[str, set[str] | None] = field(default_factory=dict)
+
+
+def read_reports(route: Route, request: Request) -> list[ServerReport]:
+    """Return a report for each server. One that cannot be queried gets an error."""
+    try:
+        reports = _Reading(route, request).reports()
+        interrupted = route.interrupted()
+    except QueryFailed as error:
+        return [ServerReport(name, error=str(error)) for name in route.names]
+    except (ValueError, KeyError, TypeError):
+        return [ServerReport(name, error="the response is not from ClickHouse") for name in route.names]
+    return [
+        ServerReport(report.name, error="it stopped during the read.") if report.name in interrupted else report
+        for report in reports
+    ]
+
+
+class _Reading:
+    def __init__(self, route: Route, request: Request) -> None:
+        self._route = route
+        self._request = request
+        self._servers: dict[str, dict[str, list[Row]]] = {name: {} for name in route.names}
+        self._unread: dict[str, str] = {}  # the optional tables that exist and were not returned, with the reasons
+
+    def reports(self) -> list[ServerReport]:
+        for table in CLICKHOUSE_COLUMNS:
+            if table in self._request.system_tables:
+                self._read(table)
+        if self._has("parts"):
+            self._drop_parts_of_renamed_tables()
+            self._add_reasons()
+        for tables in self._servers.values():
+            _drop_unrelated_detached_parts(tables)
+        return [
+            replace(server_report(name, tables), unread=dict(self._unread)) for name, tables in self._servers.items()
+        ]
+
+    def _has(self, table: str) -> bool:
+        return table in self._request.system_tables
+
+    def _read(self, table: str) -> None:
+        try:
+            if (conditions := self._conditions(table)) is not None:
+                for name, rows in self._rows(table, conditions).items():
+                    self._servers[name][table] = rows
+        except QueryFailed as error:
+            if table in REQUIRED or isinstance(error, NoResponse):
+                raise
+            if error.code == UNKNOWN_TABLE:
+                self._request.columns[table] = None
+            else:
+                self._unread[table] = str(error)
+
+    def _all_rows(self, *system_tables: str) -> Iterable[Row]:
+        """Return what has been read so far from all servers."""
+        return (row for read in self._servers.values() for table in system_tables for row in read.get(table, ()))
+
+    def _conditions(self, table: str) -> list[str] | None:
+        """Return the conditions for a system table, given those that were read before it. None skips it."""
+        conditions, names = [], self._request.table_names
+        if self._request.columns.get(table, ()) is None:
+            return None
+        if names and "table" in CLICKHOUSE_COLUMNS[table] and table not in _NEVER_NARROWED:
+            conditions.append(among("`table`", names))
+        match table:
+            case "parts":  # the selected columns need no file, and the server filters before it lists parts
+                conditions += ["engine LIKE '%MergeTree'", "database != 'system'"]
+            case "tables":  # listing a database such as MySQL would query another server
+                databases = database_names(self._all_rows("database_replicas"))
+                databases |= {row["database"] for row in self._all_rows("replicas", "distribution_queue", "parts")}
+                if not databases:
+                    return None
+                conditions.append(among("database", databases))
+                if names:
+                    conditions.append(f"({among('name', names)} OR engine IN ('MaterializedView', 'Distributed'))")
+            case "merge_tree_settings" if self._request.columns.get("replicated_merge_tree_settings"):
+                return None
+            case "parts_columns":
+                failing = {row["table"] for row in self._all_rows("mutations") if row.get("latest_fail_reason")}
+                return [among("`table`", failing), "active"] if failing else None
+        return conditions
+
+    def _rows(self, table: str, conditions: list[str]) -> _RowsByServer:
+        limit = min(MOST_ROWS * len(self._servers), _MOST_ROWS_IN_ALL)
+        where = f" WHERE {' AND '.join(conditions)}" if conditions else ""
+        found = self._route.select(self._select_list(table), table, f"{where} LIMIT {limit + 1}")
+        if sum(map(len, found.values())) > limit:
+            raise QueryFailed(f"system.{table} has more than {limit:,} rows; name a table to read fewer")
+        for row in (row for rows in found.values() for row in rows):
+            if row.get("zookeeper_name", "") not in ("", "default") and self._request.names_keepers:
+                row["zookeeper_path"] = f"{row['zookeeper_name']}:{row['zookeeper_path']}"
+        return found
+
+    def _select_list(self, table: str) -> str:
+        """Return the columns that are both needed and present in this release."""
+        if not (present := self._request.columns.get(table)):
+            described = self._route.connection.query(f"DESCRIBE TABLE system.{table}")
+            present = self._request.columns[table] = {row["name"] for row in described}
+        names = [name for name in (*CLICKHOUSE_COLUMNS[table], "zookeeper_name") if name in present]
+        if table == "replicas" and _EXPENSIVE in names:
+            names.remove(_EXPENSIVE)
+        columns = ", ".join(f"toString({name}, 'UTC') AS {name}" if name in _TIMES else f"`{name}`" for name in names)
+        return f"DISTINCT {columns}" if table == "parts_columns" else columns
+
+    def _drop_parts_of_renamed_tables(self) -> None:
+        """If a table was renamed, exchanged or restarted meanwhile, its name may have no parts or those of another."""
+        if not any("parts" in tables for tables in self._servers.values()):
+            return
+        for name, rows in self._rows("replicas", self._conditions("replicas") or []).items():
+            if _placements(self._servers[name]["replicas"]) - _placements(rows):
+                del self._servers[name]["parts"]
+
+    def _add_reasons(self) -> None:
+        """Add to the row of each read-only table what its server knows about the reason."""
+        readonly = {
+            (name, _name(row)): row
+            for name, tables in self._servers.items()
+            for row in tables["replicas"]
+            if int(row["is_readonly"])
+        }
+        if not readonly:
+            return
+        names = list(dict.fromkeys(table for _, (_, table) in readonly))[:_MOST_READONLY]
+        columns = f"database, `table`, {_EXPENSIVE}, toUInt32(last_queue_update) AS pulled"
+        never_attached: dict[str, dict[TableName, Row]] = {name: {} for name in self._servers}
+        for name, rows in self._optional(columns, "replicas", f" WHERE {among('`table`', names)}").items():
+            for row in rows:
+                if status := readonly.get((name, _name(row))):
+                    status[_EXPENSIVE] = row[_EXPENSIVE]
+                    if not row["pulled"]:  # a table that has ever copied the log did not fail to attach
+                        never_attached[name][_name(row)] = status
+        if any(never_attached.values()):
+            clauses = f" WHERE NOT remote AND {among('name', _LOAD_ERRORS)} ORDER BY last_error_time DESC"
+            for name, errors in self._optional("name, last_error_message", "errors", clauses).items():
+                _add_load_errors(never_attached[name], errors)
+
+    def _optional(self, columns: str, table: str, clauses: str) -> _RowsByServer:
+        """Return nothing if the table or a column is absent, forbidden or too slow."""
+        try:
+            return self._route.select(columns, table, clauses)
+        except NoResponse:
+            raise
+        except QueryFailed:
+            return {}
+
+
+def _add_load_errors(candidates: dict[TableName, Row], errors: list[Row]) -> None:
+    """Only one of these messages names its table. The others fit only if there is no second candidate."""
+    for error in errors:
+        text = error["last_error_message"]
+        for (database, table), row in candidates.items():
+            if error["name"] == "TOO_MANY_UNEXPECTED_DATA_PARTS":
+                fits = f" table {database}.{table} " in text.replace("`", "")
+            else:
+                fits = len(candidates) == 1
+            if fits:
+                row.setdefault("load_error", f"{text.partition('Local columns:')[0].strip()} ({error['name']})")
+
+
+def _drop_unrelated_detached_parts(tables: dict[str, list[Row]]) -> None:
+    """Keep those of replicated tables and of Replicated databases."""
+    if "detached_parts" in tables:
+        databases = database_names(tables.get("database_replicas", ()))
+        replicated = set(map(_name, tables["replicas"]))
+        tables["detached_parts"] = [
+            row for row in tables["detached_parts"] if _name(row) in replicated or row["database"] in databases
+        ]
+
+
+def _placements(replicas: list[Row]) -> set[tuple[str, ...]]:
+    return {(*_name(row), row["zookeeper_path"]) for row in replicas}
+
+
+def _name(row: Row) -> TableName:
+    return row["database"], row["table"]
