@@ -47,7 +47,12 @@ def gaps(snapshot: Snapshot, tables: list[Table]) -> Iterator[Finding]:
 
 def _needed(snapshot: Snapshot) -> tuple[str, ...]:
     has_databases = not set(snapshot.ddl_logs).isdisjoint(snapshot.paths(Structure.DATABASE))
-    return _NEEDED + ("database_replicas", "tables") * has_databases
+    needed = list(_NEEDED)
+    if has_databases:
+        needed += ["database_replicas", "tables"]
+    if len(snapshot.servers) > 1:  # without these, the servers of a shard cannot be compared
+        needed += ["tables", "macros", "clusters"]
+    return tuple(dict.fromkeys(needed))
 
 
 def _unlisted(tables: list[Table]) -> Iterator[Finding]:
@@ -92,12 +97,6 @@ def unchecked(snapshot: Snapshot) -> list[str]:
     if others := sorted(waiting - selected):
         phrases.append(f"the send queues of {listed('.'.join(each) for each in others)}, which hold rows")
     replicated = {name for name, _ in _rows(snapshot, "replicas")}
-    defined = (row for server in snapshot.servers for row in server.rows.get("tables", ()))
-    if (
-        plain := {(row["database"], row["name"]) for row in defined if row["engine"].endswith("MergeTree")}
-        - replicated
-    ):
-        phrases.append(f"the parts of the non-replicated {listed(map('.'.join, sorted(plain)))}")
     if detached := sorted({name for name, _ in _rows(snapshot, "detached_tables")} - replicated):
         phrases.append(f"any send queues of the detached {listed('.'.join(each) for each in detached)}")
     if changing := sorted({path.partition("/replicas/")[0] for path in snapshot.unsettled}):

@@ -26,6 +26,7 @@ from clickhouse_sim.inspector.diagnosis.missing_tables import rebuilds
 from clickhouse_sim.inspector.diagnosis.restores import lost_znodes, table_restores, unrestorable_databases
 from clickhouse_sim.inspector.diagnosis.restores import unregistered as unregistered
 from clickhouse_sim.inspector.diagnosis.root_causes import folded
+from clickhouse_sim.inspector.diagnosis.unshared_tables import Comparison, with_keepers_joined
 from clickhouse_sim.inspector.diagnosis.waits import Waits
 from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.model.absence import explain_absences
@@ -92,6 +93,13 @@ class Diagnosis:
             replace(with_stalled_table(problem, self.waits), remedy=rejoins.get((problem.path, problem.host)))
             for problem in problems
         ]
+        self._unregistered = list(unregistered(snapshot, self.tables))
+        not_found = {
+            (found.zookeeper_path.rstrip("/"), found.replica)
+            for found in self._unregistered
+            if found.kind == "replica-not-found"
+        }
+        self.comparison = Comparison(snapshot, self.tables, not_found, self.ddl_queues, stuck_after)
         self.send_queues = send_queues(snapshot)
         moves = list(map(unfinished_moves, self.tables))
         self.moves = [each for own in moves for each in own]
@@ -122,30 +130,37 @@ class Diagnosis:
         ]
         found += filter(None, (each.finding() for each in self.ddl_problems))
         found += filter(None, (each.finding() for each in self.shard_problems))
-        found += topology_checks.split_shards(self.snapshot, self.tables)
-        found += unregistered(self.snapshot, self.tables)
+        found += (disaster.finding for disaster in self.comparison.disasters)
+        found += self._unregistered
         found += unrestorable_databases(self.snapshot)
         found += (each for rebuild in self.rebuilds for each in rebuild.findings())
         found += gaps(self.snapshot, self.tables)
         found += disk_checks.non_replicated(self.snapshot)
         found += disk_checks.free_space(self.snapshot)
-        has_others = self.has_ddl or self.send_queues
+        has_others = self.has_ddl or self.send_queues or self.comparison.has_plain_tables
         found += (each for each in source_findings(self.snapshot) if each.kind != "no-tables" or not has_others)
         lasting = (each for each in found if not self._is_passing(each))
         return sorted(lasting, key=lambda each: each.severity.rank)
 
     def root_causes(self) -> list[Finding]:
         """Return what `chsim check` prints: one finding for each root cause, with its symptoms in `also`."""
-        disasters = [rebuild.disaster() for rebuild in self.rebuilds]
+        unshared = with_keepers_joined(self.comparison.disasters)
+        disasters = [*(rebuild.disaster() for rebuild in self.rebuilds), *unshared]
+        places = {place for disaster in disasters for place in disaster.places}
         disasters += lost_znodes(self.snapshot, self.restores, self.databases)
-        return folded(self.findings(), self.snapshot, self.waits, disasters)
+        own = {disaster.finding for disaster in self.comparison.disasters}
+        others = [_as_symptom(found, places) for found in self.findings() if found not in own]
+        roots = folded(others, self.snapshot, self.waits, disasters)
+        shown = {(found.table, found.evidence) for found in roots}  # `folded` returns only disasters with symptoms
+        roots += (head for head, _ in unshared if (head.table, head.evidence) not in shown)
+        return sorted(roots, key=lambda found: found.severity.rank)
 
     def _is_passing(self, finding: Finding) -> bool:
         return finding.kind in _PASSING and self.snapshot.is_unsettled(finding.zookeeper_path, finding.replica)
 
     def unchecked(self) -> list[str]:
         """Return a phrase for each kind of thing that was seen, or may exist, but was not checked."""
-        return unchecked(self.snapshot)
+        return [*self.comparison.unchecked(), *unchecked(self.snapshot)]
 
     def limits(self) -> list[str]:
         """Return what this source cannot show."""
@@ -173,6 +188,15 @@ class Diagnosis:
                 "The file does not say when it was taken. Ages count from its last change and may be too low."
             )
         return notes
+
+
+def _as_symptom(found: Finding, places: set[tuple[str, str]]) -> Finding:
+    """These kinds are root causes themselves, except at a place whose server lacks the shared table."""
+    if found.kind in ("replica-inactive", "database-recovery-failing", "database-replica-lost") and (
+        (found.zookeeper_path, found.replica) in places
+    ):
+        return replace(found, cause=("table-missing", found.replica))
+    return found
 
 
 def source_findings(snapshot: Snapshot) -> Iterator[Finding]:

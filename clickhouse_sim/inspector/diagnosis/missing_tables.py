@@ -15,6 +15,7 @@ from clickhouse_sim.inspector.diagnosis.rebuilds import (
     in_replicated_database,
     name_in,
 )
+from clickhouse_sim.inspector.model.copies import is_of_conversion, plain_tables
 from clickhouse_sim.inspector.model.database_servers import replicated_databases
 from clickhouse_sim.inspector.model.ddl import Database, DdlQueue
 from clickhouse_sim.inspector.model.hosts import Layout, labels, replica_name, responding, table_names
@@ -59,10 +60,14 @@ class _Search:
         self._pending, self._stuck_after = pending, stuck_after
         self._rebuild = Rebuild(snapshot, report, replica_name(report), server_names=labels(snapshot))
         self._listed = table_names(report, "replicas") | table_names(report, "dropped_tables")
+        self._plain = plain_tables(report)
         self._paths = {row["zookeeper_path"].rstrip("/") for row in report.rows["replicas"]}
 
     def add_database(self, database: Database) -> None:
         report = self._report
+        for replica in database.replicas:
+            if replica.server and replica.server.report is report and replica.log_ptr == 0 and replica.server.error:
+                self._rebuild.recovering[replica.server.database] = database.path, replica.name
         if not {"databases", "database_replicas"} & report.rows.keys() or database.definition_on(report):
             return
         active = [(peer, peer.member) for peer in database.replicas if peer.is_active and peer.member]
@@ -93,9 +98,11 @@ class _Search:
         name = own.table_name if own else peer and peer.table_name
         if not name or self._snapshot.is_unsettled(table.path, own.name if own else ""):
             return
+        if name in self._plain or is_of_conversion(name):  # see unshared_tables.py
+            return
         is_in_database = in_replicated_database(self._snapshot, name)
         if own:
-            is_rejoining = any(name[0] == missing.name for missing in self._rebuild.databases)
+            is_rejoining = name[0] in self._rebuild.rejoining
             is_missing = has_lost_table(own) and (is_rejoining or not is_in_database)
         elif is_in_database or self._has(table, name):
             is_missing = False

@@ -18,6 +18,7 @@ from clickhouse_sim.inspector.diagnosis.rebuilt_queue import RebuiltQueue
 from clickhouse_sim.inspector.diagnosis.remedy_values import has_log_gap, is_recent_release
 from clickhouse_sim.inspector.diagnosis.steps import Action, Step
 from clickhouse_sim.inspector.diagnosis.wording import listed
+from clickhouse_sim.inspector.model.copies import predates_plain_tables
 from clickhouse_sim.inspector.model.database_servers import replicated_databases
 from clickhouse_sim.inspector.model.ddl import Database, DatabaseReplica
 from clickhouse_sim.inspector.model.hosts import macros, table_names
@@ -71,6 +72,13 @@ class Rebuild:
     views: dict[TableName, Row | None] = field(default_factory=dict)
     distributed: list[Row] = field(default_factory=list)
     server_names: dict[str, str] = field(default_factory=dict)  # by report; without one, steps use replica names
+    # The Replicated databases that it has created again and fails to recover, each with its path and replica name
+    recovering: dict[str, tuple[str, str]] = field(default_factory=dict)
+
+    @property
+    def rejoining(self) -> set[str]:
+        """The databases that create their tables themselves, once the old replicas of those are dropped."""
+        return {missing.name for missing in self.databases}.union(self.recovering)
 
     @property
     def kind(self) -> str:
@@ -101,7 +109,8 @@ class Rebuild:
         if self.kind != "table-definition-missing":
             return self.kind == "table-missing"
         has_sources = all(any(peer.is_working for peer in missing.peers) for missing in self.tables)
-        is_empty = not (self.report.rows["replicas"] or replicated_databases(self.report))
+        databases = {row["database"] for row in self.report.rows["replicas"]} | replicated_databases(self.report)
+        is_empty = databases <= self.recovering.keys()
         return is_empty and has_sources and not self.only_copies()
 
     def _probe(self) -> str:
@@ -149,8 +158,7 @@ class Rebuild:
 
     def _creations(self) -> Iterator[Step]:
         """Distributed tables go first, because no finding would show that one is still missing."""
-        replicated = {missing.name for missing in self.databases}
-        tables = [missing for missing in self.tables if missing.name[0] not in replicated]
+        tables = [missing for missing in self.tables if missing.name[0] not in self.rejoining]
         names = [*(missing.name for missing in tables), *self.views, *map(name_in, self.distributed)]
         for database in sorted({name[0] for name in names} - {"default"}):
             yield _sql(self._host, f"CREATE DATABASE IF NOT EXISTS {backquote_if_needed(database)}")
@@ -238,15 +246,23 @@ class Rebuild:
         evidence = f"The server of {self.name} responds, but does not have {listed(names)}."
         if self.kind == "table-missing":
             evidence += " Another replica of its shard does."
-        if not self.report.rows["replicas"]:
+        if self.kind == "table-missing" and "tables" not in self.report.rows and predates_plain_tables(self.snapshot):
+            evidence += (
+                " This snapshot leaves out non-replicated tables. If the server has one of that name, a conversion "
+                "is unfinished and CREATE does nothing: check the live cluster again for steps that keep its rows."
+            )
+        elif not self.report.rows["replicas"]:
             evidence += " It has no replicated table, as after the loss of its volume."
+        blocked = sorted(self.recovering.keys() & {missing.name[0] for missing in self.tables})
+        if blocked:
+            evidence += f" The recovery of {listed(blocked)} cannot create tables whose old replicas are registered."
         if only_copies := self.only_copies():
             evidence += f" No other replica has {listed(only_copies)}."
         places = {
             (missing.table.path, missing.replica.name if missing.replica else self.name) for missing in self.tables
         }
         places |= {(each.database.path, each.replica.name if each.replica else self.name) for each in self.databases}
-        places.add(("", self.name))
+        places |= {("", self.name), *(self.recovering[name] for name in blocked)}
         if self.tables:
             table, path = ".".join(self._first_table().name), self._first_table().table.path
         else:
@@ -298,5 +314,7 @@ def rebuild_values(table: Table, replica: Replica) -> dict[str, object]:
         return {}
     missing = MissingTable(table, replica.table_name, replica)
     if in_replicated_database(table.snapshot, missing.name):
-        return {"probe": f"SHOW CREATE TABLE {sql_name(missing.name)}", "is_in_replicated_database": True}
+        has_database = missing.name[0] in replicated_databases(replica.report)
+        state = "has_replicated_database" if has_database else "is_in_replicated_database"
+        return {"probe": f"SHOW CREATE TABLE {sql_name(missing.name)}", state: True}
     return Rebuild(table.snapshot, replica.report, replica.name, [missing]).values()

@@ -23,6 +23,7 @@ STUCK_TRIES = 10
 _PROGRESS_PATIENCE = 6
 INTERSECTS = r"Part \S+( \(state \w+\))? intersects "
 
+_FROM_SENDER = "Received error from remote server"
 _TTL_SLOTS = re.compile(r"already executing, maximum ([0-9]+)")
 
 _STOPPED = {
@@ -41,6 +42,7 @@ _FAILING = {
     "part-already-on-disk": r"\(state (Active|Committed)\) already exists|DIRECTORY_ALREADY_EXISTS|Code: 84\b",
     "parts-intersect": INTERSECTS,
     "disk-full": "NOT_ENOUGH_SPACE|Cannot reserve|No space left|Not enough space",
+    "permission-denied": r"[Pp]ermission denied|Access to file denied|errno: 13\b|Read-only file system",
     "sends-stopped": "Transferring part to replica was cancelled",
     "source-unreachable": (
         "[Cc]onnection refused|Connection reset|Host not found|DNS_ERROR|NETWORK_ERROR|No route to host"
@@ -98,7 +100,10 @@ def reported_cause(replica: str, entry_type: str, row: Row, is_overdue: bool) ->
         other = "entry-cannot-succeed" if _PERMANENT.search(text) else "entry-failing"
         kind = _kind(_FAILING, text) or ("mutation-failing" if is_mutating else other)
         root = f"{replica} made {counted(row['num_tries'], 'attempt')} and got: {shown}."
-        return Cause(kind, stuck_if(keeps_failing or is_overdue), replica, root, server_text=text)
+        values = {}
+        if kind == "permission-denied":
+            values["owner"] = f"the replica that {replica} fetches from" if _FROM_SENDER in text else replica
+        return Cause(kind, stuck_if(keeps_failing or is_overdue), replica, root, values=values, server_text=text)
     kind = "postponed"
     if "greater than the current maximum" in text:
         kind = "mutation-too-large" if entry_type == "MUTATE_PART" else "merge-too-large"

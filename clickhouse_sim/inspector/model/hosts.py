@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from collections import defaultdict
+from collections.abc import Collection
 from contextlib import suppress
+from itertools import combinations
 from urllib.parse import urlsplit
 
 from clickhouse_sim.inspector.sources.discovery import TableName
@@ -67,32 +69,78 @@ class Layout:
 
     def __init__(self, snapshot: Snapshot) -> None:
         self._members: dict[tuple[str, str], set[tuple[int, str, int]]] = defaultdict(set)
-        self._local: dict[str, list[Row]] = defaultdict(list)
-        self._answers: dict[tuple[Place, Place], str] = {}
+        self._local: dict[str, list[Row]] = {}
+        self._macros = {server.name: macros(server) for server in snapshot.servers}
+        self._answers: dict[tuple[Place, Place], dict[str, str]] = {}
+        self._groups: dict[tuple[tuple[Place, ...], frozenset[str]], list[tuple[list[Place], str]]] = {}
         for server in snapshot.servers:
-            for row in server.rows.get("clusters", ()):
+            rows = server.rows.get("clusters", [])
+            for row in rows:
                 self._members[server.name, row["cluster"]].add(_member(row))
-                if row["is_local"] and row["cluster"] not in _GENERATED:
-                    self._local[server.name].append(row)
+            # A server behind NAT or a service address does not recognize itself.
+            recognized = {row["cluster"] for row in rows if row["is_local"]}
+            names = {host_of(server), replica_name(server)}.difference(LOOPBACK)
+            self._local[server.name] = [
+                row
+                for row in rows
+                if (row["is_local"] if row["cluster"] in recognized else row["host_name"] in names)
+            ]
 
     def are_replicas(self, one: ServerReport, other: ServerReport) -> bool:
         """Whether two servers belong to one shard. Without a shard macro, system.clusters decides."""
-        own, theirs = macros(one), macros(other)
-        if "shard" in own and "shard" in theirs:
-            is_same_shard = all(own.get(name) == theirs.get(name) for name in SHARD_MACROS)
-            return is_same_shard and own.get("replica", one.name) != theirs.get("replica", other.name)
-        return bool(self.common_shard((one.name, 0), (other.name, 0)))
+        if "shard" in self._macros[one.name] and "shard" in self._macros[other.name]:
+            return self._have_one_shard_macro(one.name, other.name)
+        return bool(self._why_one_shard((one.name, 0), (other.name, 0)))
 
-    def common_shard(self, one: Place, other: Place) -> str:
-        """Name a shard that has both servers, or return "" if there is none or another cluster separates them."""
+    def shards(self, places: tuple[Place, ...], used: frozenset[str]) -> list[tuple[list[Place], str]]:
+        """Return the shards that have several of the servers, each with the result of `_why_one_shard`."""
+        if (places, used) not in self._groups:
+            members, reasons = {place: [place] for place in places}, {}
+            for one, other in combinations(places, 2):
+                if members[one] is not members[other] and (reason := self._why_one_shard(one, other, used)):
+                    members[one] += members[other]
+                    members |= dict.fromkeys(members[other], members[one])
+                    reasons[members[one][0]] = reason
+            self._groups[places, used] = [
+                (members[first], reason) for first, reason in reasons.items() if members[first][0] == first
+            ]
+        return self._groups[places, used]
+
+    def _why_one_shard(self, one: Place, other: Place, used: Collection[str] = ()) -> str:
+        """Return a phrase for what makes two servers one shard of a table, or "" if they are not.
+
+        The clusters that are `used` by its Distributed tables decide. Otherwise, equal macros suffice unless all
+        clusters separate the servers, and a cluster suffices unless another one separates them.
+        """
+        shards = self._by_cluster(one, other)
+        if deciding := [shard for cluster, shard in shards.items() if cluster in used]:
+            return max(deciding)
+        configured = [shard for cluster, shard in shards.items() if cluster not in _GENERATED]
+        if not self._have_one_shard_macro(one[0], other[0]):
+            return configured[0] if configured and all(configured) else ""
+        return max(configured, default=f"have the same shard macro, {self._macros[one[0]]['shard']}")
+
+    def expanded(self, report: ServerReport, text: str) -> str:
+        """Substitute the server's macros."""
+        for name, value in self._macros[report.name].items():
+            text = text.replace(f"{{{name}}}", value)
+        return text
+
+    def _have_one_shard_macro(self, one: str, other: str) -> bool:
+        own, theirs = self._macros[one], self._macros[other]
+        is_same_shard = "shard" in own and all(own.get(name) == theirs.get(name) for name in SHARD_MACROS)
+        return is_same_shard and own.get("replica", one) != theirs.get("replica", other)
+
+    def _by_cluster(self, one: Place, other: Place) -> dict[str, str]:
+        """Return, for each cluster that has both servers, a phrase for their shard, or "" if it separates them."""
         if (one, other) not in self._answers:
-            found, own, theirs = [], self._own(one), self._own(other)
-            for cluster in sorted(own.keys() & theirs.keys()):
+            found, own, theirs = {}, self._own(one), self._own(other)
+            for cluster in sorted(own.keys() & theirs.keys() - {"all-replicated"}):
                 # Each server means itself by "localhost", and can have its own idea of a cluster.
                 if own[cluster].isdisjoint(theirs[cluster]) and theirs[cluster] <= self._members[one[0], cluster]:
                     shards = {each[0] for each in own[cluster]} & {each[0] for each in theirs[cluster]}
-                    found.append(f"shard {min(shards)} of the cluster {cluster}" if shards else "")
-            self._answers[one, other] = found[0] if found and all(found) else ""
+                    found[cluster] = f"are replicas in shard {min(shards)} of the cluster {cluster}" if shards else ""
+            self._answers[one, other] = found
         return self._answers[one, other]
 
     def _own(self, place: Place) -> dict[str, set[tuple[int, str, int]]]:

@@ -10,6 +10,10 @@ from clickhouse_sim.access.redaction import HIDDEN, redacted, without_strings
 from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport
 from replica.protocol.pool_kinds import POOL_METRICS
 
+PART_HASH = "uncompressed_hash_of_compressed_files"
+PER_SERVER = "per-server"
+"""With this in its comment, a non-replicated table may differ between replicas. The rest of a comment is not kept."""
+
 _NAME = {"database": str, "table": str}
 _RUNNING = {**_NAME, "result_part_name": str, "elapsed": float, "progress": float}
 _SETTING: dict[str, type] = {"name": str, "value": str}
@@ -34,7 +38,11 @@ COLUMNS: dict[str, dict[str, type]] = {
     "mutations": {**_NAME, "mutation_id": str, "is_done": int, "latest_fail_reason": str, "parts_to_do_names": list},
     "merges": {**_RUNNING, "merge_type": str, "is_mutation": int},
     "replicated_fetches": _RUNNING,
-    "parts": {**_NAME, "name": str, "active": int, "rows": int, "bytes_on_disk": int},
+    "parts": {
+        **_NAME,
+        **dict.fromkeys(("name", "modification_time", "delete_ttl_info_min", PART_HASH), str),
+        **dict.fromkeys(("active", "rows", "bytes_on_disk", "has_lightweight_delete"), int),
+    },
     "detached_parts": {**_NAME, **dict.fromkeys(("name", "partition_id", "reason", "modification_time"), str)},
     "detached_tables": dict[str, type](_NAME),
     "distribution_queue": {
@@ -50,7 +58,7 @@ COLUMNS: dict[str, dict[str, type]] = {
     },
     "databases": {"name": str, "engine_full": str},
     "tables": {
-        **dict.fromkeys(("database", "name", "uuid", "engine", "create_table_query"), str),
+        **dict.fromkeys(("database", "name", "uuid", "engine", "create_table_query", "comment"), str),
         **dict.fromkeys(("dependencies_database", "dependencies_table"), list),
         "total_rows": int,
     },
@@ -99,7 +107,11 @@ def server_report(name: str, tables: Mapping[str, Iterable[Mapping[str, Any]]]) 
             case "databases":
                 return row["name"] in whole or row.get("engine_full", "").startswith("Replicated")
             case "tables":
-                return row["database"] in whole or row["engine"].startswith(_SHARED_ENGINES)
+                is_compared = row["engine"].endswith("MergeTree") and row["database"] != "system"
+                is_source = bool(row.get("dependencies_table")) and row["engine"] == "Null"
+                return (
+                    row["database"] in whole or row["engine"].startswith(_SHARED_ENGINES) or is_compared or is_source
+                )
             case "macros":
                 return row["macro"] in (*SHARD_MACROS, "replica")
             case "merge_tree_settings" | "replicated_merge_tree_settings":
@@ -125,6 +137,8 @@ def _typed(row: Mapping[str, Any], columns: dict[str, type]) -> Row:
         typed[name] = without_strings(typed[name])
     if "shard_name" in typed:  # the error of a DDL statement can quote it
         typed["zookeeper_exception"] = redacted(without_strings(typed["zookeeper_exception"]))
+    if "comment" in typed:
+        typed["comment"] = PER_SERVER if PER_SERVER in typed["comment"] else ""
     if "total_rows" in typed and row.get("total_rows") is None:
         typed["total_rows"] = -1  # unknown is not empty
     return typed

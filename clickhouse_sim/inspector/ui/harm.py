@@ -22,6 +22,7 @@ ROWS_AT_RISK = frozenset(
         "database-tables-set-aside",
         "log-gap",
         "log-pointer-ahead",
+        "macro-mismatch",
         "merged-part-conflict",
         "part-lost",
         "part-missing",
@@ -31,10 +32,13 @@ ROWS_AT_RISK = frozenset(
         "part-unregistered",
         "parts-differ",
         "parts-intersect",
+        "replicas-on-different-keepers",
         "replicas-on-different-paths",
         "rows-detached",
         "send-queue-broken",
         "send-queue-failing",
+        "table-not-replicated",
+        "znodes-outdated",
     }
 )
 """The kinds with which rows are gone, may go, or differ between replicas although no entry will repair that."""

@@ -7,7 +7,6 @@ from functools import cache
 import pytest
 
 from clickhouse_sim.inspector.diagnosis.advice import KINDS
-from clickhouse_sim.inspector.diagnosis.coverage import unchecked
 from clickhouse_sim.inspector.sources.capture import Detail, capture
 from clickhouse_sim.inspector.sources.snapshot_file import load, save
 from clickhouse_sim.simulation.scenarios.sql import in_greenlet, start_ddl_workers, wait
@@ -280,7 +279,8 @@ def test_a_mutation_that_fails_on_one_server_is_reported():
         assert site.found()[0].replica == "01|r2"
         site.sql("r2", "KILL MUTATION WHERE table = 'm'")
         site.expect()
-        assert "the parts of the non-replicated d.m" in unchecked(site.everything())
+        site.sleep(10)
+        assert [finding.kind for finding in site.diagnosis().findings()] == ["table-not-replicated"]
 
     on_site(test)
 

@@ -20,7 +20,7 @@ FOLDER = ROOT / "tests/data/inspector/reported"
 # The kind of each finding, the cause first; a part of its evidence; a part of its remedy.
 REPORTED = {
     # https://github.com/ClickHouse/ClickHouse/issues/80946, on 18.16
-    "shard-macro": (["replicas-on-different-paths"], "r2 at /clickhouse/tables/02/t", "no safe remedy"),
+    "shard-macro": (["replicas-on-different-paths"], "r2 has it at /clickhouse/tables/02/t", "no safe remedy"),
     # https://github.com/ClickHouse/ClickHouse/issues/8473, on 18.16
     "same-host": (["replica-address-shared"], "r1 and r2 announce", "interserver_http_host"),
     # https://github.com/ClickHouse/ClickHouse/issues/9946, on 18.16

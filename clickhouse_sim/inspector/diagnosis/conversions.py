@@ -1,0 +1,259 @@
+"""The steps that make the copies of a table replicas of each other, and keep the rows of all.
+
+Each server that joins gets a new replica beside its table, copies its rows into it, and swaps the names. The original
+stays. Everything before the swap can be repeated, and the swaps come last, so the next check continues an interrupted
+conversion. A server on another Keeper first makes its table non-replicated, and joins after the next check.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Container, Iterator
+from functools import cached_property
+from itertools import count
+
+from clickhouse_sim.access.redaction import HIDDEN
+from clickhouse_sim.inspector.diagnosis.rebuilds import in_replicated_database
+from clickhouse_sim.inspector.diagnosis.remedy_values import is_recent_release
+from clickhouse_sim.inspector.diagnosis.row_counts import has_parts_of, partitions
+from clickhouse_sim.inspector.diagnosis.steps import Action, Step
+from clickhouse_sim.inspector.diagnosis.wording import listed
+from clickhouse_sim.inspector.model.copies import NEW_SUFFIX, OLD_SUFFIX, Catalog, Copy, ShardTable
+from clickhouse_sim.inspector.model.hosts import labels, macros, replica_name, responding, table_names
+from clickhouse_sim.inspector.model.table import Replica
+from clickhouse_sim.inspector.sources.discovery import sql_name
+from replica.protocol.quoting import backquote_if_needed, string_literal
+from replica.storage.file_names import escape_for_file_name
+
+Group = list[Copy]
+"""Copies that replicate to each other, or one non-replicated copy."""
+
+_ROW = "sipHash128(toString(tuple(*)))"
+_OUTLINE = (
+    "To convert it by hand, create a replicated table with one path beside it on each server, copy the rows into it "
+    "once, and swap the names."
+)
+_AUXILIARY_KEEPER = re.compile(r"'(\w+:)/")
+_SORTING_KEY = re.compile(r" ORDER BY (.*?)(?: SAMPLE BY | TTL |$)")
+
+
+class Conversion:
+    """`kept` is the group whose rows stay where they are, and `others` are the groups that join it."""
+
+    def __init__(self, catalog: Catalog, shard: ShardTable, kept: Group, others: list[Group]) -> None:
+        self._catalog, self._shard, self._others = catalog, shard, others
+        self._source = kept[0]
+        self._joining = [copy for group in (others if self._source.status else [kept, *others]) for copy in group]
+        self._hosts = labels(catalog.snapshot)
+        self._is_ddl_replicated = in_replicated_database(catalog.snapshot, shard.name)
+        database, name = shard.name
+        self._staged = catalog.copies.get((database, name + NEW_SUFFIX), {})
+        taken = {other for other, copies in catalog.copies.items() if self._has(copies)}
+        taken.update(*(table_names(copy.report, "detached_tables") for copy in self._joining))
+        self._table, self._new = sql_name(shard.name), sql_name((database, name + NEW_SUFFIX))
+        self._old = sql_name((database, _unused(name + OLD_SUFFIX, {other for _, other in taken})))
+
+    def _has(self, copies: Container[str]) -> bool:
+        return any(copy.report.name in copies for copy in self._joining)
+
+    def joining_values(self) -> dict[str, object]:
+        """Return the values of the remedy. `join` is the first choice, and the alternatives need a fact."""
+        outcome = f"Each server that joins keeps its original as {self._old}; drop that when the rows are right."
+        values: dict[str, object] = {"outcome": outcome, "kept": self._host(self._source)}
+        if obstacle := self._obstacle() or self._obstacle_to_joining():
+            return {"obstacle": obstacle, "outcome": _OUTLINE}
+        donors = [group[0] for group in self._others if not has_parts_of(self._source, group[0])]
+
+        def plan(copy_rows: Callable[[str], str], sources: list[Copy]) -> list[Step]:
+            return [*self._preparation(), *self._transfer(copy_rows, sources), *self._swaps()]
+
+        if not donors:
+            return values | {"join": plan(self._attach, [])}
+        values["join_disjoint"] = plan(self._attach, donors)
+        if self._has_comparable_rows():
+            return values | {"join": plan(self._insert_missing, donors), "fact": self._disjoint()}
+        found = _SORTING_KEY.search(self._source.definition.keys if self._source.definition else "")
+        key = found[1] if found else "tuple(*)"
+        query = f"SELECT count() FROM {self._table} WHERE {key} IN (SELECT {key} FROM {self._new})"
+        return values | {
+            "join": self._preparation(),
+            "outcome": f"This only prepares: the engine combines rows, so copies cannot be recognized. {outcome}",
+            "join_contained": plan(self._attach, []),
+            "fact": f"{self._disjoint()}, as when {query} then returns 0 on {listed(map(self._host, donors))}",
+        }
+
+    def leaving_values(self, leaving: list[Group]) -> dict[str, object]:
+        """Return the values of the remedy for the groups on another Keeper, without the change of that Keeper."""
+        if obstacle := self._obstacle():
+            return {"obstacle": obstacle}
+        if any(copy.status for copy in self._staged.values()):
+            return {"obstacle": f"{self._new} exists and is replicated"}
+        steps: list[Step] = []
+        for copy in (copy for group in leaving for copy in group):
+            statements = [f"SYSTEM SYNC REPLICA {self._table}", self._create(copy)]
+            statements += (self._replace(partition) for partition in sorted(partitions(copy.parts)))
+            statements += self._swap(copy)
+            # Once the server uses the other Keeper, this table would claim the znodes of the new replica.
+            can_detach = "detached_tables" in copy.report.rows
+            statements.append(f"DETACH TABLE {self._old} PERMANENTLY" if can_detach else f"DROP TABLE {self._old}")
+            steps += (self._on(copy, statement) for statement in statements)
+        return {"leave": steps}
+
+    # --- what rules the steps out --------------------------------------------------------------------------------
+
+    def _obstacle(self) -> str:
+        copies = self._shard.copies
+        definitions = [copy.definition for copy in copies if copy.definition]
+        if len(definitions) < len(copies) or any("parts" not in copy.report.rows for copy in copies):
+            return "its definition or parts were not read"
+        if len({definition.structure for definition in definitions}) > 1:
+            return "its definitions differ, which ALTER must correct first"
+        if any(HIDDEN in definition.arguments + definition.keys + definition.settings for definition in definitions):
+            return "its engine clause has strings that this report hides"
+        if self._shard.name[1].startswith(".inner"):
+            return "it belongs to a materialized view, which must be created again"
+        servers = {copy.report.name for copy in copies}
+        if self._is_ddl_replicated and (
+            self._source.status or self._catalog.copies[self._shard.name].keys() - servers
+        ):
+            return "DDL in its Replicated database also acts on servers that must keep the table"
+        return ""
+
+    def _obstacle_to_joining(self) -> str:
+        servers = {copy.report.name for copy in self._shard.copies}
+        for copy in self._joining:
+            for replica in copy.table.replicas if copy.table else ():
+                if not (replica.server and replica.server.server in servers):
+                    return f"{copy.path} also has the replica {replica.name}, which is unread or in another shard"
+        names = [_replica(copy) for copy in self._joining]
+        if table := self._source.table:
+            names += (
+                replica.name for replica in table.replicas if replica.is_active and not self._is_staged(replica)
+            )
+        if len(set(names)) < len(names):
+            return "two of the servers have the same replica name"
+        staged = filter(None, (self._staged.get(copy.report.name) for copy in self._joining))
+        if any(copy.path != self._path for copy in staged):
+            return f"{self._new} exists with another path"
+        return ""
+
+    def _is_staged(self, replica: Replica) -> bool:
+        return replica.server is not None and replica.server.table_name[1].endswith(NEW_SUFFIX)
+
+    def _has_comparable_rows(self) -> bool:
+        """Whether adding the rows that are not there yet is right, however each server has merged its own."""
+        definition = self._source.definition
+        has_version = definition and definition.engine == "ReplacingMergeTree" and definition.arguments
+        return bool(definition and (definition.engine == "MergeTree" or has_version))
+
+    def _disjoint(self) -> str:
+        return f"no insert went to more than one of {listed(self._host(copy) for copy in self._representatives())}"
+
+    def _representatives(self) -> list[Copy]:
+        return [self._source, *(group[0] for group in self._others)]
+
+    # --- the steps -----------------------------------------------------------------------------------------------
+
+    def _preparation(self) -> list[Step]:
+        steps = list(self._stale_replica_drops())
+        steps += (self._on(copy, self._create(copy, self._arguments(copy))) for copy in self._ddl_servers())
+        if self._is_ddl_replicated:
+            database = backquote_if_needed(self._shard.name[0])
+            steps += (self._on(copy, f"SYSTEM SYNC DATABASE REPLICA {database}") for copy in self._joining)
+        if not self._source.status:
+            own = sorted(partitions(self._source.parts))
+            steps += (self._on(self._source, self._replace(partition)) for partition in own)
+        return steps + [self._sync(copy) for copy in self._joining if copy is not self._source]
+
+    def _stale_replica_drops(self) -> Iterator[Step]:
+        """A server's earlier replica at the kept path would refuse the new one."""
+        names = set(map(_replica, self._joining))
+        for replica in self._source.table.replicas if self._source.table else ():
+            if replica.name in names and not replica.is_active and not self._is_staged(replica):
+                statement = f"SYSTEM DROP REPLICA {string_literal(replica.name)} FROM TABLE {self._table}"
+                if is_recent_release(replica):
+                    yield self._on(self._source, statement)
+                else:
+                    yield Step(Action.DELETE_ZNODE, target=replica.path)
+
+    def _transfer(self, copy_rows: Callable[[str], str], donors: list[Copy]) -> Iterator[Step]:
+        for copy in donors:
+            if copy.status:
+                yield self._on(copy, f"SYSTEM SYNC REPLICA {self._table}")
+            if copy is not donors[0]:
+                yield self._sync(copy)
+            yield from (self._on(copy, copy_rows(partition)) for partition in sorted(partitions(copy.parts)))
+
+    def _swaps(self) -> list[Step]:
+        steps = [self._on(copy, statement) for copy in self._ddl_servers() for statement in self._swap(copy)]
+        return steps + [self._on(copy, f"SYSTEM SYNC REPLICA {self._table}") for copy in self._shard.copies]
+
+    def _ddl_servers(self) -> list[Copy]:
+        return self._joining[:1] if self._is_ddl_replicated else self._joining
+
+    def _arguments(self, copy: Copy) -> list[str]:
+        """The path is written out, because a wrong macro may be the cause. A Replicated database chooses its own."""
+        if self._is_ddl_replicated:
+            return []
+        found = _AUXILIARY_KEEPER.match(self._source.definition.path if self._source.definition else "")
+        keeper = found[1] if found and self._path.startswith("/") else ""
+        return [string_literal(keeper + self._path), string_literal(_replica(copy))]
+
+    @cached_property
+    def _path(self) -> str:
+        if self._source.status:
+            return self._source.path
+        if staged := next(filter(None, (self._staged.get(copy.report.name) for copy in self._joining)), None):
+            return staged.path or "/"
+        snapshot, shard = self._catalog.snapshot, macros(self._source.report).get("shard")
+        members = {report.name for report in responding(snapshot) if macros(report).get("shard") == shard}
+        if not shard or members != {copy.report.name for copy in self._joining}:
+            shard = min(map(_replica, self._joining))
+        names = "/".join(map(escape_for_file_name, self._shard.name))
+        used = {copy.path for copies in self._catalog.copies.values() for copy in copies.values()}
+        return _unused(f"/clickhouse/tables/{shard}/{names}", used.union(snapshot.tables))
+
+    def _create(self, copy: Copy, replication: list[str] | None = None) -> str:
+        """Without `replication`, the arguments that come first, the new table is not replicated."""
+        assert copy.definition
+        _, engine, _, arguments, keys, settings = copy.definition
+        if replication is not None:
+            engine, arguments = f"Replicated{engine}", ", ".join(filter(None, [*replication, arguments]))
+        return (
+            f"CREATE TABLE IF NOT EXISTS {self._new} AS {self._table} ENGINE = {engine}({arguments}){keys}{settings}"
+        )
+
+    def _replace(self, partition: str) -> str:
+        return f"ALTER TABLE {self._new} REPLACE PARTITION ID {string_literal(partition)} FROM {self._table}"
+
+    def _attach(self, partition: str) -> str:
+        return f"ALTER TABLE {self._new} ATTACH PARTITION ID {string_literal(partition)} FROM {self._table}"
+
+    def _insert_missing(self, partition: str) -> str:
+        where = f"WHERE _partition_id = {string_literal(partition)}"
+        present = f"SELECT {_ROW} FROM {self._new} {where}"
+        return f"INSERT INTO {self._new} SELECT * FROM {self._table} {where} AND {_ROW} NOT IN ({present})"
+
+    def _swap(self, copy: Copy) -> list[str]:
+        """In an Atomic database, whose tables have a UUID, RENAME would stop the materialized views of the table."""
+        if copy.row and copy.row["uuid"].strip("0-"):
+            return [f"EXCHANGE TABLES {self._table} AND {self._new}", f"RENAME TABLE {self._new} TO {self._old}"]
+        return [f"RENAME TABLE {self._table} TO {self._old}, {self._new} TO {self._table}"]
+
+    def _sync(self, copy: Copy) -> Step:
+        return self._on(copy, f"SYSTEM SYNC REPLICA {self._new}")
+
+    def _on(self, copy: Copy, statement: str) -> Step:
+        return Step(Action.SQL, self._host(copy), value=statement)
+
+    def _host(self, copy: Copy) -> str:
+        return self._hosts[copy.report.name]
+
+
+def _replica(copy: Copy) -> str:
+    """Without macros and replicas, a server has only its URL."""
+    return replica_name(copy.report).rpartition("/")[2]
+
+
+def _unused(name: str, taken: Container[str]) -> str:
+    return next(free for free in (f"{name}{number or ''}" for number in count()) if free not in taken)

@@ -1,0 +1,255 @@
+"""Check that the servers of a shard have the same rows of each table.
+
+Copies that share their znodes are compared part by part elsewhere. All other copies do not receive each other's
+inserts. That is a finding if one of them is replicated, since the others were then meant to be, or if their rows
+differ and no pending work explains it. What separates the copies gives the kind.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Container, Hashable, Iterator, Sequence
+from dataclasses import replace
+from itertools import permutations
+
+from clickhouse_sim.inspector.diagnosis.advice import advice, steps_text
+from clickhouse_sim.inspector.diagnosis.conversions import Conversion, Group
+from clickhouse_sim.inspector.diagnosis.findings import Disaster, Finding, Severity
+from clickhouse_sim.inspector.diagnosis.row_counts import has_parts_of, lacking_partitions
+from clickhouse_sim.inspector.diagnosis.steps import Action, Step
+from clickhouse_sim.inspector.diagnosis.wording import listed
+from clickhouse_sim.inspector.model.copies import Catalog, Copy, ShardTable, plain_tables
+from clickhouse_sim.inspector.model.ddl import DdlQueue
+from clickhouse_sim.inspector.model.entries import decode_part
+from clickhouse_sim.inspector.model.hosts import labels, macros, replica_name
+from clickhouse_sim.inspector.model.table import Table
+from clickhouse_sim.inspector.sources.discovery import TableName
+from clickhouse_sim.inspector.sources.snapshot import Snapshot
+from replica.protocol.plurals import counted
+
+SPLIT_KEEPER = "replicas-on-different-keepers"
+
+_INSERT_SECONDS = 10.0  # between the commits of one insert that goes to several servers
+
+
+class Comparison:
+    """Compare the copies of every selected table.
+
+    `not_found` has the path and name of each writable replica that has no znodes here.
+    """
+
+    def __init__(
+        self,
+        snapshot: Snapshot,
+        tables: list[Table],
+        not_found: Container[tuple[str, str]],
+        queues: Sequence[DdlQueue],
+        stuck_after: float,
+    ) -> None:
+        self._snapshot, self._catalog, self._hosts = snapshot, Catalog(snapshot, tables), labels(snapshot)
+        self._not_found, self._stuck_after = not_found, stuck_after
+        tasks = (task for queue in queues for task in queue.tasks if set(task.hosts) - task.finished.keys())
+        self._pending = {task.target[2] if task.target else task.changed_table for task in tasks}
+        self._compared: set[tuple[str, TableName]] = set()
+        self._doubts: dict[str, set[TableName]] = defaultdict(set)
+        self.disasters = [found for shard in self._catalog.shard_tables() for found in self._compare(shard)]
+
+    @property
+    def has_plain_tables(self) -> bool:
+        """Whether non-replicated tables were compared."""
+        return bool(self._compared)
+
+    def unchecked(self) -> Iterator[str]:
+        """Yield a phrase for each reason why the rows of non-replicated tables may differ without a finding."""
+        plain = {(report.name, name) for report in self._snapshot.servers for name in plain_tables(report)}
+        if names := {name for _, name in plain - self._compared if self._catalog.is_selected(name)}:
+            yield f"the parts of the non-replicated {_names(names)}"
+        for reason, names in self._doubts.items():
+            yield f"the rows of the non-replicated {_names(names)}, {reason}"
+
+    def _compare(self, shard: ShardTable) -> Iterator[Disaster]:
+        kept, *others = self._groups(shard)
+        self._compared |= {(copy.report.name, shard.name) for copy in shard.copies if not copy.status}
+        if not others or self._is_changing(shard):
+            return
+        leaving = [group for group in others if self._is_on_other_keeper(group[0], kept[0])]
+        severity, partitions = Severity.WARNING, set[str]()
+        if leaving:
+            severity, kind = Severity.ERROR, SPLIT_KEEPER
+        elif any(group[0].status for group in others):
+            kind = "replicas-on-different-paths"
+        elif kept[0].status:
+            kind = "table-not-replicated"
+        elif not all(copy.definition for copy in shard.copies):
+            severity, kind = Severity.UNKNOWN, "table-not-replicated"
+        elif partitions := self._unexplained_difference(shard):
+            kind = "table-not-replicated"
+        else:
+            return
+        conversion = Conversion(self._catalog, shard, kept, others)
+        values = conversion.leaving_values(leaving) if leaving else conversion.joining_values()
+        first = (leaving or others)[0][0]
+        if isinstance(steps := values.get("leave"), list):
+            steps += (self._change_keeper(copy, kept[0]) for group in leaving for copy in group)
+        path = first.table.path if first.table else first.path or kept[0].path
+        evidence = self._evidence(shard, [kept, *others], leaving, partitions)
+        help_ = advice(kind, shard.name, path, self._host(first), "", **values)
+        found = Finding(severity, kind, ".".join(shard.name), path, _replica(first), evidence, *help_)
+        paths = [kept[0].table.path if kept[0].table else kept[0].path]
+        places = {
+            (path, _replica(copy)) for group in others for copy in group for path in (*paths, copy.path) if path
+        }
+        yield Disaster(found, places)
+
+    def _groups(self, shard: ShardTable) -> list[Group]:
+        """Return the copies by the znodes that they share. The first group is the one that the others should join."""
+        servers = {copy.report.name for copy in shard.copies}
+        found = {copy.path: copy.table for copy in shard.copies if copy.table}
+
+        def znodes(copy: Copy) -> Hashable:
+            if not copy.status:
+                return copy
+            table = copy.table or found.get(copy.path)
+            is_elsewhere = bool(found) and self._has_other_znodes(copy, table)
+            return copy.path, table.path if table and not is_elsewhere else None
+
+        def rank(group: Group) -> tuple[bool, bool, bool, int, int]:
+            copy = group[0]
+            replicas = copy.table.replicas if copy.table else []
+            is_own = all(replica.server.server in servers for replica in replicas if replica.server)
+            is_here = copy.table is not None and not self._has_other_znodes(copy, copy.table)
+            return bool(copy.status), is_here, is_own, sum(bool(replica.is_active) for replica in replicas), copy.rows
+
+        groups: dict[Hashable, Group] = defaultdict(list)
+        for copy in sorted(shard.copies, key=lambda copy: (not copy.table, self._host(copy))):
+            groups[znodes(copy)].append(copy)
+        return sorted(groups.values(), key=rank, reverse=True)
+
+    def _has_other_znodes(self, copy: Copy, table: Table | None) -> bool:
+        """Whether a writable copy works without this Keeper. `table` has the znodes at its path.
+
+        A replica also stays writable for a while after its session or its znodes are deleted, but cannot add parts.
+        """
+        if copy.table:
+            if any(
+                replica.is_active is not False for replica in copy.table.replicas if replica.name == _replica(copy)
+            ):
+                return False
+        elif (copy.path, _replica(copy)) not in self._not_found:
+            return False
+        if table is None:
+            return True
+        stat = table.node("replicas").stat
+        was_never_here = not copy.table and stat.cversion <= stat.num_children
+        parts = filter(None, (decode_part(row["name"]) for row in copy.parts))
+        return was_never_here or (table.is_complete and not all(map(table.holders, parts)))
+
+    def _is_on_other_keeper(self, copy: Copy, kept: Copy) -> bool:
+        """Two groups with one path can also be two chroots of the Keeper that was read."""
+        if not (copy.status and kept.table):
+            return False
+        return copy.path == kept.path or self._has_other_znodes(copy, copy.table)
+
+    def _is_changing(self, shard: ShardTable) -> bool:
+        is_unsettled = any(self._snapshot.is_unsettled(copy.path, _replica(copy)) for copy in shard.copies)
+        is_pending = shard.name[1] in self._pending or ".".join(shard.name) in self._pending
+        if is_pending and not any(copy.status for copy in shard.copies):
+            self._doubts["which a pending DDL statement changes"].add(shard.name)
+            return True
+        return is_unsettled
+
+    def _unexplained_difference(self, shard: ShardTable) -> set[str]:
+        """Return the partitions in which non-replicated copies differ, and note what prevents an answer."""
+        now, pairs = self._snapshot.time, list(permutations(shard.copies, 2))
+        if any("parts" not in copy.report.rows for copy in shard.copies):
+            return set()
+        if not any(lacking_partitions(copy, other, now) for copy, other in pairs):
+            if not all(has_parts_of(copy, other) for copy, other in pairs):
+                self._doubts["of which only the counts were compared"].add(shard.name)
+            return set()
+        # Without system.distribution_queue, only the age of a part shows that its send is overdue.
+        may_hide_sends = self._catalog.senders(shard.name) and any(
+            "distribution_queue" not in copy.report.rows for copy in shard.copies
+        )
+        settled = now - (self._stuck_after if may_hide_sends else min(self._stuck_after, _INSERT_SECONDS))
+        found = {name for copy, other in pairs for name in lacking_partitions(copy, other, now, settled)}
+        if found and not self._has_pending_work(shard):
+            return found
+        self._doubts["which differ while inserts, sends or mutations are under way"].add(shard.name)
+        return set()
+
+    def _has_pending_work(self, shard: ShardTable) -> bool:
+        senders = self._catalog.senders(shard.name)
+        queues = (row for report in self._snapshot.servers for row in report.rows.get("distribution_queue", ()))
+        mutations = (row for copy in shard.copies for row in copy.report.rows.get("mutations", ()))
+        return any(row["data_files"] and (row["database"], row["table"]) in senders for row in queues) or any(
+            (row["database"], row["table"]) == shard.name and not (row["is_done"] or row["latest_fail_reason"])
+            for row in mutations
+        )
+
+    def _change_keeper(self, copy: Copy, kept: Copy) -> Step:
+        text = (
+            f"give {self._host(copy)} the <zookeeper> section of {self._host(kept)}, with its root, and restart it."
+        )
+        return Step(Action.REPAIR, self._host(copy), "other-keeper", text)
+
+    def _evidence(self, shard: ShardTable, groups: list[Group], leaving: list[Group], partitions: set[str]) -> str:
+        states = []
+        for group in groups:
+            copy = group[0]
+            state = f"at {copy.path}" if copy.status else "as a non-replicated table"
+            if group in leaving:
+                state += " in another Keeper"
+            if "parts" in copy.report.rows and (copy.status or copy.row):
+                state += f" with {counted(copy.rows, 'row')}"
+            states.append(f"{listed(map(self._host, group))} {'has' if len(group) == 1 else 'have'} it {state}")
+        hosts = listed(sorted(map(self._host, shard.copies)))
+        sentences = [f"{hosts} {shard.reason}, but do not replicate the table to each other: {listed(states)}."]
+        if partitions:
+            sentences.append(f"The rows differ in partition {listed(sorted(partitions))}.")
+        elif not any(copy.status or copy.row for copy in shard.copies):
+            sentences.append("This snapshot does not record its engine or rows, so check the live cluster again.")
+        if leaving:
+            names = listed(self._host(copy) for group in leaving for copy in group)
+            sentences.append(
+                f"It is writable on {names}, without a session in the znodes of {self._host(groups[0][0])}."
+            )
+        elif groups[0][0].status and not groups[-1][0].status:
+            sentences.append("A conversion to a replicated engine was not finished.")
+        shard_macros = {macros(copy.report).get("shard") for copy in shard.copies} - {None}
+        if len(shard_macros) > 1:
+            sentences.append(f"Their shard macros differ: {listed(sorted(map(str, shard_macros)))}.")
+        elif any(copy.definition and "{uuid}" in copy.definition.path for copy in shard.copies) and not leaving:
+            sentences.append("The path has {uuid}, which is equal only if the table is created ON CLUSTER.")
+        if shard.readers:
+            sentences.append(
+                f"The result of {_names({reader.name for reader in shard.readers})} can depend on the replica."
+            )
+        return " ".join(sentences)
+
+    def _host(self, copy: Copy) -> str:
+        return self._hosts[copy.report.name]
+
+
+def with_keepers_joined(disasters: Sequence[Disaster]) -> list[Disaster]:
+    """Merge the findings of split Keepers, because a server must release all its tables before it changes Keeper."""
+    split = [disaster for disaster in disasters if disaster.finding.kind == SPLIT_KEEPER]
+    if len(split) < 2:
+        return list(disasters)
+    head = next((disaster.finding for disaster in split if not disaster.finding.steps), split[0].finding)
+    if head.steps:
+        steps = [step for disaster in split for step in disaster.finding.steps]
+        changes = dict.fromkeys(step for step in steps if step.action is Action.REPAIR)
+        plan = [*(step for step in steps if step not in changes), *changes]
+        head = replace(head, steps=tuple(plan), remedy=head.remedy.replace(steps_text(head.steps), steps_text(plan)))
+    head = replace(head, evidence=f"{head.evidence} {len(split) - 1:,} more tables or shards are split in this way.")
+    places = {place for disaster in split for place in disaster.places}
+    return [*(disaster for disaster in disasters if disaster not in split), Disaster(head, places)]
+
+
+def _replica(copy: Copy) -> str:
+    return str(copy.status["replica_name"]) if copy.status else replica_name(copy.report)
+
+
+def _names(names: set[TableName]) -> str:
+    return listed(map(".".join, sorted(names)))

@@ -1,0 +1,216 @@
+"""Each server's copy of a MergeTree table, grouped by the shard whose servers should have the same rows."""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from functools import cached_property
+from typing import NamedTuple
+
+from clickhouse_sim.inspector.model.hosts import Layout, responding
+from clickhouse_sim.inspector.model.table import Table
+from clickhouse_sim.inspector.sources.discovery import TableName, is_below, is_named
+from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport, Snapshot
+from clickhouse_sim.inspector.sources.system_tables import PER_SERVER
+
+NEW_SUFFIX, OLD_SUFFIX = "_chsim_new", "_chsim_old"
+"""A conversion fills a table with the first suffix, and keeps the original under the second."""
+
+_OF_CONVERSION = re.compile(rf"({NEW_SUFFIX}|{OLD_SUFFIX})[0-9]*$")
+_SCRATCH = re.compile(r"(^|[_.])(tmp|temp|scratch|staging|backup|bak|old)[0-9]*($|[_.])", re.IGNORECASE)
+_STRING = r"'(?:[^'\\]|\\.)*'"
+_NAME = rf"(?:{_STRING}|`(?:[^`\\]|\\.)*`|\w+)"
+_DEFINITION = re.compile(
+    rf"CREATE TABLE {_NAME}\.{_NAME}(?: UUID {_STRING})?(?P<columns>.*?)"
+    r" ENGINE = (?:Replicated)?(?P<engine>\w*MergeTree)"
+    rf"(?:\((?:(?P<path>{_STRING}), {_STRING}(?:, )?)?(?P<arguments>(?:[^()]|\((?:[^()]|\([^()]*\))*\))*)\))?"
+    rf"(?P<keys>.*?)(?P<settings> SETTINGS .*?)?(?: COMMENT {_STRING})?",
+    re.DOTALL,
+)
+_DISTRIBUTED = re.compile(rf" ENGINE = Distributed\(({_NAME}), ({_NAME}), ({_NAME})")
+_FROM_SYSTEM = re.compile(r" FROM system\.")
+_VIEW_TARGET = re.compile(rf" TO ({_NAME})\.({_NAME})")
+
+
+class Definition(NamedTuple):
+    """The pieces of a CREATE TABLE. `engine` and `arguments` are those of the non-replicated form."""
+
+    columns: str
+    engine: str
+    path: str  # a string literal, with its macros
+    arguments: str
+    keys: str  # with the TTL
+    settings: str
+
+    @property
+    def structure(self) -> tuple[str, ...]:
+        """Equal for tables that can be replicas of each other."""
+        return self.columns, self.engine, self.arguments, self.keys
+
+
+@dataclass(eq=False)
+class Copy:
+    """A table on one server.
+
+    `row` and `status` are from system.tables and system.replicas, and `parts` are the active ones with rows. `table`
+    has the znodes, if this server is among their replicas.
+    """
+
+    report: ServerReport
+    row: Row | None = None
+    status: Row | None = None
+    parts: list[Row] = field(default_factory=list)
+    table: Table | None = None
+
+    @property
+    def path(self) -> str:
+        """The path as the server knows it, or "" for a non-replicated table."""
+        return str(self.status["zookeeper_path"]).rstrip("/") if self.status else ""
+
+    @property
+    def rows(self) -> int:
+        return sum(part["rows"] for part in self.parts)
+
+    @cached_property
+    def definition(self) -> Definition | None:
+        found = _DEFINITION.fullmatch(self.row["create_table_query"]) if self.row else None
+        return Definition(**found.groupdict("")) if found else None
+
+
+class Reader(NamedTuple):
+    """A Distributed table."""
+
+    name: TableName
+    cluster: str
+
+
+@dataclass
+class ShardTable:
+    """The copies of one table in one shard. `reason` says what makes their servers a shard."""
+
+    name: TableName
+    copies: list[Copy]
+    reason: str
+    readers: list[Reader]
+
+
+class Catalog:
+    """The tables of the servers that responded. `copies` is keyed by table, and then by server."""
+
+    def __init__(self, snapshot: Snapshot, tables: list[Table]) -> None:
+        self.snapshot = snapshot
+        self.layout = Layout(snapshot)
+        self.copies: dict[TableName, dict[str, Copy]] = defaultdict(dict)
+        self._readers: dict[TableName, set[Reader]] = defaultdict(set)
+        self._sources: dict[TableName, set[TableName]] = defaultdict(set)  # a view's, and its target's view
+        self._local: set[TableName] = set()
+        self._ports: dict[str, int] = {}
+        for report in responding(snapshot):
+            self._add_definitions(report)
+            for row in report.rows["replicas"]:
+                self._copy((row["database"], row["table"]), report).status = row
+            for row in report.rows.get("parts", ()):
+                copy = self.copies.get((row["database"], row["table"]), {}).get(report.name)
+                if copy and row["active"] and row["rows"]:
+                    copy.parts.append(row)
+        for table in tables:
+            for replica in table.replicas:
+                if (state := replica.server) and (copy := self.copies.get(state.table_name, {}).get(state.server)):
+                    copy.table = table
+                    if host := table.host(replica):
+                        self._ports[state.server] = host.tcp_port
+        if predates_plain_tables(snapshot):  # only a Distributed table shows that they exist
+            for name in self._readers.keys() - self.copies.keys():
+                for report in responding(snapshot) if name[0] != "system" else ():
+                    self._copy(name, report)
+
+    def _copy(self, name: TableName, report: ServerReport) -> Copy:
+        return self.copies[name].setdefault(report.name, Copy(report))
+
+    def _add_definitions(self, report: ServerReport) -> None:
+        for row in report.rows.get("tables", ()):
+            database, query = row["database"], row["create_table_query"]
+            name = database, row["name"]
+            for view in zip(row["dependencies_database"], row["dependencies_table"], strict=False):
+                self._sources[view].add(name)
+            if row["engine"].endswith("MergeTree") and not row["engine"].startswith("Shared"):
+                self._copy(name, report).row = row
+                if row["comment"] == PER_SERVER:
+                    self._local.add(name)
+            elif found := _DISTRIBUTED.search(query):
+                cluster, target_database, target = map(_unquoted, found.groups())
+                cluster = self.layout.expanded(report, cluster)
+                self._readers[target_database or database, target].add(Reader(name, cluster))
+            elif row["engine"] == "MaterializedView":
+                targets = {(database, f".inner.{row['name']}"), (database, f".inner_id.{row['uuid']}")}
+                if found := _VIEW_TARGET.search(query):
+                    targets = {(_unquoted(found[1]), _unquoted(found[2]))}
+                for target_name in targets:
+                    self._sources[target_name].add(name)
+                if _FROM_SYSTEM.search(query):
+                    self._local |= targets
+
+    def senders(self, name: TableName) -> set[TableName]:
+        """Return the Distributed tables whose inserts reach the table, also through materialized views."""
+        upstream = [name]
+        for table in upstream:
+            upstream += self._sources.get(table, set()).difference(upstream)
+        return {reader.name for table in upstream for reader in self._readers.get(table, ())}
+
+    def shard_tables(self) -> Iterator[ShardTable]:
+        """Yield the selected tables that several servers of a shard have, unless they are local on purpose."""
+        for name, by_server in sorted(self.copies.items()):
+            copies = [copy for copy in by_server.values() if _is_loaded(copy)]
+            if self.is_selected(name) and not self._is_local(name, copies):
+                yield from self._by_shard(name, copies)
+
+    def is_selected(self, name: TableName) -> bool:
+        """A Distributed table selects the table that it reads."""
+        scope = self.snapshot.scope
+        if scope.startswith("/"):
+            paths = (copy.table.path if copy.table else copy.path for copy in self.copies[name].values())
+            return scope == "/" or any(path and is_below(path, scope) for path in paths)
+        names = [name, *(reader.name for reader in self._readers.get(name, ()))]
+        return not scope or is_named(names, scope) or name[0] == self.snapshot.named_database
+
+    def _is_local(self, name: TableName, copies: list[Copy]) -> bool:
+        if is_of_conversion(name):
+            return True
+        is_scratch = _SCRATCH.search(".".join(name)) is not None and name not in self._readers
+        return not any(copy.status for copy in copies) and (is_scratch or name in self._local)
+
+    def _by_shard(self, name: TableName, copies: list[Copy]) -> Iterator[ShardTable]:
+        readers = sorted(self._readers.get(name, ()))
+        by_place = {(copy.report.name, self._ports.get(copy.report.name, 0)): copy for copy in copies}
+        for places, reason in self.layout.shards(tuple(by_place), frozenset(reader.cluster for reader in readers)):
+            yield ShardTable(name, [by_place[place] for place in places], reason, readers)
+
+
+def _is_loaded(copy: Copy) -> bool:
+    """A read-only table has its own finding. One that was created during the read has no status."""
+    if copy.status:
+        return bool(copy.path) and not copy.status["is_readonly"]
+    return not (copy.row and copy.row["engine"].startswith("Replicated"))
+
+
+def is_of_conversion(name: TableName) -> bool:
+    return _OF_CONVERSION.search(name[1]) is not None
+
+
+def plain_tables(report: ServerReport) -> set[TableName]:
+    """Return the names of the server's non-replicated MergeTree tables."""
+    rows = (row for row in report.rows.get("tables", ()) if row["engine"].endswith("MergeTree"))
+    return {(row["database"], row["name"]) for row in rows if not row["engine"].startswith("Replicated")}
+
+
+def predates_plain_tables(snapshot: Snapshot) -> bool:
+    """Whether it is from a release that left out non-replicated tables, and with them the times of parts."""
+    parts = (row for report in snapshot.servers for row in report.rows.get("parts", ()))
+    first = next(parts, None)
+    return first is not None and not first["modification_time"]
+
+
+def _unquoted(name: str) -> str:
+    return re.sub(r"\\(.)", r"\1", name[1:-1]) if name[0] in "'`" else name
