@@ -4,13 +4,22 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
+from operator import attrgetter
 
 from clickhouse_sim.inspector.diagnosis.advice import advice
 from clickhouse_sim.inspector.diagnosis.causes import Cause, Verdict
 from clickhouse_sim.inspector.diagnosis.disks import absent_cause, unregistered_cause
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity, finding
-from clickhouse_sim.inspector.diagnosis.leftovers import Restoration, has_blocks, parts_with_rows
+from clickhouse_sim.inspector.diagnosis.ignored_parts import (
+    UNREGISTERED,
+    Ignored,
+    IgnoredParts,
+    has_blocks,
+    ignored_on,
+)
+from clickhouse_sim.inspector.diagnosis.leftovers import Restoration, parts_with_rows
 from clickhouse_sim.inspector.diagnosis.missing_parts import blocks_in, may_be_dropped
+from clickhouse_sim.inspector.diagnosis.rollbacks import find_rollback, rollback_finding
 from clickhouse_sim.inspector.diagnosis.waits import Waits
 from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.model.entries import decode_detached, decode_part
@@ -24,7 +33,11 @@ _LEAST_FREE_BYTES = 16 * 2**20  # a part reserves at least 1 MiB
 
 
 def registration(waits: Waits) -> Iterator[Finding]:
+    """Report where the disks and the znodes differ."""
     table = waits.table
+    if rollback := find_rollback(table):
+        yield rollback_finding([rollback], attrgetter("replica"))
+        return
     for replica, disk in waits.disks.items():
         by_kind: dict[str, dict[PartName, Cause]] = defaultdict(dict)
         for part in sorted(disk.absent):
@@ -45,22 +58,32 @@ def registration(waits: Waits) -> Iterator[Finding]:
 def detached(waits: Waits) -> Iterator[Finding]:
     """Report the parts that a server detached by itself and whose blocks are no longer in the table."""
     restoration = Restoration(waits.table)
+    ignored: list[Ignored] = []
+    in_table: dict[str, list[PartName]] = defaultdict(list)
     for replica in waits.table.replicas:
         rows = replica.server.detached if replica.server else None
         if not (rows and replica.is_working and replica.is_complete):
             continue
-        filled = parts_with_rows(waits, replica)
+        queue, filled = waits.queues[replica].queue, parts_with_rows(waits, replica)
+        rows = [row for row in rows if not restoration.explains(row)]
+        own = list(ignored_on(waits.table, replica, rows))
+        ignored += (each for each in own if not queue.is_going_to_be_dropped(each.part))
+        for partition, parts in filled.items():
+            in_table[partition] += parts
         found: dict[Severity, list[str]] = defaultdict(list)
-        for name, reason, part in _put_away(row for row in rows if not restoration.explains(row)):
+        for name, reason, part in _put_away(rows):
+            if reason in UNREGISTERED:
+                continue
             is_back = has_blocks(part, filled[part.partition_id])
             is_dropped = reason == "clone" and may_be_dropped(waits.table, replica, part)  # while it was away
-            if not (is_back or is_dropped or waits.queues[replica].queue.is_going_to_be_dropped(part)):
+            if not (is_back or is_dropped or queue.is_going_to_be_dropped(part)):
                 found[Severity.WARNING if _is_loss(waits, replica, part, reason) else Severity.INFO].append(name)
         for severity, names in found.items():
             evidence = f"{replica.name} moved {listed(names)} to detached/, and no active part has those blocks."
             if severity is Severity.INFO:
                 evidence += " They may belong to inserts that failed, or to data that was dropped later."
             yield finding(severity, "rows-detached", waits.table, replica.name, evidence)
+    yield from IgnoredParts(waits.table, ignored, in_table).findings()
 
 
 def _is_loss(waits: Waits, replica: Replica, part: PartName, reason: str) -> bool:
@@ -69,10 +92,7 @@ def _is_loss(waits: Waits, replica: Replica, part: PartName, reason: str) -> boo
     if "broken" in reason:
         count = table.node("lost_part_count").text  # old releases do not count
         return count != "0" and (bool(count) or not may_be_dropped(table, replica, part))
-    # An insert that is interrupted before its commit leaves a part of level 0 with an allocated number.
-    is_allocated = part.max_block < (table.next_block(part.partition_id) or 0)
-    is_committed = part.level or part.mutation or reason == "clone" or not is_allocated
-    return bool(is_committed) and not may_be_dropped(table, replica, part)
+    return not may_be_dropped(table, replica, part)
 
 
 def _put_away(rows: Iterable[Row]) -> Iterator[tuple[str, str, PartName]]:

@@ -82,11 +82,23 @@ def absent_cause(table: Table, disks: dict[Replica, Disk], replica: Replica, par
     return Cause("part-on-no-disk", Verdict.STUCK, replica.name, root, values={"lacking": lacking})
 
 
+def is_elsewhere(table: Table, replica: Replica, part: PartName) -> bool:
+    """Whether a working replica has registered the part or a covering one, and its disk does not contradict that."""
+
+    def has_rows(other: Replica) -> bool:
+        if not (other.server and other.server.parts is not None):
+            return True
+        own = replica.server.active_parts.get(part) if replica.server else None
+        if own and part in other.server.active_parts:  # a name can have been used twice, or for an empty part
+            return bool(own["rows"] == other.server.active_parts[part]["rows"])
+        return any(each.contains(part) for each in other.server.active_parts)
+
+    return any(other.is_working and has_rows(other) for other in table.holders(part))
+
+
 def unregistered_cause(table: Table, disk: Disk, replica: Replica, root: str, verdict: Verdict) -> Cause:
     """Return the cause for parts that are on the disk without a znode. Its remedy detaches all of them."""
-    if unique := sorted(
-        part for part in disk.unregistered if not any(each.is_working for each in table.holders(part))
-    ):
+    if unique := sorted(part for part in disk.unregistered if not is_elsewhere(table, replica, part)):
         root += (
             f" No working replica has registered {listed(unique)}, so only {replica.name} serves those rows, until "
             "its next restart."

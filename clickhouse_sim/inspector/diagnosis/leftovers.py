@@ -10,6 +10,7 @@ from collections import defaultdict
 from collections.abc import Iterator
 
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity, finding
+from clickhouse_sim.inspector.diagnosis.ignored_parts import has_blocks
 from clickhouse_sim.inspector.diagnosis.missing_parts import blocks_in
 from clickhouse_sim.inspector.diagnosis.server_reasons import unix_time
 from clickhouse_sim.inspector.diagnosis.steps import Action, Step
@@ -80,7 +81,8 @@ def leftovers(waits: Waits) -> Iterator[Finding]:
                 continue
             is_covered = not is_exact and has_blocks(part, filled[part.partition_id])
             if reason:
-                is_left = restoration.explains(row) and reason != "ignored"  # chsim's outdated parts
+                is_outdated = reason == "ignored" and (is_covered or table.is_chsim(replica))
+                is_left = restoration.explains(row) and not is_outdated
             elif all(name in others for others in detached.values()):
                 is_left = False  # a DETACH statement leaves it on every replica
             else:
@@ -114,12 +116,6 @@ def _finding(
         evidence += " SYSTEM RESTORE REPLICA renumbers parts, so names do not prove that the table has or lacks any."
     severity = Severity.WARNING if uncovered else Severity.UNKNOWN
     return finding(severity, "rows-detached", table, holders[0], evidence, attach=attach or None, drop=drop)
-
-
-def has_blocks(part: PartName, others: list[PartName]) -> bool:
-    """Whether both ends of the part are in `others`. Blocks in between may be unused numbers."""
-    ends = part.min_block, part.max_block
-    return all(any(other.min_block <= number <= other.max_block for other in others) for number in ends)
 
 
 def parts_with_rows(waits: Waits, replica: Replica) -> dict[str, list[PartName]]:

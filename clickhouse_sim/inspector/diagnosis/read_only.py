@@ -4,16 +4,27 @@ from __future__ import annotations
 
 import re
 from dataclasses import replace
+from operator import attrgetter
 
 from clickhouse_sim.inspector.diagnosis.causes import Cause, replica_cause
+from clickhouse_sim.inspector.diagnosis.disks import is_elsewhere
+from clickhouse_sim.inspector.diagnosis.missing_parts import may_be_dropped
 from clickhouse_sim.inspector.diagnosis.rebuilds import rebuild_values
 from clickhouse_sim.inspector.diagnosis.rebuilt_queue import RebuiltQueue
+from clickhouse_sim.inspector.diagnosis.rollbacks import (
+    OUTDATED,
+    UNEXPECTED_PARTS,
+    find_rollback,
+    has_unlisted_parts,
+    rollback_values,
+)
 from clickhouse_sim.inspector.diagnosis.server_reasons import INTERSECTS
 from clickhouse_sim.inspector.diagnosis.wording import listed
+from clickhouse_sim.inspector.diagnosis.wrong_macros import MISMATCH, mismatch_of
 from clickhouse_sim.inspector.model.table import Replica, Table
+from replica.protocol.part_name import PartName
 
 _REASONS = {
-    "too-many-unexpected-parts": "doesn't look like the set of parts in ZooKeeper",
     "structure-mismatch": "structure in ZooKeeper is different from local|metadata in ZooKeeper differs",
     "parts-intersect": INTERSECTS,
     "znodes-missing": "No metadata in ZooKeeper|metadata was not found in [Zz]oo[Kk]eeper",
@@ -24,6 +35,8 @@ _REASONS = {
 def why_unavailable(table: Table, replica: Replica, queue: RebuiltQueue) -> Cause | None:
     """As `replica_cause`, but a read-only table gets the kind of its reason if that is known."""
     cause = replica_cause(replica)
+    if cause and (mismatch := mismatch_of(table, replica)) and not mismatch.doubt:
+        return replace(cause, kind=MISMATCH, root=mismatch.evidence, values=mismatch.values())
     if cause and replica.report:
         return replace(cause, values=rebuild_values(table, replica))
     if not (cause and cause.kind == "replica-readonly" and replica.server):
@@ -43,6 +56,35 @@ def why_unavailable(table: Table, replica: Replica, queue: RebuiltQueue) -> Caus
             return because("parts-intersect", f"{replica.name} cannot load {znode}: {conflict}")
     if status["is_session_expired"]:
         return because("zookeeper-unreachable", "The server has no ZooKeeper session.")
-    # A server never clears last_queue_update_exception, so the current error goes first.
-    error = status["zookeeper_exception"] or status["last_queue_update_exception"] or status["load_error"]
+    if rollback := find_rollback(table):
+        return replace(
+            because(OUTDATED, rollback.evidence), values=rollback_values([rollback], attrgetter("replica"))
+        )
+    error = replica.server.error
+    if UNEXPECTED_PARTS in error:
+        evidence, values = _unexpected_parts(table, replica, queue)
+        return replace(because("too-many-unexpected-parts", evidence), values=values)
     return next((because(kind) for kind, pattern in _REASONS.items() if re.search(pattern, error)), cause)
+
+
+def _unexpected_parts(table: Table, replica: Replica, queue: RebuiltQueue) -> tuple[str, dict[str, object]]:
+    """Return a sentence and the remedy's values, which say whether force_restore_data takes rows out of the table."""
+    if not replica.server or has_unlisted_parts(replica):
+        return "Its system.parts does not list the unexpected parts.", {"is_doubtful": True}
+    unexpected = (part for part, row in replica.server.active_parts.items() if row["rows"] and not replica.has(part))
+    kept = (
+        part for part in unexpected if not (queue.queue.is_going_to_be_dropped(part) or _was_dropped(table, part))
+    )
+    if unique := sorted(part for part in kept if not is_elsewhere(table, replica, part)):
+        return f"No working replica has {listed(unique)}.", {"is_doubtful": True}
+    return "Its unexpected parts are on working replicas, or were dropped.", {"is_harmless": True}
+
+
+def _was_dropped(table: Table, part: PartName) -> bool:
+    """Whether a working replica has executed a DROP PARTITION or TRUNCATE over the part, as a power loss can undo."""
+    if table.next_block(part.partition_id) is None or table.holders(part):
+        return False
+    return any(
+        other.is_working and not (other.queue or other.uncopied) and may_be_dropped(table, other, part)
+        for other in table.replicas
+    )

@@ -4,13 +4,20 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
+from operator import attrgetter
 
 from clickhouse_sim.inspector.diagnosis.missing_parts import blocks_in, may_be_dropped
 from clickhouse_sim.inspector.diagnosis.rebuilt_queue import RebuiltQueue, with_full_range
-from clickhouse_sim.inspector.model.table import Replica, Table, own_setting
+from clickhouse_sim.inspector.diagnosis.steps import Action, Step
+from clickhouse_sim.inspector.diagnosis.wording import listed
+from clickhouse_sim.inspector.model.database_servers import may_replicate_ddl
+from clickhouse_sim.inspector.model.ownership import definition_on, macros_for
+from clickhouse_sim.inspector.model.table import Replica, ServerState, Table, own_setting
+from clickhouse_sim.inspector.sources.discovery import sql_name
 from clickhouse_sim.inspector.sources.snapshot import name_of
 from replica.protocol.part_name import PartName
 from replica.protocol.part_set import PartSet
+from replica.protocol.quoting import string_literal
 
 # What ClickHouse creates directly below a table's path (StorageReplicatedMergeTree.cpp), except zero-copy locks.
 _TABLE_CHILDREN = re.compile(
@@ -155,6 +162,45 @@ def _is_unused(table: Table, _: str) -> bool | None:
     return not any(path and table.path.endswith(path.rstrip("/")) for path in paths) or None
 
 
+def _right_macros(table: Table, name: str) -> str | None:
+    """Describe the macros that lead to the replica. Another server's definition of the table shows which they are."""
+    replica = next((each for each in table.replicas if each.name == name), None)
+    if replica is None:
+        return None
+    definitions = [each.server.definition for each in table.replicas if each.server]
+    definitions = definitions or [definition_on(report, replica.table_name) for report in table.snapshot.servers]
+    if not any(definitions):
+        return f"values that give the path {table.path} and the replica name {name}"
+    found = next(filter(None, (macros_for(row, replica.path) for row in definitions)), {})
+    return listed(f"{macro} = {value}" for macro, value in found.items()) or None
+
+
+def _all_stopped(table: Table, _: str) -> list[str] | None:
+    if any(replica.is_running or replica.is_active is None for replica in table.replicas):
+        return None
+    return [replica.name for replica in table.replicas]
+
+
+def dropping_znodes(table: Table, name_of: Callable[[ServerState], str] = attrgetter("replica")) -> list[Step]:
+    """Return the steps that remove all znodes of the table, and leave it read-only with every part on its disks."""
+    running = [replica for replica in table.replicas if replica.is_running]
+    attached = [replica for replica in running if not replica.is_detached]
+
+    def on(replicas: list[Replica], verb: str) -> list[Step]:
+        names = ((name_of(each.server) if each.server else each.name, each.table_name) for each in replicas)
+        return [Step(Action.SQL, name, value=f"{verb} {sql_name(own)}") for name, own in names if own]
+
+    first = next((replica.server for replica in running if replica.server), None)
+    if first is None or may_replicate_ddl(table.snapshot, first.table_name[0]):  # there, DETACH acts on all servers
+        return [Step(Action.DELETE_ZNODE, target=table.path), *on(attached, "SYSTEM RESTART REPLICA")]
+    path = string_literal(first.status["zookeeper_path"])
+    drops = [
+        Step(Action.SQL, name_of(first), value=f"SYSTEM DROP REPLICA {string_literal(each.name)} FROM ZKPATH {path}")
+        for each in table.replicas
+    ]
+    return [*on(attached, "DETACH TABLE"), *drops, *on(running, "ATTACH TABLE")]
+
+
 def missing_part_values(
     table: Table, queue: RebuiltQueue, replica: Replica, holders: dict[PartName, Replica]
 ) -> dict[str, object]:
@@ -219,5 +265,8 @@ TABLE_VALUES: dict[str, Callable[[Table, str], object]] = {
     "best": _best,
     "undecodable_entry": _undecodable_entry,
     "is_unused": _is_unused,
+    "right_macros": _right_macros,
+    "all_stopped": _all_stopped,
+    "drop_znodes": lambda table, _: dropping_znodes(table) if table.is_complete else None,
 }
 """Functions of the table and of the replica to act on."""

@@ -9,8 +9,10 @@ from clickhouse_sim.inspector.diagnosis.causes import Verdict, replica_cause
 from clickhouse_sim.inspector.diagnosis.explanations import cause_advice, explained_causes, sentence
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity, finding
 from clickhouse_sim.inspector.diagnosis.remedy_values import has_log_gap, log_end
+from clickhouse_sim.inspector.diagnosis.rollbacks import OUTDATED
 from clickhouse_sim.inspector.diagnosis.waits import Waits
 from clickhouse_sim.inspector.diagnosis.wording import duration, entry_count, listed
+from clickhouse_sim.inspector.diagnosis.wrong_macros import MISMATCH
 from clickhouse_sim.inspector.model.table import Replica
 from replica.protocol.log_entry import INSERT_TYPES
 
@@ -47,7 +49,8 @@ def availability(waits: Waits) -> Iterator[Finding]:
                 Severity.ERROR, cause.kind, table, replica.name, f"{cause.root} {backlog}", **reason.values
             )
             if reason.kind != cause.kind:  # the remedy for a read-only table depends on the reason
-                yield finding(Severity.ERROR, reason.kind, table, replica.name, reason.root)
+                if reason.kind not in (OUTDATED, MISMATCH):  # other checks report these
+                    yield finding(Severity.ERROR, reason.kind, table, replica.name, reason.root, **reason.values)
                 state = replace(state, remedy=f"See the finding {reason.kind}.", risk="", steps=(), alternatives=())
                 state = replace(state, cause=(reason.kind, replica.name))
             yield state

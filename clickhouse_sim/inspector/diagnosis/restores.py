@@ -10,8 +10,10 @@ from clickhouse_sim.inspector.diagnosis.advice import advice
 from clickhouse_sim.inspector.diagnosis.causes import reported_reason
 from clickhouse_sim.inspector.diagnosis.findings import READ_ONLY_SHARD, Disaster, Finding, Severity
 from clickhouse_sim.inspector.diagnosis.restore_order import Naming, TableRestore
+from clickhouse_sim.inspector.diagnosis.rollbacks import find_rollback
 from clickhouse_sim.inspector.diagnosis.steps import Action, Step
 from clickhouse_sim.inspector.diagnosis.wording import listed
+from clickhouse_sim.inspector.diagnosis.wrong_macros import by_server, database_mismatches, table_mismatches
 from clickhouse_sim.inspector.model.database_servers import may_replicate_ddl
 from clickhouse_sim.inspector.model.ddl import Database, DatabaseReplica
 from clickhouse_sim.inspector.model.hosts import Layout, labels, responding, table_names
@@ -29,6 +31,7 @@ def _unregistered_states(snapshot: Snapshot, tables: list[Table]) -> Iterator[Se
     matched = {
         (state.server, state.table_name) for table in tables for each in table.replicas if (state := each.server)
     }
+    matched |= {(each.server, each.table) for each in table_mismatches(tables) if each.table}
     for state in selected_states(snapshot):
         is_unsettled = snapshot.is_unsettled(state.status["zookeeper_path"], state.replica)
         if (state.server, state.table_name) not in matched and not is_unsettled and not _is_newer(snapshot, state):
@@ -68,10 +71,13 @@ def table_restores(snapshot: Snapshot, tables: list[Table]) -> dict[str, TableRe
             if is_peer and may_have_it and state.table_name not in attached[name]:
                 yield names[name]
 
+    # Such a replica is newer than the backup. RESTORE REPLICA would replace its rows by the older ones.
+    outdated = {table.path for table in tables if table.path in by_path and find_rollback(table)}
     return {
         path: TableRestore(snapshot, path, states, path.rstrip("/") in snapshot.tables, list(unattached(states[0])))
         for path, states in by_path.items()
         if path and any(state.status["is_readonly"] for state in states) and not _is_hidden(snapshot, tables, path)
+        if path not in outdated
     }
 
 
@@ -97,6 +103,7 @@ def unregistered(snapshot: Snapshot, tables: list[Table]) -> Iterator[Finding]:
     A server can stay writable for a while after its znodes are deleted. From here, that looks the same as a table
     in another ZooKeeper, or one that was created after the znodes were read.
     """
+    yield from (mismatch.finding() for mismatch in table_mismatches(tables))
     restores = table_restores(snapshot, tables)
     plans = {path: _table_values([restore], lambda state: state.replica) for path, restore in restores.items()}
     for state in _unregistered_states(snapshot, tables):
@@ -124,29 +131,47 @@ def database_steps(
 ) -> tuple[list[Step], list[dict[str, object]]]:
     """Return the steps that restore the dropped replicas, and choices where the first would decide the tables."""
 
-    def steps(replicas: Sequence[DatabaseReplica]) -> list[Step]:
-        names = ((name_of(replica), replica.server.database) for replica in replicas if replica.server)
-        return [
-            Step(Action.SQL, host, value=f"SYSTEM RESTORE DATABASE REPLICA {backquote_if_needed(name)}")
-            for host, name in names
-        ]
-
     plan: list[Step] = []
     choices: list[dict[str, object]] = []
     for database in databases:
-        versions: dict[frozenset[tuple[str, str]], list[DatabaseReplica]] = defaultdict(list)
+        versions: dict[frozenset[tuple[str, str]], DatabaseReplica] = {}
         for replica in database.dropped:
-            versions[_definitions(replica)].append(replica)
-        if database.replicas or len(versions) == 1:
-            plan += steps(database.dropped)
-            continue
-        for definitions, (first, *_) in versions.items():
-            differing = {name for other in versions for name, _ in definitions ^ other}
-            rest = [replica for replica in database.dropped if replica is not first]
-            choices.append(
-                {"first": name_of(first), "differing": listed(sorted(differing)), "choice": steps([first, *rest])}
-            )
+            versions.setdefault(_definitions(replica), replica)
+        unknown = database.unknown_tables
+        if database.replicas and not unknown:
+            plan += _restoring(database.dropped, name_of)
+        elif not database.replicas and len(versions) == 1:
+            plan += _restoring_from(database, database.dropped[0], name_of)
+        else:
+            differing = {name for one in versions for other in versions for name, _ in one ^ other}
+            options = {name_of(first): _restoring_from(database, first, name_of) for first in versions.values()}
+            if database.replicas:
+                differing.update(unknown)
+                options[name_of(database.replicas[0])] = _restoring(database.dropped, name_of)
+            names = listed(sorted(differing))
+            choices += ({"first": first, "differing": names, "choice": steps} for first, steps in options.items())
     return plan, choices
+
+
+def _restoring(replicas: Sequence[DatabaseReplica], name_of: Callable[[DatabaseReplica], str]) -> list[Step]:
+    names = ((name_of(replica), replica.server.database) for replica in replicas if replica.server)
+    return [
+        Step(Action.SQL, host, value=f"SYSTEM RESTORE DATABASE REPLICA {backquote_if_needed(name)}")
+        for host, name in names
+    ]
+
+
+def _restoring_from(
+    database: Database, first: DatabaseReplica, name_of: Callable[[DatabaseReplica], str]
+) -> list[Step]:
+    """Return the steps with which `first` decides the tables. Znodes that exist would decide instead."""
+    steps = [Step(Action.DELETE_ZNODE, target=database.path)] if database.unknown_tables else []
+    steps += _restoring([first], name_of)
+    for replica in database.replicas:  # it notices at its start that it has lost its znodes
+        steps += [Step(Action.STOP, name_of(replica)), Step(Action.START, name_of(replica))]
+    return steps + _restoring(
+        [other for other in database.dropped if other is not first] + database.replicas, name_of
+    )
 
 
 def _definitions(replica: DatabaseReplica) -> frozenset[tuple[str, str]]:
@@ -174,6 +199,7 @@ def lost_znodes(
     snapshot: Snapshot, restores: Sequence[TableRestore], databases: list[Database]
 ) -> Iterator[Disaster]:
     """Yield one finding for all that must be restored. Tables go first, or a database may create them empty."""
+    yield from by_server(database_mismatches(databases))
     databases = [database for database in databases if database.dropped]
     if not (restores or databases):
         return
@@ -194,6 +220,12 @@ def lost_znodes(
     servers = listed(sorted(set(places.values())))
     comparisons = list(filter(None, (restore.comparison(server_of) for restore in restores)))
     evidence = " ".join([f"There are no znodes for {listed(lost)} on {servers}.", *comparisons[:3]])
+    for database in databases:
+        if unknown := listed(database.unknown_tables):
+            evidence += (
+                f" {database.path} exists, but its metadata lacks {unknown}, which SYSTEM RESTORE DATABASE REPLICA "
+                "would move out of the database."
+            )
     rejoins, choices = database_steps(databases, host_of)
     if restores:
         plan = _table_values(restores, server_of)

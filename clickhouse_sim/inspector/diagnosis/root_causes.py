@@ -8,10 +8,12 @@ from dataclasses import replace
 
 from clickhouse_sim.inspector.diagnosis.advice import steps_text
 from clickhouse_sim.inspector.diagnosis.findings import Disaster, Finding, Severity, Symptom
+from clickhouse_sim.inspector.diagnosis.rollbacks import OUTDATED, find_rollback, rollback_finding
 from clickhouse_sim.inspector.diagnosis.steps import Alternative, Step
 from clickhouse_sim.inspector.diagnosis.stops import STOP_KINDS
 from clickhouse_sim.inspector.diagnosis.waits import Waits
-from clickhouse_sim.inspector.model.hosts import LOOPBACK, host_of
+from clickhouse_sim.inspector.diagnosis.wrong_macros import MISMATCH, by_server, table_mismatches
+from clickhouse_sim.inspector.model.hosts import LOOPBACK, host_of, labels
 from clickhouse_sim.inspector.sources.snapshot import Snapshot
 
 _WAITS_FOR_REPLICA = ("part-on-inactive-replica", "part-move-replica-inactive")
@@ -34,7 +36,8 @@ def folded(
 ) -> list[Finding]:
     """Return one finding for each root cause, with the others in its `also`.
 
-    The worst come first, and among them those of a whole server, without which other remedies can fail.
+    The worst come first, and among them those of a whole server, without which other remedies can fail. Only
+    outdated znodes go before those, because a server that starts with them detaches its newer parts.
     """
     roots = _Roots(snapshot, tables, disasters)
     groups: dict[Hashable, list[Finding]] = defaultdict(list)
@@ -48,7 +51,7 @@ def folded(
     merged = (
         _with_symptoms(root, group) if isinstance(root, Finding) else _merged(group) for root, group in groups.items()
     )
-    return sorted(merged, key=lambda finding: (finding.severity.rank, finding.kind not in _OF_SERVER))
+    return sorted(merged, key=lambda each: (each.severity.rank, each.kind != OUTDATED, each.kind not in _OF_SERVER))
 
 
 def _is_consequence(finding: Finding) -> bool:
@@ -59,6 +62,17 @@ def _is_consequence(finding: Finding) -> bool:
 class _Roots:
     def __init__(self, snapshot: Snapshot, tables: Sequence[Waits], disasters: Iterable[Disaster]) -> None:
         self._disasters = {place: disaster.finding for disaster in disasters for place in disaster.places}
+        self._misplaced = {place: head for place, head in self._disasters.items() if head.kind == MISMATCH}
+        for head, places in by_server(table_mismatches(waits.table for waits in tables)):
+            # The finding for a server's tables also stands for its databases.
+            databases = [place for place, other in self._misplaced.items() if other.steps[:1] == head.steps[:1]]
+            self._misplaced |= dict.fromkeys([*places, *databases], head)
+        rollbacks = [rollback for waits in tables if (rollback := find_rollback(waits.table))]
+        self._outdated: dict[str, Finding] = {}  # by path
+        if rollbacks:
+            names = labels(snapshot)
+            head = rollback_finding(rollbacks, lambda state: names[state.server])
+            self._outdated = {rollback.table.path: head for rollback in rollbacks}
         self._reasons: dict[tuple[str, str], str] = {}
         self._servers: dict[Hashable, set[tuple[str, int]]] = defaultdict(set)  # by each name that a finding may use
         self._down: set[tuple[str, int]] = set()
@@ -81,6 +95,10 @@ class _Roots:
         """Return a value that is equal for findings with one root cause. For a disaster, it is its finding."""
         kind, replica = finding.cause or (finding.kind, finding.replica)
         place = finding.zookeeper_path, replica
+        if place in self._misplaced and kind != "disk-full":
+            return self._misplaced[place]
+        if finding.zookeeper_path in self._outdated and finding.kind not in _OF_SERVER:
+            return self._outdated[finding.zookeeper_path]  # the other remedies trust the znodes
         if kind in _NEEDS_REPLICA:
             if place in self._disasters:
                 return self._disasters[place]

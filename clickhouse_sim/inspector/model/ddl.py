@@ -35,6 +35,7 @@ _OBJECT = re.compile(
 _CHANGED_TABLE = re.compile(
     rf"(?:(?:ALTER|OPTIMIZE|TRUNCATE) TABLE|DELETE FROM) (?:IF EXISTS )?({_NAME}(?:\.{_NAME})?)"
 )
+_REMOVAL = re.compile(r"(DROP|DETACH|RENAME|EXCHANGE) ")
 _FORCED_RECOVERY = "42"  # the digest with which a replica marks itself as lost
 
 
@@ -136,7 +137,10 @@ class DatabaseReplica:
 
 @dataclass(slots=True)
 class Database(DdlLog):
-    """`moved` is when `max_log_ptr` last changed. `unregistered` replicas are known only to their servers."""
+    """`moved` is when `max_log_ptr` last changed. `unregistered` replicas are known only to their servers.
+
+    `stored_tables` has the names below `metadata`. It is None if the database has no znodes, or they were not read.
+    """
 
     max_log_ptr: int | None = None
     moved: float = 0
@@ -144,6 +148,7 @@ class Database(DdlLog):
     replicas: list[DatabaseReplica] = field(default_factory=list)
     unregistered: list[DatabaseReplica] = field(default_factory=list)
     name: str = ""
+    stored_tables: set[str] | None = None
 
     @property
     def all_replicas(self) -> list[DatabaseReplica]:
@@ -157,7 +162,27 @@ class Database(DdlLog):
             replica
             for replica, server in servers
             if server.status["is_readonly"] and (server.error or not server.status["total_replicas"])
+            if not self.registration_of(replica)
         ]
+
+    @property
+    def unknown_tables(self) -> list[str]:
+        """The tables of dropped replicas that the znodes do not have, although no statement has removed them."""
+        is_trimmed = any(task.number > 1 for task in self.tasks[:1])
+        if self.stored_tables is None or (self.replicas and is_trimmed):
+            return []
+        names = {row["name"] for each in self.dropped if each.server for row in each.server.rows("tables")}
+        # The inner table of a view goes with it.
+        unknown = sorted(name for name in names - self.stored_tables if not name.startswith(".inner"))
+        removals = [task.query for task in self.tasks if _REMOVAL.match(task.query)]
+        return [name for name in unknown if not any(re.search(rf"\b{re.escape(name)}\b", text) for text in removals)]
+
+    def registration_of(self, replica: DatabaseReplica) -> DatabaseReplica | None:
+        """Return the replica that the server of an unregistered one has registered under another name."""
+        unused = (other for other in self.replicas if not (other.server or other.is_dropped))
+        return next(
+            (other for other in unused if other.member is replica.member and other.name != replica.name), None
+        )
 
     def definition_on(self, report: ServerReport) -> Row | None:
         """Return the database's row in system.databases of a server."""
@@ -204,6 +229,7 @@ def decode_databases(snapshot: Snapshot) -> list[Database]:
             database.max_log_ptr = decoder.number(f"{root}/max_log_ptr")
             database.logs_to_keep = decoder.number(f"{root}/logs_to_keep")
             database.moved = decoder.node(f"{root}/max_log_ptr").stat.mtime / 1000
+        database.stored_tables = _stored_tables(snapshot, root)
         database.name = snapshot.nodes.get(f"{root}/first_replica_database_name", Node()).text
     servers = [
         DatabaseServer(report, row) for report in snapshot.servers for row in report.rows.get("database_replicas", ())
@@ -219,6 +245,14 @@ def decode_databases(snapshot: Snapshot) -> list[Database]:
             if not replica.host or hosts.count(replica.host) > 1:
                 replica.host = replica.name
     return found
+
+
+def _stored_tables(snapshot: Snapshot, root: str) -> set[str] | None:
+    """Snapshots of earlier releases lack the names. There are none while the log is at its first, empty entry."""
+    metadata = snapshot.node(f"{root}/metadata") or Node()
+    if not metadata.gap:
+        return set(map(unquote, metadata.children))
+    return set() if snapshot.nodes.get(f"{root}/max_log_ptr", Node()).text == "1" else None
 
 
 def _member(snapshot: Snapshot, replica: DatabaseReplica) -> ServerReport | None:

@@ -8,6 +8,7 @@ from bisect import bisect_left
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cached_property
+from math import inf
 
 from clickhouse_sim.inspector.model.entries import DecodedEntry
 from clickhouse_sim.inspector.sources.discovery import TableName
@@ -51,6 +52,12 @@ class ServerState:
     @property
     def replica(self) -> str:
         return str(self.status["replica_name"])
+
+    @property
+    def error(self) -> str:
+        """Why the table is read-only. A server never clears last_queue_update_exception, so that is not first."""
+        status = self.status
+        return str(status["zookeeper_exception"] or status["last_queue_update_exception"] or status["load_error"])
 
     def setting(self, name: str) -> int | None:
         """Return the effective value of a numeric table setting."""
@@ -201,6 +208,37 @@ class Table:
         """Return the partition's first block number that was not allocated."""
         node = self.node(f"block_numbers/{partition}")
         return None if node.data is None else (node.stat.cversion + node.stat.num_children) // 2
+
+    def never_allocated(self, part: PartName) -> bool:
+        """Whether these znodes have not given out a number that the part has, as a block or as a mutation."""
+        partition = part.partition_id
+        exists = self.snapshot.node(f"{self.path.rstrip('/')}/block_numbers/{partition}") is not None
+        end = self.next_block(partition) if exists else 0
+        if end is None or max(part.max_block, part.mutation) < end:
+            return False
+        # After a conversion from ZooKeeper to Keeper, the stat can give a number that is too low.
+        registered = (other for replica in self.replicas for other in replica.parts.in_partition(partition)[-1:])
+        return all(other.max_block < end for other in registered)
+
+    def insert_times(self) -> dict[PartName, float]:
+        """Return when each insert was committed, for those that every replica with their rows still has registered.
+
+        Otherwise the first registration may be gone, and the others are those of later fetches.
+        """
+        times: dict[PartName, float] = {}
+        for replica in self.replicas:
+            for part, path in replica.registered.items():
+                if not (part.level or part.mutation):
+                    times[part] = min(self.snapshot.nodes[path].stat.ctime / 1000, times.get(part, inf))
+        return {
+            part: time
+            for part, time in times.items()
+            if all(part in replica.registered for replica in self.holders(part))
+        }
+
+    def activated(self, replica: Replica) -> float:
+        """Return when the replica became active in its current session, or infinity."""
+        return self.node(f"replicas/{replica.name}/is_active").stat.ctime / 1000 or inf
 
     def changed(self, replica: Replica) -> list[str]:
         """Return `Snapshot.changed` relative to the replica, where "" stands for the replica itself."""

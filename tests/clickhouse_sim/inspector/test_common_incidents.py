@@ -82,8 +82,7 @@ def test_rows_that_a_restore_left_in_detached_are_reported():
 def test_a_server_that_exits_at_startup_is_pointed_to_its_log():
     """https://github.com/ClickHouse/ClickHouse/issues/29522"""
     (found,) = check("power-cut-server-exits")
-    forced = found["alternatives"][0]
-    assert "its log" in forced["condition"]
+    (forced,) = (each for each in found["alternatives"] if "its log" in each["condition"])
     assert statements(forced) == [
         ("", "/clickhouse/tables/01/pc/replicas/o2/flags/force_restore_data"),
         ("o2", "start"),

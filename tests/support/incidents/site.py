@@ -191,6 +191,9 @@ class Site(ABC):
                     self.delete_znode(step.target)
                 case Action.REMOVE_PART:
                     self.remove_part(step.replica, step.target)
+                case Action.REPAIR if step.target == "detached-prefix":
+                    _, old, _, new, *_ = step.value.split()
+                    (self.folder(step.replica) / old).rename(self.folder(step.replica) / new)
                 case Action.REPAIR:
                     self.repairs[step.target]()
                 case Action.WAIT:

@@ -1,7 +1,8 @@
 """Disks that differ from the znodes, and entries whose part is on no replica."""
 
 from tests.support.cluster import ROOT
-from tests.support.incidents.cases.replicas import NO_START, skip_log
+from tests.support.incidents.cases.replicas import NO_RESTORE, NO_START, skip_log
+from tests.support.incidents.cases.rollbacks import like_clickhouse
 from tests.support.incidents.registry import incident
 from tests.support.inspected import get, mutate
 
@@ -67,6 +68,11 @@ def znode_of_the_only_copy_deleted(site):
     site.edits.append(lambda snapshot: [report.rows.pop("detached_parts", None) for report in snapshot.servers])
 
 
+@incident("part-unregistered", [1, 2], when="If the rows are needed", then="znodes-missing", not_on_18=NO_RESTORE)
+def znode_of_needed_rows_deleted(site):
+    znode_of_the_only_copy_deleted(site)
+
+
 @incident("too-many-unexpected-parts", [1, 2], then="part-missing", not_on_18=NO_START)
 def started_without_znodes_of_parts(site):
     znodes_of_parts_deleted(site)
@@ -78,6 +84,12 @@ def started_without_znodes_of_parts(site):
 def unexpected_parts_without_a_reason(site):
     started_without_znodes_of_parts(site)
     site.edits.append(lambda snapshot: snapshot.servers[1].rows["replicas"][0].update(zookeeper_exception=""))
+
+
+@incident("too-many-unexpected-parts", [1, 2], when="If another replica", then="part-missing", not_on_18=NO_START)
+def unexpected_parts_are_not_listed(site):
+    started_without_znodes_of_parts(site)
+    like_clickhouse(site)
 
 
 @incident("merged-part-missing", [1, 2])

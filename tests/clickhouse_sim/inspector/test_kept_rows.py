@@ -1,0 +1,345 @@
+"""Outdated znodes, wrong macros and detached rows: the first remedy keeps the rows, and nothing hides their loss.
+
+The cures for one table are scripted incidents, in cases/rollbacks.py and cases/macros.py.
+"""
+
+import uuid
+from datetime import UTC, datetime
+
+import pytest
+
+from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
+from clickhouse_sim.inspector.diagnosis.explanations import Question
+from clickhouse_sim.inspector.sources.snapshot_file import load
+from clickhouse_sim.simulation.scenarios.sql import in_greenlet, start_ddl_workers, wait
+from replica.protocol.topology import Topology
+from tests.support.cluster import _Servers, play
+from tests.support.incidents.cases import macros, rollbacks
+from tests.support.incidents.site import ModelSite
+from tests.support.inspected import NOW, Tree
+from tests.support.paths import ROOT
+
+UNEXPECTED = "The local set of parts of table db.t doesn't look like the set of parts in ZooKeeper"
+
+
+def recorded(name):
+    return Diagnosis(load(ROOT / f"tests/data/inspector/{name}.jsonl.gz"), 5).root_causes()
+
+
+def attached(steps):
+    return [step.value.split("'")[1] for step in steps if "ATTACH PART" in step.value]
+
+
+def test_a_rollback_is_one_finding_without_force_restore_data():
+    (found,) = recorded("model-rollback")
+    assert (found.kind, found.alternatives) == ("znodes-outdated", ())
+    assert "1,200 rows" in found.evidence
+    assert {step.action for step in found.steps} == {"sql"}
+
+
+def test_the_overlap_of_a_detached_part_is_named_and_left_out():
+    (found,) = recorded("model-rollback-after")
+    assert "202601_0_9_2 overlaps the active 202601_0_0_0 and 202601_1_1_0" in found.evidence
+    assert attached(found.steps) == [f"202601_{n}_{n}_0" for n in range(2, 12)]
+
+
+def test_a_newer_part_does_not_cover_an_older_detached_one():
+    (found,) = recorded("model-rollback-then-inserts")
+    assert (found.severity, found.kind, found.steps) == ("warning", "rows-detached", ())
+    assert attached(found.alternatives[0].steps) == [f"202601_{n}_{n}_0" for n in range(2, 12)]
+
+
+def test_the_macros_of_a_server_that_exits_are_checked_first():
+    (found,) = recorded("wrong-macro")
+    assert "shard = 02 and replica = o1" in found.alternatives[0].condition
+
+
+# --- constructed znodes ------------------------------------------------------------------------------------------
+
+
+def table(*active, blocks, replicas=("r1", "r2"), started=1000):
+    """The parts were registered an hour ago, and the replicas became active `started` seconds ago."""
+    tree = Tree(replicas=list(replicas), age=86400).put("block_numbers/all", cversion=2 * blocks)
+    tree.age = 3600
+    for name in replicas:
+        tree.remove(f"replicas/{name}/parts/all_0_0_0").parts(name, *active)
+        tree.report(name, "replicas").servers[name]["replicas"].pop()  # it adds one by itself
+        tree.put(
+            f"replicas/{name}/host", f"host: {name}\nport: 1\ntcp_port: 2\ndatabase: db\ntable: t\nscheme: http\n"
+        )
+        session = tree.nodes[f"{tree.path}/replicas/{name}/is_active"]
+        session.stat = session.stat._replace(ctime=int(NOW - started) * 1000)
+        on_disk(tree, name, *active)
+    return tree
+
+
+def on_disk(tree, replica, *names):
+    for name in names:
+        tree.report(replica, "parts", name=name, active=1, rows=1)
+    return tree
+
+
+def detached(tree, name, *replicas, age=None):
+    date = "" if age is None else datetime.fromtimestamp(NOW - age, UTC).strftime("%F %T")
+    for replica in replicas:
+        tree.report(replica, "detached_parts", name=name, modification_time=date)
+    return tree
+
+
+def read_only(tree, replica, rows=1):
+    error = f"{UNEXPECTED}: There are 1 uncovered unexpected parts with {rows} rows"
+    tree.stop(replica).servers[replica]["replicas"][0].update(is_readonly=1, load_error=error)
+    return tree
+
+
+def merged(**options):
+    return table("all_0_3_2", blocks=4, **options)
+
+
+def inserts(**options):
+    return table("all_0_0_0", "all_1_1_0", blocks=2, **options)
+
+
+BOTH = "r1", "r2"
+LOST, OUTDATED = "warning rows-detached", "error znodes-outdated, with steps"
+DOUBT = "error too-many-unexpected-parts"
+TREES = {
+    "outdated after a crash": (detached(merged(), "ignored_all_1_1_0", "r1", age=5000), ""),
+    "outdated after a crash of both": (detached(merged(), "ignored_all_1_1_0", *BOTH, age=1000), ""),
+    "merged since it was detached on both": (
+        detached(merged(), "ignored_all_1_1_0", *BOTH, age=5000),
+        "unknown rows-detached",
+    ),
+    "detached on purpose": (detached(merged(), "all_1_1_0", *BOTH, age=5000), ""),
+    "broken and fetched again": (detached(inserts(), "broken_all_1_1_0", *BOTH, age=5000), ""),
+    "interrupted fetch": (detached(inserts(), "ignored_all_1_1_0", "r2", age=1000), ""),
+    "number used again": (detached(inserts(), "ignored_all_1_1_0", "r2", age=5000), LOST),
+    "number used again, without a date": (detached(inserts(started=5000), "ignored_all_1_1_0", "r2"), LOST),
+    "no merge of the detached part": (detached(merged(), "ignored_all_0_2_2", "r1"), LOST),
+    "new partition": (detached(merged(), "ignored_7_0_0_0", "r1"), f"{LOST}, with steps"),
+    "undone mutation": (detached(merged(), "ignored_all_0_3_2_4", "r1"), f"{LOST}, with steps"),
+    "insert that both have detached": (detached(table("all_0_0_0", blocks=2), "ignored_all_1_1_0", *BOTH), LOST),
+    "part ahead of the znodes": (read_only(on_disk(inserts(), "r2", "all_2_2_0"), "r2"), OUTDATED),
+    "insert after the read": (on_disk(inserts(), "r2", "all_2_2_0"), ""),
+    "counter of a converted Keeper": (
+        read_only(on_disk(table("all_0_5_1", blocks=3), "r2", "all_6_6_0"), "r2"),
+        DOUBT,
+    ),
+    "interrupted insert": (read_only(on_disk(table("all_0_0_0", blocks=2), "r2", "all_1_1_0"), "r2"), DOUBT),
+    "truncated before a power loss": (
+        read_only(on_disk(table(blocks=2), "r2", "all_0_0_0"), "r2"),
+        f"{DOUBT}, with steps",
+    ),
+    "unlisted parts on one replica": (read_only(inserts(), "r2"), DOUBT),
+    "unlisted parts on both": (read_only(read_only(inserts(), "r1"), "r2"), OUTDATED),
+    "znodes of another server": (
+        read_only(on_disk(inserts(), "r2", "all_2_2_0"), "r2").put(
+            "replicas/r2/host", "host: r1\nport: 3\ntcp_port: 4\ndatabase: db\ntable: t\nscheme: http\n"
+        ),
+        DOUBT,
+    ),
+}
+
+
+@pytest.mark.parametrize("name", TREES)
+def test_constructed(name):
+    tree, expected = TREES[name]
+    found = Diagnosis(tree.snapshot()).root_causes()
+    assert [f"{each.severity} {each.kind}{', with steps' if each.steps else ''}" for each in found] == (
+        [expected] if expected else []
+    )
+
+
+# --- the model ---------------------------------------------------------------------------------------------------
+
+
+def on_model(test):
+    def run():
+        play(lambda cluster: in_greenlet(lambda: test(ModelSite(cluster))))
+
+    return pytest.mark.slow(run)
+
+
+def cure(site, *kinds):
+    found = site.diagnosis().root_causes()
+    assert [each.kind for each in found] == list(kinds), found
+    for each in found:
+        assert each.steps, each.remedy
+        site.execute(each.steps)
+    site.sleep(70)
+    return found[0]
+
+
+def assert_healthy(site, tables, rows):
+    assert site.diagnosis().root_causes() == []
+    for name in site.running:
+        for table_name in tables:
+            assert site.sql(name, f"SELECT k FROM {table_name} ORDER BY k") == [(key,) for key in rows]
+
+
+def start(site, name):
+    ModelSite.start(site, name)
+    wait(start_ddl_workers(site.cluster.world, lambda name: _Servers(site.cluster, name), uuid.uuid4))
+
+
+def with_database(site, engine):
+    for name in BOTH:
+        start(site, name)
+        site.sql(name, "CREATE DATABASE d ENGINE = Replicated('/d', '{shard}', '{replica}')")
+    site.sql("r1", f"CREATE TABLE d.t (k Int8) ENGINE = {engine} ORDER BY k")
+    for name in BOTH:
+        site.sql(name, "INSERT INTO d.t VALUES (1)")
+    site.settle()
+
+
+def two_shards(site, **names):
+    """r1 has the rows 1 to 3 of shard 01, and r2 the rows 11 to 15 of shard 02."""
+    site.cluster.topology = Topology.uniform(2, 1)
+    for server, shard, keys in (("r1", "01", range(1, 4)), ("r2", "02", range(11, 16))):
+        macros.set_macros(site, server, shard, names.get(server, ""))
+        site.start(server)
+        site.sql(server, f"CREATE TABLE t (k UInt64, v String) ENGINE = {macros.ENGINE}")
+        site.settle(server)
+        site.insert(server, *keys)
+
+
+def assert_shards_are_intact(site):
+    assert site.diagnosis().root_causes() == []
+    assert (site.keys("r1"), site.keys("r2")) == ([1, 2, 3], [11, 12, 13, 14, 15])
+
+
+@on_model
+def test_one_remedy_restores_all_tables(site):
+    site.filled()
+    for name in BOTH:
+        site.sql(name, f"CREATE TABLE u (k UInt64) ENGINE = ReplicatedMergeTree('/u', '{name}') ORDER BY k")
+    site.sql("r1", "INSERT INTO u VALUES (1), (2)")
+    site.settle()
+    restore = rollbacks.backup(site)
+    site.insert("r2", 3, 4, 5)
+    site.sql("r2", "INSERT INTO u VALUES (3), (4), (5)")
+    site.settle()
+    restore()
+    assert {each.cause for each in site.diagnosis().explanations(Question())} == {"znodes-outdated"}
+    cure(site, "znodes-outdated")
+    assert_healthy(site, "tu", range(1, 6))
+
+
+@on_model
+def test_a_table_of_a_replicated_database_is_not_detached(site):
+    with_database(site, "ReplicatedMergeTree")
+    restore = rollbacks.backup(site)
+    site.sql("r1", "INSERT INTO d.t VALUES (2), (3)")
+    site.settle()
+    restore(restart=False)
+    assert "DETACH" not in cure(site, "znodes-outdated").remedy
+    assert_healthy(site, ["d.t"], [1, 2, 3])
+
+
+@on_model
+def test_the_znodes_of_another_shard_are_left_alone(site):
+    two_shards(site, r1="a", r2="a")
+    site.stop("r2")
+    macros.set_macros(site, "r2", "01", "a")
+    site.start("r2")
+    site.sleep(70)
+    site.repairs["macro-mismatch"] = lambda: macros.set_macros(site, "r2", "02", "a")
+    assert "set shard to 02" in cure(site, "macro-mismatch").remedy
+    assert_shards_are_intact(site)
+
+
+@on_model
+def test_swapped_macros_are_no_rollback(site):
+    two_shards(site)
+    site.sql("r1", "OPTIMIZE TABLE t FINAL")
+    site.sql("r2", "OPTIMIZE TABLE t FINAL")
+    site.sleep(1000)
+    for name in BOTH:
+        site.stop(name)
+    for server, shard, replica in (("r1", "02", "r2"), ("r2", "01", "r1")):
+        macros.set_macros(site, server, shard, replica)
+        site.start(server)
+    site.sleep(70)
+    found = site.diagnosis().root_causes()
+    assert [each.kind for each in found] == ["macro-mismatch"] * 2
+    for each, (server, shard) in zip(found, [("r1", "01"), ("r2", "02")], strict=True):
+        assert f"of {server}, set shard to {shard} and replica to {server}" in each.remedy
+        site.repairs["macro-mismatch"] = lambda server=server, shard=shard: macros.set_macros(site, server, shard)
+        site.execute(each.steps)
+    site.sleep(70)
+    assert_shards_are_intact(site)
+
+
+@on_model
+def test_a_dropped_replica_is_not_taken_for_one_that_is_down(site):
+    macros.dropped_while_another_is_down(site)
+    site.edits.clear()
+    site.sleep(70)
+    assert {each.kind for each in site.diagnosis().root_causes()} == {"replica-inactive", "znodes-missing"}
+
+
+@on_model
+def test_a_database_with_a_wrong_macro_is_not_restored(site):
+    with_database(site, "MergeTree")
+    wrong_macro_in_a_database(site)
+
+
+@on_model
+def test_a_database_and_its_tables_have_one_finding(site):
+    with_database(site, "ReplicatedMergeTree")
+    wrong_macro_in_a_database(site)
+
+
+@on_model
+def test_an_empty_root_of_a_database_is_deleted_first(site):
+    with_empty_root(site)
+    assert "its metadata lacks t" in cure(site, "database-replica-dropped").evidence
+    assert_healthy(site, ["d.t"], [1])
+
+
+@on_model
+def test_an_earlier_snapshot_shows_an_empty_root_by_its_log(site):
+    with_empty_root(site)
+    site.edits.append(lambda snapshot: setattr(snapshot.nodes["/d/metadata"], "gap", "not in the snapshot"))
+    assert site.diagnosis().root_causes()[0].steps[0].action == "delete-znode"
+
+
+@on_model
+def test_a_server_that_has_joined_the_empty_root_does_not_decide(site):
+    with_empty_root(site)
+    start(site, "r3")
+    site.sql("r3", "CREATE DATABASE d ENGINE = Replicated('/d', '{shard}', '{replica}')")
+    (found,) = site.diagnosis().root_causes()
+    assert (found.steps, found.alternatives[0].condition) == ((), "If r1 has the newest state of t")
+    site.start = lambda name: start(site, name)
+    site.execute(found.alternatives[0].steps)
+    site.sleep(70)
+    assert not any(each.kind.startswith("database-") for each in site.diagnosis().findings())
+    assert [site.sql(name, "SELECT count() FROM d.t") for name in site.running] == [[(1,)], [(1,)], [(0,)]]
+
+
+def wrong_macro_in_a_database(site):
+    macros.misconfigured(site, replica="r9")
+    site.start = lambda name: start(site, name)
+    site.start("r2")
+    site.sleep(70)
+    assert "set replica to r2" in cure(site, "macro-mismatch").remedy
+    assert_healthy(site, ["d.t"], [1])
+
+
+def with_empty_root(site):
+    """ClickHouse 25.5 creates these znodes when it starts without any (DatabaseReplicated.cpp)."""
+    with_database(site, "MergeTree")
+    mark = site.get_znode("/d")
+    for name in BOTH:
+        site.stop(name)
+    site.delete_znode("/d")
+    site.set_znode("/d", mark)
+    children = {"log": "", "replicas": "", "counter": "", "metadata": "", "max_log_ptr": "1", "logs_to_keep": "1000"}
+    for name, value in children.items():
+        site.set_znode(f"/d/{name}", value)
+    site.set_znode("/d/counter/cnt-")
+    site.delete_znode("/d/counter/cnt-")
+    for name in BOTH:
+        start(site, name)
+    site.sleep(20)
