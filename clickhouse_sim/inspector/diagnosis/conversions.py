@@ -33,7 +33,6 @@ _OUTLINE = (
     "To convert it by hand, create a replicated table with one path beside it on each server, copy the rows into it "
     "once, and swap the names."
 )
-_AUXILIARY_KEEPER = re.compile(r"'(\w+:)/")
 _SORTING_KEY = re.compile(r" ORDER BY (.*?)(?: SAMPLE BY | TTL |$)")
 
 
@@ -195,9 +194,7 @@ class Conversion:
         """The path is written out, because a wrong macro may be the cause. A Replicated database chooses its own."""
         if self._is_ddl_replicated:
             return []
-        found = _AUXILIARY_KEEPER.match(self._source.definition.path if self._source.definition else "")
-        keeper = found[1] if found and self._path.startswith("/") else ""
-        return [string_literal(keeper + self._path), string_literal(_replica(copy))]
+        return [string_literal(self._path), string_literal(_replica(copy))]
 
     @cached_property
     def _path(self) -> str:

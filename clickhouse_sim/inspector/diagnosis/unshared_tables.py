@@ -50,6 +50,11 @@ class Comparison:
         self._not_found, self._stuck_after = not_found, stuck_after
         tasks = (task for queue in queues for task in queue.tasks if set(task.hosts) - task.finished.keys())
         self._pending = {task.target[2] if task.target else task.changed_table for task in tasks}
+        # The Keeper that was read may be the wrong one, so the servers should agree on that of their majority.
+        replicas = (replica for table in tables for replica in table.replicas if replica.is_active)
+        here = {replica.server.server for replica in replicas if replica.server}
+        replicating = {report.name for report in snapshot.servers if report.rows.get("replicas")}
+        self._has_most_servers = len(here) >= len(replicating - here)
         self._compared: set[tuple[str, TableName]] = set()
         self._doubts: dict[str, set[TableName]] = defaultdict(set)
         self.disasters = [found for shard in self._catalog.shard_tables() for found in self._compare(shard)]
@@ -95,10 +100,9 @@ class Comparison:
         evidence = self._evidence(shard, [kept, *others], leaving, partitions)
         help_ = advice(kind, shard.name, path, self._host(first), "", **values)
         found = Finding(severity, kind, ".".join(shard.name), path, _replica(first), evidence, *help_)
-        paths = [kept[0].table.path if kept[0].table else kept[0].path]
-        places = {
-            (path, _replica(copy)) for group in others for copy in group for path in (*paths, copy.path) if path
-        }
+        shared = kept[0].table.path if kept[0].table else kept[0].path
+        affected = [copy for copy in shard.copies if copy not in kept or not copy.table]
+        places = {(own, _replica(copy)) for copy in affected for own in (shared, copy.path) if own}
         yield Disaster(found, places)
 
     def _groups(self, shard: ShardTable) -> list[Group]:
@@ -117,8 +121,9 @@ class Comparison:
             copy = group[0]
             replicas = copy.table.replicas if copy.table else []
             is_own = all(replica.server.server in servers for replica in replicas if replica.server)
-            is_here = copy.table is not None and not self._has_other_znodes(copy, copy.table)
-            return bool(copy.status), is_here, is_own, sum(bool(replica.is_active) for replica in replicas), copy.rows
+            is_with_majority = self._has_other_znodes(copy, copy.table) != self._has_most_servers
+            size = max(len(group), sum(bool(replica.is_active) for replica in replicas))
+            return bool(copy.status), is_with_majority, is_own, size, copy.rows
 
         groups: dict[Hashable, Group] = defaultdict(list)
         for copy in sorted(shard.copies, key=lambda copy: (not copy.table, self._host(copy))):
@@ -146,9 +151,10 @@ class Comparison:
 
     def _is_on_other_keeper(self, copy: Copy, kept: Copy) -> bool:
         """Two groups with one path can also be two chroots of the Keeper that was read."""
-        if not (copy.status and kept.table):
+        if not (copy.status and (copy.table or kept.table)):
             return False
-        return copy.path == kept.path or self._has_other_znodes(copy, copy.table)
+        is_apart = self._has_other_znodes(copy, copy.table) != self._has_other_znodes(kept, kept.table)
+        return copy.path == kept.path or is_apart
 
     def _is_changing(self, shard: ShardTable) -> bool:
         is_unsettled = any(self._snapshot.is_unsettled(copy.path, _replica(copy)) for copy in shard.copies)

@@ -30,6 +30,7 @@ _DEFINITION = re.compile(
     re.DOTALL,
 )
 _DISTRIBUTED = re.compile(rf" ENGINE = Distributed\(({_NAME}), ({_NAME}), ({_NAME})")
+_AUXILIARY_KEEPER = re.compile(r"\w+\('(?!default:)(\w+:)/")
 _FROM_SYSTEM = re.compile(r" FROM system\.")
 _VIEW_TARGET = re.compile(rf" TO ({_NAME})\.({_NAME})")
 
@@ -66,8 +67,12 @@ class Copy:
 
     @property
     def path(self) -> str:
-        """The path as the server knows it, or "" for a non-replicated table."""
-        return str(self.status["zookeeper_path"]).rstrip("/") if self.status else ""
+        """The path as the server knows it, after the name of any auxiliary Keeper; "" for a non-replicated table."""
+        path = str(self.status["zookeeper_path"]).rstrip("/") if self.status else ""
+        keeper = (
+            _AUXILIARY_KEEPER.match(self.row["create_table_query"].partition(" ENGINE = ")[2]) if self.row else None
+        )
+        return keeper[1] + path if keeper and path.startswith("/") else path
 
     @property
     def rows(self) -> int:

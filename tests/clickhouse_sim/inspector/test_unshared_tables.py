@@ -231,6 +231,18 @@ def test_a_writable_replica_without_a_session_here(tree, own, is_split):
     assert found == [SPLIT] if is_split else SPLIT not in found
 
 
+def test_the_minority_changes_keeper_even_if_its_own_was_read():
+    tree = with_macros(Tree(replicas=["r1"]), r1="all_0_0_0", r2="all_0_0_0", r3="all_0_0_0")
+    (found,) = Diagnosis(tree.snapshot()).root_causes()
+    assert (found.kind, found.replica) == (SPLIT, "r1")
+
+
+def test_an_auxiliary_keeper_is_part_of_the_path():
+    tree = with_macros(Tree(replicas=["r1"]), r1="all_0_0_0", r2="all_0_0_0")
+    tree.report("r2", "tables", **table(engine="ReplicatedMergeTree('zk2:/tables/01/t', 'r2')"))
+    assert kinds(Diagnosis(tree.snapshot()))[0] == "replicas-on-different-paths"
+
+
 def test_two_chroots_are_two_keepers():
     first, second = (with_macros(Tree(f"/{name}/t", replicas=[name]), **{name: "all_0_0_0"}) for name in "ab")
     snapshot = first.snapshot(second)
