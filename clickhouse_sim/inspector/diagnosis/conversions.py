@@ -8,7 +8,7 @@ conversion. A server on another Keeper first makes its table non-replicated, and
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Container, Iterator
+from collections.abc import Callable, Iterator
 from functools import cached_property
 from itertools import count
 
@@ -47,13 +47,14 @@ class Conversion:
         self._is_ddl_replicated = in_replicated_database(catalog.snapshot, shard.name)
         database, name = shard.name
         self._staged = catalog.copies.get((database, name + NEW_SUFFIX), {})
-        taken = {other for other, copies in catalog.copies.items() if self._has(copies)}
-        taken.update(*(table_names(copy.report, "detached_tables") for copy in self._joining))
         self._table, self._new = sql_name(shard.name), sql_name((database, name + NEW_SUFFIX))
-        self._old = sql_name((database, _unused(name + OLD_SUFFIX, {other for _, other in taken})))
+        self._old = sql_name((database, _unused(name + OLD_SUFFIX, self._is_name_taken)))
 
-    def _has(self, copies: Container[str]) -> bool:
-        return any(copy.report.name in copies for copy in self._joining)
+    def _is_name_taken(self, table: str) -> bool:
+        name = self._shard.name[0], table
+        servers = self._catalog.copies.get(name, {})
+        reports = (copy.report for copy in self._joining)
+        return any(report.name in servers or name in table_names(report, "detached_tables") for report in reports)
 
     def joining_values(self) -> dict[str, object]:
         """Return the values of the remedy. `join` is the first choice, and the alternatives need a fact."""
@@ -207,8 +208,7 @@ class Conversion:
         if not shard or members != {copy.report.name for copy in self._joining}:
             shard = min(map(_replica, self._joining))
         names = "/".join(map(escape_for_file_name, self._shard.name))
-        used = {copy.path for copies in self._catalog.copies.values() for copy in copies.values()}
-        return _unused(f"/clickhouse/tables/{shard}/{names}", used.union(snapshot.tables))
+        return _unused(f"/clickhouse/tables/{shard}/{names}", lambda path: path in self._catalog.paths)
 
     def _create(self, copy: Copy, replication: list[str] | None = None) -> str:
         """Without `replication`, the arguments that come first, the new table is not replicated."""
@@ -252,5 +252,5 @@ def _replica(copy: Copy) -> str:
     return replica_name(copy.report).rpartition("/")[2]
 
 
-def _unused(name: str, taken: Container[str]) -> str:
-    return next(free for free in (f"{name}{number or ''}" for number in count()) if free not in taken)
+def _unused(name: str, is_taken: Callable[[str], bool]) -> str:
+    return next(free for free in (f"{name}{number or ''}" for number in count()) if not is_taken(free))

@@ -157,6 +157,11 @@ class Catalog:
                 if _FROM_SYSTEM.search(query):
                     self._local |= targets
 
+    @cached_property
+    def paths(self) -> set[str]:
+        """The paths that are in use, in ZooKeeper or on a server."""
+        return {copy.path for copies in self.copies.values() for copy in copies.values()}.union(self.snapshot.tables)
+
     def senders(self, name: TableName) -> set[TableName]:
         """Return the Distributed tables whose inserts reach the table, also through materialized views."""
         upstream = [name]
