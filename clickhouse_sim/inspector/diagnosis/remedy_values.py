@@ -267,6 +267,8 @@ TABLE_VALUES: dict[str, Callable[[Table, str], object]] = {
     "is_unused": _is_unused,
     "right_macros": _right_macros,
     "all_stopped": _all_stopped,
+    "is_recent_release": lambda table, _: all(map(is_recent_release, table.replicas)) or None,
+    "is_old_release": lambda table, _: not all(map(is_recent_release, table.replicas)) or None,
     "drop_znodes": lambda table, _: dropping_znodes(table) if table.is_complete else None,
 }
 """Functions of the table and of the replica to act on."""

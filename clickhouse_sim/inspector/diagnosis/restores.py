@@ -31,7 +31,7 @@ def _unregistered_states(snapshot: Snapshot, tables: list[Table]) -> Iterator[Se
     matched = {
         (state.server, state.table_name) for table in tables for each in table.replicas if (state := each.server)
     }
-    matched |= {(each.server, each.table) for each in table_mismatches(tables) if each.table}
+    matched |= {(each.server, each.table) for each in table_mismatches(snapshot, tables) if each.table}
     for state in selected_states(snapshot):
         is_unsettled = snapshot.is_unsettled(state.status["zookeeper_path"], state.replica)
         if (state.server, state.table_name) not in matched and not is_unsettled and not _is_newer(snapshot, state):
@@ -103,7 +103,7 @@ def unregistered(snapshot: Snapshot, tables: list[Table]) -> Iterator[Finding]:
     A server can stay writable for a while after its znodes are deleted. From here, that looks the same as a table
     in another ZooKeeper, or one that was created after the znodes were read.
     """
-    yield from (mismatch.finding() for mismatch in table_mismatches(tables))
+    yield from (mismatch.finding() for mismatch in table_mismatches(snapshot, tables))
     restores = table_restores(snapshot, tables)
     plans = {path: _table_values([restore], lambda state: state.replica) for path, restore in restores.items()}
     for state in _unregistered_states(snapshot, tables):

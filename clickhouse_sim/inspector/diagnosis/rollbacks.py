@@ -21,8 +21,8 @@ from clickhouse_sim.inspector.diagnosis.remedy_values import dropping_znodes
 from clickhouse_sim.inspector.diagnosis.restore_order import Naming, TableRestore
 from clickhouse_sim.inspector.diagnosis.steps import Action, Step
 from clickhouse_sim.inspector.diagnosis.wording import listed
+from clickhouse_sim.inspector.diagnosis.wrong_macros import is_taken_by_mistake
 from clickhouse_sim.inspector.model.entries import decode_part, outermost
-from clickhouse_sim.inspector.model.ownership import is_owner
 from clickhouse_sim.inspector.model.table import Replica, ServerState, Table
 from clickhouse_sim.inspector.sources.discovery import sql_name
 from replica.protocol.part_name import PartName
@@ -153,7 +153,7 @@ def find_rollback(table: Table) -> Rollback | None:
     read = [replica for replica in table.replicas if replica.server]
     if len(read) >= min(2, len(table.replicas)) and all(map(has_unlisted_rows, read)):
         ahead = {replica: ahead.get(replica, []) for replica in read}
-    if not ahead or any(_is_intruder(table, replica) for replica in ahead):
+    if not ahead or any(is_taken_by_mistake(table, replica) for replica in ahead):
         return None
     return Rollback(table, ahead)
 
@@ -191,15 +191,6 @@ def has_unlisted_parts(replica: Replica) -> bool:
     if server is None or server.parts is None or has_unlisted_rows(replica):
         return True
     return bool(server.status["is_readonly"]) and not server.error
-
-
-def _is_intruder(table: Table, replica: Replica) -> bool:
-    """Whether the server uses the znodes of another one, so that its parts are from another log."""
-    server = replica.server
-    if not (server and server.status["is_readonly"]):
-        return False
-    report = next(report for report in table.snapshot.servers if report.name == server.server)
-    return is_owner(table.snapshot, replica.path, report, server.table_name) is False
 
 
 def _parts_ahead(table: Table, replica: Replica) -> list[PartName]:

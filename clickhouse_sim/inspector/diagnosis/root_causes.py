@@ -41,15 +41,19 @@ def folded(
     """
     roots = _Roots(snapshot, tables, disasters)
     groups: dict[Hashable, list[Finding]] = defaultdict(list)
+    heads: dict[Hashable, Finding] = {}
     for finding in sorted(findings, key=_is_consequence):
         root = roots.of(finding)
+        if isinstance(root, Finding):  # its hash would read the steps of all its tables
+            heads[id(root)] = root
+            root = id(root)
         group = groups[root]
-        is_separate = bool(group) and not isinstance(root, Finding) and not _is_consequence(finding)
+        is_separate = bool(group) and root not in heads and not _is_consequence(finding)
         if is_separate and finding.kind not in _ADDITIVE and finding.steps != group[0].steps:
             group = groups[root, finding.steps]
         group.append(finding)
     merged = (
-        _with_symptoms(root, group) if isinstance(root, Finding) else _merged(group) for root, group in groups.items()
+        _with_symptoms(heads[root], group) if root in heads else _merged(group) for root, group in groups.items()
     )
     return sorted(merged, key=lambda each: (each.severity.rank, each.kind != OUTDATED, each.kind not in _OF_SERVER))
 
@@ -63,7 +67,7 @@ class _Roots:
     def __init__(self, snapshot: Snapshot, tables: Sequence[Waits], disasters: Iterable[Disaster]) -> None:
         self._disasters = {place: disaster.finding for disaster in disasters for place in disaster.places}
         self._misplaced = {place: head for place, head in self._disasters.items() if head.kind == MISMATCH}
-        for head, places in by_server(table_mismatches(waits.table for waits in tables)):
+        for head, places in by_server(table_mismatches(snapshot, (waits.table for waits in tables))):
             # The finding for a server's tables also stands for its databases.
             databases = [place for place, other in self._misplaced.items() if other.steps[:1] == head.steps[:1]]
             self._misplaced |= dict.fromkeys([*places, *databases], head)

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
+from itertools import starmap
 
 from clickhouse_sim.inspector.diagnosis.advice import Sql, advice
 from clickhouse_sim.inspector.diagnosis.findings import Disaster, Finding, Severity
@@ -18,7 +19,7 @@ from clickhouse_sim.inspector.model.hosts import macros
 from clickhouse_sim.inspector.model.ownership import definition_on, is_owner, macros_for
 from clickhouse_sim.inspector.model.table import Replica, Table
 from clickhouse_sim.inspector.sources.discovery import TableName, sql_name
-from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport, name_of
+from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport, Snapshot, name_of
 
 MISMATCH = "macro-mismatch"
 
@@ -78,7 +79,7 @@ class Mismatch:
 
 def mismatch_of(table: Table, replica: Replica) -> Mismatch | None:
     """Return the server that has registered the replica and now uses another, if there is one."""
-    if replica.is_working and replica.server:
+    if replica.server and not is_taken_by_mistake(table, replica):
         return None
     found = (
         _mismatch(table, replica, report, row)
@@ -90,9 +91,21 @@ def mismatch_of(table: Table, replica: Replica) -> Mismatch | None:
     return min(filter(None, found), key=lambda mismatch: mismatch.doubt, default=None)
 
 
-def table_mismatches(tables: Iterable[Table]) -> list[Mismatch]:
+def is_taken_by_mistake(table: Table, replica: Replica) -> bool:
+    """Whether the replica's read-only server has not registered it, so that its parts are from another log."""
+    server = replica.server
+    if not (server and server.status["is_readonly"]):
+        return False
+    report = next(report for report in table.snapshot.servers if report.name == server.server)
+    return is_owner(table.snapshot, replica.path, report, server.table_name) is False
+
+
+def table_mismatches(snapshot: Snapshot, tables: Iterable[Table]) -> list[Mismatch]:
     """Return at most one for each table of a server. A certain one goes before the doubtful ones."""
-    found = filter(None, (mismatch_of(table, replica) for table in tables for replica in table.replicas))
+    rows = (row for report in snapshot.servers for row in report.rows.get("replicas", ()))
+    names = {(row["database"], row["table"]) for row in rows if row["is_readonly"]}
+    suspects = ((table, replica) for table in tables for replica in table.replicas if replica.table_name in names)
+    found = filter(None, starmap(mismatch_of, suspects))
     best: dict[tuple[str, TableName | None], Mismatch] = {}
     for mismatch in sorted(found, key=lambda mismatch: bool(mismatch.doubt)):
         best.setdefault((mismatch.server, mismatch.table), mismatch)

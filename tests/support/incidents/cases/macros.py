@@ -6,7 +6,7 @@ import pytest
 
 from benchmarks.processes import NotMeasured
 from replica.protocol.topology import Topology
-from tests.support.incidents.cases.replicas import NO_RESTORE
+from tests.support.incidents.cases.replicas import NO_RESTORE, NO_START
 from tests.support.incidents.registry import incident
 
 ENGINE = "ReplicatedMergeTree('/clickhouse/tables/{shard}/t', '{replica}') ORDER BY k"
@@ -30,7 +30,7 @@ def set_macros(site, server, shard="01", replica=""):
         )
         return
     site.cluster.names[server] = replica or server
-    topology = site.cluster.topology or Topology.one_shard(["r1", "r2", "r3"])
+    topology = site.cluster.topology or Topology.one_shard(["r1", "r2"])
     macros = {**topology.macros, server: {"shard": shard}}
     site.cluster.topology = replace(topology, macros=macros)
 
@@ -56,29 +56,32 @@ def anonymous(site):
                 node.data = node.data.replace(b"host: r", b"host: pod")
             elif path.endswith("/creator_info"):
                 node.data = b""
+        for report in snapshot.servers:
+            report.rows.pop("clusters", None)
         snapshot.servers = [replace(report, name=report.name.upper()) for report in snapshot.servers]
 
     site.edits.append(edit)
+    site.cluster.topology = site.cluster.topology or Topology.one_shard(["r1", "r2", "r3"])
     execute = site.execute
     site.execute = lambda steps: execute(replace(step, replica=step.replica.lower()) for step in steps)
 
 
-@incident("macro-mismatch", ROWS, not_on_18="the test cannot tell its servers apart, which share one address")
+@incident("macro-mismatch", ROWS, not_on_18=NO_START)
 def shard_without_znodes(site):
     restarted(site, shard="02")
 
 
-@incident("macro-mismatch", ROWS, not_on_18="ClickHouse 18.16 exits")
+@incident("macro-mismatch", ROWS, not_on_18=NO_START)
 def unregistered_replica_name(site):
     restarted(site, replica="r9")
 
 
-@incident("macro-mismatch", ROWS, not_on_18="ClickHouse 18.16 exits")
+@incident("macro-mismatch", ROWS, not_on_18=NO_START)
 def name_of_another_replica(site):
     restarted(site, replica="r1")
 
 
-@incident("macro-mismatch", ROWS, when="If {server} is the server", not_on_18="ClickHouse 18.16 exits")
+@incident("macro-mismatch", ROWS, when="If {server} is the server", not_on_18=NO_START)
 def server_is_not_recognized(site):
     restarted(site, replica="r9")
     anonymous(site)
@@ -96,9 +99,9 @@ def dropped_while_another_is_down(site):
 
 @incident("replica-inactive", ROWS, when="If it fails to start")
 def server_exits(site):
-    """ClickHouse 18.16 exits if the table has znodes and the replica has none. The model is only stopped."""
+    """ClickHouse 18.16 exits if it finds no znodes. The model is only stopped."""
     with_macros(site, "r1", "r2")
-    misconfigured(site, replica="r9")
+    misconfigured(site, shard="02")
     if site.is_real:
         with pytest.raises(NotMeasured):
             site.start("r2")

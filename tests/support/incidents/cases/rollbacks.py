@@ -249,6 +249,8 @@ def sources_of_the_merged_part_are_gone(site):
 @detached([*ALL, *range(11, 16)], when="If the table lacks their rows")
 def inserts_took_the_same_numbers(site):
     forced(site)
+    site.sleep(2)  # system.zookeeper has times in whole seconds
     site.insert("r1", *range(11, 16))
     site.settle()
     site.optimize()
+    site.settle()
