@@ -279,6 +279,23 @@ def test_a_dropped_replica_is_not_taken_for_one_that_is_down(site):
 
 
 @on_model
+def test_a_shard_without_znodes_is_not_taken_for_one_that_is_down(site):
+    two_shards(site)
+    for name in BOTH:
+        site.stop(name)
+    site.delete_znode("/clickhouse/tables/02")
+    site.start("r2")
+    site.sleep(70)
+    assert {each.kind for each in site.diagnosis().root_causes()} == {"replica-inactive", "znodes-missing"}
+
+
+@on_model
+def test_a_replica_that_is_newer_than_the_backup_does_not_clone(site):
+    rollbacks.replica_added_since(site)
+    assert not any("RESTORE" in step.value for each in site.diagnosis().findings() for step in each.steps)
+
+
+@on_model
 def test_a_database_with_a_wrong_macro_is_not_restored(site):
     with_database(site, "MergeTree")
     wrong_macro_in_a_database(site)
@@ -343,3 +360,21 @@ def with_empty_root(site):
     for name in BOTH:
         start(site, name)
     site.sleep(20)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("count", [1, 2, 3, 5, 6, 8])
+def test_the_cure_of_a_rollback_can_be_interrupted(count):
+    """After four steps, the table has no znodes and is detached everywhere, so nothing shows that it exists."""
+
+    def test(site):
+        rollbacks.servers_restarted(site)
+        site.execute(site.diagnosis().root_causes()[0].steps[:count])
+        for _ in range(4):
+            site.sleep(70)
+            for found in site.diagnosis().root_causes()[:1]:
+                site.execute(found.steps)
+        site.sleep(70)
+        assert_healthy(site, "t", rollbacks.ALL)
+
+    play(lambda cluster: in_greenlet(lambda: test(ModelSite(cluster))))
