@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import errno
+import re
 from collections import defaultdict
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
@@ -17,22 +19,31 @@ from clickhouse_sim.simulation.workloads.operator import optimize_now_and_again
 from clickhouse_sim.simulation.world.tape import Tape
 from clickhouse_sim.sql.session import Session
 from clickhouse_sim.sql.view_select import ViewEngine
+from coordinator.clients.local_service import LocalService
 from replica.api.commands import InsertOptions
 from replica.api.errors import ClickHouseError
 from replica.protocol.topology import Topology
 from replica.runtime.environment import Environment
+from replica.service.server import ServerConfig
+from replica.storage.file_names import FETCH_PREFIX
 
 TableName = tuple[str, str]
 
 TABLE, IN_DATABASE, DISTRIBUTED = ("default", "t"), ("app", "t"), ("default", "everywhere")
 VIEW, TARGET, STORING_VIEW = ("default", "to_keys"), ("default", "keys"), ("default", "storing")
 
-_COLUMNS = "(k UInt64, v String, x Nullable(Int64))"
-_KEYS = "PARTITION BY k % 2 ORDER BY k"
+COLUMNS = "(k UInt64, v String, x Nullable(Int64))"
+KEYS = "PARTITION BY k % 2 ORDER BY k"
 
 
-def _engine(name: str) -> str:
+def replicated(name: str) -> str:
     return f"ENGINE = ReplicatedMergeTree('/clickhouse/tables/{{shard}}/{name}', '{{replica}}')"
+
+
+def server_of(name: str) -> str:
+    """Steps name a server by its URL, by shard|replica or by its replica."""
+    found = re.search(r"r[0-9]", name)
+    return found[0] if found else name
 
 
 @dataclass
@@ -59,18 +70,39 @@ class _Misnamed:
         return getattr(self._transfer, name)
 
 
+class _Guarded:
+    """A disk that refuses fetched parts while its server is among the `denied`."""
+
+    def __init__(self, disk, server: str, denied: set[str]) -> None:
+        self._disk, self._server, self._denied = disk, server, denied
+
+    async def write_folder(self, path, files, fsync) -> None:
+        if self._server in self._denied and FETCH_PREFIX in path:
+            raise PermissionError(errno.EACCES, "Permission denied", path)
+        await self._disk.write_folder(path, files, fsync)
+
+    def __getattr__(self, name):
+        return getattr(self._disk, name)
+
+
 class Deployment(ShardedCluster):
     """One shard or two, with a table, and maybe a view and a Replicated database.
 
     The scenario has its own `tape`, so that a seed keeps its layout and faults when the protocol's timing changes.
     """
 
-    def __init__(self, timing: Tape, tape: Tape) -> None:
+    def __init__(self, timing: Tape, tape: Tape, with_database: bool | None = None) -> None:
         self.tape, self.timing = tape, timing
         self.misnamed: set[str] = set()
+        self.denied: set[str] = set()
+        self.wrong_shards: dict[str, str] = {}
+        self.other_keepers: dict[str, LocalService] = {}
         shards, replicas = tape.choose("layout", ((1, 2), (1, 3), (2, 2)))
         super().__init__(timing, Topology.uniform(shards, replicas), query_engine=ViewEngine())
-        self.with_rows = [TABLE, *tape.choose("database", ([], [IN_DATABASE]))]
+        drawn = tape.choose("database", (False, True))
+        self.with_rows = [TABLE, IN_DATABASE] if with_database or (with_database is None and drawn) else [TABLE]
+        self.unshared: set[TableName] = set()  # their copies do not receive each other's mutations
+        self.is_keeper_restored = False
         self.others = [*tape.choose("view", ([], [STORING_VIEW], [TARGET, VIEW])), *[DISTRIBUTED] * (shards > 1)]
         self.rows: dict[tuple[TableName, str], Rows] = defaultdict(Rows)
         self.queued_on: dict[str, set[int]] = defaultdict(set)
@@ -79,9 +111,14 @@ class Deployment(ShardedCluster):
         self._blocks, self._identifiers = count(), Identifiers()
 
     def ports(self, name: str, environment: Environment) -> Environment:
-        return (
-            replace(environment, transfer=_Misnamed(environment.transfer)) if name in self.misnamed else environment
-        )
+        if name in self.other_keepers:
+            environment.coordinator._service = self.other_keepers[name]
+        transfer = _Misnamed(environment.transfer) if name in self.misnamed else environment.transfer
+        return replace(environment, transfer=transfer, disk=_Guarded(environment.disk, name, self.denied))
+
+    def config(self, name: str) -> ServerConfig:
+        config = super().config(name)
+        return replace(config, shard=self.wrong_shards.get(name, config.shard))
 
     def shard(self, server: str) -> list[str]:
         return [name for name in self.replicas if self.topology.shard_of(name) == self.topology.shard_of(server)]
@@ -89,9 +126,11 @@ class Deployment(ShardedCluster):
     def rows_of(self, table: TableName, server: str) -> Rows:
         return self.rows[table, self.topology.shard_of(server)]
 
+    def link(self, server: str) -> Link:
+        return Link(self, self.client("operator"), server, self._identifiers)
+
     async def sql(self, server: str, text: str):
-        link = Link(self, self.client("operator"), server, self._identifiers)
-        return await link.run(text, Session())
+        return await self.link(server).run(text, Session())
 
     async def succeeds(self, server: str, text: str) -> bool:
         try:
@@ -107,14 +146,14 @@ class Deployment(ShardedCluster):
         await self.server(server).started.wait()
 
     async def create(self) -> None:
-        statements = [f"CREATE TABLE t {_COLUMNS} {_engine('t')} {_KEYS}"]
+        statements = [f"CREATE TABLE t {COLUMNS} {replicated('t')} {KEYS}"]
         if VIEW in self.others:
-            statements.append(f"CREATE TABLE keys (k UInt64) {_engine('keys')} ORDER BY k")
+            statements.append(f"CREATE TABLE keys (k UInt64) {replicated('keys')} ORDER BY k")
             statements.append("CREATE MATERIALIZED VIEW to_keys TO keys AS SELECT k FROM t")
         if DISTRIBUTED in self.others:
             limit = self.tape.choose("limit of the send queue", ("", " SETTINGS bytes_to_throw_insert = 5000"))
             statements.append(
-                f"CREATE TABLE everywhere {_COLUMNS} ENGINE = Distributed(default, default, t, k){limit}"
+                f"CREATE TABLE everywhere {COLUMNS} ENGINE = Distributed(default, default, t, k){limit}"
             )
         if IN_DATABASE in self.with_rows:
             statements.append("CREATE DATABASE app ENGINE = Replicated('/databases/app', '{shard}', '{replica}')")
@@ -122,7 +161,7 @@ class Deployment(ShardedCluster):
         for server in self.replicas:
             await self.sql(server, "; ".join(statements))
         if IN_DATABASE in self.with_rows:
-            await self.sql("r1", f"CREATE TABLE app.t {_COLUMNS} ENGINE = ReplicatedMergeTree {_KEYS}")
+            await self.sql("r1", f"CREATE TABLE app.t {COLUMNS} ENGINE = ReplicatedMergeTree {KEYS}")
         if STORING_VIEW in self.others:
             engine = "ENGINE = ReplicatedMergeTree ORDER BY k"
             await self.sql("r1", f"CREATE MATERIALIZED VIEW storing ON CLUSTER default {engine} AS SELECT k FROM t")
@@ -151,7 +190,7 @@ class Deployment(ShardedCluster):
             if IN_DATABASE in self.with_rows and self.timing.choose("in the database", (True, False)):
                 name, servers, engine = f"app.brief{number}", ["r1"], "ENGINE = ReplicatedMergeTree"
             else:
-                name, servers, engine = f"brief{number}", self.replicas, _engine(f"brief{number}")
+                name, servers, engine = f"brief{number}", self.replicas, replicated(f"brief{number}")
             for statement in (f"CREATE TABLE {name} (k UInt8) {engine} ORDER BY k", f"DROP TABLE {name} SYNC"):
                 for server in servers:
                     await self.sql(server, statement)
@@ -194,7 +233,8 @@ class Deployment(ShardedCluster):
         keys = {self.tape.choose("row to delete", candidates) for _ in range(2)}
         statement = f"ALTER TABLE {'.'.join(table)} DELETE WHERE k IN ({', '.join(map(str, sorted(keys)))})"
         is_submitted = await self.succeeds(server, f"SET distributed_ddl_task_timeout = 10; {statement}")
-        (rows.deleted if is_submitted else rows.optional).update(keys)
+        is_certain = is_submitted and not self.is_keeper_restored and table not in self.unshared
+        (rows.deleted if is_certain else rows.optional).update(keys)
 
     async def optimize(self, server: str, table: TableName) -> None:
         with suppress(ClickHouseError):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterator
 from contextlib import asynccontextmanager, contextmanager
+from typing import NamedTuple
 
 from clickhouse_sim.simulation.world.clock import EPOCH
 from coordinator.core.tree import Tree
@@ -20,6 +21,11 @@ _FAILING = (
     _MODIFY,
     "DELETE WHERE k % (k - k) = 1",
 )
+
+
+class Injected(NamedTuple):
+    name: str
+    server: str
 
 
 def _table(cluster: Deployment) -> TableName:
@@ -83,14 +89,18 @@ async def lost_volume(cluster: Deployment, server: str) -> None:
         await asyncio.sleep(40)
 
 
+def lose_keeper(cluster: Deployment) -> None:
+    service = cluster.world.service
+    for session in service.session_ids():
+        service.expire(session)
+    service.processor.tree = Tree()
+    cluster.keeper_lost_at = EPOCH + cluster.world.now()
+    _forget_deletes(cluster)
+
+
 async def lost_keeper(cluster: Deployment, server: str) -> None:
     async with _lagging(cluster, server):
-        service = cluster.world.service
-        for session in service.session_ids():
-            service.expire(session)
-        service.processor.tree = Tree()
-        cluster.keeper_lost_at = EPOCH + cluster.world.now()
-        _forget_deletes(cluster)
+        lose_keeper(cluster)
         for name in cluster.world.running if cluster.tape.choose("servers restart", (True, False)) else ():
             await cluster.restart(name)
         await asyncio.sleep(20)
@@ -172,14 +182,14 @@ FAULTS = (
 )
 
 
-async def inject(cluster: Deployment) -> list[str]:
-    """Cause one or two different faults, and return their names."""
-    tape, names = cluster.tape, []
+async def inject(cluster: Deployment) -> list[Injected]:
+    """Cause one or two different faults."""
+    tape, injected = cluster.tape, {}
     for _ in range(tape.choose("faults", (1, 2))):
         possible = [fault for fault in FAULTS if fault is not blocked_send_queue or DISTRIBUTED in cluster.others]
         if _MODIFY in cluster.failing_mutations:  # a documented limit: without its znode, it leaves no trace
             possible = [fault for fault in possible if fault is not lost_keeper]
-        fault = tape.choose("fault", [fault for fault in possible if fault.__name__ not in names])
-        await fault(cluster, tape.choose("server", cluster.world.running))
-        names.append(fault.__name__)
-    return names
+        fault = tape.choose("fault", [fault for fault in possible if fault.__name__ not in injected])
+        injected[fault.__name__] = server = tape.choose("server", cluster.world.running)
+        await fault(cluster, server)
+    return [Injected(*fault) for fault in injected.items()]

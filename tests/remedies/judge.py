@@ -13,7 +13,7 @@ from replica.api.errors import ClickHouseError
 from replica.protocol.part_name import PartName
 from replica.protocol.part_set import PartSet
 from replica.runtime.environment import PartFiles
-from replica.storage.file_names import table_folder
+from replica.storage.file_names import DETACHED, table_folder
 from replica.storage.part_codec import ArrowCodec
 from replica.storage.part_files import read_part, verified_part
 from tests.remedies.deployment import IN_DATABASE, STORING_VIEW, TARGET, Deployment, TableName
@@ -111,3 +111,12 @@ def keys_in(image: DiskImage, folder: str) -> set[int]:
 def keys_on_disk(cluster: Deployment, server: str, table: TableName) -> set[int]:
     image = cluster.world.images[server]
     return {key for part in stored_parts(image, table) for key in keys_in(image, f"{table_folder(*table)}/{part}")}
+
+
+def keys_anywhere_on_disk(cluster: Deployment, server: str, table: TableName) -> set[int]:
+    """Return the keys of the table's active and detached parts."""
+    image, folder = cluster.world.images[server], f"{table_folder(*table)}/{DETACHED}"
+    keys = keys_on_disk(cluster, server, table)
+    for name in image.names(folder) if image.exists(folder) else ():
+        keys |= keys_in(image, f"{folder}/{name}")
+    return keys

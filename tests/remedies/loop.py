@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
@@ -18,11 +19,17 @@ from clickhouse_sim.simulation.rehearsal.database import DatabaseRehearsal
 from clickhouse_sim.simulation.rehearsal.rehearsal import Verdict, rehearsals_of
 from clickhouse_sim.simulation.world.tape import Tape
 from tests.remedies import faults
-from tests.remedies.deployment import IN_DATABASE, TABLE, Deployment
+from tests.remedies.causes import misnamed
+from tests.remedies.console import SOURCES, Console
+from tests.remedies.deployment import IN_DATABASE, TABLE, Deployment, server_of
+from tests.remedies.facts import Facts
+from tests.remedies.incidents import INCIDENTS, WITH_DATABASE
 from tests.remedies.judge import Defect, cancels_valid_mutation, defects
-from tests.remedies.on_call import SOURCES, Operator, server_of
+from tests.remedies.on_call import Operator
+from tests.remedies.trials import Harm, harms_of, untold
 
 ROUNDS = 3
+NO_INCIDENT = "none"
 _OVERDUE_SECONDS = STUCK_AFTER_SECONDS + 30
 _PENDING = {"missing", "revived", "differs", "mutation"}
 
@@ -45,6 +52,8 @@ class Result:
     outcome: Outcome = Outcome.HEALED
     reason: str = ""
     rehearsals: list[Verdict] = field(default_factory=list)
+    safe_rehearsals: int = 0
+    tried_alternatives: int = 0
     executed: set[tuple[str, str]] = field(default_factory=set)  # each kind with the condition of its alternative
     log: list[str] = field(default_factory=list)
 
@@ -58,45 +67,57 @@ class _Round:
     destroyed: set[tuple[str, str]]
     has_failing_mutation: bool
     reported: set[str]
+    harms: dict[str, list[Harm]]  # of the steps that `rehearse` proposes, by the path of the table or database
 
 
-def play(seed: int) -> Result:
+def play(seed: int, source: str | None = None, incident: str | None = None) -> Result:
+    """The seed decides what is not given. With `NO_INCIDENT`, it draws one or two of the common faults."""
     tape, result = Tape(seed), Result(seed)
     try:
-        if first := run_checked(_run(tape, result), tape):
+        if first := run_checked(_run(tape, result, source, incident), tape):
             _compare_rehearsals(first, result)
     except Wrong as wrong:
         result.outcome, result.reason = Outcome.WRONG, str(wrong)
     return result
 
 
-async def _run(timing: Tape, result: Result) -> _Round | None:
-    cluster = Deployment(timing, tape := Tape(-result.seed))
-    source = tape.choose("source", SOURCES)
+async def _run(timing: Tape, result: Result, source: str | None, incident: str | None) -> _Round | None:
+    choices = [*INCIDENTS, "restored_keeper", *[NO_INCIDENT] * 20]
+    incident = incident or Tape(result.seed + 2**32).choose("incident", choices)
+    cluster = Deployment(timing, tape := Tape(-result.seed), WITH_DATABASE.get(incident))
+    drawn = tape.choose("source", SOURCES)
+    source = source or drawn
     result.log.append(f"{cluster.replicas}, {[*cluster.with_rows, *cluster.others]}, read as {source}")
-    loop = _Loop(cluster, Operator(cluster, source), result)
+    loop = _Loop(cluster, Console(cluster, source), result)
     await cluster.create()
     await loop.watch_healthy_cluster()
-    result.faults = await faults.inject(cluster)
+    if incident == NO_INCIDENT:
+        injected = await faults.inject(cluster)
+    else:
+        injected = [faults.Injected(incident, tape.choose("server", cluster.replicas))]
+        await INCIDENTS[incident](cluster, injected[0].server)
+    result.faults = [fault.name for fault in injected]
     work = tape.choose("work after the faults", ("mutations", "mutations", "inserts", "none"))
     if work != "none":
         await cluster.insert_everywhere()
     for table in cluster.with_rows if work == "mutations" else ():
         await cluster.delete_some(tape.choose("server", cluster.world.running), table)
     await asyncio.sleep(_OVERDUE_SECONDS)
-    await loop.recover()
+    await loop.recover(injected)
     return loop.first_round
 
 
 class _Loop:
-    def __init__(self, cluster: Deployment, operator: Operator, result: Result) -> None:
+    def __init__(self, cluster: Deployment, console: Console, result: Result) -> None:
         self.first_round: _Round | None = None
-        self._cluster, self._operator, self._result = cluster, operator, result
+        self._cluster, self._console, self._result = cluster, console, result
+        self._operator = Operator(cluster.sql, Facts(cluster))
+        self._tested: set[tuple[str, str]] = set()
         self._tried: set[tuple[Step, ...]] = set()
         self._risks = ""
         self._was_running: set[str] = set()
         self._has_probed = False
-        operator.log = result.log
+        console.log = result.log
 
     async def watch_healthy_cluster(self) -> None:
         work = asyncio.create_task(self._cluster.work())
@@ -106,11 +127,15 @@ class _Loop:
                 raise Wrong(f"false alarm: {findings[0].kind}: {findings[0].evidence}")
         await work
 
-    async def recover(self) -> None:
+    async def recover(self, injected: list[faults.Injected]) -> None:
         """An operator may stop halfway through the first round, which then does not count."""
         is_interrupted = self._cluster.tape.choose("stops halfway", (False, False, True))
-        rounds = 0
+        rounds, is_first = 0, True
         while findings := await self._findings_or_health():
+            if is_first and (problem := misnamed(findings, injected)):
+                raise Wrong(f"wrong cause: {problem}")
+            is_first = False
+            await self._test_alternatives(findings)
             remedies = [(found, found.steps) for found in findings if found.steps and found.steps not in self._tried]
             if remedies and rounds == ROUNDS:
                 raise Wrong(f"not cured: {[found.kind for found in findings]}, {await defects(self._cluster)}")
@@ -135,10 +160,36 @@ class _Loop:
             raise Wrong("harm: deleted rows came back, and no risk said so")
         return None
 
+    async def _test_alternatives(self, findings: list[Finding]) -> None:
+        """Take each alternative on a copy of the cluster, whether or not its condition holds."""
+        for finding in findings:
+            for choice in finding.alternatives:
+                if (key := (finding.kind, re.sub(r"\d+", "", choice.condition))) in self._tested:
+                    continue
+                self._tested.add(key)
+                self._result.tried_alternatives += 1
+                harms = await harms_of(self._cluster, self._console, choice.steps)
+                if omitted := untold(harms, finding.risk, finding.replica):
+                    raise Wrong(f"untrue risk: {finding.kind}, {choice.condition}: {omitted}")
+
+    async def _harms_of_proposals(self, snapshot: Snapshot) -> dict[str, list[Harm]]:
+        diagnosis = Diagnosis(snapshot)
+        tables = (
+            found for found in rehearsals_of(diagnosis) if found.waits.table.table_name in self._cluster.with_rows
+        )
+        proposals = {rehearsal.waits.table.path: rehearsal.proposed_steps() for rehearsal in tables}
+        proposals |= {
+            found.path: DatabaseRehearsal(diagnosis, found).proposed_steps() for found in diagnosis.databases
+        }
+        return {
+            path: await harms_of(self._cluster, self._console, steps) for path, steps in proposals.items() if steps
+        }
+
     async def _whole_round(self, remedies: list[tuple[Finding, Sequence[Step]]]) -> None:
         cluster = self._cluster
         is_first = not self._tried and self._result.outcome is Outcome.CURED
-        snapshot = await self._operator.snapshot(Detail.EVERYTHING) if is_first else None
+        snapshot = await self._console.snapshot(Detail.EVERYTHING) if is_first else None
+        harms = await self._harms_of_proposals(snapshot) if snapshot else {}
         self._has_probed = False
         for finding, steps in remedies:
             self._tried.add(tuple(steps))
@@ -148,16 +199,17 @@ class _Loop:
                 if finding.kind.startswith("mutation-") and finding.steps not in self._tried:
                     await self._follow(finding, finding.steps)
         await asyncio.sleep(60)
-        if await self._operator.check():  # an entry keeps its exception until its next attempt
+        await self._operator.insert_saved_rows()
+        if await self._console.check():  # an entry keeps its exception until its next attempt
             await asyncio.sleep(_OVERDUE_SECONDS)
         if snapshot and not self._has_probed:  # new rows can meet a fault that the snapshot does not show
             found = [defect for defect in await defects(cluster, probes=False) if defect.table]
             unwell = {(".".join(defect.table), defect.server) for defect in found}
             tables = ((table, name) for table in cluster.with_rows for name in cluster.replicas)
             destroyed = {(".".join(table), name) for table, name in tables if cluster.rows_of(table, name).destroyed}
-            remaining = await self._operator.check()
+            remaining = await self._console.check()
             reported = {item.zookeeper_path for finding in remaining for item in (finding, *finding.also)}
-            self.first_round = _Round(snapshot, unwell, destroyed, bool(cluster.failing_mutations), reported)
+            self.first_round = _Round(snapshot, unwell, destroyed, bool(cluster.failing_mutations), reported, harms)
 
     async def _follow(self, finding: Finding, steps: Sequence[Step]) -> None:
         """Execute steps until one fails. After each, a clean check must be true."""
@@ -168,11 +220,11 @@ class _Loop:
                 raise Wrong(f"ignored fact: {finding.kind} starts {step.replica}, which responded")
             if await cancels_valid_mutation(self._cluster, server_of(step.replica), step.value):
                 raise Wrong(f"harm: {step.value} cancels a valid mutation")
-            if not await self._operator.execute(step):
+            if not await self._console.execute(step):
                 return
             chosen = (choice.condition for choice in finding.alternatives if step in choice.steps)
             self._result.executed.add((finding.kind, "" if step in finding.steps else next(chosen)))
-            if number < len(steps) and not await self._operator.check():
+            if number < len(steps) and not await self._console.check():
                 await self._findings_or_health()
 
     async def _findings_or_health(self) -> list[Finding]:
@@ -195,7 +247,7 @@ class _Loop:
 
     async def _check(self) -> list[Finding]:
         self._was_running = set(self._cluster.world.running)
-        findings = await self._operator.check()
+        findings = await self._console.check()
         self._result.log.append(f"check at {self._cluster.world.now():.0f} s")
         for found in findings:
             self._result.log.append(f"{found.severity} {found.kind} {found.table} {found.replica}: {found.evidence}")
@@ -215,6 +267,12 @@ class _Loop:
             raise Wrong(f"no remedy: {[finding.kind for finding in findings]}, {found}")
 
 
+def _require_no_harm(path: str, harms: list[Harm], result: Result) -> None:
+    result.safe_rehearsals += 1
+    if harms:
+        raise Wrong(f"false safe: the rehearsed steps for {path} cause {harms}")
+
+
 def _compare_rehearsals(first: _Round, result: Result) -> None:
     """A rehearsal may give no verdict, but not one that the execution of the same remedy contradicts.
 
@@ -229,6 +287,9 @@ def _compare_rehearsals(first: _Round, result: Result) -> None:
             report = rehearsal.run(steps, 1)
             result.log.append(f"rehearsal of {table.path}: {report.verdict} {report.reasons} {report.with_steps}")
             result.rehearsals.append(report.verdict)
+            if report.safety.is_safe:
+                harms = [harm for harm in first.harms.get(table.path, ()) if harm.table in (table.table_name, None)]
+                _require_no_harm(table.path, harms, result)
             is_partial = not all(found.steps for found in rehearsal.findings if not found.cause)
             is_conditional = bool(
                 report.with_steps and report.with_steps.untried_mutations and first.has_failing_mutation
@@ -245,6 +306,9 @@ def _compare_rehearsals(first: _Round, result: Result) -> None:
     for database in diagnosis.databases:
         rehearsal = DatabaseRehearsal(diagnosis, database)
         if steps := rehearsal.proposed_steps():
-            result.rehearsals.append(verdict := rehearsal.run(steps, 1).verdict)
+            report = rehearsal.run(steps, 1)
+            result.rehearsals.append(verdict := report.verdict)
+            if report.is_safe:
+                _require_no_harm(database.path, first.harms[database.path], result)
             if verdict is Verdict.HARMFUL or (verdict is Verdict.NOT_CURED and not first.unwell):
                 raise Wrong(f"rehearsal: {verdict} for the database, which was cured")

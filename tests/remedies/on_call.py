@@ -1,129 +1,27 @@
-"""An operator who runs `chsim check` and does what it prints, and who can look up a fact when the report asks."""
+"""An operator who decides which alternative of a remedy applies, from queries and from the named outside facts."""
 
 from __future__ import annotations
 
-import asyncio
 import re
-from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, replace
-from datetime import UTC, datetime
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 
-from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.diagnosis.findings import Finding
-from clickhouse_sim.inspector.diagnosis.steps import Action, Alternative, Step
-from clickhouse_sim.inspector.sources.capture import Detail
-from clickhouse_sim.inspector.sources.recheck import RESTORED
-from clickhouse_sim.inspector.sources.snapshot import ServerReport, Snapshot
-from clickhouse_sim.inspector.sources.source import LiveSource
-from clickhouse_sim.inspector.sources.system_tables import COLUMNS, server_report
-from clickhouse_sim.simulation.rehearsal.operations import operate
-from clickhouse_sim.simulation.scenarios.sql import in_greenlet, wait
-from clickhouse_sim.simulation.world.clock import EPOCH
+from clickhouse_sim.inspector.diagnosis.steps import Alternative, Step
 from replica.api.errors import ClickHouseError
-from replica.storage.file_names import DETACHED, table_folder
-from tests.remedies.deployment import Deployment
-from tests.remedies.judge import keys_in, keys_on_disk
+from tests.remedies.deployment import server_of
+from tests.remedies.facts import Facts
 
-SOURCES = ("local", "remote", "like ClickHouse 25", "like ClickHouse 23")
-"""A remote server that is down only refuses connections. ClickHouse does not record which parts it restored, and
-before 24.8 it has no system.detached_tables."""
-
-_WAIT_SECONDS = 30
-
-
-@dataclass(frozen=True, slots=True)
-class _Source(LiveSource):
-    cluster: Deployment | None = None
-
-    def read(self, work):
-        session = wait(self.cluster.observer())
-        try:
-            return wait(work(session))
-        finally:
-            wait(session.close())
+# These ask for a decision. The operator agrees, and the judge then checks that no other row is lost.
+_CONSENT = ("If the lost rows were", "If its rows can be given up")
 
 
 class Operator:
-    """`log` has everything that was reported and done, to explain a failure."""
+    """`sql` runs a query on a server, and returns its rows in Values format."""
 
-    def __init__(self, cluster: Deployment, source: str) -> None:
-        self.log: list[str] = []
-        self._cluster, self._source = cluster, source
-        self._live = _Source("simulator", 0, self._reports, cluster=cluster)
-
-    async def snapshot(self, detail: Detail = Detail.DIAGNOSIS) -> Snapshot:
-        def read() -> Snapshot:
-            now = EPOCH + self._cluster.world.now()
-            snapshot = self._live.snapshot("", detail)
-            self._live.confirm(snapshot)
-            snapshot.time = now
-            return snapshot
-
-        snapshot = await in_greenlet(read)
-        if "ClickHouse" in self._source:
-            snapshot.nodes = {path: node for path, node in snapshot.nodes.items() if RESTORED not in path}
-            snapshot.link()
-        return snapshot
-
-    async def check(self) -> list[Finding]:
-        """Return the findings that make the exit code other than 0."""
-        return [found for found in Diagnosis(await self.snapshot()).root_causes() if found.severity != "info"]
-
-    def _reports(self) -> list[ServerReport]:
-        return [self._report(name) for name in self._cluster.replicas]
-
-    def _report(self, name: str) -> ServerReport:
-        cluster, label = self._cluster, name if self._source == "local" else f"http://{name}:8123"
-        if name not in cluster.world.running:
-            return (
-                ServerReport(name, is_down=True) if label == name else ServerReport(label, error="Connection refused")
-            )
-        server = cluster.server(name)
-        wait(server.started.wait())
-        rows = {table: wait(server.scan("system", table)).to_pylist() for table in COLUMNS}
-        if "ClickHouse" in self._source and cluster.keeper_lost_at:
-            written = datetime.fromtimestamp(cluster.keeper_lost_at - 1, UTC)
-            rows["detached_parts"] = [row | {"modification_time": written} for row in rows["detached_parts"]]
-        if self._source == "like ClickHouse 23":
-            del rows["detached_tables"]
-        return server_report(label, rows)
-
-    async def execute(self, step: Step) -> bool:
-        """Return whether the step succeeded."""
-        step = replace(step, replica=server_of(step.replica))
-        self.log.append(f"  {step.action} {step.replica} {step.target} {step.value}")
-        try:
-            await self._execute(step)
-        except ClickHouseError as error:
-            self.log.append(f"    failed: {error}")
-            return False
-        return True
-
-    async def _execute(self, step: Step) -> None:
-        cluster = self._cluster
-        match step.action, step.target:
-            case Action.SQL, _:
-                await cluster.sql(step.replica, step.value)
-            case Action.WAIT, _:
-                await asyncio.sleep(_WAIT_SECONDS)
-            case Action.REPAIR, "disk-full":
-                cluster.world.images[step.replica].full = False
-            case Action.REPAIR, "source-unreachable":
-                for name in sorted(name for name in cluster.misnamed if f"{name} at " in step.value):
-                    cluster.misnamed.remove(name)
-                    await cluster.restart(name)
-                    await asyncio.sleep(_WAIT_SECONDS)  # its tables are read-only while they start
-            case Action.REPAIR, _:
-                pass  # the cause is one that another finding names
-            case _:
-                folder = (
-                    table_folder(*step.value.replace("`", "").split(".", 1))
-                    if step.action is Action.REMOVE_PART
-                    else ""
-                )
-                session = await cluster.observer()
-                await operate(cluster, session, step, folder)
-                await session.close()
+    def __init__(self, sql: Callable[[str, str], Awaitable[str]], facts: Facts) -> None:
+        self._sql, self._facts = sql, facts
+        self._saved: dict[tuple[str, str], set[str]] = {}  # the rows to insert again, by server and table
 
     async def informed_steps(self, finding: Finding) -> list[Step]:
         """Return the steps of the alternatives whose conditions hold."""
@@ -132,38 +30,73 @@ class Operator:
             steps += await self._steps_if_true(finding, alternative)
         return steps
 
+    async def insert_saved_rows(self) -> None:
+        """Insert the saved rows that a table lacks, once it accepts inserts."""
+        for (server, table), rows in list(self._saved.items()):
+            with suppress(ClickHouseError):
+                await self._sql(server, f"SET receive_timeout = 30; SYSTEM SYNC REPLICA {table}")
+                if missing := rows - await self._rows(server, f"SELECT * FROM {table}"):
+                    await self._sql(server, f"INSERT INTO {table} VALUES {', '.join(sorted(missing))}")
+                del self._saved[server, table]
+
     async def _steps_if_true(self, finding: Finding, alternative: Alternative) -> Sequence[Step]:
-        cluster, condition = self._cluster, alternative.condition
+        condition, facts = alternative.condition, self._facts
+        server, table = server_of(finding.replica), tuple(finding.table.split(".", 1))
         if condition.startswith("For each part"):
-            wanted = "lacks" in condition
-            return list(self._by_rows(finding, alternative.steps, wanted))
-        server = server_of(finding.replica)
+            is_wanted = "lacks" in condition
+            return [step for step in alternative.steps if await self._lacks_rows(table, step) == is_wanted]
         if query := re.match(r"If (SELECT .*|SHOW .*?) (fails|succeeds) ", condition):
-            holds = await cluster.succeeds(server, query[1]) == (query[2] == "succeeds")
-        elif condition == "If it is down":
-            holds = server_of(alternative.steps[0].replica) not in cluster.world.running
-        elif condition.startswith("If no replica that was not read"):
-            holds = len(cluster.world.running) == len(cluster.replicas)
-        elif condition.startswith("If its disk is gone"):
-            holds = not cluster.world.images[server].exists(table_folder(*finding.table.split(".", 1)))
+            holds = await self._succeeds(server, query[1]) == (query[2] == "succeeds")
         elif " cannot convert a column" in condition:
-            holds = any(command.startswith("MODIFY") for command in cluster.failing_mutations)
+            holds = await self._has_old_type(table, alternative.steps[-1])
+        elif re.match(r"If the rows of .* are saved", condition):
+            holds = await self._save_rows(alternative.steps)
+        elif condition == "If it is down":
+            holds = server_of(alternative.steps[0].replica) in facts.servers_down()
+        elif condition.startswith("If no replica that was not read"):
+            holds = not facts.servers_down()
+        elif condition.startswith("If its disk is gone"):
+            holds = facts.disk_is_gone(server, table)
+        elif condition.startswith("If ZooKeeper was restored"):
+            holds = facts.keeper_was_restored()
+        elif address := re.match(r"If (\S+) is the server that had the address (\S+)", condition):
+            holds = server_of(await self._sql(server_of(address[1]), "SELECT hostName()")) == server_of(address[2])
         else:
-            holds = condition.startswith(("If the lost rows were", "If its rows can be given up"))
+            holds = condition.startswith(_CONSENT)
         return alternative.steps if holds else ()
 
-    def _by_rows(self, finding: Finding, steps: Sequence[Step], are_missing: bool) -> Iterator[Step]:
-        cluster, table = self._cluster, tuple(finding.table.split(".", 1))
+    async def _succeeds(self, server: str, query: str) -> bool:
+        try:
+            await self._sql(server, query)
+        except ClickHouseError:
+            return False
+        return True
+
+    async def _rows(self, server: str, query: str) -> set[str]:
+        return set(re.findall(r"\([^()]*\)", await self._sql(server, query)))
+
+    async def _has_old_type(self, table: tuple[str, ...], modify: Step) -> bool:
+        column, old_type = modify.value.partition(" MODIFY COLUMN ")[2].split(" ", 1)
+        where = f"database = '{table[0]}' AND table = '{table[1]}' AND column = '{column}' AND type = '{old_type}'"
+        return (
+            await self._sql(server_of(modify.replica), f"SELECT count() FROM system.parts_columns WHERE {where}")
+            != "(0)"
+        )
+
+    async def _lacks_rows(self, table: tuple[str, ...], step: Step) -> bool:
+        """Compare the step's detached part with the table and with the source of the rows."""
+        server, part = server_of(step.replica), step.value.split("'")[1]
+        if not (
+            keys := self._facts.rows_in_directory(server, table, part) & self._facts.rows_in_source(server, table)
+        ):
+            return False
+        return bool({f"({key})" for key in keys} - await self._rows(server, f"SELECT k FROM {'.'.join(table)}"))
+
+    async def _save_rows(self, steps: Sequence[Step]) -> bool:
+        """Save the rows of each table that the steps detach."""
         for step in steps:
-            server, name = server_of(step.replica), step.value.split("'")[1]
-            keys = keys_in(cluster.world.images[server], f"{table_folder(*table)}/{DETACHED}/{name}")
-            rows = cluster.rows_of(table, server)
-            absent = (keys & rows.acknowledged) - rows.deleted - rows.optional - keys_on_disk(cluster, server, table)
-            if bool(absent) == are_missing:
-                yield step
-
-
-def server_of(name: str) -> str:
-    """Steps name a server by its URL, by shard|replica or by its replica."""
-    found = re.search(r"r[0-9]", name)
-    return found[0] if found else name
+            if step.value.startswith("DETACH TABLE "):
+                place = server_of(step.replica), step.value.split()[2]
+                with suppress(ClickHouseError):
+                    self._saved[place] = await self._rows(place[0], f"SELECT * FROM {place[1]}")
+        return bool(self._saved)

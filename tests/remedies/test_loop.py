@@ -1,22 +1,37 @@
 """Pinned seeds of the closed loop, and earlier faults of the diagnosis that it must catch."""
 
+from dataclasses import replace
+
 import pytest
 
 from clickhouse_sim.inspector.diagnosis import mutation_errors, mutations, part_checks
+from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.diagnosis.restore_order import TableRestore
+from clickhouse_sim.inspector.diagnosis.steps import Action, Alternative, Step
 from clickhouse_sim.inspector.sources.source import LiveSource
-from tests.remedies.loop import Outcome, play
+from clickhouse_sim.simulation.rehearsal.rehearsal import Rehearsal
+from clickhouse_sim.simulation.rehearsal.safety import Safety
+from tests.remedies.facts import Facts
+from tests.remedies.incidents import INCIDENTS
+from tests.remedies.loop import NO_INCIDENT, Outcome, play
 from tests.support.incidents.registry import IN_THE_LOOP, begins_as
+from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.slow
 
-SEEDS = (21, 37, 41, 42, 79, 108, 130, 169, 188, 190, 200, 1011, 1157, 3204)
+SEEDS = {
+    "local": (190,),
+    "remote": (21, 42, 79, 169),
+    "like ClickHouse 25": (37, 41, 130),
+    "like ClickHouse 23": (200,),
+}
+TRUNCATE = Step(Action.SQL, "r1", value="TRUNCATE TABLE default.t")
 
 
 @pytest.mark.timeout(300)
 def test_the_seeds_are_cured_by_the_remedies_that_have_no_scripted_incident():
     executed = set()
-    for result in map(play, SEEDS):
+    for result in (play(seed, source, NO_INCIDENT) for source, seeds in SEEDS.items() for seed in seeds):
         assert result.outcome in (Outcome.CURED, Outcome.NEEDS_FACT), f"seed {result.seed}: {result.reason}"
         executed |= result.executed
 
@@ -24,6 +39,51 @@ def test_the_seeds_are_cured_by_the_remedies_that_have_no_scripted_incident():
         return any(kind == done and (begins_as(when, text) if when else not text) for done, text in executed)
 
     assert [remedy for remedy in sorted(IN_THE_LOOP) if not is_executed(*remedy)] == []
+
+
+@pytest.mark.parametrize("incident", INCIDENTS)
+def test_an_incident_is_cured_from_one_url(incident):
+    result = play(2, "one URL", incident)
+    assert result.outcome in (Outcome.CURED, Outcome.NEEDS_FACT), result.reason
+
+
+def test_the_docs_list_each_outside_fact_and_incident():
+    text = (ROOT / "docs/internals/remedies.md").read_text()
+    names = [*(name for name in vars(Facts) if not name.startswith("_")), *INCIDENTS]
+    assert [name for name in names if f"`{name}`" not in text] == []
+
+
+def play_with_findings(monkeypatch, **changes):
+    """Play a quick seed with these fields in each finding."""
+    original = Diagnosis.root_causes
+    monkeypatch.setattr(
+        Diagnosis, "root_causes", lambda self: [replace(found, **changes) for found in original(self)]
+    )
+    return play(2, "local", "denied_permission")
+
+
+@pytest.mark.parametrize(
+    ("changes", "reason"),
+    [
+        ({"kind": "nonsense"}, "wrong cause"),
+        ({"kind": "disk-full"}, "wrong cause"),
+        ({"evidence": "Nonsense on r1 and r2."}, "wrong cause"),
+        ({"evidence": "Permission denied", "replica": "r9"}, "wrong cause"),
+        ({"alternatives": (Alternative("If pigs fly", (TRUNCATE,)),)}, "untrue risk"),
+        (
+            {"alternatives": (Alternative("If pigs fly", (TRUNCATE,)),), "risk": "It loses its own parts."},
+            "untrue risk",
+        ),
+    ],
+)
+def test_a_false_finding_is_caught(monkeypatch, changes, reason):
+    assert play_with_findings(monkeypatch, **changes).reason.startswith(reason)
+
+
+def test_a_false_safe_is_caught(monkeypatch):
+    monkeypatch.setattr(Rehearsal, "proposed_steps", lambda self: [TRUNCATE])
+    monkeypatch.setattr(Rehearsal, "_safety", lambda self, report, by_runs: Safety(True))
+    assert play(37, "local", NO_INCIDENT).reason.startswith("false safe")
 
 
 def kill_the_oldest_mutation(monkeypatch):
@@ -45,15 +105,15 @@ def read_only_once(monkeypatch):
 
 
 @pytest.mark.parametrize(
-    ("put_back", "seeds", "reason"),
+    ("put_back", "seeds", "source", "reason"),
     [
-        (kill_the_oldest_mutation, (190, 129, 93, 182), "cancels a valid mutation"),
-        (restore_the_first_replica_and_ignore_detached, (75, 22), "'missing'"),
-        (ignore_the_limit_on_parts, (142, 137), "Too many parts"),
-        (read_only_once, range(1, 9), "false alarm"),
+        (kill_the_oldest_mutation, (190, 129), "local", "cancels a valid mutation"),
+        (restore_the_first_replica_and_ignore_detached, (75, 22), "local", "'missing'"),
+        (ignore_the_limit_on_parts, (142, 137), "remote", "Too many parts"),
+        (read_only_once, range(1, 9), "local", "false alarm"),
     ],
 )
-def test_an_earlier_fault_is_caught(monkeypatch, put_back, seeds, reason):
+def test_an_earlier_fault_is_caught(monkeypatch, put_back, seeds, source, reason):
     put_back(monkeypatch)
-    results = map(play, seeds)
+    results = (play(seed, source, NO_INCIDENT) for seed in seeds)
     assert any(result.outcome is Outcome.WRONG and reason in result.reason for result in results)

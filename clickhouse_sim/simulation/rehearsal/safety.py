@@ -23,7 +23,7 @@ from replica.api import commands
 from replica.api.errors import ClickHouseError
 from replica.protocol.quoting import string_literal
 
-_OUTSIDE_CAUSES = ("disk-full", "source-unreachable", "zookeeper-unreachable")
+_OUTSIDE_CAUSES = ("disk-full", "permission-denied", "source-unreachable", "zookeeper-unreachable")
 # These settings decide when and where work runs, but not which rows it keeps.
 _PACING_SETTING = re.compile(
     r"parts_to_(delay|throw)_insert|max_parts_in_total|max_replicated_\w+_in_queue|max_bytes_to_merge_\w+"

@@ -1,0 +1,142 @@
+"""The operator's tools: `chsim check` on one kind of source, and the execution of a printed step."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import dataclass, replace
+from datetime import UTC, datetime
+
+from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
+from clickhouse_sim.inspector.diagnosis.findings import Finding
+from clickhouse_sim.inspector.diagnosis.steps import Action, Step
+from clickhouse_sim.inspector.sources.capture import Detail
+from clickhouse_sim.inspector.sources.recheck import RESTORED
+from clickhouse_sim.inspector.sources.snapshot import ServerReport, Snapshot
+from clickhouse_sim.inspector.sources.source import LiveSource, OnlyServersRespond
+from clickhouse_sim.inspector.sources.system_tables import COLUMNS, server_report
+from clickhouse_sim.simulation.rehearsal.operations import operate
+from clickhouse_sim.simulation.scenarios.sql import in_greenlet, wait
+from clickhouse_sim.simulation.world.clock import EPOCH
+from coordinator.api import CoordinationError
+from replica.api.errors import ClickHouseError
+from replica.storage.file_names import table_folder
+from tests.remedies.deployment import Deployment, server_of
+from tests.support.one_url import one_url_source
+
+SOURCES = ("local", "remote", "like ClickHouse 25", "like ClickHouse 23", "one URL")
+"""A remote server that is down only refuses connections. ClickHouse does not record which parts it restored, and
+before 24.8 it has no system.detached_tables. One URL leads to the first running server."""
+
+_WAIT_SECONDS = 30
+
+
+@dataclass(frozen=True, slots=True)
+class _Source(LiveSource):
+    cluster: Deployment | None = None
+
+    def read(self, work):
+        session = wait(self.cluster.observer())
+        try:
+            return wait(work(session))
+        finally:
+            wait(session.close())
+
+
+class Console:
+    """`log` has everything that was reported and done, to explain a failure."""
+
+    def __init__(self, cluster: Deployment, source: str) -> None:
+        self.log: list[str] = []
+        self._cluster, self._source = cluster, source
+        self._live = _Source("simulator", 0, self._reports, cluster=cluster)
+        if source == "one URL":
+            self._live = one_url_source(lambda: cluster.link(min(cluster.world.running)))
+
+    async def snapshot(self, detail: Detail = Detail.DIAGNOSIS) -> Snapshot:
+        def read() -> Snapshot:
+            now = EPOCH + self._cluster.world.now()
+            try:
+                snapshot = self._live.snapshot("", detail)
+                self._live.confirm(snapshot)
+            except OnlyServersRespond as error:
+                snapshot = error.snapshot
+            snapshot.time = now
+            return snapshot
+
+        snapshot = await in_greenlet(read)
+        if "ClickHouse" in self._source:
+            snapshot.nodes = {path: node for path, node in snapshot.nodes.items() if RESTORED not in path}
+            snapshot.link()
+        return snapshot
+
+    async def check(self) -> list[Finding]:
+        """Return the findings that make the exit code other than 0."""
+        return [found for found in Diagnosis(await self.snapshot()).root_causes() if found.severity != "info"]
+
+    def _reports(self) -> list[ServerReport]:
+        return [self._report(name) for name in self._cluster.replicas]
+
+    def _report(self, name: str) -> ServerReport:
+        cluster, label = self._cluster, name if self._source == "local" else f"http://{name}:8123"
+        if name not in cluster.world.running:
+            return (
+                ServerReport(name, is_down=True) if label == name else ServerReport(label, error="Connection refused")
+            )
+        server = cluster.server(name)
+        wait(server.started.wait())
+        rows = {table: wait(server.scan("system", table)).to_pylist() for table in COLUMNS}
+        if "ClickHouse" in self._source and cluster.keeper_lost_at:
+            written = datetime.fromtimestamp(cluster.keeper_lost_at - 1, UTC)
+            rows["detached_parts"] = [row | {"modification_time": written} for row in rows["detached_parts"]]
+        if self._source == "like ClickHouse 23":
+            del rows["detached_tables"]
+        return server_report(label, rows)
+
+    async def execute(self, step: Step) -> bool:
+        """Return whether the step succeeded."""
+        step = replace(step, replica=server_of(step.replica))
+        self.log.append(f"  {step.action} {step.replica} {step.target} {step.value}")
+        try:
+            await self._execute(step)
+        except (ClickHouseError, CoordinationError) as error:
+            self.log.append(f"    failed: {error}")
+            return False
+        return True
+
+    async def _change_keeper(self, server: str, model: str) -> None:
+        keepers = self._cluster.other_keepers
+        keepers[server] = keepers.get(model, self._cluster.world.service)
+        await self._cluster.restart(server)
+        await asyncio.sleep(_WAIT_SECONDS)
+
+    async def _execute(self, step: Step) -> None:
+        cluster = self._cluster
+        match step.action, step.target:
+            case Action.SQL, _:
+                await cluster.sql(step.replica, step.value)
+            case Action.WAIT, _:
+                await asyncio.sleep(_WAIT_SECONDS)
+            case Action.REPAIR, "disk-full":
+                cluster.world.images[step.replica].full = False
+            case Action.REPAIR, "source-unreachable":
+                for name in sorted(name for name in cluster.misnamed if f"{name} at " in step.value):
+                    cluster.misnamed.remove(name)
+                    await cluster.restart(name)
+                    await asyncio.sleep(_WAIT_SECONDS)  # its tables are read-only while they start
+            case Action.REPAIR, "permission-denied":
+                cluster.denied.discard(step.replica)
+            case Action.REPAIR, "macro-mismatch" if cluster.topology.shard_of(step.replica) in step.value:
+                cluster.wrong_shards.pop(step.replica, None)
+            case Action.REPAIR, "other-keeper":
+                await self._change_keeper(step.replica, server_of(step.value.partition(" section of ")[2]))
+            case Action.REPAIR, _:
+                pass  # the cause is one that another finding names
+            case _:
+                folder = (
+                    table_folder(*step.value.replace("`", "").split(".", 1))
+                    if step.action is Action.REMOVE_PART
+                    else ""
+                )
+                session = await cluster.observer()
+                await operate(cluster, session, step, folder)
+                await session.close()
