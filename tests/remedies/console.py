@@ -73,6 +73,10 @@ class Console:
         """Return the findings that make the exit code other than 0."""
         return [found for found in Diagnosis(await self.snapshot()).root_causes() if found.severity != "info"]
 
+    async def has_findings(self) -> bool:
+        """Check between two steps. One URL is several times as slow, so it is replaced by direct reads."""
+        return bool(await Console(self._cluster, "local" if self._source == "one URL" else self._source).check())
+
     def _reports(self) -> list[ServerReport]:
         return [self._report(name) for name in self._cluster.replicas]
 

@@ -94,6 +94,8 @@ async def split_keeper(cluster: Deployment, server: str) -> None:
         await cluster.sql(server, f"SYSTEM RESTORE REPLICA `{row['database']}`.`{row['table']}`")
     cluster.unshared.add(TABLE)
     await cluster.insert_everywhere()
+    for _ in range(cluster.tape.choose("further inserts on that server", (0, 1, 3))):  # else the part names agree
+        await cluster.insert(server, TABLE)
 
 
 async def denied_permission(cluster: Deployment, server: str) -> None:

@@ -224,7 +224,7 @@ class _Loop:
                 return
             chosen = (choice.condition for choice in finding.alternatives if step in choice.steps)
             self._result.executed.add((finding.kind, "" if step in finding.steps else next(chosen)))
-            if number < len(steps) and not await self._console.check():
+            if number < len(steps) and not await self._console.has_findings():
                 await self._findings_or_health()
 
     async def _findings_or_health(self) -> list[Finding]:

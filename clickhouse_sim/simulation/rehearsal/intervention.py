@@ -25,6 +25,7 @@ from replica.storage.file_names import DETACHED, MERGE_PREFIX
 _DETACHED_OR_LOST = (
     "the snapshot does not show whether {} has detached the table or lost it. Without --sql, both cases are rehearsed"
 )
+_CONFIGURATION = ("macro-mismatch", "other-keeper")
 _PART_ZNODE = re.compile(r"(.*/replicas/[^/]+/parts)/([^/]+)(?:/columns|/checksums)?")
 # Any other step may remove a replica's copy of some rows.
 _KEEPING_ACTIONS = (Action.SQL, Action.START, Action.STOP, Action.REPAIR, Action.WAIT)
@@ -84,6 +85,8 @@ class Intervention:
                 self._restore_type()
             case Action.REPAIR if step.target == "table-definition":
                 await self._create_table(name)
+            case Action.REPAIR if step.target in _CONFIGURATION:
+                raise NotRehearsed("it changes a server's configuration, which is not loaded")
             case Action.SQL:
                 await self._run_sql(name, step.value)
             case Action.START if name not in self._world.images:

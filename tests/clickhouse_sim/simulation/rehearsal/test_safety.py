@@ -4,7 +4,10 @@ import json
 
 import pytest
 
+from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
+from clickhouse_sim.inspector.diagnosis.steps import Action, Step
 from clickhouse_sim.inspector.sources.snapshot_file import save
+from clickhouse_sim.simulation.rehearsal.rehearsal import rehearsals_of
 from tests.support.inspected import HEAD, Tree, chsim, get
 from tests.support.paths import ROOT
 
@@ -118,6 +121,12 @@ def test_the_other_answers_come_first_too(rehearse):
 def test_steps_for_too_many_parts_are_safe_without_a_verdict(rehearse):
     text = rehearse(CASES / "incidents/too-many-parts-300.jsonl.gz")
     assert (text.startswith("SAFE TO RUN."), "NO VERDICT" in text) == (True, True)
+
+
+def test_a_change_of_macros_gets_no_verdict():
+    (rehearsal,) = rehearsals_of(Diagnosis(stranded().snapshot()))
+    report = rehearsal.run([Step(Action.REPAIR, "r1", "macro-mismatch", "set shard = 01.")], 1)
+    assert (report.verdict, report.safety.is_safe) == ("no-verdict", None)
 
 
 def test_a_database(rehearse):
