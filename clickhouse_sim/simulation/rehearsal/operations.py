@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+
 from clickhouse_sim.inspector.diagnosis.steps import Action, Step
 from clickhouse_sim.inspector.model.entries import decode_part
 from clickhouse_sim.inspector.sources.snapshot import child_of, parent_of
 from clickhouse_sim.simulation.harness.cluster import SimulatedCluster
-from coordinator.api import Session
+from coordinator.api import NoNode, NotEmpty, Session
 
 
 async def operate(cluster: SimulatedCluster, session: Session, step: Step, folder: str = "") -> None:
@@ -37,6 +39,11 @@ async def set_znode(session: Session, path: str, value: bytes) -> None:
 
 
 async def delete_znode(session: Session, path: str) -> None:
-    for name in await session.children(path):
-        await delete_znode(session, child_of(path, name))
-    await session.delete(path)
+    """Delete the znode and everything below it. Running replicas may add and remove children meanwhile."""
+    while True:
+        for name in await session.children(path):
+            with suppress(NoNode):
+                await delete_znode(session, child_of(path, name))
+        with suppress(NotEmpty):
+            await session.delete(path)
+            return
