@@ -6,6 +6,7 @@ that one query works on every shard. The column `path` shows the path as the que
 
 from __future__ import annotations
 
+import asyncio
 from dataclasses import replace
 
 import pyarrow as pa
@@ -17,6 +18,7 @@ from replica.protocol.macros import expanded_where_known
 from replica.system_tables.asked import Asked, SystemTable
 from replica.system_tables.columns import Columns, Row
 
+_PATHS_AT_ONCE = 64
 _COLUMNS = Columns.parse("""
     name String
     value String
@@ -43,10 +45,16 @@ async def _rows(asked: Asked) -> list[Row]:
     session = asked.share.sessions.current
     if session is None:
         raise KeeperException("This server has no session with the coordinator at the moment")
-    try:
-        return [row for path in sorted(set(asked.paths)) for row in await _children(session, path, asked)]
-    except CoordinationError as problem:
-        raise KeeperException(f"The znodes could not be read: {problem}") from problem
+    paths, rows = sorted(set(asked.paths)), []
+    for start in range(0, len(paths), _PATHS_AT_ONCE):
+        reads = (_children(session, path, asked) for path in paths[start : start + _PATHS_AT_ONCE])
+        for result in await asyncio.gather(*reads, return_exceptions=True):
+            if isinstance(result, CoordinationError):
+                raise KeeperException(f"The znodes could not be read: {result}") from result
+            if isinstance(result, BaseException):
+                raise result
+            rows += result
+    return rows
 
 
 async def _children(session: ServerSession, path: str, asked: Asked) -> list[Row]:
