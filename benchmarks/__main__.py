@@ -31,6 +31,7 @@ _NAMES = (
     "proxy",
     "relay",
     "check",
+    "one-url",
     "rehearse",
     "catch-up",
     "scaling",
@@ -148,6 +149,10 @@ def _bench(name: str, inserts: int, absent_for: int) -> Callable[[], list[Row]]:
             from benchmarks.inspection import inspection
 
             return inspection
+        case "one-url":
+            from benchmarks.one_url import one_url
+
+            return one_url
         case "rehearse":
             from benchmarks.rehearsal import rehearsal
 

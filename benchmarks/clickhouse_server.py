@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import http.client
 import shutil
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from urllib.parse import urlencode
 
@@ -122,6 +122,16 @@ class ClickHouseServer:
         with contextlib.suppress(OSError, http.client.HTTPException, NotMeasured):
             return self.query("SELECT 1") == "1"
         return False
+
+
+def join_in_cluster(servers: Sequence[ClickHouseServer]) -> None:
+    """Make the servers the replicas of one shard in the cluster `main`, from their next start."""
+    replicas = "".join(
+        f"<replica><host>{LOOPBACK}</host><port>{server.tcp_port}</port></replica>" for server in servers
+    )
+    shard = f"<shard><internal_replication>true</internal_replication>{replicas}</shard>"
+    for server in servers:
+        server.configure(f"<remote_servers><main>{shard}</main></remote_servers>")
 
 
 class HttpConnection:
