@@ -1,15 +1,22 @@
 """`chsim why` and `check` on a running local cluster."""
 
 from concurrent.futures import ThreadPoolExecutor
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from itertools import cycle
 
 import pytest
 
 from clickhouse_sim.cluster.cluster import Cluster
 from clickhouse_sim.cluster.folder import ClusterFolder
+from clickhouse_sim.inspector import znodes
+from clickhouse_sim.inspector.sources.http_server import HttpServer
+from coordinator.api import CoordinatorUnreachable
 from tests.support.http_cluster import http_cluster, wait_until
 from tests.support.inspected import chsim, records
 
 pytestmark = pytest.mark.slow
+
+DISPLAY_NAME = "X-ClickHouse-Server-Display-Name"
 
 
 @pytest.fixture(scope="module")
@@ -78,6 +85,80 @@ def test_a_replica_whose_znodes_are_gone_is_not_healthy(cluster):
     assert "/replicas/r2 was not found" in chsim("queue", table, "--dir", folder).stderr
 
 
+@pytest.fixture
+def balancer(cluster):
+    """A URL that sends each request to the next server, and limits the request line as nginx does."""
+    backends, requests = cycle(cluster[1:]), []
+
+    class Forward(BaseHTTPRequestHandler):
+        def do_GET(self):
+            requests.append(self.path)
+            body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
+            response = next(backends).request(body or None, self.command, self.path)
+            self.send_response(response.status if len(self.path) < 8000 else 414)
+            self.send_header(DISPLAY_NAME, response.headers.get(DISPLAY_NAME, ""))
+            self.end_headers()
+            self.wfile.write(response.data)
+
+        do_POST = do_GET
+
+        def log_message(self, *arguments):
+            pass
+
+    with ThreadingHTTPServer(("127.0.0.1", 0), Forward) as server, ThreadPoolExecutor(1) as pool:
+        pool.submit(server.serve_forever)
+        yield f"127.0.0.1:{server.server_port}", requests
+        server.shutdown()
+
+
+def test_every_command_works_through_a_load_balancer(cluster, balancer, tmp_path):
+    (folder, r1, r2), (url, requests) = cluster, balancer
+    table = r1.create()
+    r2.sql(f"SYSTEM STOP FETCHES {table}")
+    r1.sql(f"INSERT INTO {table} VALUES (1, '')", async_insert=0)
+
+    def run(*command):
+        return records(*command, "--clickhouse", url)
+
+    wait_until(lambda: [found["kind"] for found in run("check", table)] == ["fetches-stopped"])
+    assert run("check", table)[0]["steps"] == records("check", table, "--dir", folder)[0]["steps"]
+    assert [(found["cause"], found["replica"]) for found in run("why", table)] == [("fetches-stopped", "r2")]
+    assert [(entry["replica"], entry["told_by"]) for entry in run("queue", table)] == [("r2", "replica")]
+    assert [entry["type"] for entry in run("log", table)] == ["GET_PART"]
+    assert run("znodes", "get", f"/tables/{table}/replicas/r2/log_pointer")[0]["data"] == "1"
+    assert chsim("rehearse", table, "--seeds", 1, "--clickhouse", url).stdout.startswith("SAFE TO RUN")
+    run("snapshot", table, "-o", tmp_path / "s")
+    assert [found["kind"] for found in records("check", "--snapshot", tmp_path / "s")] == ["fetches-stopped"]
+    assert all("readonly=2&max_execution_time=20" in request for request in requests)
+    r2.sql(f"DROP TABLE {table} ON CLUSTER c SYNC")
+
+
+def test_a_load_balancer_is_not_taken_for_one_server(balancer):
+    assert "several servers answer" in HttpServer(balancer[0]).report().error
+
+
+def test_without_keeper_the_servers_are_still_reported(cluster, monkeypatch):
+    _, r1, r2 = cluster
+    table = r1.create()
+    r2.sql(f"SYSTEM STOP FETCHES {table}")
+    r1.sql(f"INSERT INTO {table} VALUES (1, '')", async_insert=0)
+
+    def refuse(*arguments, **options):
+        raise CoordinatorUnreachable("no connection")
+
+    def run(command):
+        result = chsim(command, table, "--zookeeper", "127.0.0.1:1", "--clickhouse", r2.url)
+        assert (result.exit_code, "no connection" in result.stderr) == (69, True)
+        return result
+
+    monkeypatch.setattr(znodes, "with_session", refuse)
+    wait_until(lambda: '"kind": "fetches-stopped"' in run("check").stdout)
+    assert "r2 waits for queue-" in run("why").stderr
+    assert '"type": "GET_PART"' in run("queue").stdout
+    r2.sql(f"DROP TABLE {table} ON CLUSTER c SYNC")
+
+
+# This one is last, because r2 stays down.
 def test_a_killed_replica_is_reported_before_its_session_expires(cluster):
     folder, r1, _ = cluster
     table = r1.create()

@@ -20,7 +20,7 @@ from replica.protocol.quoting import unescape
 from replica.system_tables import SYSTEM_TABLES
 
 _STRING = re.compile(r"'((?:[^'\\]|\\.)*)'")
-_ON_ALL = re.compile(r"SELECT .* FROM clusterAllReplicas\('(\w+)', system\.(\w+)\)")
+_ON_ALL = re.compile(r"SELECT .* FROM clusterAllReplicas\('default', system\.(\w+)\)")
 
 
 class SimulatedConnection:
@@ -66,13 +66,8 @@ class QuickConnection(SimulatedConnection):
                 return [{"name": column.name} for column in table.columns.columns]
         elif "FROM system.zookeeper" in select:
             return self._znodes(servers, [unescape(path) for path in _STRING.findall(select)])
-        elif found := _ON_ALL.match(select):
-            if (
-                found[1] == "default"
-                and (found[2] == "one" or found[2] in SYSTEM_TABLES)
-                and " AS pulled" not in select
-            ):
-                return list(self._on_all(servers, found[2], skips=bool(settings)))
+        elif (found := _ON_ALL.match(select)) and found[1] in ("one", *SYSTEM_TABLES) and " AS pulled" not in select:
+            return list(self._on_all(servers, found[1], skips=bool(settings)))
         return super().query(select, settings)
 
     def _znodes(self, servers, paths):

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import click
 
-from clickhouse_sim.cli.actions.origin import Origin
+from clickhouse_sim.cli.actions.origin import Origin, even_without_keeper
 from clickhouse_sim.cli.actions.znode_queues import unread_notes, unregistered_notes
 from clickhouse_sim.cli.output.diagnoses import print_explanations, print_findings
 from clickhouse_sim.cli.output.messages import counted, narrate
@@ -20,6 +20,7 @@ from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.diagnosis.explanations import Question
 from clickhouse_sim.inspector.diagnosis.findings import Severity, exit_code
 from clickhouse_sim.inspector.diagnosis.wording import entry_count, listed
+from clickhouse_sim.inspector.model.copies import Catalog
 from clickhouse_sim.inspector.model.decoding import decode_tables
 from clickhouse_sim.inspector.model.entries import decode_part
 from clickhouse_sim.inspector.model.servers import selected_states
@@ -34,11 +35,16 @@ from clickhouse_sim.inspector.sources.snapshot_file import save, snapshot_lines
 def write_snapshot(table: str | None, output: Path, origin: Origin) -> None:
     if not output.parent.is_dir():
         raise click.UsageError(f"The directory {output.parent} does not exist.")
-    snapshot = origin.capture(table, Detail.EVERYTHING)
+    with even_without_keeper(lambda: origin.capture(table, Detail.EVERYTHING)) as snapshot:
+        _write(snapshot, table, output)
+
+
+def _write(snapshot: Snapshot, table: str | None, output: Path) -> None:
     tables = decode_tables(snapshot)
     if table:
         names = {each.table_name for found in tables for each in found.replicas}
         names |= {each.table_name for each in send_queues(snapshot)}
+        names |= Catalog(snapshot, tables).selected_names()
         snapshot = only_selected(snapshot, names | {each.table_name for each in selected_states(snapshot)})
     if output == Path("-"):
         write(b"".join(snapshot_lines(snapshot)))
@@ -92,7 +98,11 @@ def require_replica(replica: str | None, tables: list[Table], hosts: Iterable[st
 
 
 def show_why(table: str | None, question: Question, stuck_after: float, origin: Origin, renderer: Renderer) -> None:
-    diagnosis = Diagnosis(origin.capture(table, Detail.DIAGNOSIS), stuck_after)
+    with even_without_keeper(lambda: origin.capture(table, Detail.DIAGNOSIS)) as snapshot:
+        _explain(Diagnosis(snapshot, stuck_after), question, renderer)
+
+
+def _explain(diagnosis: Diagnosis, question: Question, renderer: Renderer) -> None:
     hosts = [host for queue in diagnosis.ddl_queues for host in queue.hosts]
     hosts += (name for database in diagnosis.databases for replica in database.all_replicas for name in replica.names)
     hosts += (each.server for each in diagnosis.send_queues)
@@ -159,7 +169,11 @@ def _pending_work(diagnosis: Diagnosis) -> str:
 
 def run_check(table: str | None, stuck_after: float, origin: Origin, renderer: Renderer) -> int:
     """Return the exit code."""
-    diagnosis = Diagnosis(origin.capture(table, Detail.DIAGNOSIS), stuck_after)
+    with even_without_keeper(lambda: origin.capture(table, Detail.DIAGNOSIS)) as snapshot:
+        return _check(Diagnosis(snapshot, stuck_after), renderer)
+
+
+def _check(diagnosis: Diagnosis, renderer: Renderer) -> int:
     findings = diagnosis.root_causes()
     print_findings(findings, renderer)
     for note in [*diagnosis.limits(), *_shard_notes(diagnosis), *_unchecked_notes(diagnosis)]:

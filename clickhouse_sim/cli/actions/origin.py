@@ -20,6 +20,7 @@ from clickhouse_sim.cluster.cluster import Cluster
 from clickhouse_sim.cluster.folder import ClusterFolder
 from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.errors import InvalidSource
+from clickhouse_sim.inspector.model.copies import Catalog
 from clickhouse_sim.inspector.model.servers import selected_states
 from clickhouse_sim.inspector.model.shards import send_queues
 from clickhouse_sim.inspector.sources.capture import Detail
@@ -89,7 +90,7 @@ class Origin:
             snapshot = source.snapshot(table or "", detail)
             if detail >= Detail.DIAGNOSIS:
                 source.confirm(snapshot)
-        if not (selected_states(snapshot) or snapshot.ddl_logs or snapshot.named_database or send_queues(snapshot)):
+        if not (snapshot.tables or _selects_something_else(snapshot)):
             require_tables(table, snapshot.tables, snapshot.unsearched)
         if self.is_local and detail is Detail.EVERYTHING:
             cluster = Cluster(ClusterFolder(self.folder))
@@ -128,6 +129,13 @@ def even_without_keeper(read: Callable[[], Snapshot]) -> Iterator[Snapshot]:
         yield error.snapshot
         raise
     yield snapshot
+
+
+def _selects_something_else(snapshot: Snapshot) -> bool:
+    """Whether the scope is a database, a DDL queue, or a table that only the servers know."""
+    if snapshot.ddl_logs or snapshot.named_database or selected_states(snapshot) or send_queues(snapshot):
+        return True
+    return bool(Catalog(snapshot, []).selected_names())
 
 
 def require_tables(table: str | None, paths: list[str], unsearched: dict[str, str]) -> None:

@@ -6,6 +6,7 @@ The pointer and the entries are znodes. Only a server knows its pools, what runs
 from __future__ import annotations
 
 from collections.abc import Iterable
+from dataclasses import replace
 from pathlib import Path
 
 from clickhouse_sim.cli.actions.diagnose import require_replica
@@ -31,7 +32,8 @@ from clickhouse_sim.inspector.model.decoding import decode_tables
 from clickhouse_sim.inspector.model.servers import selected_states, server_states
 from clickhouse_sim.inspector.model.table import Replica, ServerState, Table
 from clickhouse_sim.inspector.sources.capture import Detail
-from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport
+from clickhouse_sim.inspector.sources.discovery import is_below
+from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport, Snapshot
 from coordinator.api import CoordinationError
 from replica.api.errors import BadArguments
 from replica.protocol.log_entry import EntryType
@@ -46,18 +48,21 @@ def queue_listing(table: str | None, replica: str | None, folder: Path | Origin)
     origin = Origin.of(folder)
     if origin.is_local:
         return _local_listing(table, replica, origin)
-    return _external_listing(table, replica, origin)
+    return snapshot_listing(origin.source().snapshot(table or "", Detail.QUEUES), table, replica)
 
 
-def _external_listing(scope: str | None, only_replica: str | None, origin: Origin) -> Listing:
-    """List the queues in ZooKeeper or in a snapshot, with what any servers have reported about them."""
-    snapshot = origin.source().snapshot(scope or "", Detail.QUEUES)
+def snapshot_listing(snapshot: Snapshot, scope: str | None, only_replica: str | None) -> Listing:
+    """List the queues in the znodes, with what the servers report. Without its znodes, a queue is the server's."""
     if not selected_states(snapshot):
         require_tables(scope, snapshot.tables, snapshot.unsearched)
     tables = decode_tables(snapshot)
     require_replica(only_replica, tables)
     selected = _selected_replicas(tables, only_replica)
     queues = [_queue_from_znodes(table, replica) for table, replica in selected]
+    for state in selected_states(snapshot):
+        is_unread = any(is_below(state.status["zookeeper_path"], prefix) for prefix in snapshot.unsearched)
+        if is_unread and only_replica in (None, state.replica):
+            queues.append(_queue_from_server(replace(state, server=state.replica), None))
 
     notes = _quorum_notes(tables, only_replica)
     notes += [queue_note(table, replica) for table, replica in selected if not is_copying_log(replica)]

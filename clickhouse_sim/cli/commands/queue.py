@@ -35,7 +35,12 @@ def queue(table: str | None, replica: str | None, watch: float | None, origin: O
     no pools, attempt counts or postpone reasons. Pending quorum inserts are reported on stderr, with the replicas
     that have or lack the part.
     """
-    from clickhouse_sim.cli.actions.queue import queue_listing
+    from clickhouse_sim.cli.actions.queue import queue_listing, snapshot_listing
     from clickhouse_sim.cli.output.watch import show
+    from clickhouse_sim.inspector.sources.source import OnlyServersRespond
 
-    show(lambda: queue_listing(table, replica, origin), renderer, watch)
+    try:
+        show(lambda: queue_listing(table, replica, origin), renderer, watch)
+    except OnlyServersRespond as error:
+        renderer.listing(snapshot_listing(error.snapshot, table, replica))
+        raise

@@ -105,11 +105,9 @@ def _across_replicas(items: Sequence[tuple[str, _Item]]) -> list[tuple[str, list
 
 
 def _fields(item: _Item, group: list[_Item]) -> dict[str, str]:
-    fields = {
-        "Table": f"{item.table} ({item.zookeeper_path})"
-        if item.table not in ("", item.zookeeper_path)
-        else item.table
-    }
+    fields = {"Table": item.table}
+    if item.table and item.zookeeper_path not in ("", item.table):
+        fields["Table"] += f" ({item.zookeeper_path})"
     if isinstance(item, Finding):
         fields |= {"Evidence": item.evidence, "Explains": _symptoms(item)}
     else:

@@ -6,6 +6,7 @@ cover by design, by the user's selection, or because the release has no such thi
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterator
 
 from clickhouse_sim.inspector.diagnosis.advice import advice
@@ -43,6 +44,22 @@ def gaps(snapshot: Snapshot, tables: list[Table]) -> Iterator[Finding]:
         if is_below(path, scope) or is_named([("", name_of(path))], scope.rpartition(".")[2]):
             yield unknown("table-not-checked", path, f"{path} is a SharedMergeTree table, which cannot be checked.")
     yield from _unlisted(tables)
+    if snapshot.is_from_sql and not any(server.error for server in snapshot.servers):
+        for replica, names in _without_server(snapshot, tables).items():
+            evidence = (
+                f"{replica} is an active replica of {listed(names)}, but is on none of the servers that were read."
+            )
+            yield Finding(Severity.UNKNOWN, "server-not-read", "", "", replica, evidence, *advice("server-not-read"))
+
+
+def _without_server(snapshot: Snapshot, tables: list[Table]) -> dict[str, list[str]]:
+    """Return the tables of each active replica whose server was not read."""
+    found = defaultdict(list)
+    for table in tables:
+        for replica in table.replicas:
+            if replica.is_active and not (replica.server or replica.report or snapshot.is_unsettled(table.path)):
+                found[replica.name].append(table.name)
+    return found
 
 
 def _needed(snapshot: Snapshot) -> tuple[str, ...]:
@@ -50,7 +67,7 @@ def _needed(snapshot: Snapshot) -> tuple[str, ...]:
     needed = list(_NEEDED)
     if has_databases:
         needed += ["database_replicas", "tables"]
-    if len(snapshot.servers) > 1:  # without these, the servers of a shard cannot be compared
+    if len(snapshot.servers) > 1 or snapshot.is_from_sql:  # without these, the servers of a shard cannot be compared
         needed += ["tables", "macros", "clusters"]
     return tuple(dict.fromkeys(needed))
 
@@ -82,6 +99,8 @@ def unchecked(snapshot: Snapshot) -> list[str]:
         ):
             absent.append("zero-copy locks")
         phrases += [f"{listed(absent)}, which the file does not record"] * bool(absent)
+    if snapshot.is_from_sql and len(snapshot.servers) == 1:
+        phrases.append("any other server, because no cluster in system.clusters leads to one")
     if unread := [each.name for each in snapshot.servers if each.rows and "distribution_queue" not in each.rows]:
         phrases.append(f"the send queues of {listed(unread)}")
     for server in snapshot.servers:

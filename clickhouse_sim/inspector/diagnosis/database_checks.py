@@ -50,7 +50,7 @@ def database_problems(database: Database, snapshot: Snapshot, stuck_after: float
                 dropped = problem(Severity.ERROR, "database-replica-dropped", replica, evidence)
                 steps, choices = database_steps([database], lambda other: other.host)
                 yield replace(dropped, values={"restore": steps or None, "choices": choices})
-            else:
+            elif database.path not in database.gaps:
                 yield problem(Severity.UNKNOWN, "database-replica-not-found", replica, evidence)
         yield from _set_aside(database, server)
         yield from _failing_mutations(database, replica, server)

@@ -171,7 +171,7 @@ class Diagnosis:
             for each in table.replicas
             if each.is_active and not (each.server or each.report or self.snapshot.is_unsettled(table.path))
         }
-        if unasked:
+        if unasked and not self.snapshot.is_from_sql:  # there, a finding names them
             notes.append(
                 f"Only znodes were read for {listed(sorted(unasked))}. They do not show attempts, exceptions, "
                 "running work, SYSTEM STOP, send queues, settings or disks. For those, read the cluster with "

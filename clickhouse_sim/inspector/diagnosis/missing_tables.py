@@ -21,7 +21,7 @@ from clickhouse_sim.inspector.model.ddl import Database, DdlQueue
 from clickhouse_sim.inspector.model.hosts import Layout, labels, replica_name, responding, table_names
 from clickhouse_sim.inspector.model.table import ServerState, Table
 from clickhouse_sim.inspector.sources.discovery import TableName
-from clickhouse_sim.inspector.sources.snapshot import Node, ServerReport, Snapshot
+from clickhouse_sim.inspector.sources.snapshot import Node, ServerReport, Snapshot, is_path
 
 
 def rebuilds(
@@ -34,7 +34,7 @@ def rebuilds(
     for report in reports:
         peers = {other.name: other for other in reports if layout.are_replicas(report, other)}
         search = _Search(snapshot, report, peers, pending, stuck_after)
-        if not snapshot.scope.startswith("/"):  # a path leaves out a database's tables, which must be rebuilt with it
+        if not is_path(snapshot.scope):  # a path leaves out a database's tables, which must be rebuilt with it
             for database in databases:
                 search.add_database(database)
         for table in tables:

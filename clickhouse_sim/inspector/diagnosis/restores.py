@@ -12,6 +12,7 @@ from clickhouse_sim.inspector.diagnosis.findings import READ_ONLY_SHARD, Disaste
 from clickhouse_sim.inspector.diagnosis.restore_order import Naming, TableRestore
 from clickhouse_sim.inspector.diagnosis.rollbacks import find_rollback
 from clickhouse_sim.inspector.diagnosis.steps import Action, Step
+from clickhouse_sim.inspector.diagnosis.without_znodes import reported_problems
 from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.diagnosis.wrong_macros import by_server, database_mismatches, table_mismatches
 from clickhouse_sim.inspector.model.database_servers import may_replicate_ddl
@@ -108,15 +109,16 @@ def unregistered(snapshot: Snapshot, tables: list[Table]) -> Iterator[Finding]:
     plans = {path: _table_values([restore], lambda state: state.replica) for path, restore in restores.items()}
     for state in _unregistered_states(snapshot, tables):
         name, path, replica = state.table_name, state.status["zookeeper_path"], state.replica
-        is_hidden, absent = _is_hidden(snapshot, tables, path), f"{path}/replicas/{replica} was not found"
+        absent = f"{path}/replicas/{replica} was not found"
         if state.status["is_readonly"] and not path:
             severity, kind, replica = Severity.ERROR, "table-not-loaded", state.server
             evidence = f"The table is read-only on {state.server}.{reported_reason(state)}"
+        elif _is_hidden(snapshot, tables, path):
+            yield from reported_problems(state)
+            continue
         elif state.status["is_readonly"]:
-            severity, kind = Severity.ERROR, "replica-readonly" if is_hidden else "znodes-missing"
+            severity, kind = Severity.ERROR, "znodes-missing"
             evidence = f"The table is read-only on {state.server}, and {absent}."
-        elif is_hidden:
-            continue  # already reported as unreadable
         else:
             severity, kind = Severity.UNKNOWN, "replica-not-found"
             evidence = f"{state.server} has the table {'.'.join(name)}, but {absent}."

@@ -12,7 +12,7 @@ from typing import NamedTuple
 from clickhouse_sim.inspector.model.hosts import Layout, responding
 from clickhouse_sim.inspector.model.table import Table
 from clickhouse_sim.inspector.sources.discovery import TableName, is_below, is_named
-from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport, Snapshot
+from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport, Snapshot, is_path
 from clickhouse_sim.inspector.sources.system_tables import PER_SERVER
 
 NEW_SUFFIX, OLD_SUFFIX = "_chsim_new", "_chsim_old"
@@ -176,10 +176,15 @@ class Catalog:
             if self.is_selected(name) and not self._is_local(name, copies):
                 yield from self._by_shard(name, copies)
 
+    def selected_names(self) -> set[TableName]:
+        """Return the selected MergeTree tables, and the Distributed tables that read them or send to them."""
+        names = set(filter(self.is_selected, list(self.copies)))
+        return names.union(*map(self.senders, names))
+
     def is_selected(self, name: TableName) -> bool:
         """A Distributed table selects the table that it reads."""
         scope = self.snapshot.scope
-        if scope.startswith("/"):
+        if is_path(scope):
             paths = (copy.table.path if copy.table else copy.path for copy in self.copies[name].values())
             return scope == "/" or any(path and is_below(path, scope) for path in paths)
         names = [name, *(reader.name for reader in self._readers.get(name, ()))]

@@ -11,6 +11,7 @@ from urllib.parse import unquote
 
 from clickhouse_sim.inspector.model.database_servers import DatabaseServer
 from clickhouse_sim.inspector.model.hosts import macros, report_of
+from clickhouse_sim.inspector.sources.discovery import is_below
 from clickhouse_sim.inspector.sources.secrets import unescaped
 from clickhouse_sim.inspector.sources.selection import is_selected_database
 from clickhouse_sim.inspector.sources.shapes import TASK
@@ -278,6 +279,8 @@ def _attach(server: DatabaseServer, databases: list[Database], snapshot: Snapsho
         if not is_selected_database(snapshot, server.status):
             return
         databases.append(database := Database(path))
+        if any(is_below(path, prefix) for prefix in snapshot.unsearched):  # its znodes may exist
+            database.gaps[path] = "it could not be searched"
     database.name = database.name or server.database
     replica = next((other for other in database.replicas if other.name == server.replica), None)
     if replica and not replica.server:

@@ -31,7 +31,8 @@ COLUMNS: dict[str, dict[str, type]] = {
     },
     "replication_queue": {
         **_NAME,
-        **dict.fromkeys(("node_name", "last_exception", "postpone_reason"), str),
+        **dict.fromkeys(("node_name", "type", "new_part_name", "source_replica"), str),
+        **dict.fromkeys(("last_exception", "postpone_reason"), str),
         **dict.fromkeys(("last_attempt_time", "last_postpone_time"), str),
         **dict.fromkeys(("is_currently_executing", "num_tries", "num_postponed"), int),
     },

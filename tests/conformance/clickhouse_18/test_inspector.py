@@ -5,13 +5,20 @@ from contextlib import ExitStack, contextmanager
 
 import pytest
 
-from benchmarks.clickhouse_server import ClickHouseServer
+from benchmarks.clickhouse_server import ClickHouseServer, join_in_cluster
 from benchmarks.processes import NotInstalled, NotMeasured
 from benchmarks.zookeeper import ZooKeeper
 from tests.support.http_cluster import wait_until
 from tests.support.inspected import chsim, records
 
 pytestmark = pytest.mark.real
+
+READER = """
+<profiles><reader><readonly>1</readonly></reader></profiles>
+<users><reader>
+  <password>secret</password><profile>reader</profile><quota>default</quota><networks><ip>127.0.0.1</ip></networks>
+</reader></users>
+"""
 
 
 @pytest.fixture(scope="module")
@@ -23,6 +30,8 @@ def servers(tmp_path_factory):
             pair = [ClickHouseServer(name, folder / name, address) for name in ("r1", "r2")]
         except NotInstalled as missing:
             pytest.skip(str(missing))
+        join_in_cluster(pair)
+        pair[0].configure(READER, "users")
         for server in pair:
             stack.callback(server.kill)
             server.start()
@@ -45,8 +54,12 @@ class Table:
         urls = (f"--clickhouse=127.0.0.1:{server.http_port}" for server in (self.r1, self.r2))
         return records(*command, self.name, "--zookeeper", self.address, *urls)
 
-    def expect(self, cause):
-        wait_until(lambda: {each["cause"] for each in self.run("why", "--replica", "r2")} == {cause})
+    def from_one_url(self, *command):
+        return records(*command, self.name, f"--clickhouse=127.0.0.1:{self.r1.http_port}")
+
+    def expect(self, cause, *, is_r1_running=True):
+        for run in (self.run, self.from_one_url) if is_r1_running else (self.run,):
+            wait_until(lambda run=run: {each["cause"] for each in run("why", "--replica", "r2")} == {cause})
 
     def merge(self):
         self.insert(1)
@@ -76,8 +89,16 @@ def test_healthy_under_load(servers):
     with ThreadPoolExecutor() as pool:
         loading = pool.submit(load)
         while not loading.done():
-            assert table.run("check") == []
+            assert table.run("check") == table.from_one_url("check") == []
         loading.result()
+
+
+def test_a_read_only_user_can_read_only_its_own_server(servers):
+    """18.16 forbids table functions with readonly = 1."""
+    table = Table(servers, "restricted")
+    findings = records("check", table.name, f"--clickhouse=reader:secret@127.0.0.1:{table.r1.http_port}")
+    assert {found["severity"] for found in findings} == {"unknown"}
+    assert "readonly = 2" in str(findings)
 
 
 def test_stopped_fetches_and_a_pending_quorum(servers):
@@ -125,7 +146,7 @@ def test_the_only_copy_is_offline_and_then_gone(servers):
     table.insert(1)
     table.expect("not-started")
     with stopped(table.r1):
-        table.expect("part-on-inactive-replica")
+        table.expect("part-on-inactive-replica", is_r1_running=False)
     wait_until(lambda: table.r1.query("SELECT active_replicas FROM system.replicas WHERE table = 'only'") == "2")
     table.r1.query("DROP TABLE only")
     table.expect("part-lost")

@@ -23,11 +23,14 @@ _MOST_ROWS_IN_ALL = 2_000_000
 _MOST_READONLY = 50
 # In system.replicas, this column makes ClickHouse query ZooKeeper, so it is read only for read-only tables.
 _EXPENSIVE = "zookeeper_exception"
-_TIMES = ("last_attempt_time", "last_postpone_time", "modification_time")
+_TIMES = ("last_attempt_time", "last_postpone_time", "modification_time", "delete_ttl_info_min")
 # A table that fails to attach only logs the reason (ReplicatedMergeTreeAttachThread.cpp), but it is counted here.
 _LOAD_ERRORS = ("TOO_MANY_UNEXPECTED_DATA_PARTS", "INCOMPATIBLE_COLUMNS", "METADATA_MISMATCH")
 # Merges of all tables share the server's slots, and the send queues of other tables are named as not checked.
 _NEVER_NARROWED = ("merges", "distribution_queue")
+
+_FURTHER_COLUMNS = {"replicas": ["zookeeper_name"], "database_replicas": ["zookeeper_name"], "databases": ["engine"]}
+_LOCAL_DATABASE_ENGINES = ("Atomic", "Ordinary", "Replicated")
 
 _RowsByServer = dict[str, list[Row]]
 
@@ -72,7 +75,7 @@ class _Reading:
         for table in CLICKHOUSE_COLUMNS:
             if table in self._request.system_tables:
                 self._read(table)
-        if self._has("parts"):
+        if "parts" in self._request.system_tables:
             self._drop_parts_of_renamed_tables()
             self._add_reasons()
         for tables in self._servers.values():
@@ -80,9 +83,6 @@ class _Reading:
         return [
             replace(server_report(name, tables), unread=dict(self._unread)) for name, tables in self._servers.items()
         ]
-
-    def _has(self, table: str) -> bool:
-        return table in self._request.system_tables
 
     def _read(self, table: str) -> None:
         try:
@@ -114,6 +114,11 @@ class _Reading:
             case "tables":  # listing a database such as MySQL would query another server
                 databases = database_names(self._all_rows("database_replicas"))
                 databases |= {row["database"] for row in self._all_rows("replicas", "distribution_queue", "parts")}
+                databases |= {
+                    row["name"]
+                    for row in self._all_rows("databases")
+                    if row.get("engine") in _LOCAL_DATABASE_ENGINES and row["name"] != "system"
+                }
                 if not databases:
                     return None
                 conditions.append(among("database", databases))
@@ -142,14 +147,14 @@ class _Reading:
         if not (present := self._request.columns.get(table)):
             described = self._route.connection.query(f"DESCRIBE TABLE system.{table}")
             present = self._request.columns[table] = {row["name"] for row in described}
-        names = [name for name in (*CLICKHOUSE_COLUMNS[table], "zookeeper_name") if name in present]
+        names = [name for name in (*CLICKHOUSE_COLUMNS[table], *_FURTHER_COLUMNS.get(table, ())) if name in present]
         if table == "replicas" and _EXPENSIVE in names:
             names.remove(_EXPENSIVE)
         columns = ", ".join(f"toString({name}, 'UTC') AS {name}" if name in _TIMES else f"`{name}`" for name in names)
         return f"DISTINCT {columns}" if table == "parts_columns" else columns
 
     def _drop_parts_of_renamed_tables(self) -> None:
-        """If a table was renamed, exchanged or restarted meanwhile, its name may have no parts or those of another."""
+        """The name of a table that was renamed or restarted meanwhile may have no parts, or those of another."""
         if not any("parts" in tables for tables in self._servers.values()):
             return
         for name, rows in self._rows("replicas", self._conditions("replicas") or []).items():

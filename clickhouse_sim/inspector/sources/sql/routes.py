@@ -36,7 +36,7 @@ _EXAMPLE_CLUSTERS = (
 _SKIP_UNAVAILABLE = {"skip_unavailable_shards": 1, "connections_with_failover_max_tries": 1}
 _HINTS = {
     ACCESS_DENIED: "Grant the user REMOTE ON *.*, or give --clickhouse for each server.",
-    READONLY: "To read the others while one is down, give the user readonly = 2 instead of 1.",
+    READONLY: "Give the user readonly = 2 instead of 1, or give --clickhouse for each server.",
 }
 
 
@@ -195,7 +195,8 @@ class _Search:
                 self._is_old_release = True
                 self._add_one_by_one(members)
             else:
-                for member in set(members) - self._local:
+                own = self._local.intersection(members)  # old releases take all ports of their machine for local
+                for member in set(members) - own if len(own) == 1 else members:
                     self._fail(member, error)
 
     def _open(self, cluster: str) -> ClusterRoute:

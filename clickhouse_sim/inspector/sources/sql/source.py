@@ -139,7 +139,7 @@ def _selected_on_every_server(survey: list[ServerReport], scope: str) -> list[Ro
 
 def _is_selected(replica: Row, scope: str) -> bool:
     if is_path(scope):
-        return replica["zookeeper_path"].rstrip("/") == scope.rstrip("/")
+        return str(replica["zookeeper_path"]).rstrip("/") == scope.rstrip("/")
     return is_named([(replica["database"], replica["table"])], scope)
 
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import re
+from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from typing import Any, TypeVar
 
@@ -38,6 +39,7 @@ _Result = _Listing | str  # a string is the reason for a refusal
 
 _TASKS = 1024
 _MOST_QUERY_BYTES = 200_000  # max_query_size is 262,144 by default
+_BYTES_PER_SELECT = 300  # more than its text, because a union of thousands takes too long
 _MOST_ROWS = 50_000  # in one query, unless a single directory has more
 _MOST_RETRIES = 64  # in one round, to isolate the paths that fail
 _BURST_SECONDS = 1.0
@@ -114,15 +116,15 @@ class _Pace:
 
 
 class _BatchedReader:
-    """A `Reader` whose results are never older than the last round, so that reads keep their order. It has no watches.
+    """A `Reader` whose results are never older than the last round, so that reads keep their order.
 
-    `sizes` has the last known number of children of each znode.
+    It has no watches. `sizes` has the last known number of children of each znode.
     """
 
     def __init__(self, sizes: dict[str, int]) -> None:
         self._sizes = sizes
         self._last_round: dict[str, _Result] = {}
-        self._pending: dict[str, asyncio.Future[_Result]] = {}
+        self._pending: dict[str, list[asyncio.Future[_Result]]] = defaultdict(list)
         self._has_pending = asyncio.Event()
         self._requests = 0
 
@@ -158,10 +160,9 @@ class _BatchedReader:
         result = self._last_round.get(path) if may_reuse else None
         if result is None:
             await self._require_safe_size(path)
-            if path not in self._pending:
-                self._pending[path] = asyncio.get_running_loop().create_future()
-                self._has_pending.set()
-            result = await asyncio.shield(self._pending[path])
+            self._pending[path].append(future := asyncio.get_running_loop().create_future())
+            self._has_pending.set()
+            result = await future
         if isinstance(result, str):
             raise _Refused(result, path)
         return result
@@ -192,7 +193,9 @@ class _BatchedReader:
         self._last_round = results
         self._has_pending.clear()
         for path, result in results.items():
-            self._pending.pop(path).set_result(result)
+            for future in self._pending.pop(path):
+                if not future.cancelled():
+                    future.set_result(result)
 
 
 class _Directories:
@@ -212,7 +215,7 @@ class _Directories:
         batch: list[str] = []
         length = rows = 0
         for path in sorted(paths):
-            added = len(string_literal(path).encode()) + (2 if self._has_path_lists else 60)
+            added = len(string_literal(path).encode()) + (2 if self._has_path_lists else _BYTES_PER_SELECT)
             is_full = length + added > _MOST_QUERY_BYTES or rows + self.size(path) > _MOST_ROWS
             if batch and (is_full or split_keeper(path)[0] != split_keeper(batch[0])[0]):
                 yield batch
