@@ -100,7 +100,8 @@ def balancer(cluster):
             self.end_headers()
             self.wfile.write(response.data)
 
-        do_POST = do_GET
+        def do_POST(self):
+            self.do_GET()
 
         def log_message(self, *arguments):
             pass

@@ -15,12 +15,14 @@ from clickhouse_sim.sql.dispatch import Dispatcher
 from clickhouse_sim.sql.servers import Servers
 from clickhouse_sim.sql.session import Session
 from clickhouse_sim.sql.statements import parse_script
+from replica.api.commands import ListClusters
 from replica.api.errors import ClickHouseError, NetworkError
 from replica.protocol.quoting import unescape
 from replica.system_tables import SYSTEM_TABLES
 
 _STRING = re.compile(r"'((?:[^'\\]|\\.)*)'")
-_ON_ALL = re.compile(r"SELECT .* FROM clusterAllReplicas\('default', system\.(\w+)\)")
+_COLUMN = re.compile(r"`(\w+)`|toString\((\w+)")
+_ON_ALL = "FROM clusterAllReplicas('default', "
 
 
 class SimulatedConnection:
@@ -58,21 +60,31 @@ class QuickConnection(SimulatedConnection):
     It ignores conditions other than the paths of system.zookeeper, so it cannot narrow a read to one table.
     """
 
+    def __init__(self, entry: Callable[[], Servers]) -> None:
+        super().__init__(entry)
+        self._clusters = {}
+
     def query(self, select, settings=None):
-        servers = self._entry()
+        servers, table = self._entry(), re.search(r"system\.(\w+)", select)
+        if table and table[1] == "clusters":
+            key = select, bool(settings), str(_cluster_state(servers))
+            if key not in self._clusters:
+                self._clusters[key] = super().query(select, settings)
+            return [dict(row) for row in self._clusters[key]]
         if select.startswith("DESCRIBE"):
-            table = SYSTEM_TABLES.get(select.rpartition(".")[2])
-            if table:
-                return [{"name": column.name} for column in table.columns.columns]
-        elif "FROM system.zookeeper" in select:
+            if table[1] not in SYSTEM_TABLES:
+                raise QueryFailed(f"Code: 60. There is no system.{table[1]}")
+            return [{"name": column.name} for column in SYSTEM_TABLES[table[1]].columns.columns]
+        if "FROM system.zookeeper" in select:
             return self._znodes(servers, [unescape(path) for path in _STRING.findall(select)])
-        elif (found := _ON_ALL.match(select)) and found[1] in ("one", *SYSTEM_TABLES) and " AS pulled" not in select:
-            return list(self._on_all(servers, found[1], skips=bool(settings)))
+        if _ON_ALL in select and table[1] in ("one", *SYSTEM_TABLES) and " AS pulled" not in select:
+            columns = [quoted or time for quoted, time in _COLUMN.findall(select.partition(" FROM ")[0])]
+            return list(self._on_all(servers, table[1], columns, skips=bool(settings)))
         return super().query(select, settings)
 
     def _znodes(self, servers, paths):
         try:
-            rows = _scan(servers, servers.local(), "zookeeper", paths)
+            rows = _scan(servers, servers.local(), "zookeeper", None, paths)
         except ClickHouseError as error:
             raise QueryFailed(f"Code: {error.code}. {error.message}") from None
         for row in rows:
@@ -80,13 +92,17 @@ class QuickConnection(SimulatedConnection):
             row["modified"] = row["mtime"].timestamp()
         return rows
 
-    def _on_all(self, servers, table, skips):
+    def _on_all(self, servers, table, columns, skips):
         for position, member in enumerate(servers.members(), 1):
             server = {"server_position": position, "server_host": member.name}
             try:
                 if not member.address:
                     raise NetworkError(f"{member.name} is down")
-                rows = [{"server_port": 9000, "seconds_up": 0}] if table == "one" else _scan(servers, member, table)
+                rows = (
+                    [{"server_port": 9000, "seconds_up": 0}]
+                    if table == "one"
+                    else _scan(servers, member, table, columns)
+                )
             except NetworkError as error:
                 if skips:
                     continue
@@ -94,9 +110,15 @@ class QuickConnection(SimulatedConnection):
             yield from (row | server for row in rows)
 
 
-def _scan(servers, member, table, paths=()):
+def _cluster_state(servers):
+    """Return what system.clusters is computed from."""
+    with servers.connect(servers.local()) as replica:
+        return servers.local(), servers.members(), replica.execute(ListClusters())
+
+
+def _scan(servers, member, table, columns, paths=()):
     with servers.connect(member) as replica:
-        return replica.scan("system", table, None, paths).to_pylist()
+        return replica.scan("system", table, columns, paths).to_pylist()
 
 
 def one_url_source(entry: Callable[[], Servers], *, is_quick: bool = True) -> SqlSource:

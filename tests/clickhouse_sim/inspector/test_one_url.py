@@ -203,5 +203,5 @@ def test_each_server_of_its_own_clusters_is_read_once(clusters, wanted, read, un
 
 
 def test_an_unknown_cluster_is_refused():
-    with pytest.raises(InvalidSource, match="has no 'mian'. It has: main"):
+    with pytest.raises(InvalidSource, match=r"has no 'mian'\. It has: main"):
         find_routes(Clusters(main="a b"), ["mian"])

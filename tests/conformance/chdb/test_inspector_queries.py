@@ -46,9 +46,9 @@ from clickhouse_sim.inspector.sources.sql.queries import QueryFailed
 from clickhouse_sim.inspector.sources.sql.source import SqlSource
 
 folder, statements, scope = sys.argv[1:]
-ZNODES = '''(SELECT '/' AS path, 'tables' AS name, '' AS value, now() AS ctime, now() AS mtime, 'zk2' AS zookeeperName,
-    0 AS czxid, 0 AS mzxid, 0 AS version, 0 AS cversion, 0 AS aversion, 0 AS ephemeralOwner, 0 AS dataLength,
-    0 AS numChildren, 0 AS pzxid)'''
+ZNODES = '''(SELECT '/' AS path, 'tables' AS name, '' AS value, now() AS ctime, now() AS mtime,
+    'zk2' AS zookeeperName, 0 AS czxid, 0 AS mzxid, 0 AS version, 0 AS cversion, 0 AS aversion, 0 AS ephemeralOwner,
+    0 AS dataLength, 0 AS numChildren, 0 AS pzxid)'''
 
 class Engine:
     name, responders, failures = "engine", set(), []
@@ -108,7 +108,8 @@ def grants_in_the_guide():
 
 @pytest.mark.parametrize("scope", ["", "db.t"])
 def test_the_grants_of_the_guide_suffice(read, scope):
-    assert len(grants := grants_in_the_guide()) == 2
+    grants = grants_in_the_guide()
+    assert len(grants) == 2
     (own, other), failures = read(grants, scope)
     assert set(failures) == {ALL_CONNECTION_TRIES_FAILED}
     assert (own["error"], own["unread"]) == ("", {})
