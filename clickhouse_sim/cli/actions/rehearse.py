@@ -12,13 +12,14 @@ from clickhouse_sim.cli.actions.origin import Origin
 from clickhouse_sim.cli.output.messages import narrate, reporting_if_slow
 from clickhouse_sim.cli.output.rehearsals import headline, print_database_rehearsal, print_rehearsal, summary
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
+from clickhouse_sim.inspector.diagnosis.findings import Finding
 from clickhouse_sim.inspector.diagnosis.steps import Action, Step
 from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.model.ddl import Database
 from clickhouse_sim.inspector.sources.capture import Detail
 from clickhouse_sim.simulation.rehearsal.database import DatabaseRehearsal, stalls
 from clickhouse_sim.simulation.rehearsal.facts import Unknown
-from clickhouse_sim.simulation.rehearsal.rehearsal import Rehearsal, Verdict, rehearsals_of
+from clickhouse_sim.simulation.rehearsal.rehearsal import Rehearsal, Verdict, rehearsals_of, unshared_report
 from clickhouse_sim.simulation.reports.story import story_page
 from clickhouse_sim.sql.script import split_script
 from clickhouse_sim.sql.session import Session
@@ -56,19 +57,28 @@ def run_rehearsal(request: Request, origin: Origin, html: Path | None, *, as_jso
             if html:
                 raise click.UsageError("--html draws the timeline of a table. Omit it for a database.")
             return _rehearse_database(database, request, statements, origin, as_json=as_json)
+        if unshared := _chosen_unshared_table(diagnosis):
+            given = [Step(Action.SQL, request.replica or unshared.replica, value=text) for text in statements]
+            report = unshared_report(unshared, given or unshared.steps, request.seeds)
+            print_rehearsal(report, as_json=as_json, with_details=request.details)
+            return report.verdict.exit_code
         rehearsal = _chosen_table(diagnosis)
-        if (path := rehearsal.waits.table.path) in diagnosis.snapshot.tables:
+        # One path would not show that other servers have the table elsewhere.
+        if (path := rehearsal.waits.table.path) in diagnosis.snapshot.tables and not rehearsal.is_misconfigured:
             rehearsal = _chosen_table(Diagnosis(origin.capture(path, Detail.EVERYTHING), request.stuck_after))
     except UnknownTable as error:  # exit code 1 would read as a verdict
         raise click.UsageError(f"There are {error.message}.") from None
     steps = _steps(rehearsal, request, statements)
     with reporting_if_slow(f"Simulating {rehearsal.waits.table.name}. Use --seeds 1 for a quicker result."):
         report = rehearsal.run(steps, request.seeds, request.confirm)
+    if not steps and report.is_reproduced and _has_wider_remedy(diagnosis, path):
+        report.reasons = [
+            "The steps that `chsim check` prints cover more than this table, so they are not rehearsed."
+        ]
     print_rehearsal(report, as_json=as_json, with_details=request.details)
     if html and report.without:
-        command = shlex.join(
-            ["chsim", "rehearse", report.zookeeper_path, *["--sql", request.sql or ""] * bool(statements)]
-        )
+        options = ["--sql", request.sql] if request.sql else []
+        command = shlex.join(["chsim", "rehearse", report.zookeeper_path, *options])
         page = story_page(
             f"Rehearsal of {report.table}",
             headline(report),
@@ -158,12 +168,32 @@ def _database_steps(rehearsal: DatabaseRehearsal, request: Request, statements: 
     return steps + [Step(Action.SQL, chosen, value=statement) for statement in statements]
 
 
+def _chosen_unshared_table(diagnosis: Diagnosis) -> Finding | None:
+    """Return the finding for copies without znodes here, unless a table with znodes has a problem."""
+    if any(table.findings or table.explanations for table in rehearsals_of(diagnosis)):
+        return None
+    findings = [disaster.finding for disaster in diagnosis.comparison.disasters]
+    if len(names := sorted({found.table for found in findings})) > 1:
+        raise click.UsageError(f"A rehearsal takes one table. Give its name: {listed(names, 5)}.")
+    return next(iter(findings), None)
+
+
+def _has_wider_remedy(diagnosis: Diagnosis, path: str) -> bool:
+    """Return whether the table's problem is a symptom of a cause with steps, such as a lost volume."""
+    causes = (found for found in diagnosis.root_causes() if found.steps)
+    return any(symptom.zookeeper_path == path for found in causes for symptom in found.also)
+
+
 def _chosen_table(diagnosis: Diagnosis) -> Rehearsal:
     """Of several tables, the only one with a problem is meant."""
     rehearsals = rehearsals_of(diagnosis)
     candidates = [each for each in rehearsals if each.findings or each.explanations] or rehearsals
+    if not candidates and (unread := diagnosis.snapshot.unsearched):
+        raise click.UsageError(f"A rehearsal needs the znodes, and {listed(unread)} was not read. See `chsim check`.")
     if not candidates:
-        raise click.UsageError("No replicated table was found in the znodes. See `chsim check`.")
+        raise click.UsageError(
+            "No replicated table was found in the znodes, and other tables cannot be rehearsed. See `chsim check`."
+        )
     if len(candidates) > 1:
         paths = listed((each.waits.table.path for each in candidates), 5)
         raise click.UsageError(f"A rehearsal takes one table of one shard. Give its name or its path: {paths}.")

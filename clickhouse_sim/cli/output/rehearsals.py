@@ -68,7 +68,7 @@ def print_rehearsal(report: Report, *, as_json: bool, with_details: bool) -> Non
     if report.safety.is_safe and not with_details:
         _write_brief(lines, report.steps, _brief_verdict(report))
         return
-    place = "" if report.table == report.zookeeper_path else f" ({report.zookeeper_path})"
+    place = "" if report.zookeeper_path in ("", report.table) else f" ({report.zookeeper_path})"
     lines += [f"Table {report.table}{place}"]
     if report.without:
         lines += ["", "Without intervention:", *_run(report.without)]

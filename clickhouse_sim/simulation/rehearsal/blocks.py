@@ -14,6 +14,9 @@ from typing import NamedTuple
 
 import pyarrow as pa
 
+from clickhouse_sim.inspector.diagnosis.ignored_parts import ignored_on
+from clickhouse_sim.inspector.diagnosis.rollbacks import find_rollback
+from clickhouse_sim.inspector.model.table import Table
 from replica.api.commands import ColumnDefinition
 from replica.protocol.part_name import PartName
 from replica.runtime.environment import PartFiles
@@ -68,6 +71,25 @@ class Blocks:
     def _inside(self, span: BlockRange) -> range:
         start = bisect_left(self.ranges, (span.partition, span.first))
         return range(start, bisect_right(self.ranges, (span.partition, span.last + 1)))
+
+
+def inserts_with_reused_numbers(table: Table) -> list[PartName]:
+    """Return the inserts that got the block number of an older part, as after ZooKeeper was restored from a backup.
+
+    Their placeholders would have the rows of that part.
+    """
+    older = [
+        (ignored.part, ignored.moved)
+        for replica in table.replicas
+        for ignored in ignored_on(table, replica, (replica.server and replica.server.detached) or ())
+    ]
+    if find_rollback(table):
+        restored = min(map(table.activated, table.replicas))  # no session outlives a restore
+        for replica in table.replicas:
+            active = replica.server.active_parts if replica.server else ()
+            older += ((part, restored) for part in active if not replica.has(part))
+    inserts = table.insert_times().items()
+    return sorted({new for part, since in older for new, time in inserts if time > since and part.contains(new)})
 
 
 def rows_in(files: Iterable[tuple[str, bytes]]) -> list[int]:

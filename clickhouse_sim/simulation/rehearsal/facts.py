@@ -54,7 +54,7 @@ _TEXTS = {
     ),
     Unknown.TABLE_AT_START: (
         "The server of {replica} is stopped, and attaches the table when it starts.",
-        "{replica} has detached or dropped the table",
+        "{replica} has detached or dropped the table, or cannot load it, as with a wrong macro",
         "SELECT is_readonly, zookeeper_exception FROM system.replicas WHERE {where}",
     ),
     Unknown.DETACHED_TABLE: (

@@ -25,7 +25,11 @@ from replica.storage.file_names import DETACHED, MERGE_PREFIX
 _DETACHED_OR_LOST = (
     "the snapshot does not show whether {} has detached the table or lost it. Without --sql, both cases are rehearsed"
 )
-_CONFIGURATION = ("macro-mismatch", "other-keeper")
+_UNSIMULATED_REPAIRS = {
+    "macro-mismatch": "it changes a server's macros, which are not loaded",
+    "other-keeper": "it changes a server's Keeper, and only one is loaded",
+    "detached-prefix": "it brings back a detached part, and only the real rows show whether the table has them",
+}
 _PART_ZNODE = re.compile(r"(.*/replicas/[^/]+/parts)/([^/]+)(?:/columns|/checksums)?")
 # Any other step may remove a replica's copy of some rows.
 _KEEPING_ACTIONS = (Action.SQL, Action.START, Action.STOP, Action.REPAIR, Action.WAIT)
@@ -85,8 +89,8 @@ class Intervention:
                 self._restore_type()
             case Action.REPAIR if step.target == "table-definition":
                 await self._create_table(name)
-            case Action.REPAIR if step.target in _CONFIGURATION:
-                raise NotRehearsed("it changes a server's configuration, which is not loaded")
+            case Action.REPAIR if step.target in _UNSIMULATED_REPAIRS:
+                raise NotRehearsed(_UNSIMULATED_REPAIRS[step.target])
             case Action.SQL:
                 await self._run_sql(name, step.value)
             case Action.START if name not in self._world.images:

@@ -28,6 +28,7 @@ from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.model.entries import DecodedEntry, decode_part
 from clickhouse_sim.inspector.model.shards import has_pinned_parts, unfinished_moves
 from clickhouse_sim.simulation.harness.recording import Recording
+from clickhouse_sim.simulation.rehearsal.blocks import inserts_with_reused_numbers
 from clickhouse_sim.simulation.rehearsal.facts import Fact, Unknown
 from clickhouse_sim.simulation.rehearsal.incident import Incident, name_in_model
 from clickhouse_sim.simulation.rehearsal.intervention import Intervention
@@ -53,6 +54,13 @@ _CONSEQUENCES = ("mutation-stuck", "replica-lagging")
 # The steps are not meant to cure these as well, but must not make them worse.
 _SECOND_FAULTS = (Unknown.LOADED_PARTS, Unknown.REMAINING_PARTS)
 _UNREGISTERED = ("znodes-missing", "table-missing")
+# The model has one set of znodes, and servers whose macros match it.
+_CONFIGURATIONS = {
+    "table-not-replicated": "Some servers have a non-replicated table, and a rehearsal loads only replicated ones.",
+    "replicas-on-different-paths": "The servers have the table at different paths, and a rehearsal loads only one.",
+    "replicas-on-different-keepers": "The servers use different Keepers, and a rehearsal loads only one.",
+    "macro-mismatch": "A server has a wrong macro, and a rehearsal does not load macros.",
+}
 _LATER_WORK = "Later work, such as a new merge, meets no other SYSTEM STOP. Run `chsim check` again."
 
 
@@ -152,6 +160,11 @@ class Rehearsal:
         ]
         self._review = TableReview(waits, name_in_model(waits.table), self._remedy_steps())
 
+    @property
+    def is_misconfigured(self) -> bool:
+        """Whether the problem is that the servers do not share these znodes."""
+        return any(found.kind in _CONFIGURATIONS for found in self.findings)
+
     def proposed_steps(self) -> list[Step]:
         """Return the remedies of `chsim why`, followed by those that only `chsim check` has."""
         causes = {each.cause for each in self.explanations}
@@ -196,7 +209,7 @@ class Rehearsal:
         report.is_reproduced = report.without.is_complete
         report.reasons = [] if report.is_reproduced else report.without.doubts
         if not report.steps:
-            report.reasons = report.reasons or ["There is no safe remedy to propose. Give statements with --sql."]
+            report.reasons = report.reasons or [self._why_no_steps()]
             return Safety()
         runs = [self._play(incident, report.steps, seed) for seed in seeds]
         report.with_steps = worst = _worst(runs)
@@ -229,6 +242,13 @@ class Rehearsal:
             report.verdict = Verdict.INCONCLUSIVE if failed else Verdict.CURED
         dangers = [danger for case in cases if (danger := _danger(case))]
         return Safety(None, [*dangers, *safety.reasons]) if dangers else safety
+
+    def _why_no_steps(self) -> str:
+        if any(found.alternatives for found in self.findings):
+            return (
+                "There is no safe remedy without more facts. `chsim check` says which, and has steps for each case."
+            )
+        return "There is no safe remedy to propose. Give statements with --sql."
 
     def _remedy_steps(self) -> set[Step]:
         steps = {step for found in self.findings for choice in found.alternatives for step in choice.steps}
@@ -291,6 +311,9 @@ class Rehearsal:
             yield f"The table cannot be loaded: {error.message}."
         if table.gaps:
             yield f"Some znodes cannot be read or decoded: {listed(table.gaps, 2)}."
+        yield from _unique([_CONFIGURATIONS[found.kind] for found in self.findings if found.kind in _CONFIGURATIONS])
+        if reused := inserts_with_reused_numbers(table):
+            yield f"Block numbers were used again for {listed(reused)}, and the model tells rows apart by them."
         names = {replica.name for replica in table.replicas}
         if strangers := {found.replica for found in self.findings if found.kind in _UNREGISTERED} - {"", *names}:
             yield f"The table has znodes, but none for {listed(sorted(strangers))}, and only its replicas are loaded."
@@ -419,6 +442,13 @@ def rehearsals_of(diagnosis: Diagnosis) -> list[Rehearsal]:
     findings = diagnosis.findings()
     lost = (Waits(restore.as_table(), 0) for restore in diagnosis.restores if not restore.exists)
     return [Rehearsal(waits, findings) for waits in (*diagnosis.waits, *lost)]
+
+
+def unshared_report(finding: Finding, steps: Sequence[Step], seeds: int) -> Report:
+    """Return the report for copies of a table that have no znodes here, such as non-replicated ones."""
+    reasons = [_CONFIGURATIONS[finding.kind]]
+    safety = Safety(None, reasons) if steps else Safety()
+    return Report(finding.table, finding.zookeeper_path, list(steps), seeds, reasons=reasons, safety=safety)
 
 
 def _worst(runs: Iterable[Run]) -> Run:
