@@ -8,6 +8,7 @@ load: other tables, the values in the rows, and most table settings. A step that
 from __future__ import annotations
 
 import re
+from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 
@@ -15,6 +16,8 @@ from clickhouse_sim.inspector.diagnosis.steps import Action, Step
 from clickhouse_sim.inspector.diagnosis.waits import Waits
 from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.model.database_servers import may_replicate_ddl
+from clickhouse_sim.inspector.model.table import Table
+from clickhouse_sim.simulation.rehearsal.blocks import inserts_with_reused_numbers
 from clickhouse_sim.sql.mutations import KillMutations
 from clickhouse_sim.sql.optimize import Optimization
 from clickhouse_sim.sql.session import Session
@@ -67,7 +70,7 @@ def requested_deletions(waits: Waits) -> list[str]:
     for replica in waits.table.replicas:
         if any(each.entry and each.entry.drop_range for each in (*replica.queue, *replica.uncopied)):
             found.add("a pending drop of parts")
-    if re.search(r"^ttl: \S|\tTTL ", waits.table.node("metadata").text + waits.table.node("columns").text, re.M):
+    if _has_ttl(waits.table):
         found.add("the table's TTL")
     return sorted(found)
 
@@ -82,11 +85,17 @@ class TableReview:
 
     def review(self, steps: Sequence[Step]) -> StepReview:
         review = StepReview(list(self._reused_names()))
+        if self._table.gaps:
+            review.objections.append("Some znodes cannot be read, so the work that is pending is not known.")
+        numbers: dict[str, list[int]] = defaultdict(list)
         for number, step in enumerate(steps, 1):
             if objection := self._objection(step):
-                review.objections.append(f"Step {number} {objection}.")
+                numbers[objection].append(number)
             elif not self.is_inert(step):
                 review.need_runs = True
+        for objection, (first, *others) in numbers.items():
+            also = f" The same holds for {'steps' if others[1:] else 'step'} {listed(others)}." if others else ""
+            review.objections.append(f"Step {first} {objection}.{also}")
         return review
 
     def is_inert(self, step: Step) -> bool:
@@ -101,6 +110,8 @@ class TableReview:
 
     def _reused_names(self) -> Iterator[str]:
         """A placeholder has the rows of its block numbers, so two parts of one name are taken to be equal."""
+        if inserts_with_reused_numbers(self._table):
+            yield "Some parts have the same block numbers and different rows, which the model cannot tell apart."
         counts: dict[object, int] = {}
         for server in filter(None, self._servers.values()):
             for part, row in server.active_parts.items():
@@ -109,6 +120,8 @@ class TableReview:
                     return
 
     def _objection(self, step: Step) -> str:
+        if step.action is Action.REPAIR and step.target == "detached-prefix":
+            return "brings back a detached part, whose rows may be in the table under other block numbers"
         if step.action is Action.REPAIR and step.target not in (*_OUTSIDE_CAUSES, "table-definition"):
             return "is a repair whose effect on the rows is not known"
         if step.action is Action.SET_ZNODE and step.target.endswith("/force_restore_data"):
@@ -145,8 +158,9 @@ class TableReview:
         match statement:
             case KillMutations():
                 words = re.sub(r"\s+", " ", step.value)
-                is_named = f"table = {string_literal(self._name[1])}" in words or step in self._proposed
-                return is_named and not re.search(r"\bOR\b", words, re.I)
+                database, table = map(string_literal, self._name)
+                is_named = f"database = {database}" in words and f"table = {table}" in words
+                return (is_named or step in self._proposed) and not re.search(r"\b(OR|NOT)\b", words, re.I)
             case commands.DropReplica(zookeeper_path=path) if path:
                 return path.rstrip("/") == self._table.path
             case Optimization(command=command):
@@ -155,7 +169,7 @@ class TableReview:
         return name in self._names or isinstance(statement, Question)
 
     def _merges_delete(self) -> bool:
-        return bool(re.search(r"^(mode: [1-9]|ttl: \S)", self._table.node("metadata").text, re.M))
+        return _has_ttl(self._table) or bool(re.search(r"^mode: [1-9]", self._table.node("metadata").text, re.M))
 
     def _resumed_deletion(self, statement: Statement) -> str:
         """An operator may have stopped merges or the queue in order to hold back a wrong DELETE."""
@@ -166,11 +180,13 @@ class TableReview:
                 pass
             case _:
                 return ""
-        if self._table.gaps:
-            return "resumes pending work, not all of which could be read"
         if deletions := requested_deletions(self._waits):
             return f"resumes work that deletes or changes rows, and may be held back on purpose: {listed(deletions)}"
         return ""
+
+
+def _has_ttl(table: Table) -> bool:
+    return bool(re.search(r"^ttl: \S|\tTTL ", table.node("metadata").text + table.node("columns").text, re.M))
 
 
 def _settings(statement: commands.AlterSettings) -> list[str]:

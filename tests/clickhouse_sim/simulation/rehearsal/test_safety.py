@@ -6,9 +6,10 @@ import pytest
 
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.diagnosis.steps import Action, Step
-from clickhouse_sim.inspector.sources.snapshot_file import save
+from clickhouse_sim.inspector.sources.snapshot import Snapshot
+from clickhouse_sim.inspector.sources.snapshot_file import load, save
 from clickhouse_sim.simulation.rehearsal.rehearsal import rehearsals_of
-from tests.support.inspected import HEAD, Tree, chsim, get
+from tests.support.inspected import HEAD, NOW, Tree, chsim, get
 from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.slow
@@ -62,12 +63,13 @@ def lost_with_own_part():
         (Tree().stop("r1"), DROP_R1, None, "if r2 lacks parts"),
         (lost_with_own_part(), None, None, "only r1 has"),
         # Without a reproduced stall, only the kind of a step can prove it.
-        (unreadable(), "SYSTEM START FETCHES t", True, ""),
-        (unreadable(), "SYSTEM RESTART REPLICA t", None, "cannot be read"),
-        (unreadable(), "SYSTEM START MERGES t", None, "not all of which could be read"),
         (with_counts(1, 1), "SYSTEM SYNC REPLICA t", True, ""),
         (with_counts(1, 1), "SYSTEM RESTART REPLICA t", None, "not stalled"),
         (with_counts(1, 2), "SYSTEM SYNC REPLICA t", None, "different rows in part all_0_0_0"),
+        # Without all znodes, nothing can.
+        (unreadable(), "SYSTEM START FETCHES t", None, "cannot be read"),
+        (stopped().deny("mutations"), "SYSTEM SYNC REPLICA t", None, "cannot be read"),
+        (stopped().deny("log"), None, None, "cannot be read"),
         # The runs do not show what these do.
         (stopped(), "ALTER TABLE t DELETE WHERE 1", None, "values in the rows"),
         (stopped(), "SYSTEM RESTART REPLICAS", None, "other tables"),
@@ -84,7 +86,7 @@ def lost_with_own_part():
         (stopped().put("metadata", "mode: 5\n"), "OPTIMIZE TABLE t FINAL", None, "engine or TTL"),
         (
             stopped().mutation().stop("r1").parts("r2", "all_0_0_0_5"),
-            "KILL MUTATION WHERE table = 't'",
+            "KILL MUTATION WHERE database = 'db' AND table = 't'",
             None,
             "not known to fail",
         ),
@@ -127,6 +129,43 @@ def test_a_change_of_macros_gets_no_verdict():
     (rehearsal,) = rehearsals_of(Diagnosis(stranded().snapshot()))
     report = rehearsal.run([Step(Action.REPAIR, "r1", "macro-mismatch", "set shard = 01.")], 1)
     assert (report.verdict, report.safety.is_safe) == ("no-verdict", None)
+
+
+@pytest.mark.parametrize(
+    ("case", "arguments", "reason"),
+    [
+        ("incidents/paths-not-local", [], "at different paths"),
+        ("incidents/plain", [], "non-replicated table"),
+        ("incidents/plain", ["default.pl", "--sql", "TRUNCATE TABLE default.pl"], "non-replicated table"),
+        ("model-rollback-after", [], "brings back a detached part"),
+        ("model-rollback-then-inserts", [], "Block numbers were used again"),
+        ("model-rollback-then-inserts", ["--sql", "SYSTEM START MERGES default.ro"], "Block numbers were used again"),
+    ],
+)
+def test_what_the_model_cannot_load_gets_no_verdict(rehearse, case, arguments, reason):
+    report = json.loads(rehearse(CASES / f"{case}.jsonl.gz", "--stuck-after", 5, "--format", "json", *arguments))
+    assert (report["verdict"], report["is_safe"]) == ("no-verdict", None)
+    assert reason in report["reasons"][0]
+
+
+def test_after_a_rollback_the_first_remedy_keeps_the_rows_and_a_forced_restore_loses_them():
+    (rehearsal,) = rehearsals_of(Diagnosis(load(CASES / "model-rollback.jsonl.gz"), 5))
+    report = rehearsal.run(rehearsal.proposed_steps(), 1, ["remaining-parts"])
+    assert (report.verdict, report.safety.is_safe) == ("cured", True)
+    forced = []
+    for replica in rehearsal.waits.table.replicas:
+        forced.append(Step(Action.SET_ZNODE, replica.name, f"{replica.path}/flags/force_restore_data"))
+        forced.append(Step(Action.SQL, replica.name, value="SYSTEM RESTART REPLICA default.ro"))
+    report = rehearsal.run(forced, 1)
+    assert (report.verdict, report.safety.is_safe) == ("rows-lost-or-duplicated", False)
+
+
+def test_a_snapshot_without_znodes_is_refused(tmp_path):
+    servers = stopped().snapshot().servers
+    save(Snapshot(NOW, servers=servers, unsearched={"/": "Keeper is unreachable"}), path := tmp_path / "s.jsonl")
+    result = chsim("rehearse", "--snapshot", path, "--sql", "SYSTEM START FETCHES t")
+    assert (result.exit_code, result.stdout) == (2, "")
+    assert "needs the znodes" in result.stderr
 
 
 def test_a_database(rehearse):
