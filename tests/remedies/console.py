@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 
@@ -19,8 +20,8 @@ from clickhouse_sim.simulation.scenarios.sql import in_greenlet, wait
 from clickhouse_sim.simulation.world.clock import EPOCH
 from coordinator.api import CoordinationError
 from replica.api.errors import ClickHouseError
-from replica.storage.file_names import table_folder
-from tests.remedies.deployment import Deployment, server_of
+from replica.storage.file_names import DETACHED, table_folder
+from tests.remedies.deployment import Deployment, TableName, server_of
 from tests.support.one_url import one_url_source
 
 SOURCES = ("local", "remote", "like ClickHouse 25", "like ClickHouse 23", "one URL")
@@ -28,6 +29,12 @@ SOURCES = ("local", "remote", "like ClickHouse 25", "like ClickHouse 23", "one U
 before 24.8 it has no system.detached_tables. One URL leads to the first running server."""
 
 _WAIT_SECONDS = 30
+
+
+def renames(step: Step) -> list[tuple[str, str, TableName]]:
+    """Return the old name, the new name and the table of each directory in detached/ that the step renames."""
+    found = re.findall(r"detached/(\S+) to (?:detached/)?(\S+) in the directory of (\w+)\.(`.*?`|\w+)", step.value)
+    return [(old, new, (database, table.strip("`"))) for old, new, database, table in found]
 
 
 @dataclass(frozen=True, slots=True)
@@ -113,6 +120,12 @@ class Console:
         await self._cluster.restart(server)
         await asyncio.sleep(_WAIT_SECONDS)
 
+    def _rename(self, server: str, old: str, new: str) -> None:
+        image = self._cluster.world.images[server]
+        if not image.exists(old) or image.exists(new):
+            raise ClickHouseError(f"cannot rename {old} to {new}")
+        image.rename(old, new, fsync=True)
+
     async def _execute(self, step: Step) -> None:
         cluster = self._cluster
         match step.action, step.target:
@@ -133,6 +146,10 @@ class Console:
                 cluster.wrong_shards.pop(step.replica, None)
             case Action.REPAIR, "other-keeper":
                 await self._change_keeper(step.replica, server_of(step.value.partition(" section of ")[2]))
+            case Action.REPAIR, "detached-prefix":
+                for old, new, table in renames(step):
+                    folder = f"{table_folder(*table)}/{DETACHED}"
+                    self._rename(step.replica, f"{folder}/{old}", f"{folder}/{new}")
             case Action.REPAIR, _:
                 pass  # the cause is one that another finding names
             case _:

@@ -9,6 +9,7 @@ from contextlib import suppress
 from clickhouse_sim.inspector.diagnosis.findings import Finding
 from clickhouse_sim.inspector.diagnosis.steps import Alternative, Step
 from replica.api.errors import ClickHouseError
+from tests.remedies.console import renames
 from tests.remedies.deployment import server_of
 from tests.remedies.facts import Facts
 
@@ -51,6 +52,8 @@ class Operator:
             holds = await self._has_old_type(table, alternative.steps[-1])
         elif re.match(r"If the rows of .* are saved", condition):
             holds = await self._save_rows(alternative.steps)
+        elif condition.startswith("If the table lacks their rows"):
+            holds = await self._lacks_renamed_parts(alternative.steps)
         elif condition == "If it is down":
             holds = server_of(alternative.steps[0].replica) in facts.servers_down()
         elif condition.startswith("If no replica that was not read"):
@@ -92,11 +95,23 @@ class Operator:
             return False
         return bool({f"({key})" for key in keys} - await self._rows(server, f"SELECT k FROM {'.'.join(table)}"))
 
-    async def _save_rows(self, steps: Sequence[Step]) -> bool:
-        """Save the rows of each table that the steps detach."""
+    async def _lacks_renamed_parts(self, steps: Sequence[Step]) -> bool:
+        """Whether the directories have rows that are needed, and none that the table has."""
+        needed: set[int] = set()
         for step in steps:
-            if step.value.startswith("DETACH TABLE "):
-                place = server_of(step.replica), step.value.split()[2]
+            server = server_of(step.replica)
+            for directory, _, table in renames(step):
+                keys = self._facts.rows_in_directory(server, table, directory)
+                if {f"({key})" for key in keys} & await self._rows(server, f"SELECT k FROM {table[0]}.`{table[1]}`"):
+                    return False
+                needed |= keys & self._facts.rows_in_source(server, table)
+        return bool(needed)
+
+    async def _save_rows(self, steps: Sequence[Step]) -> bool:
+        """Save the rows of each table that the steps detach or restart."""
+        for step in steps:
+            if step.value.startswith(("DETACH TABLE ", "SYSTEM RESTART REPLICA ")):
+                place = server_of(step.replica), step.value.split()[-1]
                 with suppress(ClickHouseError):
                     self._saved[place] = await self._rows(place[0], f"SELECT * FROM {place[1]}")
         return bool(self._saved)

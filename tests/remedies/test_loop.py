@@ -41,15 +41,16 @@ def test_the_seeds_are_cured_by_the_remedies_that_have_no_scripted_incident():
     assert [remedy for remedy in sorted(IN_THE_LOOP) if not is_executed(*remedy)] == []
 
 
-KNOWN_WRONG = pytest.mark.xfail(reason="check takes a server that has left this Keeper for inactive", strict=True)
-
-
-@pytest.mark.parametrize(
-    "incident", [pytest.param(name, marks=[KNOWN_WRONG] if name == "split_keeper" else []) for name in INCIDENTS]
-)
+@pytest.mark.parametrize("incident", INCIDENTS)
 def test_an_incident_is_cured(incident):
     result = play(2, "local" if incident in WITH_DATABASE else "one URL", incident)
     assert result.outcome in (Outcome.CURED, Outcome.NEEDS_FACT), result.reason
+
+
+def test_the_inner_table_of_a_view_changes_keeper():
+    result = play(38, "like ClickHouse 25", "split_keeper")
+    assert result.outcome is Outcome.CURED, result.reason
+    assert any("RESTORE REPLICA default.`.inner" in line for line in result.log)
 
 
 def test_the_docs_list_each_outside_fact_and_incident():

@@ -18,7 +18,7 @@ from clickhouse_sim.inspector.diagnosis.remedy_values import is_recent_release
 from clickhouse_sim.inspector.diagnosis.row_counts import has_parts_of, partitions
 from clickhouse_sim.inspector.diagnosis.steps import Action, Step
 from clickhouse_sim.inspector.diagnosis.wording import listed
-from clickhouse_sim.inspector.model.copies import NEW_SUFFIX, OLD_SUFFIX, Catalog, Copy, ShardTable
+from clickhouse_sim.inspector.model.copies import NEW_SUFFIX, OLD_SUFFIX, Catalog, Copy, ShardTable, is_inner
 from clickhouse_sim.inspector.model.hosts import labels, macros, replica_name, responding, table_names
 from clickhouse_sim.inspector.model.table import Replica
 from clickhouse_sim.inspector.sources.discovery import sql_name
@@ -33,6 +33,7 @@ _OUTLINE = (
     "To convert it by hand, create a replicated table with one path beside it on each server, copy the rows into it "
     "once, and swap the names."
 )
+_OF_VIEW = "it belongs to a materialized view, which must be created again"
 _SORTING_KEY = re.compile(r" ORDER BY (.*?)(?: SAMPLE BY | TTL |$)")
 
 
@@ -46,6 +47,7 @@ class Conversion:
         self._hosts = labels(catalog.snapshot)
         self._is_ddl_replicated = in_replicated_database(catalog.snapshot, shard.name)
         database, name = shard.name
+        name = name.removeprefix(".")  # a name that starts with .inner is reserved for views
         self._staged = catalog.copies.get((database, name + NEW_SUFFIX), {})
         self._table, self._new = sql_name(shard.name), sql_name((database, name + NEW_SUFFIX))
         self._old = sql_name((database, _unused(name + OLD_SUFFIX, self._is_name_taken)))
@@ -83,21 +85,20 @@ class Conversion:
         }
 
     def leaving_values(self, leaving: list[Group]) -> dict[str, object]:
-        """Return the values of the remedy for the groups on another Keeper, without the change of that Keeper."""
+        """Return the values of the remedy for the groups on another Keeper."""
         if obstacle := self._obstacle():
             return {"obstacle": obstacle}
         if any(copy.status for copy in self._staged.values()):
             return {"obstacle": f"{self._new} exists and is replicated"}
-        steps: list[Step] = []
-        for copy in (copy for group in leaving for copy in group):
-            statements = [f"SYSTEM SYNC REPLICA {self._table}", self._create(copy)]
-            statements += (self._replace(partition) for partition in sorted(partitions(copy.parts)))
-            statements += self._swap(copy)
-            # Once the server uses the other Keeper, this table would claim the znodes of the new replica.
-            can_detach = "detached_tables" in copy.report.rows
-            statements.append(f"DETACH TABLE {self._old} PERMANENTLY" if can_detach else f"DROP TABLE {self._old}")
-            steps += (self._on(copy, statement) for statement in statements)
-        return {"leave": steps}
+        copies = [copy for group in leaving for copy in group]
+        changes = list(map(self._change_keeper, copies))
+        if not is_inner(self._shard.name):
+            return {"leave": [*(step for copy in copies for step in self._release(copy)), *changes]}
+        if not self._has_comparable_rows() or any(copy.path != self._source.path for copy in copies):
+            return {"obstacle": _OF_VIEW}
+        saving = [self._on(copy, statement) for copy in copies for statement in self._saving(copy)]
+        rejoining = (step for copy in copies for step in self._rejoin(copy))
+        return {"leave": [*saving, *self._stale_replica_drops(), *changes, *rejoining]}
 
     # --- what rules the steps out --------------------------------------------------------------------------------
 
@@ -110,8 +111,6 @@ class Conversion:
             return "its definitions differ, which ALTER must correct first"
         if any(HIDDEN in definition.arguments + definition.keys + definition.settings for definition in definitions):
             return "its engine clause has strings that this report hides"
-        if self._shard.name[1].startswith(".inner"):
-            return "it belongs to a materialized view, which must be created again"
         servers = {copy.report.name for copy in copies}
         if self._is_ddl_replicated and (
             self._source.status or self._catalog.copies[self._shard.name].keys() - servers
@@ -120,6 +119,8 @@ class Conversion:
         return ""
 
     def _obstacle_to_joining(self) -> str:
+        if is_inner(self._shard.name):
+            return _OF_VIEW
         servers = {copy.report.name for copy in self._shard.copies}
         for copy in self._joining:
             for replica in copy.table.replicas if copy.table else ():
@@ -164,6 +165,29 @@ class Conversion:
             own = sorted(partitions(self._source.parts))
             steps += (self._on(self._source, self._replace(partition)) for partition in own)
         return steps + [self._sync(copy) for copy in self._joining if copy is not self._source]
+
+    def _saving(self, copy: Copy) -> list[str]:
+        """Return the statements that copy the rows to a non-replicated table."""
+        replacements = map(self._replace, sorted(partitions(copy.parts)))
+        return [f"SYSTEM SYNC REPLICA {self._table}", self._create(copy), *replacements]
+
+    def _release(self, copy: Copy) -> list[Step]:
+        """Return the steps that make the table non-replicated."""
+        # Once the server uses the other Keeper, the original would claim the znodes of the new replica.
+        can_detach = "detached_tables" in copy.report.rows
+        removal = f"DETACH TABLE {self._old} PERMANENTLY" if can_detach else f"DROP TABLE {self._old}"
+        return [self._on(copy, statement) for statement in (*self._saving(copy), *self._swap(copy), removal)]
+
+    def _change_keeper(self, copy: Copy) -> Step:
+        host = self._host(copy)
+        text = f"give {host} the <zookeeper> section of {self._host(self._source)}, with its root, and restart it."
+        return Step(Action.REPAIR, host, "other-keeper", text)
+
+    def _rejoin(self, copy: Copy) -> list[Step]:
+        """A view's inner table cannot be swapped. It becomes a new replica, and then gets its saved rows."""
+        statements = [f"SYSTEM {verb} REPLICA {self._table}" for verb in ("RESTART", "RESTORE", "SYNC")]
+        statements += (_insert_missing(self._table, self._new, each) for each in sorted(partitions(copy.parts)))
+        return [self._on(copy, statement) for statement in statements]
 
     def _stale_replica_drops(self) -> Iterator[Step]:
         """A server's earlier replica at the kept path would refuse the new one."""
@@ -227,9 +251,7 @@ class Conversion:
         return f"ALTER TABLE {self._new} ATTACH PARTITION ID {string_literal(partition)} FROM {self._table}"
 
     def _insert_missing(self, partition: str) -> str:
-        where = f"WHERE _partition_id = {string_literal(partition)}"
-        present = f"SELECT {_ROW} FROM {self._new} {where}"
-        return f"INSERT INTO {self._new} SELECT * FROM {self._table} {where} AND {_ROW} NOT IN ({present})"
+        return _insert_missing(self._new, self._table, partition)
 
     def _swap(self, copy: Copy) -> list[str]:
         """In an Atomic database, whose tables have a UUID, RENAME would stop the materialized views of the table."""
@@ -245,6 +267,12 @@ class Conversion:
 
     def _host(self, copy: Copy) -> str:
         return self._hosts[copy.report.name]
+
+
+def _insert_missing(target: str, source: str, partition: str) -> str:
+    where = f"WHERE _partition_id = {string_literal(partition)}"
+    present = f"SELECT {_ROW} FROM {target} {where}"
+    return f"INSERT INTO {target} SELECT * FROM {source} {where} AND {_ROW} NOT IN ({present})"
 
 
 def _replica(copy: Copy) -> str:

@@ -19,6 +19,7 @@ from clickhouse_sim.inspector.diagnosis.coverage import gaps, unchecked
 from clickhouse_sim.inspector.diagnosis.database_checks import database_problems
 from clickhouse_sim.inspector.diagnosis.ddl_checks import queue_problems
 from clickhouse_sim.inspector.diagnosis.ddl_problems import with_stalled_table
+from clickhouse_sim.inspector.diagnosis.detached_tables import detached_everywhere
 from clickhouse_sim.inspector.diagnosis.explanations import Explanation, Question, explain
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity
 from clickhouse_sim.inspector.diagnosis.leftovers import leftovers
@@ -132,6 +133,7 @@ class Diagnosis:
         found += filter(None, (each.finding() for each in self.shard_problems))
         found += (disaster.finding for disaster in self.comparison.disasters)
         found += self._unregistered
+        found += detached_everywhere(self.snapshot, self.tables)
         found += unrestorable_databases(self.snapshot)
         found += (each for rebuild in self.rebuilds for each in rebuild.findings())
         found += gaps(self.snapshot, self.tables)

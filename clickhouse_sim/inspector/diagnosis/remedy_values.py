@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Collection, Iterable
+from itertools import chain
 from operator import attrgetter
 
 from clickhouse_sim.inspector.diagnosis.missing_parts import blocks_in, may_be_dropped
 from clickhouse_sim.inspector.diagnosis.rebuilt_queue import RebuiltQueue, with_full_range
 from clickhouse_sim.inspector.diagnosis.steps import Action, Step
 from clickhouse_sim.inspector.diagnosis.wording import listed
+from clickhouse_sim.inspector.model.copies import is_inner
 from clickhouse_sim.inspector.model.database_servers import may_replicate_ddl
+from clickhouse_sim.inspector.model.hosts import labels
 from clickhouse_sim.inspector.model.ownership import definition_on, macros_for
 from clickhouse_sim.inspector.model.table import Replica, ServerState, Table, own_setting
 from clickhouse_sim.inspector.sources.discovery import sql_name
@@ -181,24 +184,53 @@ def _all_stopped(table: Table, _: str) -> list[str] | None:
     return [replica.name for replica in table.replicas]
 
 
-def dropping_znodes(table: Table, name_of: Callable[[ServerState], str] = attrgetter("replica")) -> list[Step]:
-    """Return the steps that remove all znodes of the table, and leave it read-only with every part on its disks."""
-    running = [replica for replica in table.replicas if replica.is_running]
+def dropping_znodes(
+    table: Table, name_of: Callable[[ServerState], str] = attrgetter("replica"), last: Collection[Replica] = ()
+) -> list[Step]:
+    """Return the steps that remove all znodes of the table, and leave it read-only with every part on its disks.
+
+    A detached table shows nothing of its disk, so the replicas leave one at a time. After an interruption, the next
+    check then sees either those in `last`, which show why the znodes must go, or those that have left.
+    """
+    running = sorted((each for each in table.replicas if each.is_running), key=lambda each: each in last)
+    names = labels(table.snapshot)
+
+    def on(replica: Replica, statement: str) -> Step:
+        host = names[replica.report.name] if replica.report else replica.name
+        return Step(Action.SQL, name_of(replica.server) if replica.server else host, value=statement)
+
+    def for_table(replicas: Iterable[Replica], verb: str) -> list[Step]:
+        return [on(each, f"{verb} {sql_name(each.table_name)}") for each in replicas if each.table_name]
+
     attached = [replica for replica in running if not replica.is_detached]
+    path, name = reported_path(table), table.table_name
+    # In a Replicated database, DETACH acts on all servers. A view's inner table is detached only with the view.
+    if not (running and path and name) or may_replicate_ddl(table.snapshot, name[0]) or is_inner(name):
+        return [Step(Action.DELETE_ZNODE, target=table.path), *for_table(attached, "SYSTEM RESTART REPLICA")]
+    # A replica would replace a part by an empty one once the last replica that has it is dropped.
+    parts = {part for replica in table.replicas for part in replica.parts}
+    fetching = (replica for replica in running[1:] if replica.is_working and not all(map(replica.has, parts)))
+    steps = for_table(fetching, "SYSTEM STOP FETCHES")
+    for replica in running:
+        dropped = [replica]
+        if replica is running[-1]:
+            dropped = [*(other for other in table.replicas if not other.is_running), replica]
+        if replica in attached:
+            steps += for_table([replica], "DETACH TABLE")
+        steps += (
+            on(replica, f"SYSTEM DROP REPLICA {string_literal(each.name)} FROM ZKPATH {string_literal(path)}")
+            for each in dropped
+        )
+        steps += for_table([replica], "ATTACH TABLE")
+    return steps
 
-    def on(replicas: list[Replica], verb: str) -> list[Step]:
-        names = ((name_of(each.server) if each.server else each.name, each.table_name) for each in replicas)
-        return [Step(Action.SQL, name, value=f"{verb} {sql_name(own)}") for name, own in names if own]
 
-    first = next((replica.server for replica in running if replica.server), None)
-    if first is None or may_replicate_ddl(table.snapshot, first.table_name[0]):  # there, DETACH acts on all servers
-        return [Step(Action.DELETE_ZNODE, target=table.path), *on(attached, "SYSTEM RESTART REPLICA")]
-    path = string_literal(first.status["zookeeper_path"])
-    drops = [
-        Step(Action.SQL, name_of(first), value=f"SYSTEM DROP REPLICA {string_literal(each.name)} FROM ZKPATH {path}")
-        for each in table.replicas
-    ]
-    return [*on(attached, "DETACH TABLE"), *drops, *on(running, "ATTACH TABLE")]
+def reported_path(table: Table) -> str:
+    """Return the table's path as a server that has it attached reports it, without its chroot; "" if none has."""
+    own = (replica.server.status["zookeeper_path"] for replica in table.replicas if replica.server)
+    rows = (row for report in table.snapshot.servers for row in report.rows.get("replicas", ()))
+    unregistered = (row["zookeeper_path"] for row in rows if row["zookeeper_path"].rstrip("/") == table.path)
+    return str(next(chain(own, unregistered), ""))
 
 
 def missing_part_values(

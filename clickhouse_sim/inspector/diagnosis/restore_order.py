@@ -6,7 +6,7 @@ detached/ (StorageReplicatedMergeTree.cpp, `restoreMetadataInZooKeeper`). So the
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import cached_property
 
@@ -14,6 +14,7 @@ from clickhouse_sim.inspector.diagnosis.missing_parts import blocks_in
 from clickhouse_sim.inspector.diagnosis.steps import Action, Step
 from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.model.entries import outermost
+from clickhouse_sim.inspector.model.hosts import Layout, labels, responding, table_names
 from clickhouse_sim.inspector.model.table import Replica, ServerState, Table
 from clickhouse_sim.inspector.sources.discovery import sql_name
 from clickhouse_sim.inspector.sources.snapshot import Snapshot
@@ -24,6 +25,33 @@ from replica.protocol.quoting import string_literal
 
 Naming = Callable[[ServerState], str]
 """Returns what the steps call a replica."""
+
+
+class UnattachedPeers:
+    """Find the other servers of a replica's shard that have its table detached, and so hide their parts."""
+
+    def __init__(self, snapshot: Snapshot) -> None:
+        self._layout, self._names = Layout(snapshot), labels(snapshot)
+        self._reports = {report.name: report for report in responding(snapshot)}
+        self._attached = {name: table_names(report, "replicas") for name, report in self._reports.items()}
+        self._detached = {name: table_names(report, "detached_tables") for name, report in self._reports.items()}
+
+    def certain(self, state: ServerState) -> list[str]:
+        return [self._names[name] for name in self._lacking(state) if state.table_name in self._detached[name]]
+
+    def possible(self, state: ServerState) -> list[str]:
+        """Also return those that lack the table, on a release that does not list detached ones."""
+        return [
+            self._names[name]
+            for name in self._lacking(state)
+            if state.table_name in self._detached[name] or "detached_tables" not in self._reports[name].rows
+        ]
+
+    def _lacking(self, state: ServerState) -> Iterator[str]:
+        own = self._reports[state.server]
+        for name, report in self._reports.items():
+            if state.table_name not in self._attached[name] and self._layout.are_replicas(own, report):
+                yield name
 
 
 @dataclass

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator, Sequence
 from clickhouse_sim.inspector.diagnosis.advice import advice
 from clickhouse_sim.inspector.diagnosis.causes import reported_reason
 from clickhouse_sim.inspector.diagnosis.findings import READ_ONLY_SHARD, Disaster, Finding, Severity
-from clickhouse_sim.inspector.diagnosis.restore_order import Naming, TableRestore
+from clickhouse_sim.inspector.diagnosis.restore_order import Naming, TableRestore, UnattachedPeers
 from clickhouse_sim.inspector.diagnosis.rollbacks import find_rollback
 from clickhouse_sim.inspector.diagnosis.steps import Action, Step
 from clickhouse_sim.inspector.diagnosis.without_znodes import reported_problems
@@ -17,7 +17,7 @@ from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.diagnosis.wrong_macros import by_server, database_mismatches, table_mismatches
 from clickhouse_sim.inspector.model.database_servers import may_replicate_ddl
 from clickhouse_sim.inspector.model.ddl import Database, DatabaseReplica
-from clickhouse_sim.inspector.model.hosts import Layout, labels, responding, table_names
+from clickhouse_sim.inspector.model.hosts import labels, responding
 from clickhouse_sim.inspector.model.servers import selected_states
 from clickhouse_sim.inspector.model.table import ServerState, Table
 from clickhouse_sim.inspector.sources.discovery import is_below, sql_name
@@ -60,22 +60,11 @@ def table_restores(snapshot: Snapshot, tables: list[Table]) -> dict[str, TableRe
     by_path: dict[str, list[ServerState]] = defaultdict(list)
     for state in _unregistered_states(snapshot, tables):
         by_path[state.status["zookeeper_path"]].append(state)
-    layout, names = Layout(snapshot), labels(snapshot)
-    reports = {report.name: report for report in responding(snapshot)}
-    attached = {name: table_names(report, "replicas") for name, report in reports.items()}
-    detached = {name: table_names(report, "detached_tables") for name, report in reports.items()}
-
-    def unattached(state: ServerState) -> Iterator[str]:
-        for name, report in reports.items():
-            may_have_it = "detached_tables" not in report.rows or state.table_name in detached[name]
-            is_peer = layout.are_replicas(reports[state.server], report)
-            if is_peer and may_have_it and state.table_name not in attached[name]:
-                yield names[name]
-
+    peers = UnattachedPeers(snapshot)
     # Such a replica is newer than the backup. RESTORE REPLICA would replace its rows by the older ones.
     outdated = {table.path for table in tables if table.path in by_path and find_rollback(table)}
     return {
-        path: TableRestore(snapshot, path, states, path.rstrip("/") in snapshot.tables, list(unattached(states[0])))
+        path: TableRestore(snapshot, path, states, path.rstrip("/") in snapshot.tables, peers.possible(states[0]))
         for path, states in by_path.items()
         if path and any(state.status["is_readonly"] for state in states) and not _is_hidden(snapshot, tables, path)
         if path not in outdated

@@ -18,11 +18,12 @@ from clickhouse_sim.inspector.diagnosis.ignored_parts import Ignored, ignored_on
 from clickhouse_sim.inspector.diagnosis.missing_parts import blocks_in, may_be_dropped
 from clickhouse_sim.inspector.diagnosis.rebuilt_queue import RebuiltQueue
 from clickhouse_sim.inspector.diagnosis.remedy_values import dropping_znodes
-from clickhouse_sim.inspector.diagnosis.restore_order import Naming, TableRestore
+from clickhouse_sim.inspector.diagnosis.restore_order import Naming, TableRestore, UnattachedPeers
 from clickhouse_sim.inspector.diagnosis.steps import Action, Step
 from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.diagnosis.wrong_macros import is_taken_by_mistake
 from clickhouse_sim.inspector.model.entries import decode_part, outermost
+from clickhouse_sim.inspector.model.hosts import labels
 from clickhouse_sim.inspector.model.table import Replica, ServerState, Table
 from clickhouse_sim.inspector.sources.discovery import sql_name
 from replica.protocol.part_name import PartName
@@ -37,13 +38,23 @@ _UNEXPECTED_ROWS = re.compile(r"unexpected parts with ([0-9]{1,20}) rows")
 
 @dataclass
 class Rollback:
-    """`ahead` has the active parts of each replica that were committed, and of which the znodes know nothing."""
+    """`ahead` has the active parts of each replica that were committed, and of which the znodes know nothing.
+
+    With `is_half_dropped`, the steps were interrupted, and `ahead` has the detached replicas without any parts.
+    """
 
     table: Table
     ahead: dict[Replica, list[PartName]]
+    is_half_dropped: bool = False
 
     @property
     def evidence(self) -> str:
+        if self.is_half_dropped:
+            return (
+                f"The znodes of {self.table.name} may be older than its disks, and were only partly dropped: "
+                f"the table is detached on {listed(replica.name for replica in self.ahead)}, and read-only without "
+                "a replica on another server."
+            )
         holders: dict[str, list[str]] = defaultdict(list)
         for replica, parts in self.ahead.items():
             if parts and replica.server:
@@ -59,8 +70,9 @@ class Rollback:
 
     def steps(self, name_of: Naming) -> list[Step]:
         """Return the steps that drop the znodes and, if the parts of all replicas are known, restore them."""
-        steps = dropping_znodes(self.table, name_of)
+        steps = dropping_znodes(self.table, name_of, last=self.ahead)
         if not self._restore:
+            steps = [*self._attaching_dropped(), *steps]
             return [*steps, *(Step(Action.START, each.name) for each in self.table.replicas if each.on_disk)]
         steps += self._restore.steps(name_of)
         first = next(state for state in self._states if state.server == self._restore.in_order[0].server)
@@ -76,6 +88,15 @@ class Rollback:
             name = name_of(ignored.replica.server) if ignored.replica.server else ""
             steps += (replace(step, replica=name) for step in ignored.attaching())
         return steps
+
+    def _attaching_dropped(self) -> list[Step]:
+        """An interruption can leave a replica dropped and still detached."""
+        if not self._states:
+            return []
+        names, state = labels(self.table.snapshot), self._states[0]
+        registered = {names[replica.report.name] for replica in self.table.replicas if replica.report}
+        attach = f"ATTACH TABLE {sql_name(state.table_name)}"
+        return [Step(Action.SQL, name, value=attach) for name in self._peers.certain(state) if name not in registered]
 
     @cached_property
     def at_risk(self) -> list[PartName]:
@@ -101,12 +122,18 @@ class Rollback:
         return [replica.server for replica in self.table.replicas if replica.server]
 
     @cached_property
+    def _peers(self) -> UnattachedPeers:
+        return UnattachedPeers(self.table.snapshot)
+
+    @cached_property
     def _restore(self) -> TableRestore | None:
         """None if the order is not known yet. Without znodes, a server loads and lists all its parts."""
         table, replicas = self.table, self.table.replicas
         paths = {state.status["zookeeper_path"] for state in self._states}
         rows = (row for report in table.snapshot.servers for row in report.rows.get("replicas", ()))
         if not len(self._states) == len(replicas) == sum(row["zookeeper_path"] in paths for row in rows):
+            return None
+        if self._states and self._peers.possible(self._states[0]):
             return None
         if len(replicas) == 1:
             return TableRestore(table.snapshot, table.path, self._states, False, [])
@@ -148,6 +175,8 @@ def find_rollback(table: Table) -> Rollback | None:
     """Return the evidence that the table's znodes are outdated, if there is any."""
     if not table.is_complete or table.snapshot.is_unsettled(table.path):
         return None
+    if _is_half_dropped(table):
+        return Rollback(table, {replica: [] for replica in table.replicas if replica.is_detached}, True)
     ahead = {replica: parts for replica in table.replicas if (parts := _parts_ahead(table, replica))}
     # A crash does not leave unexpected parts on every replica, and with one replica there is no other copy.
     read = [replica for replica in table.replicas if replica.server]
@@ -156,6 +185,17 @@ def find_rollback(table: Table) -> Rollback | None:
     if not ahead or any(is_taken_by_mistake(table, replica) for replica in ahead):
         return None
     return Rollback(table, ahead)
+
+
+def _is_half_dropped(table: Table) -> bool:
+    """Whether only detached replicas are left in the znodes, as before the last drop of `dropping_znodes`."""
+    running = [replica for replica in table.replicas if replica.is_running]
+    if not running or not all(replica.is_detached and not replica.absence for replica in running):
+        return False
+    stat = table.node("replicas").stat
+    rows = (row for report in table.snapshot.servers for row in report.rows.get("replicas", ()))
+    has_read_only = any(row["is_readonly"] and row["zookeeper_path"].rstrip("/") == table.path for row in rows)
+    return has_read_only and stat.cversion > stat.num_children
 
 
 def rollback_values(rollbacks: Sequence[Rollback], name_of: Naming) -> dict[str, object]:
@@ -169,7 +209,8 @@ def rollback_values(rollbacks: Sequence[Rollback], name_of: Naming) -> dict[str,
 def rollback_finding(rollbacks: Sequence[Rollback], name_of: Naming) -> Finding:
     table, replica = rollbacks[0].table, next(iter(rollbacks[0].ahead))
     evidence = rollbacks[0].evidence
-    if others := listed(rollback.table.name for rollback in rollbacks[1:]):
+    names = (rollback.table.name for rollback in rollbacks[1:])
+    if others := listed(dict.fromkeys(f"{name} in another shard" if name == table.name else name for name in names)):
         evidence += f" So are those of {others}."
     help_ = advice(OUTDATED, replica.table_name, table.path, replica.name, "", **rollback_values(rollbacks, name_of))
     return Finding(Severity.ERROR, OUTDATED, table.name, table.path, replica.name, evidence, *help_)
@@ -197,6 +238,8 @@ def _parts_ahead(table: Table, replica: Replica) -> list[PartName]:
     server = replica.server
     if server is None:
         unknown = list(filter(table.never_allocated, replica.on_disk or ()))
+    elif replica.has_other_keeper:
+        return []
     elif table.snapshot.changed is None and not server.status["is_readonly"]:
         return []  # it may have inserted since the znodes were read
     else:

@@ -7,10 +7,11 @@ from collections.abc import Hashable, Iterable, Sequence
 from dataclasses import replace
 
 from clickhouse_sim.inspector.diagnosis.advice import steps_text
-from clickhouse_sim.inspector.diagnosis.findings import Disaster, Finding, Severity, Symptom
+from clickhouse_sim.inspector.diagnosis.findings import READ_ONLY_SHARD, Disaster, Finding, Severity, Symptom
 from clickhouse_sim.inspector.diagnosis.rollbacks import OUTDATED, find_rollback, rollback_finding
 from clickhouse_sim.inspector.diagnosis.steps import Alternative, Step
 from clickhouse_sim.inspector.diagnosis.stops import STOP_KINDS
+from clickhouse_sim.inspector.diagnosis.unshared_tables import SPLIT_KEEPER
 from clickhouse_sim.inspector.diagnosis.waits import Waits
 from clickhouse_sim.inspector.diagnosis.wrong_macros import MISMATCH, by_server, table_mismatches
 from clickhouse_sim.inspector.model.hosts import LOOPBACK, host_of, labels
@@ -66,17 +67,22 @@ def _is_consequence(finding: Finding) -> bool:
 class _Roots:
     def __init__(self, snapshot: Snapshot, tables: Sequence[Waits], disasters: Iterable[Disaster]) -> None:
         self._disasters = {place: disaster.finding for disaster in disasters for place in disaster.places}
-        self._misplaced = {place: head for place, head in self._disasters.items() if head.kind == MISMATCH}
+        # A server with a wrong macro or another Keeper does not use these znodes, whatever they say about it.
+        self._misplaced = {
+            place: head for place, head in self._disasters.items() if head.kind in (MISMATCH, SPLIT_KEEPER)
+        }
         for head, places in by_server(table_mismatches(snapshot, (waits.table for waits in tables))):
             # The finding for a server's tables also stands for its databases.
             databases = [place for place, other in self._misplaced.items() if other.steps[:1] == head.steps[:1]]
             self._misplaced |= dict.fromkeys([*places, *databases], head)
+            self._disasters.setdefault(READ_ONLY_SHARD, head)
         rollbacks = [rollback for waits in tables if (rollback := find_rollback(waits.table))]
         self._outdated: dict[str, Finding] = {}  # by path
         if rollbacks:
             names = labels(snapshot)
             head = rollback_finding(rollbacks, lambda state: names[state.server])
             self._outdated = {rollback.table.path: head for rollback in rollbacks}
+            self._disasters.setdefault(READ_ONLY_SHARD, head)
         self._reasons: dict[tuple[str, str], str] = {}
         self._servers: dict[Hashable, set[tuple[str, int]]] = defaultdict(set)  # by each name that a finding may use
         self._down: set[tuple[str, int]] = set()

@@ -8,7 +8,7 @@ differ and no pending work explains it. What separates the copies gives the kind
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Container, Hashable, Iterator, Sequence
+from collections.abc import Collection, Hashable, Iterator, Sequence
 from dataclasses import replace
 from itertools import permutations
 
@@ -42,7 +42,7 @@ class Comparison:
         self,
         snapshot: Snapshot,
         tables: list[Table],
-        not_found: Container[tuple[str, str]],
+        not_found: Collection[tuple[str, str]],
         queues: Sequence[DdlQueue],
         stuck_after: float,
     ) -> None:
@@ -94,8 +94,6 @@ class Comparison:
         conversion = Conversion(self._catalog, shard, kept, others)
         values = conversion.leaving_values(leaving) if leaving else conversion.joining_values()
         first = (leaving or others)[0][0]
-        if isinstance(steps := values.get("leave"), list):
-            steps += (self._change_keeper(copy, kept[0]) for group in leaving for copy in group)
         path = first.table.path if first.table else first.path or kept[0].path
         evidence = self._evidence(shard, [kept, *others], leaving, partitions)
         help_ = advice(kind, shard.name, path, self._host(first), "", **values)
@@ -103,6 +101,8 @@ class Comparison:
         shared = kept[0].table.path if kept[0].table else kept[0].path
         affected = [copy for copy in shard.copies if copy not in kept or not copy.table]
         places = {(own, _replica(copy)) for copy in affected for own in (shared, copy.path) if own}
+        if leaving and not self._has_most_servers:  # the other shards have their znodes where they should be
+            places.update(self._not_found)
         yield Disaster(found, places)
 
     def _groups(self, shard: ShardTable) -> list[Group]:
@@ -136,16 +136,13 @@ class Comparison:
         A replica also stays writable for a while after its session or its znodes are deleted, but cannot add parts.
         """
         if copy.table:
-            if any(
-                replica.is_active is not False for replica in copy.table.replicas if replica.name == _replica(copy)
-            ):
-                return False
-        elif (copy.path, _replica(copy)) not in self._not_found:
+            return any(replica.has_other_keeper for replica in copy.table.replicas if replica.name == _replica(copy))
+        if (copy.path, _replica(copy)) not in self._not_found:
             return False
         if table is None:
             return True
         stat = table.node("replicas").stat
-        was_never_here = not copy.table and stat.cversion <= stat.num_children
+        was_never_here = stat.cversion <= stat.num_children
         parts = filter(None, (decode_part(row["name"]) for row in copy.parts))
         return was_never_here or (table.is_complete and not all(map(table.holders, parts)))
 
@@ -193,12 +190,6 @@ class Comparison:
             for row in mutations
         )
 
-    def _change_keeper(self, copy: Copy, kept: Copy) -> Step:
-        text = (
-            f"give {self._host(copy)} the <zookeeper> section of {self._host(kept)}, with its root, and restart it."
-        )
-        return Step(Action.REPAIR, self._host(copy), "other-keeper", text)
-
     def _evidence(self, shard: ShardTable, groups: list[Group], leaving: list[Group], partitions: set[str]) -> str:
         states = []
         for group in groups:
@@ -244,13 +235,27 @@ def with_keepers_joined(disasters: Sequence[Disaster]) -> list[Disaster]:
         return list(disasters)
     head = next((disaster.finding for disaster in split if not disaster.finding.steps), split[0].finding)
     if head.steps:
-        steps = [step for disaster in split for step in disaster.finding.steps]
-        changes = dict.fromkeys(step for step in steps if step.action is Action.REPAIR)
-        plan = [*(step for step in steps if step not in changes), *changes]
+        plan = _around_one_change([disaster.finding.steps for disaster in split])
         head = replace(head, steps=tuple(plan), remedy=head.remedy.replace(steps_text(head.steps), steps_text(plan)))
     head = replace(head, evidence=f"{head.evidence} {len(split) - 1:,} more tables or shards are split in this way.")
     places = {place for disaster in split for place in disaster.places}
     return [*(disaster for disaster in disasters if disaster not in split), Disaster(head, places)]
+
+
+def _around_one_change(plans: Sequence[Sequence[Step]]) -> list[Step]:
+    """Join plans that each have steps before a change of Keeper, the change, and maybe steps after it."""
+    before: list[Step] = []
+    after: list[Step] = []
+    changes: dict[str, Step] = {}
+    for plan in plans:
+        phase = before
+        for step in plan:
+            if step.action is Action.REPAIR:
+                changes.setdefault(step.replica, step)
+                phase = after
+            else:
+                phase.append(step)
+    return [*before, *changes.values(), *after]
 
 
 def _replica(copy: Copy) -> str:

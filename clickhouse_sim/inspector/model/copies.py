@@ -210,6 +210,11 @@ def _is_loaded(copy: Copy) -> bool:
     return not (copy.row and copy.row["engine"].startswith("Replicated"))
 
 
+def is_inner(name: TableName) -> bool:
+    """Whether the table stores the rows of a materialized view without TO."""
+    return name[1].startswith((".inner.", ".inner_id."))
+
+
 def is_of_conversion(name: TableName) -> bool:
     return _OF_CONVERSION.search(name[1]) is not None
 

@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator
 from typing import TypeVar
 
 from clickhouse_sim.inspector.model.entries import DecodedEntry, decode_entry, decode_part
+from clickhouse_sim.inspector.model.other_keepers import mark_other_keepers
 from clickhouse_sim.inspector.model.servers import attach_servers
 from clickhouse_sim.inspector.model.table import Lock, Mutation, Quorum, Replica, Table
 from clickhouse_sim.inspector.sources.discovery import name_in_host
@@ -24,6 +25,7 @@ _NEWER_MUTATION_FIELDS = re.compile(rb"(\nalter version: -?[0-9]+)\n.*", re.DOTA
 def decode_tables(snapshot: Snapshot) -> list[Table]:
     tables = [_Decoder(snapshot, path).decode() for path in snapshot.tables]
     attach_servers(tables, snapshot.servers)
+    mark_other_keepers(tables)
     return tables
 
 

@@ -88,7 +88,8 @@ class Replica:
 
     `uncopied` are the log entries from `log_pointer` on. `is_complete` is false if any of this could not be read.
     `on_disk` has the parts of a stopped replica, if its disk was read and it will attach the table. `report` is that
-    of its server if the server responds without the table.
+    of its server if the server responds without the table. With `has_other_keeper`, its server has left these
+    znodes behind, and what it reports cannot be compared with them.
     """
 
     name: str
@@ -111,6 +112,7 @@ class Replica:
     server: ServerState | None = None
     on_disk: PartSet | None = None
     report: ServerReport | None = None
+    has_other_keeper: bool = False
 
     @property
     def is_running(self) -> bool:

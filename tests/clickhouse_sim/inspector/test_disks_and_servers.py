@@ -194,7 +194,10 @@ CHECKS = {
         f"error replica-already-active, {RO}",
     ),
     "detached table": (without_table("t"), "error table-detached"),
-    "deleted catalog file": (without_table("other"), "error table-definition-missing"),
+    "deleted catalog file": (
+        without_table("other"),
+        "error table-definition-missing, unknown table-detached-everywhere",
+    ),
 }
 
 

@@ -11,6 +11,7 @@ import pytest
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.diagnosis.explanations import Question
 from clickhouse_sim.inspector.sources.snapshot_file import load
+from clickhouse_sim.inspector.sources.system_tables import server_report
 from clickhouse_sim.simulation.scenarios.sql import in_greenlet, start_ddl_workers, wait
 from replica.protocol.topology import Topology
 from tests.support.cluster import _Servers, play
@@ -234,6 +235,57 @@ def test_a_table_of_a_replicated_database_is_not_detached(site):
     restore(restart=False)
     assert "DETACH" not in cure(site, "znodes-outdated").remedy
     assert_healthy(site, ["d.t"], [1, 2, 3])
+
+
+def test_a_send_to_an_outdated_table_is_its_symptom():
+    snapshot = load(ROOT / "tests/data/inspector/model-rollback.jsonl.gz")
+    queue = {"database": "db", "table": "d", "data_files": 1, "error_count": 20, "last_exception": "Code: 242."}
+    snapshot.servers[0].rows |= server_report("", {"distribution_queue": [queue]}).rows
+    (found,) = Diagnosis(snapshot, 5).root_causes()
+    assert "send-queue-failing" in {symptom.kind for symptom in found.also}
+
+
+@on_model
+def test_the_inner_table_of_a_view_is_not_detached(site):
+    for name in BOTH:
+        start(site, name)
+    site.filled()
+    engine = "ENGINE = ReplicatedMergeTree('/v', '{replica}') ORDER BY k"
+    for name in BOTH:
+        site.sql(name, f"CREATE MATERIALIZED VIEW v {engine} AS SELECT k FROM t")
+    restore = rollbacks.backup(site)
+    site.sql("r1", "INSERT INTO t (k) VALUES (3), (4), (5)")
+    site.settle()
+    restore(restart=False)
+    cure(site, "znodes-outdated")
+    assert_healthy(site, ["v"], [3, 4, 5])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("done", range(1, 8))
+@pytest.mark.parametrize("build", [rollbacks.servers_kept_running, rollbacks.lagging])
+def test_an_interrupted_remedy_is_continued(build, done):
+    def test(site):
+        build(site)
+        site.execute(site.diagnosis().root_causes()[0].steps[:done])
+        site.sleep(70)
+        for _ in range(3):
+            for found in site.diagnosis().root_causes():
+                assert found.kind in ("znodes-outdated", "znodes-missing"), found
+                site.execute(found.steps)
+            site.sleep(70)
+        assert_healthy(site, "t", rollbacks.ALL)
+
+    play(lambda cluster: in_greenlet(lambda: test(ModelSite(cluster))))
+
+
+@on_model
+def test_a_table_that_is_detached_with_its_znodes_is_attached(site):
+    site.filled()
+    for name in BOTH:
+        site.sql(name, "DETACH TABLE t")
+    cure(site, "table-detached", "table-detached")
+    assert_healthy(site, "t", [1, 2])
 
 
 @on_model

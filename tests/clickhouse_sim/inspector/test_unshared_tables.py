@@ -16,7 +16,7 @@ from tests.support.cluster import ROOT as PATH
 from tests.support.cluster import _Servers, play
 from tests.support.incidents.cases.unshared import NOT_REPLICATED, fill, hide_other_root, separate
 from tests.support.incidents.site import ModelSite
-from tests.support.inspected import NOW, OLD, Tree, chsim
+from tests.support.inspected import NOW, OLD, Tree, chsim, get
 from tests.support.paths import ROOT
 
 SPLIT = "replicas-on-different-keepers"
@@ -216,6 +216,11 @@ def with_macros(tree, **parts):
     return tree
 
 
+def one_insert_on_r1(age):
+    tree = Tree(age=age).stop("r2").parts("r1", "all_1_1_0").report("r1", "parts", **part("all_1_1_0", 1))
+    return tree.put("log/log-0000000000", get("all_1_1_0")).put("replicas/r1/log_pointer", "1")
+
+
 @pytest.mark.parametrize(
     ("tree", "own", "is_split"),
     [
@@ -224,11 +229,26 @@ def with_macros(tree, **parts):
         (lambda: Tree(replicas=["r1"]).put("replicas", cversion=3), "all_1_1_0", True),
         (lambda: Tree().stop("r2"), "all_0_0_0", False),  # its session has just expired
         (lambda: Tree().stop("r2"), "all_1_1_0", True),  # it uses a copy of this Keeper
+        (lambda: one_insert_on_r1(OLD), "all_1_1_0", True),  # it has inserted as often
+        (lambda: one_insert_on_r1(OLD), "all_0_0_0", True),  # it does not copy the log
+        (lambda: one_insert_on_r1(5), "all_0_0_0", False),
+        (lambda: Tree().stop("r2"), "all_0_5_1", True),  # its parts do not make these znodes outdated
     ],
 )
 def test_a_writable_replica_without_a_session_here(tree, own, is_split):
     found = kinds(Diagnosis(with_macros(tree(), r1="all_0_0_0", r2=own).snapshot()))
     assert found == [SPLIT] if is_split else SPLIT not in found
+
+
+def test_one_table_shows_the_keeper_of_its_whole_server():
+    busy = with_macros(Tree().stop("r2"), r1="all_0_0_0", r2="all_1_1_0")
+    idle = Tree("/tables/01/u", "u").stop("r2")
+    for name in ("r1", "r2"):
+        rows = busy.servers[name]["replicas"]
+        rows.append(rows[0] | {"table": "u", "zookeeper_path": idle.path})
+        busy.servers[name]["parts"].append({"database": "db", "table": "u", **part("all_0_0_0", 1)})
+    (found,) = Diagnosis(busy.snapshot(idle)).root_causes()
+    assert (found.kind, "1 more" in found.evidence) == (SPLIT, True)
 
 
 def test_the_minority_changes_keeper_even_if_its_own_was_read():

@@ -5,6 +5,7 @@ from copy import deepcopy
 
 from clickhouse_sim.inspector.sources.recheck import changed_znodes
 from coordinator.api import NoNode
+from tests.support.cluster import ROOT
 from tests.support.incidents.cases.replicas import NO_RESTORE
 from tests.support.incidents.registry import incident, lacks
 
@@ -254,3 +255,11 @@ def inserts_took_the_same_numbers(site):
     site.settle()
     site.optimize()
     site.settle()
+
+
+@incident("table-detached-everywhere", ALL, then="znodes-missing", not_on_18=lacks("system.detached_tables"))
+def znodes_dropped_while_detached(site):
+    grown(site)
+    for name in site.running:
+        site.sql(name, "DETACH TABLE t")
+    site.delete_znode(ROOT)
