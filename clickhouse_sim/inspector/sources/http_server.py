@@ -7,7 +7,7 @@ import http.client
 import json
 import os
 import ssl
-from contextlib import closing
+from contextlib import ExitStack, closing, suppress
 from urllib.parse import quote, unquote, urlencode, urlsplit
 
 from clickhouse_sim.access.redaction import redacted
@@ -31,7 +31,7 @@ _LONGEST_GET = 4000  # proxies refuse longer request lines
 class HttpServer:
     """A ClickHouse server, or a load balancer in front of several. Raises InvalidSource.
 
-    Redirects are not followed, so the credentials go to no other address.
+    Redirects are not followed, so the credentials go to no other address. Threads can query it at once.
     """
 
     def __init__(self, url: str, tls: ssl.SSLContext | None = None) -> None:
@@ -49,7 +49,7 @@ class HttpServer:
             ) from None
         self._host = self._url.hostname
         self._tls = tls
-        self._connection: http.client.HTTPConnection | None = None
+        self._idle: list[http.client.HTTPConnection] = []
         self._limits = _LIMITS
         self.responders: set[str] = set()
         self.name = f"{self._url.scheme}://{self._url.netloc.rpartition('@')[2]}"
@@ -71,15 +71,13 @@ class HttpServer:
 
     def close(self) -> None:
         self.responders.clear()
-        if self._connection:
-            self._connection.close()
-            self._connection = None
+        while self._idle:
+            self._idle.pop().close()
 
     def _query(self, select: str, settings: Settings) -> list[Row]:
         try:
             status, body = self._exchange(f"{select} FORMAT JSON", settings)
         except (OSError, http.client.HTTPException) as error:
-            self.close()  # a response may be pending
             if isinstance(error, TimeoutError):
                 raise QueryFailed("timed out") from None
             raise NoResponse(redacted(str(error))) from None
@@ -98,13 +96,10 @@ class HttpServer:
         return list(document["data"])
 
     def _exchange(self, statement: str, settings: Settings) -> tuple[int, str]:
-        if self._connection:
-            try:
-                return self._request(self._connection, statement, settings)
-            except (ConnectionError, ssl.SSLEOFError):  # the server has closed an idle connection
-                self.close()
-        self._connection = self._connect()
-        return self._request(self._connection, statement, settings)
+        # There may be no idle connection, or the server may have closed it.
+        with suppress(IndexError, ConnectionError, ssl.SSLEOFError):
+            return self._request(self._idle.pop(), statement, settings)
+        return self._request(self._connect(), statement, settings)
 
     def _connect(self) -> http.client.HTTPConnection:
         if self._url.scheme == "https":
@@ -114,14 +109,19 @@ class HttpServer:
     def _request(self, connection: http.client.HTTPConnection, statement: str, settings: Settings) -> tuple[int, str]:
         given = quote(self._url.query, safe="=&%+", errors="surrogateescape")  # http.client's refusal would show it
         target = f"{self._url.path or '/'}?" + "".join(f"{part}&" for part in (given, urlencode(settings)) if part)
-        if len(in_url := urlencode({"query": statement})) <= _LONGEST_GET:
-            connection.request("GET", target + in_url, headers=self._authorization())
-        else:
-            connection.request("POST", target.rstrip("&"), statement.encode(), self._authorization())
-        response = connection.getresponse()
+        with ExitStack() as on_failure:
+            on_failure.callback(connection.close)
+            if len(in_url := urlencode({"query": statement})) <= _LONGEST_GET:
+                connection.request("GET", target + in_url, headers=self._authorization())
+            else:
+                connection.request("POST", target.rstrip("&"), statement.encode(), self._authorization())
+            response = connection.getresponse()
+            body = response.read()
+            on_failure.pop_all()
+        self._idle.append(connection)
         if responder := response.getheader("X-ClickHouse-Server-Display-Name"):
             self.responders.add(responder)
-        return response.status, response.read().decode(errors="replace")
+        return response.status, body.decode(errors="replace")
 
     def _authorization(self) -> dict[str, str]:
         user = unquote(self._url.username or "") or os.environ.get("CHSIM_CLICKHOUSE_USER", "")

@@ -10,7 +10,8 @@ from __future__ import annotations
 import asyncio
 import re
 from collections import defaultdict
-from collections.abc import Awaitable, Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any, TypeVar
 
 from clickhouse_sim.inspector.sources.discovery import MAX_CHILDREN, too_many
@@ -36,10 +37,12 @@ Run = Callable[[Awaitable[Any]], Any]
 
 _Listing = dict[str, tuple[bytes, Stat]]
 _Result = _Listing | str  # a string is the reason for a refusal
+_Map = Callable[[Callable[[list[str]], dict[str, _Result]], Iterable[list[str]]], Iterator[dict[str, _Result]]]
 
 _TASKS = 1024
+_QUERIES_AT_ONCE = 6  # old releases wait for Keeper twice for each path
 _MOST_QUERY_BYTES = 200_000  # max_query_size is 262,144 by default
-_BYTES_PER_SELECT = 300  # more than its text, because a union of thousands takes too long
+_BYTES_PER_SELECT = 450  # more than its text, because a union of thousands takes too long
 _MOST_ROWS = 50_000  # in one query, unless a single directory has more
 _MOST_RETRIES = 64  # in one round, to isolate the paths that fail
 _BURST_SECONDS = 1.0
@@ -60,7 +63,10 @@ class _Refused(RequestRefused):
 
 
 class SqlZnodes:
-    """The znodes as one server sees them. `rate` limits how many it reads in a second."""
+    """The znodes as one server sees them. `rate` limits how many it reads in a second.
+
+    With `run`, as in the simulator, it uses that event loop and no threads.
+    """
 
     def __init__(self, connection: Connection, rate: float, run: Run | None = None) -> None:
         self._directories = _Directories(connection)
@@ -72,24 +78,28 @@ class SqlZnodes:
         """Run `work`. Raises CoordinatorUnreachable."""
         try:
             if self._run:
-                return self._drive(work, self._run)
-            with asyncio.Runner() as runner:
-                return self._drive(work, runner.get_loop().run_until_complete)
+                return self._drive(work, self._run, map)
+            with asyncio.Runner() as runner, ThreadPoolExecutor(_QUERIES_AT_ONCE) as pool:
+                return self._drive(work, runner.get_loop().run_until_complete, pool.map)
         finally:
             self._connection.close()
 
-    def _drive(self, work: Callable[[Reader], Awaitable[T]], run: Run) -> T:
+    def _drive(self, work: Callable[[Reader], Awaitable[T]], run: Run, map_queries: _Map) -> T:
         """Alternate between the tasks and the queries that they wait for."""
         reader = _BatchedReader(self._directories.sizes)
         task: asyncio.Future[T] = run(_started(work(reader)))
         pace = _Pace(self._rate)
+
+        def paced_batches(paths: list[str]) -> Iterator[list[str]]:
+            for batch in self._directories.batches(paths):
+                run(pace.wait(sum(map(self._directories.size, batch))))
+                yield batch
+
         try:
             while paths := run(reader.next_round(task)):
-                results: dict[str, _Result] = {}
-                for batch in self._directories.batches(paths):
-                    run(pace.wait(sum(map(self._directories.size, batch))))
-                    results |= self._directories.read(batch)
-                reader.resolve(results)
+                self._directories.retries = 0
+                batches = map_queries(self._directories.read, paced_batches(paths))
+                reader.resolve({path: result for results in batches for path, result in results.items()})
             return task.result()
         finally:
             task.cancel()
@@ -123,6 +133,7 @@ class _BatchedReader:
 
     def __init__(self, sizes: dict[str, int]) -> None:
         self._sizes = sizes
+        self._listed: set[str] = set()
         self._last_round: dict[str, _Result] = {}
         self._pending: dict[str, list[asyncio.Future[_Result]]] = defaultdict(list)
         self._has_pending = asyncio.Event()
@@ -145,8 +156,10 @@ class _BatchedReader:
 
     async def children(self, path: str, watch: Watch | None = None) -> list[str]:
         names = sorted(await self._listing(path))
-        if not names and not is_root(path):
-            await self.get(path)  # a path that does not exist has no rows either
+        if not names and not is_root(path):  # a path that does not exist has no rows either
+            if path not in self._sizes and parent_of(path) in self._listed:
+                raise NoNode(path)
+            await self.get(path)
         return names
 
     async def _get_or_none(self, path: str) -> tuple[bytes, Stat] | None:
@@ -169,7 +182,7 @@ class _BatchedReader:
 
     async def _require_safe_size(self, path: str) -> None:
         """Learn the size of a directory from its parent, because LIMIT does not stop the server from listing it."""
-        if path not in self._sizes and not is_root(path):
+        if path not in self._sizes and not is_root(path) and parent_of(path) not in self._listed:
             try:
                 await self.get(path)
             except _Refused:
@@ -191,6 +204,7 @@ class _BatchedReader:
 
     def resolve(self, results: dict[str, _Result]) -> None:
         self._last_round = results
+        self._listed.update(path for path, result in results.items() if not isinstance(result, str))
         self._has_pending.clear()
         for path, result in results.items():
             for future in self._pending.pop(path):
@@ -205,7 +219,7 @@ class _Directories:
         self.sizes: dict[str, int] = {}
         self._connection = connection
         self._has_path_lists = True  # old releases understand only `path = '...'`
-        self._retries = 0
+        self.retries = 0
 
     def size(self, path: str) -> int:
         return 1 + self.sizes.get(path, 0)
@@ -226,10 +240,6 @@ class _Directories:
 
     def read(self, paths: list[str]) -> dict[str, _Result]:
         """Return the children of each path, or why there are none. Raises CoordinatorUnreachable."""
-        self._retries = 0
-        return self._read(paths)
-
-    def _read(self, paths: list[str]) -> dict[str, _Result]:
         keeper = split_keeper(paths[0])[0]
         plain = {split_keeper(path)[1]: path for path in paths}
         try:
@@ -263,7 +273,7 @@ class _Directories:
             return dict.fromkeys(paths, "the server has no system.zookeeper; give --zookeeper, or another server")
         if error.code == BAD_ARGUMENTS and self._has_path_lists:
             self._has_path_lists = False
-            return {path: result for batch in self.batches(paths) for path, result in self._read(batch).items()}
+            return {path: result for batch in self.batches(paths) for path, result in self.read(batch).items()}
         raise CoordinatorUnreachable(f"cannot read system.zookeeper on {self._connection.name}: {text}")
 
     def _isolate(self, paths: list[str], error: str) -> dict[str, _Result]:
@@ -276,13 +286,13 @@ class _Directories:
             index = paths.index(named[1])
             results: dict[str, _Result] = {named[1]: {}}
             groups = [paths[:index], paths[index + 1 :]]
-        elif self._retries < _MOST_RETRIES:
-            self._retries += 2
+        elif self.retries < _MOST_RETRIES:
+            self.retries += 2
             results, groups = {}, [paths[: len(paths) // 2], paths[len(paths) // 2 :]]
         else:
             return dict.fromkeys(paths, error)
         for group in filter(None, groups):
-            results |= self._read(group)
+            results |= self.read(group)
         return results
 
 
