@@ -240,7 +240,7 @@ def test_a_table_of_a_replicated_database_is_not_detached(site):
 def test_a_send_to_an_outdated_table_is_its_symptom():
     snapshot = load(ROOT / "tests/data/inspector/model-rollback.jsonl.gz")
     queue = {"database": "db", "table": "d", "data_files": 1, "error_count": 20, "last_exception": "Code: 242."}
-    snapshot.servers[0].rows |= server_report("", {"distribution_queue": [queue]}).rows
+    snapshot.servers[0].rows.update(server_report("", {"distribution_queue": [queue]}).rows)
     (found,) = Diagnosis(snapshot, 5).root_causes()
     assert "send-queue-failing" in {symptom.kind for symptom in found.also}
 
