@@ -48,12 +48,11 @@ async def _rows(asked: Asked) -> list[Row]:
     paths, rows = sorted(set(asked.paths)), []
     for start in range(0, len(paths), _PATHS_AT_ONCE):
         reads = (_children(session, path, asked) for path in paths[start : start + _PATHS_AT_ONCE])
-        for result in await asyncio.gather(*reads, return_exceptions=True):
-            if isinstance(result, CoordinationError):
-                raise KeeperException(f"The znodes could not be read: {result}") from result
-            if isinstance(result, BaseException):
-                raise result
-            rows += result
+        try:
+            listings = await asyncio.gather(*reads)
+        except CoordinationError as problem:
+            raise KeeperException(f"The znodes could not be read: {problem}") from problem
+        rows += [row for listing in listings for row in listing]
     return rows
 
 
