@@ -6,6 +6,7 @@ The model's system.zookeeper takes a list of paths, as current releases do. Clic
 from __future__ import annotations
 
 import json
+import os
 import subprocess
 import sys
 import tempfile
@@ -20,6 +21,7 @@ from benchmarks.report import Row, compared, in_turns
 from benchmarks.zookeeper import ZooKeeper
 
 _TABLES, _PARTS = 1000, 5
+_FREE_PORTS = {"CHSIM_HTTP_PORT": "0", "CHSIM_NATIVE_PORT": "0"}
 _REAL_QUERIES = "SELECT value FROM system.events WHERE event = 'Query'"  # includes those from other servers
 _MODEL_QUERIES = "SELECT count() FROM system.query_log WHERE type != 'QueryStart' AND query ILIKE '%system.%'"
 
@@ -59,8 +61,8 @@ def _measure(servers: str, start: _Start, count_queries: str) -> list[Row]:
 
 def _start_model(stack: ExitStack, folder: Path, zookeeper: str) -> list[int]:
     directory = f"--dir={folder / 'cluster'}"
+    _chsim("up", "--replicas=2", f"--zookeeper={zookeeper}", directory)
     stack.callback(_chsim, "down", directory)
-    _chsim("up", "--replicas=2", "--http-port=0", "--native-port=0", f"--zookeeper={zookeeper}", directory)
     members = map(json.loads, _chsim("status", "--format=jsonl", directory).splitlines())
     return [int(member["http"].rpartition(":")[2]) for member in members if member["http"]]
 
@@ -90,7 +92,8 @@ def _query(port: int, statement: str) -> str:
 
 
 def _chsim(*arguments: str) -> str:
-    done = subprocess.run([sys.executable, "-m", "clickhouse_sim", *arguments], capture_output=True, text=True)
+    command = [sys.executable, "-m", "clickhouse_sim", *arguments]
+    done = subprocess.run(command, capture_output=True, text=True, env=os.environ | _FREE_PORTS)
     if done.returncode:
         raise NotMeasured(f"chsim {arguments[0]} exited with {done.returncode}: {done.stdout[:500]} {done.stderr}")
     return done.stdout
