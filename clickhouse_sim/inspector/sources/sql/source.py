@@ -39,9 +39,9 @@ class SqlSource:
         self.name = connections[0].name
         self._connections = connections
         self._clusters = clusters
-        self._znodes = {connection.name: SqlZnodes(connection, rate, run) for connection in connections}
+        self._znodes_on = partial(SqlZnodes, rate=rate, run=run)
         self._requests = {connection.name: Request(names_keepers=True) for connection in connections}
-        self._live = LiveSource(self.name, rate, through=self._znodes[self.name])
+        self._live = LiveSource(self.name, rate, through=self._znodes_on(connections[0]))
 
     def read(self, work: Callable[[Reader], Awaitable[T]]) -> T:
         return self._live.read(work)
@@ -65,7 +65,7 @@ class SqlSource:
             self._live,
             servers=partial(self._reports, table_names={row["table"] for row in selected}),
             roots=sorted({root.rstrip("/") or "/" for root in roots}),
-            through=self._best_znodes(survey),
+            through=self._znodes_on(self._best_connection(survey)),
         )
         return self._live.snapshot(scope, detail)
 
@@ -98,13 +98,14 @@ class SqlSource:
         except QueryFailed as error:
             raise _failure(self.name, error) from None
 
-    def _best_znodes(self, survey: list[ServerReport]) -> SqlZnodes:
+    def _best_connection(self, survey: list[ServerReport]) -> Connection:
         """Among several connections, prefer one whose server has a Keeper session."""
 
         def rank(report: ServerReport) -> tuple[bool, bool]:
             return bool(report.error), any(row["is_session_expired"] for row in report.rows.get("replicas", ()))
 
-        return self._znodes.get(min(survey, key=rank).name, self._znodes[self.name])
+        best = min(survey, key=rank).name
+        return next((connection for connection in self._connections if connection.name == best), self._connections[0])
 
 
 def _failure(name: str, error: QueryFailed) -> Exception:
