@@ -88,12 +88,14 @@ class Conversion:
         """Return the values of the remedy for the groups on another Keeper."""
         if obstacle := self._obstacle():
             return {"obstacle": obstacle}
-        if any(copy.status for copy in self._staged.values()):
-            return {"obstacle": f"{self._new} exists and is replicated"}
         copies = [copy for group in leaving for copy in group]
+        swapped = {copy.report.name for copy in copies if not copy.status}
+        if any(copy.status for server, copy in self._staged.items() if server not in swapped):
+            return {"obstacle": f"{self._new} exists and is replicated"}
         changes = list(map(self._change_keeper, copies))
         if not is_inner(self._shard.name):
-            return {"leave": [*(step for copy in copies for step in self._release(copy)), *changes]}
+            releases = (step for copy in copies for step in self._release(copy))
+            return {"leave": [*releases, *changes, *self._stale_replica_drops()]}
         if not self._has_comparable_rows() or any(copy.path != self._source.path for copy in copies):
             return {"obstacle": _OF_VIEW}
         saving = [self._on(copy, statement) for copy in copies for statement in self._saving(copy)]
@@ -139,7 +141,8 @@ class Conversion:
         return ""
 
     def _is_staged(self, replica: Replica) -> bool:
-        return replica.server is not None and replica.server.table_name[1].endswith(NEW_SUFFIX)
+        state = replica.server
+        return state is not None and state.table_name[1].endswith(NEW_SUFFIX) and not replica.has_other_keeper
 
     def _has_comparable_rows(self) -> bool:
         """Whether adding the rows that are not there yet is right, however each server has merged its own."""
@@ -172,11 +175,20 @@ class Conversion:
         return [f"SYSTEM SYNC REPLICA {self._table}", self._create(copy), *replacements]
 
     def _release(self, copy: Copy) -> list[Step]:
-        """Return the steps that make the table non-replicated."""
+        """Return the steps that remain to make the table non-replicated."""
+        old = self._old
+        if copy.status:
+            statements = [*self._saving(copy), *self._swap(copy)]
+        elif not ((original := self._catalog.beside(self._shard.name, copy)) and original.status):
+            return []
+        elif original is self._staged.get(copy.report.name):
+            statements = [f"RENAME TABLE {self._new} TO {old}"]
+        else:
+            statements, old = [], sql_name((original.status["database"], original.status["table"]))
         # Once the server uses the other Keeper, the original would claim the znodes of the new replica.
         can_detach = "detached_tables" in copy.report.rows
-        removal = f"DETACH TABLE {self._old} PERMANENTLY" if can_detach else f"DROP TABLE {self._old}"
-        return [self._on(copy, statement) for statement in (*self._saving(copy), *self._swap(copy), removal)]
+        statements.append(f"DETACH TABLE {old} PERMANENTLY" if can_detach else f"DROP TABLE {old}")
+        return [self._on(copy, statement) for statement in statements]
 
     def _change_keeper(self, copy: Copy) -> Step:
         host = self._host(copy)

@@ -18,10 +18,10 @@ from clickhouse_sim.inspector.diagnosis.findings import Disaster, Finding, Sever
 from clickhouse_sim.inspector.diagnosis.row_counts import has_parts_of, lacking_partitions
 from clickhouse_sim.inspector.diagnosis.steps import Action, Step
 from clickhouse_sim.inspector.diagnosis.wording import listed
-from clickhouse_sim.inspector.model.copies import Catalog, Copy, ShardTable, plain_tables
+from clickhouse_sim.inspector.model.copies import Catalog, Copy, ShardTable, converted_from, plain_tables
 from clickhouse_sim.inspector.model.ddl import DdlQueue
 from clickhouse_sim.inspector.model.entries import decode_part
-from clickhouse_sim.inspector.model.hosts import labels, macros, replica_name
+from clickhouse_sim.inspector.model.hosts import labels, macros, replica_name, table_names
 from clickhouse_sim.inspector.model.table import Table
 from clickhouse_sim.inspector.sources.discovery import TableName
 from clickhouse_sim.inspector.sources.snapshot import Snapshot
@@ -77,7 +77,11 @@ class Comparison:
         self._compared |= {(copy.report.name, shard.name) for copy in shard.copies if not copy.status}
         if not others or self._is_changing(shard):
             return
-        leaving = [group for group in others if self._is_on_other_keeper(group[0], kept[0])]
+        leaving = [
+            group
+            for group in others
+            if self._is_on_other_keeper(group[0], kept[0]) or self._is_still_leaving(shard.name, group[0], kept[0])
+        ]
         severity, partitions = Severity.WARNING, set[str]()
         if leaving:
             severity, kind = Severity.ERROR, SPLIT_KEEPER
@@ -150,8 +154,25 @@ class Comparison:
         """Two groups with one path can also be two chroots of the Keeper that was read."""
         if not (copy.status and (copy.table or kept.table)):
             return False
-        is_apart = self._has_other_znodes(copy, copy.table) != self._has_other_znodes(kept, kept.table)
-        return copy.path == kept.path or is_apart
+        return copy.path == kept.path or self._are_apart(copy, kept)
+
+    def _are_apart(self, copy: Copy, kept: Copy) -> bool:
+        return self._has_other_znodes(copy, copy.table) != self._has_other_znodes(kept, kept.table)
+
+    def _is_still_leaving(self, name: TableName, copy: Copy, kept: Copy) -> bool:
+        """Whether the steps have made the copy non-replicated, and stopped before their end.
+
+        Its original shows that while it is attached. Later, its old replica does, which the last step drops.
+        """
+        if copy.status or not kept.status:
+            return False
+        if original := self._catalog.beside(name, copy):
+            return self._are_apart(original, kept)
+        if not any(converted_from(detached, name) for detached in table_names(copy.report, "detached_tables")):
+            return False
+        if kept.table is None:  # the server that read the znodes has yet to change Keeper
+            return self._snapshot.is_from_sql and self._has_other_znodes(kept, None)
+        return any(replica.name == _replica(copy) and not replica.is_active for replica in kept.table.replicas)
 
     def _is_changing(self, shard: ShardTable) -> bool:
         is_unsettled = any(self._snapshot.is_unsettled(copy.path, _replica(copy)) for copy in shard.copies)
@@ -195,7 +216,7 @@ class Comparison:
         for group in groups:
             copy = group[0]
             state = f"at {copy.path}" if copy.status else "as a non-replicated table"
-            if group in leaving:
+            if group in leaving and copy.status:
                 state += " in another Keeper"
             if "parts" in copy.report.rows and (copy.status or copy.row):
                 state += f" with {counted(copy.rows, 'row')}"
@@ -206,7 +227,9 @@ class Comparison:
             sentences.append(f"The rows differ in partition {listed(sorted(partitions))}.")
         elif not any(copy.status or copy.row for copy in shard.copies):
             sentences.append("This snapshot does not record its engine or rows, so check the live cluster again.")
-        if leaving:
+        if leaving and not leaving[0][0].status:
+            sentences.append("The steps that bring its server back from another Keeper were not finished.")
+        elif leaving:
             names = listed(self._host(copy) for group in leaving for copy in group)
             sentences.append(
                 f"It is writable on {names}, without a session in the znodes of {self._host(groups[0][0])}."

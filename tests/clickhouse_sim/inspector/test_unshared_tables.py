@@ -251,6 +251,26 @@ def test_one_table_shows_the_keeper_of_its_whole_server():
     assert (found.kind, "1 more" in found.evidence) == (SPLIT, True)
 
 
+@pytest.mark.parametrize(
+    ("original", "verbs"),
+    [("t_chsim_new", ["RENAME", "DETACH"]), ("t_chsim_old", ["DETACH"]), (None, [])],
+)
+def test_an_interrupted_change_of_keeper_is_continued(original, verbs):
+    tree = with_macros(Tree().stop("r2"), r1="all_0_0_0", r2="all_1_1_0")
+    tree.report("r1", "tables", **table(engine="ReplicatedMergeTree('/tables/01/t', 'r1')"))
+    rows = tree.report("r2", "tables", **table()).servers["r2"]
+    if original:
+        rows["replicas"][0]["table"] = original
+        rows["parts"].append(rows["parts"][0] | {"table": original})
+        rows["detached_tables"] = []
+    else:
+        rows |= {"replicas": [], "detached_tables": [{"database": "db", "table": "t_chsim_old"}]}
+        tree.report("r2", "macros", macro="replica", substitution="r2")
+    (found,) = Diagnosis(tree.snapshot()).root_causes()
+    assert found.kind == SPLIT
+    assert [step.value.split()[0] for step in found.steps] == [*verbs, "give", "SYSTEM"]
+
+
 def test_the_minority_changes_keeper_even_if_its_own_was_read():
     tree = with_macros(Tree(replicas=["r1"]), r1="all_0_0_0", r2="all_0_0_0", r3="all_0_0_0")
     (found,) = Diagnosis(tree.snapshot()).root_causes()
