@@ -31,6 +31,7 @@ from clickhouse_sim.inspector.sources.snapshot import (
     child_of,
     is_path,
 )
+from clickhouse_sim.inspector.sources.targets import named_targets
 from coordinator.api import NoNode, RequestRefused
 
 ID_DIRECTORIES = ("blocks", "async_blocks", "deduplication_hashes")
@@ -84,8 +85,8 @@ async def locate(
 ) -> Snapshot:
     """Return a snapshot without znodes of what a name, a path, or "" for everything selects.
 
-    `servers` know further names of Replicated databases. Unless the scope is a path, only `roots` are searched; the
-    default is the whole tree.
+    `servers` know further names of Replicated databases, and the tables behind a Distributed table or a view. Unless
+    the scope is a path, only `roots` are searched; the default is the whole tree.
     """
     now = time.time()
     if is_path(scope) or not roots:
@@ -100,7 +101,10 @@ async def locate(
         snapshot.ddl_logs = sorted([*snapshot.paths(Structure.DDL_QUEUE), *databases])
     elif detail >= Detail.DIAGNOSIS:
         snapshot.ddl_logs = await select_databases(reader, databases, scope, snapshot.servers)
-    snapshot.tables = await select_tables(reader, found.tables, scope, found.unsearched, snapshot.named_database)
+    snapshot.targets = named_targets(scope, snapshot.servers)
+    snapshot.tables = await select_tables(
+        reader, found.tables, scope, found.unsearched, snapshot.named_database, snapshot.targets
+    )
     return snapshot
 
 

@@ -139,20 +139,30 @@ def _ancestors(paths: Iterable[str]) -> set[str]:
 
 
 async def select_tables(
-    reader: Reader, paths: list[str], wanted: str, unnamed: dict[str, str] | None = None, database: str | None = None
+    reader: Reader,
+    paths: list[str],
+    wanted: str,
+    unnamed: dict[str, str] | None = None,
+    database: str | None = None,
+    targets: Collection[TableName] = (),
 ) -> list[str]:
     """Select by path prefix, or by the name on any replica, or failing that by the last path component.
 
     `unnamed` gets the other tables whose names could not be read, each with the reason. They may be further shards.
-    All tables of `database` are selected too.
+    All tables of `database` are selected too, and the `targets`.
     """
     if not wanted or is_path(wanted):
         return [path for path in paths if is_below(path, wanted)]
     refusals: dict[str, str] = {}
     names = dict(zip(paths, await concurrently(lambda path: _names(reader, path, refusals), paths), strict=True))
-    selected = [path for path, found in names.items() if is_named(found, wanted) or database in dict(found)] or [
-        path for path, found in names.items() if name_of(path) == (wanted if found else wanted.rpartition(".")[2])
+    selected = [
+        path
+        for path, found in names.items()
+        if is_named(found, wanted) or database in dict(found) or not set(found).isdisjoint(targets)
     ]
+    if not selected:
+        last_name = wanted.rpartition(".")[2]
+        selected = [path for path, found in names.items() if name_of(path) == (wanted if found else last_name)]
     if unnamed is not None:
         unnamed |= {path: refusals[path] for path in sorted(refusals) if not names[path] and path not in selected}
     return selected

@@ -36,7 +36,7 @@ def only_selected(snapshot: Snapshot, names: Container[object]) -> Snapshot:
 def is_selected_table(snapshot: Snapshot, replica: Row, paths: Container[str]) -> bool:
     """Whether a row of system.replicas is in the snapshot's scope. `paths` are the snapshot's tables."""
     path, scope = replica["zookeeper_path"].rstrip("/"), snapshot.scope or "/"
-    if path in paths or is_below(path, scope):
+    if path in paths or is_below(path, scope) or (replica["database"], replica["table"]) in snapshot.targets:
         return True
     return (
         is_named([(replica["database"], replica["table"])], scope) or replica["database"] == snapshot.named_database

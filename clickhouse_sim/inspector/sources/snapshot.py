@@ -85,6 +85,7 @@ class Snapshot:
     changed: list[str] | None = None  # the result of `changed_znodes`; None if the znodes were read only once
     unsettled: list[str] = field(default_factory=list)  # the result of `unsettled_znodes`
     is_from_sql: bool = False
+    targets: set[tuple[str, str]] = field(default_factory=set)  # the result of `named_targets`; not stored
 
     def paths(self, structure: Structure) -> list[str]:
         return [path for path, found in self.structures.items() if found is structure]

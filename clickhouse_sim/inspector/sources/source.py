@@ -22,6 +22,7 @@ from clickhouse_sim.inspector.sources.recheck import (
 )
 from clickhouse_sim.inspector.sources.snapshot import ServerReport, Snapshot, Structure, is_path, is_root
 from clickhouse_sim.inspector.sources.sql.znodes import SqlZnodes
+from clickhouse_sim.inspector.sources.targets import named_targets
 from coordinator.api import CoordinatorUnreachable, SessionLost
 
 T = TypeVar("T")
@@ -95,7 +96,7 @@ class LiveSource:
             unread = databases_named(scope, snapshot.paths(Structure.DATABASE), snapshot.servers) - set(
                 snapshot.ddl_logs
             )
-            if unread or snapshot.named_database != database:
+            if unread or snapshot.named_database != database or named_targets(scope, snapshot.servers):
                 snapshot = self.read(lambda reader: capture(reader, scope, detail, snapshot.servers, self.roots))
                 snapshot.servers = self.servers()
             snapshot.changed = self.read(lambda reader: changed_znodes(reader, snapshot))
@@ -138,6 +139,7 @@ class RecordedSource:
             scope=scope or self.recorded.scope,
             structures=found.structures | self.recorded.structures,
             ddl_logs=found.ddl_logs,
+            targets=named_targets(scope or self.recorded.scope, servers),
         )
 
     def confirm(self, snapshot: Snapshot) -> None:

@@ -124,6 +124,21 @@ async def test_a_server_that_is_skipped_does_not_seem_empty(cluster):
     }
 
 
+@pytest.mark.parametrize(
+    "definition",
+    [
+        "TABLE front AS t ENGINE = Distributed(default, default, t)",
+        "MATERIALIZED VIEW front TO t AS SELECT k FROM other",
+    ],
+)
+async def test_a_name_selects_the_table_behind_it(pair, definition):
+    await pair.sql(f"CREATE {definition}")
+    await stop_fetches(pair)
+    assert [(found.kind, found.table) for found in await Reading(pair).findings("front")] == [
+        ("fetches-stopped", "default.t")
+    ]
+
+
 @pytest.mark.slow
 async def test_a_name_narrows_the_queries(pair):
     await stop_fetches(pair)
