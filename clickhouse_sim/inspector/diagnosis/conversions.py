@@ -33,6 +33,9 @@ _OUTLINE = (
     "To convert it by hand, create a replicated table with one path beside it on each server, copy the rows into it "
     "once, and swap the names."
 )
+_ONLY_PREPARES = (
+    "This only prepares: the engine combines rows or a column is MATERIALIZED, so copies cannot be recognized."
+)
 _OF_VIEW = "it belongs to a materialized view, which must be created again"
 _SORTING_KEY = re.compile(r" ORDER BY (.*?)(?: SAMPLE BY | TTL |$)")
 
@@ -79,7 +82,7 @@ class Conversion:
         query = f"SELECT count() FROM {self._table} WHERE {key} IN (SELECT {key} FROM {self._new})"
         return values | {
             "join": self._preparation(),
-            "outcome": f"This only prepares: the engine combines rows, so copies cannot be recognized. {outcome}",
+            "outcome": f"{_ONLY_PREPARES} {outcome}",
             "join_contained": plan(self._attach, []),
             "fact": f"{self._disjoint()}, as when {query} then returns 0 on {listed(map(self._host, donors))}",
         }
@@ -145,10 +148,15 @@ class Conversion:
         return state is not None and state.table_name[1].endswith(NEW_SUFFIX) and not replica.has_other_keeper
 
     def _has_comparable_rows(self) -> bool:
-        """Whether adding the rows that are not there yet is right, however each server has merged its own."""
+        """Whether adding the rows that are not there yet is right, however each server has merged its own.
+
+        `SELECT *` omits a MATERIALIZED column, and the insert would compute it again, perhaps from now().
+        """
         definition = self._source.definition
-        has_version = definition and definition.engine == "ReplacingMergeTree" and definition.arguments
-        return bool(definition and (definition.engine == "MergeTree" or has_version))
+        if definition is None or " MATERIALIZED " in definition.columns:
+            return False
+        has_version = definition.engine == "ReplacingMergeTree" and bool(definition.arguments)
+        return definition.engine == "MergeTree" or has_version
 
     def _disjoint(self) -> str:
         return f"no insert went to more than one of {listed(self._host(copy) for copy in self._representatives())}"

@@ -23,8 +23,9 @@ from clickhouse_sim.inspector.model.ddl import DdlQueue
 from clickhouse_sim.inspector.model.entries import decode_part
 from clickhouse_sim.inspector.model.hosts import labels, macros, replica_name, table_names
 from clickhouse_sim.inspector.model.table import Table
-from clickhouse_sim.inspector.sources.discovery import TableName
+from clickhouse_sim.inspector.sources.discovery import TableName, sql_name
 from clickhouse_sim.inspector.sources.snapshot import Snapshot
+from clickhouse_sim.inspector.sources.system_tables import PART_HASH
 from replica.protocol.plurals import counted
 
 SPLIT_KEEPER = "replicas-on-different-keepers"
@@ -82,7 +83,7 @@ class Comparison:
             for group in others
             if self._is_on_other_keeper(group[0], kept[0]) or self._is_still_leaving(shard.name, group[0], kept[0])
         ]
-        severity, partitions = Severity.WARNING, set[str]()
+        severity, partitions, doubt = Severity.WARNING, set[str](), ""
         if leaving:
             severity, kind = Severity.ERROR, SPLIT_KEEPER
         elif any(group[0].status for group in others):
@@ -93,13 +94,15 @@ class Comparison:
             severity, kind = Severity.UNKNOWN, "table-not-replicated"
         elif partitions := self._unexplained_difference(shard):
             kind = "table-not-replicated"
+        elif doubt := self._doubt_about_checksums(shard):
+            severity, kind = Severity.UNKNOWN, "table-not-replicated"
         else:
             return
         conversion = Conversion(self._catalog, shard, kept, others)
         values = conversion.leaving_values(leaving) if leaving else conversion.joining_values()
         first = (leaving or others)[0][0]
         path = first.table.path if first.table else first.path or kept[0].path
-        evidence = self._evidence(shard, [kept, *others], leaving, partitions)
+        evidence = self._evidence(shard, [kept, *others], leaving, partitions) + doubt
         help_ = advice(kind, shard.name, path, self._host(first), "", **values)
         found = Finding(severity, kind, ".".join(shard.name), path, _replica(first), evidence, *help_)
         shared = kept[0].table.path if kept[0].table else kept[0].path
@@ -201,6 +204,18 @@ class Comparison:
             return found
         self._doubts["which differ while inserts, sends or mutations are under way"].add(shard.name)
         return set()
+
+    def _doubt_about_checksums(self, shard: ShardTable) -> str:
+        """Return sentences, after a space, if nothing is known to copy the inserts and the parts differ.
+
+        Equal batches through a load balancer give equal counts. Merged parts hide that the batches were different.
+        """
+        has_checksums = all(part[PART_HASH] for copy in shard.copies for part in copy.parts)
+        is_equal = all(has_parts_of(copy, other) for copy, other in permutations(shard.copies, 2))
+        if is_equal or not has_checksums or self._catalog.senders(shard.name) or self._has_pending_work(shard):
+            return ""
+        query = f"SELECT count(), sum(cityHash64(toString(tuple(*)))) FROM {sql_name(shard.name)}"
+        return f" The counts prove no difference, but the checksums differ. Compare on each server: {query}"
 
     def _has_pending_work(self, shard: ShardTable) -> bool:
         senders = self._catalog.senders(shard.name)

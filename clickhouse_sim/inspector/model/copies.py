@@ -14,6 +14,7 @@ from clickhouse_sim.inspector.model.table import Table
 from clickhouse_sim.inspector.sources.discovery import TableName, is_below, is_named
 from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport, Snapshot, is_path
 from clickhouse_sim.inspector.sources.system_tables import PER_SERVER
+from clickhouse_sim.inspector.sources.targets import distributed_target, view_targets
 
 NEW_SUFFIX, OLD_SUFFIX = "_chsim_new", "_chsim_old"
 """A conversion fills a table with the first suffix, and keeps the original under the second."""
@@ -29,10 +30,8 @@ _DEFINITION = re.compile(
     rf"(?P<keys>.*?)(?P<settings> SETTINGS .*?)?(?: COMMENT {_STRING})?",
     re.DOTALL,
 )
-_DISTRIBUTED = re.compile(rf" ENGINE = Distributed\(({_NAME}), ({_NAME}), ({_NAME})")
 _AUXILIARY_KEEPER = re.compile(r"\w+\('(?!default:)(\w+:)/")
 _FROM_SYSTEM = re.compile(r" FROM system\.")
-_VIEW_TARGET = re.compile(rf" TO ({_NAME})\.({_NAME})")
 
 
 class Definition(NamedTuple):
@@ -144,14 +143,11 @@ class Catalog:
                 self._copy(name, report).row = row
                 if row["comment"] == PER_SERVER:
                     self._local.add(name)
-            elif found := _DISTRIBUTED.search(query):
-                cluster, target_database, target = map(_unquoted, found.groups())
-                cluster = self.layout.expanded(report, cluster)
-                self._readers[target_database or database, target].add(Reader(name, cluster))
+            elif distributed := distributed_target(row):
+                cluster, target = distributed
+                self._readers[target].add(Reader(name, self.layout.expanded(report, cluster)))
             elif row["engine"] == "MaterializedView":
-                targets = {(database, f".inner.{row['name']}"), (database, f".inner_id.{row['uuid']}")}
-                if found := _VIEW_TARGET.search(query):
-                    targets = {(_unquoted(found[1]), _unquoted(found[2]))}
+                targets = view_targets(row)
                 for target_name in targets:
                     self._sources[target_name].add(name)
                 if _FROM_SYSTEM.search(query):
@@ -239,7 +235,3 @@ def predates_plain_tables(snapshot: Snapshot) -> bool:
     parts = (row for report in snapshot.servers for row in report.rows.get("parts", ()))
     first = next(parts, None)
     return first is not None and not first["modification_time"]
-
-
-def _unquoted(name: str) -> str:
-    return re.sub(r"\\(.)", r"\1", name[1:-1]) if name[0] in "'`" else name

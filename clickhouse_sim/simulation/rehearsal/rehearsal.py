@@ -198,7 +198,9 @@ class Rehearsal:
         is_contradicted = any(case.run.outcome.harms_rows for case in report.other_cases)
         if by_runs.is_safe is None and (review.need_runs or is_contradicted or _has_lost_rows(report)):
             return by_runs
-        if deletions := requested_deletions(self.waits):
+        kills = " ".join(step.value for step in report.steps if step.value.startswith("KILL MUTATION"))
+        requested = requested_deletions(self.waits)
+        if deletions := [name for name in requested if f"'{name.removeprefix('mutation ')}'" not in kills]:
             return Safety(True, [f"Rows are still deleted or changed as requested by {listed(deletions)}."])
         return Safety(True)
 

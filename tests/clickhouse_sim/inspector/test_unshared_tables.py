@@ -446,3 +446,22 @@ def test_a_database_that_rejoined_without_dropping_its_table_replicas():
         assert (roots(site), keys(site, "d.t")) == ([], [[1]] * 2)
 
     on_model(test)
+
+
+def test_merged_parts_with_equal_counts_and_other_checksums_are_no_all_clear():
+    parts = [part("all_1_3_1", 15, content="x")], [part("all_1_3_1", 15, content="y")]
+    (found,) = compared(*parts).root_causes()
+    assert (found.kind, found.severity) == ("table-not-replicated", "unknown")
+    assert "SELECT count(), sum(" in found.evidence
+    assert kinds(compared(parts[0], parts[0])) == kinds(compared(*parts, tables=WITH_READER)) == []
+
+
+def test_a_materialized_column_is_never_computed_again():
+    row = table()
+    row["create_table_query"] = row["create_table_query"].replace(
+        "UInt64", "UInt64, `at` DateTime MATERIALIZED now()"
+    )
+    (found,) = compared(tables=[row]).root_causes()
+    steps = [*found.steps, *(step for alternative in found.alternatives for step in alternative.steps)]
+    assert any("ATTACH PARTITION" in step.value for step in steps)
+    assert not any(step.value.startswith("INSERT") for step in steps)
