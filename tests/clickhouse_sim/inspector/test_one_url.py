@@ -118,10 +118,9 @@ async def test_a_server_that_is_skipped_does_not_seem_empty(cluster):
             wait(cluster.kill("r2"))
 
     findings = await Reading(cluster, kill).findings()
-    assert {item.kind for found in findings for item in (found, *found.also)} == {
-        "replica-inactive",
-        "server-unreachable",
-    }
+    items = [item for found in findings for item in (found, *found.also)]
+    assert {item.kind for item in items} == {"replica-inactive", "server-unreachable"}
+    assert "Cannot query r2: it stopped during the read." in [item.evidence for item in items]
 
 
 @pytest.mark.parametrize(

@@ -107,6 +107,18 @@ def test_a_table_that_is_dropped_meanwhile_is_no_error(is_old):
         server.read(lambda reader: reader.children("/tables/t4/log"))
 
 
+def test_a_deleted_directory_is_not_an_empty_one():
+    server, queue = SystemZookeeper(Tree()), "/tables/01/t/replicas/r1/queue"
+
+    async def list_twice(reader):
+        assert await reader.children(queue) == []
+        del server.nodes[queue]
+        await reader.children(queue)
+
+    with pytest.raises(NoNode):
+        server.read(list_twice)
+
+
 def test_an_entry_that_is_queued_while_the_pointer_is_read_is_not_missed():
     server = SystemZookeeper(Tree())
 
