@@ -45,7 +45,7 @@ COLUMNS: dict[str, dict[str, type]] = {
         **dict.fromkeys(("active", "rows", "bytes_on_disk", "has_lightweight_delete"), int),
     },
     "detached_parts": {**_NAME, **dict.fromkeys(("name", "partition_id", "reason", "modification_time"), str)},
-    "detached_tables": dict[str, type](_NAME),
+    "detached_tables": {**_NAME, "is_permanently": int},
     "distribution_queue": {
         **_NAME,
         **dict.fromkeys(("data_path", "last_exception"), str),
