@@ -51,8 +51,11 @@ class SystemZookeeper:
                     raise QueryFailed("Code: 999. Coordination error: Not authenticated")
                 yield {
                     **dict.fromkeys(("czxid", "mzxid", "version", "cversion", "aversion", "dataLength", "pzxid"), 0),
-                    "path": path, "name": name, "data": (node.data or b"").hex(),
-                    "created": node.stat.ctime // 1000, "modified": node.stat.mtime // 1000,
+                    "path": path,
+                    "name": name,
+                    "data": (node.data or b"").hex(),
+                    "created": node.stat.ctime // 1000,
+                    "modified": node.stat.mtime // 1000,
                     "ephemeralOwner": str(node.stat.ephemeral_owner),
                     "numChildren": max(len(node.children), node.stat.num_children),
                 }

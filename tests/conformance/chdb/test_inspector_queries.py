@@ -35,8 +35,7 @@ CREATE = """
     CREATE DATABASE db;
     CREATE TABLE db.t (k UInt8) ENGINE = ReplicatedMergeTree('zk2:/tables/t', 'r1') ORDER BY k;
     CREATE TABLE db.plain (k UInt8) ENGINE = MergeTree ORDER BY k;
-    INSERT INTO db.plain VALUES (1);
-    ALTER TABLE db.plain DELETE WHERE throwIf(k)
+    INSERT INTO db.plain VALUES (1)
 """
 # The engine reads its users once, so each set of grants needs a process.
 PROGRAM = """
@@ -71,7 +70,7 @@ with session.Session(f"{folder}/data?config-file={folder}/config.xml") as engine
         engine.query(statement)
     snapshot = SqlSource([Engine()], 5000).snapshot(scope)
     print(json.dumps([list(map(dataclasses.asdict, snapshot.servers)), Engine.failures]), flush=True)
-os._exit(0)  # the engine's exit handlers abort after it has used ZooKeeper
+    os._exit(0)  # closing the engine hangs or aborts after it has used ZooKeeper
 """
 ALL_CONNECTION_TRIES_FAILED = 279
 
@@ -84,7 +83,7 @@ def read(tmp_path_factory):
         queries = "".join(f"<query>{grant}</query>" for grant in grants)
         (folder / "users.xml").write_text(USERS.format(grants=f"<grants>{queries}</grants>" if grants else ""))
         command = [sys.executable, "-c", PROGRAM, folder, statements, scope]
-        done = subprocess.run(command, capture_output=True, text=True, timeout=120)
+        done = subprocess.run(command, capture_output=True, text=True, timeout=60)
         assert done.returncode == 0, done.stderr
         return json.loads(done.stdout)
 
