@@ -21,13 +21,14 @@ from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.model.copies import NEW_SUFFIX, OLD_SUFFIX, Catalog, Copy, ShardTable, is_inner
 from clickhouse_sim.inspector.model.hosts import labels, macros, replica_name, responding, table_names
 from clickhouse_sim.inspector.model.table import Replica
-from clickhouse_sim.inspector.sources.discovery import sql_name
+from clickhouse_sim.inspector.sources.discovery import is_below, sql_name
 from replica.protocol.quoting import backquote_if_needed, string_literal
 from replica.storage.file_names import escape_for_file_name
 
 Group = list[Copy]
 """Copies that replicate to each other, or one non-replicated copy."""
 
+_NEW_PATHS = "/clickhouse/tables"
 _ROW = "sipHash128(toString(tuple(*)))"
 _OUTLINE = (
     "To convert it by hand, create a replicated table with one path beside it on each server, copy the rows into it "
@@ -112,6 +113,9 @@ class Conversion:
         definitions = [copy.definition for copy in copies if copy.definition]
         if len(definitions) < len(copies) or any("parts" not in copy.report.rows for copy in copies):
             return "its definition or parts were not read"
+        paths = [copy.path or _NEW_PATHS for copy in copies]
+        if any(is_below(path, prefix) for path in paths for prefix in self._catalog.snapshot.unsearched):
+            return "the znodes, which show the paths and replicas that are in use, could not be read"
         if len({definition.structure for definition in definitions}) > 1:
             return "its definitions differ, which ALTER must correct first"
         if any(HIDDEN in definition.arguments + definition.keys + definition.settings for definition in definitions):
@@ -252,7 +256,7 @@ class Conversion:
         if not shard or members != {copy.report.name for copy in self._joining}:
             shard = min(map(_replica, self._joining))
         names = "/".join(map(escape_for_file_name, self._shard.name))
-        return _unused(f"/clickhouse/tables/{shard}/{names}", lambda path: path in self._catalog.paths)
+        return _unused(f"{_NEW_PATHS}/{shard}/{names}", lambda path: path in self._catalog.paths)
 
     def _create(self, copy: Copy, replication: list[str] | None = None) -> str:
         """Without `replication`, the arguments that come first, the new table is not replicated."""

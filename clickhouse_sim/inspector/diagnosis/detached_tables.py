@@ -36,7 +36,7 @@ def detached_everywhere(snapshot: Snapshot, tables: list[Table]) -> Iterator[Fin
                 not snapshot.scope or is_named([name], snapshot.scope)
             ):
                 holders[name].append(report)
-    if not holders:
+    if not holders or snapshot.unsearched:  # its znodes may be among those that could not be read
         return
     layout, hosts = Layout(snapshot), labels(snapshot)
     for name, detached in sorted(holders.items()):

@@ -60,6 +60,7 @@ async def test_the_findings_are_the_same(cluster, name):
                 through.servers = [replace(through.servers[0], name=names[0])]
             for edit in site.edits:
                 edit(through)
+            through.is_from_sql = bool(through.servers)  # some incidents are about the znodes alone
             assert root_causes(through, site) == root_causes(direct, site)
             without_znodes = Snapshot(through.time, servers=through.servers, unsearched={"/": "no connection"})
             findings = root_causes(without_znodes, site)

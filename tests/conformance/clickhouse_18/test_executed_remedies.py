@@ -36,6 +36,7 @@ def test_system_zookeeper_gives_the_same_findings(zookeeper, tmp_path, name):
     def kinds(snapshot):
         for edit in site.edits:
             edit(snapshot)
+        snapshot.is_from_sql &= bool(snapshot.servers)  # some incidents are about the znodes alone
         return [
             (found.kind, found.table, found.replica) for found in Diagnosis(snapshot, site.stuck_after).root_causes()
         ]
