@@ -132,7 +132,9 @@ class Conversion:
             return _OF_VIEW
         servers = {copy.report.name for copy in self._shard.copies}
         for copy in self._joining:
-            for replica in copy.table.replicas if copy.table else ():
+            if copy.table is None:
+                continue
+            for replica in copy.table.replicas:
                 if not (replica.server and replica.server.server in servers):
                     return f"{copy.path} also has the replica {replica.name}, which is unread or in another shard"
         names = [_replica(copy) for copy in self._joining]
@@ -215,8 +217,10 @@ class Conversion:
 
     def _stale_replica_drops(self) -> Iterator[Step]:
         """A server's earlier replica at the kept path would refuse the new one."""
+        if self._source.table is None:
+            return
         names = set(map(_replica, self._joining))
-        for replica in self._source.table.replicas if self._source.table else ():
+        for replica in self._source.table.replicas:
             if replica.name in names and not replica.is_active and not self._is_staged(replica):
                 statement = f"SYSTEM DROP REPLICA {string_literal(replica.name)} FROM TABLE {self._table}"
                 if is_recent_release(replica):

@@ -127,8 +127,9 @@ class Catalog:
                         self._ports[state.server] = host.tcp_port
         if predates_plain_tables(snapshot):  # only a Distributed table shows that they exist
             for name in self._readers.keys() - self.copies.keys():
-                for report in responding(snapshot) if name[0] != "system" else ():
-                    self._copy(name, report)
+                if name[0] != "system":
+                    for report in responding(snapshot):
+                        self._copy(name, report)
 
     def _copy(self, name: TableName, report: ServerReport) -> Copy:
         return self.copies[name].setdefault(report.name, Copy(report))

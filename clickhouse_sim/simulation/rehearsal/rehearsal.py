@@ -315,7 +315,7 @@ class Rehearsal:
             yield f"Some znodes cannot be read or decoded: {listed(table.gaps, 2)}."
         yield from _unique([_CONFIGURATIONS[found.kind] for found in self.findings if found.kind in _CONFIGURATIONS])
         if reused := inserts_with_reused_numbers(table):
-            yield f"Block numbers were used again for {listed(reused)}, and the model tells rows apart by them."
+            yield f"Block numbers were used again for {listed(reused)}, and the model identifies rows by them."
         names = {replica.name for replica in table.replicas}
         if strangers := {found.replica for found in self.findings if found.kind in _UNREGISTERED} - {"", *names}:
             yield f"The table has znodes, but none for {listed(sorted(strangers))}, and only its replicas are loaded."

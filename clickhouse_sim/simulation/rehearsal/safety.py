@@ -111,12 +111,12 @@ class TableReview:
     def _reused_names(self) -> Iterator[str]:
         """A placeholder has the rows of its block numbers, so two parts of one name are taken to be equal."""
         if inserts_with_reused_numbers(self._table):
-            yield "Some parts have the same block numbers and different rows, which the model cannot tell apart."
+            yield "Some parts have the same block numbers and different rows, which the model cannot distinguish."
         counts: dict[object, int] = {}
         for server in filter(None, self._servers.values()):
             for part, row in server.active_parts.items():
                 if counts.setdefault(part, row["rows"]) != row["rows"]:
-                    yield f"The replicas have different rows in part {part}, which the model cannot tell apart."
+                    yield f"The replicas have different rows in part {part}, which the model cannot distinguish."
                     return
 
     def _objection(self, step: Step) -> str:

@@ -1,8 +1,8 @@
 """Read znodes through system.zookeeper, many directories in one query.
 
 That table returns the children of the paths that a query names, each with its data. A reader therefore collects the
-requests of all tasks until they are all waiting, and then sends them together. Reading 1,000 tables takes as many
-rounds as reading one. ClickHouse: StorageSystemZooKeeper.cpp.
+requests of all tasks until they are all waiting, and then sends them together. A round has several queries only if
+one would be too long. ClickHouse: StorageSystemZooKeeper.cpp.
 """
 
 from __future__ import annotations
