@@ -9,6 +9,7 @@ from dataclasses import replace
 from clickhouse_sim.inspector.diagnosis.advice import steps_text
 from clickhouse_sim.inspector.diagnosis.findings import READ_ONLY_SHARD, Disaster, Finding, Severity, Symptom
 from clickhouse_sim.inspector.diagnosis.rollbacks import OUTDATED, find_rollback, rollback_finding
+from clickhouse_sim.inspector.diagnosis.shard_checks import refused_sends
 from clickhouse_sim.inspector.diagnosis.steps import Alternative, Step
 from clickhouse_sim.inspector.diagnosis.stops import STOP_KINDS
 from clickhouse_sim.inspector.diagnosis.unshared_tables import SPLIT_KEEPER
@@ -43,13 +44,18 @@ def folded(
     roots = _Roots(snapshot, tables, disasters)
     groups: dict[Hashable, list[Finding]] = defaultdict(list)
     heads: dict[Hashable, Finding] = {}
-    for finding in sorted(findings, key=_is_consequence):
-        root = roots.of(finding)
+    refusals = refused_sends(findings, snapshot)
+
+    def is_consequence(finding: Finding) -> bool:
+        return id(finding) in refusals or _is_consequence(finding)
+
+    for finding in sorted(findings, key=lambda finding: (id(finding) in refusals, _is_consequence(finding))):
+        root = roots.of(refusals.get(id(finding), finding))
         if isinstance(root, Finding):  # its hash would read the steps of all its tables
             heads[id(root)] = root
             root = id(root)
         group = groups[root]
-        is_separate = bool(group) and root not in heads and not _is_consequence(finding)
+        is_separate = bool(group) and root not in heads and not is_consequence(finding)
         if is_separate and finding.kind not in _ADDITIVE and finding.steps != group[0].steps:
             group = groups[root, finding.steps]
         group.append(finding)

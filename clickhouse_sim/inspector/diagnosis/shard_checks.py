@@ -14,6 +14,8 @@ from clickhouse_sim.inspector.diagnosis.wording import duration, listed
 from clickhouse_sim.inspector.model.shards import Move, SendQueue
 from clickhouse_sim.inspector.model.table import Table
 from clickhouse_sim.inspector.sources.discovery import TableName
+from clickhouse_sim.inspector.sources.snapshot import Snapshot
+from clickhouse_sim.inspector.sources.targets import distributed_target
 from replica.protocol.part_move import MoveState, PartMove
 from replica.protocol.part_name import PartName
 from replica.protocol.plurals import counted
@@ -23,6 +25,12 @@ _VERDICTS = {Severity.UNKNOWN: Verdict.UNKNOWN, None: Verdict.WAITING}
 _MANY_ERRORS = 10  # about a minute of backoff
 _MANY_FILES = 1000  # a queue that keeps up has a few
 _READ_ONLY = re.compile(r"\bCode: 242\b")
+# The errors with which a shard refuses a send, and the findings that explain each.
+_REFUSALS = {
+    r"\bCode: 252\b": ("too-many-parts",),
+    r"\bCode: 243\b|No space left on device": ("disk-full",),
+    r"\bCode: 60\b|There is no table": ("table-definition-missing", "table-missing", "table-detached"),
+}
 _AT_SOURCE = (MoveState.SYNC_SOURCE, MoveState.SOURCE_DROP)
 _AT_DESTINATION = (MoveState.SYNC_DESTINATION, MoveState.DESTINATION_FETCH, MoveState.DESTINATION_ATTACH)
 _ON_BOTH = (MoveState.DESTINATION_ATTACH, MoveState.SOURCE_DROP_PRE_DELAY, MoveState.SOURCE_DROP)
@@ -104,6 +112,29 @@ def queue_problems(queue: SendQueue) -> Iterator[ShardProblem]:
         yield problem(least, "send-queue-backlog", f"{held} Its last send did not fail, so sends are too slow.")
     elif not row["is_blocked"]:
         yield problem(None, "send-queue-pending", f"{held} Its last send did not fail.")
+
+
+def refused_sends(findings: Sequence[Finding], snapshot: Snapshot) -> dict[int, Finding]:
+    """Map the id of each failing send queue's finding to the finding that explains its error, if there is one.
+
+    For example, TOO_MANY_PARTS is explained by too-many-parts on the table behind the Distributed table. The queue
+    then needs no remedy of its own, because it retries.
+    """
+    local_tables = {
+        f"{row['database']}.{row['name']}": ".".join(target[1])
+        for report in snapshot.servers
+        for row in report.rows.get("tables", ())
+        if (target := distributed_target(row))
+    }
+    by_kind_and_table = {(finding.kind, finding.table): finding for finding in findings}
+    refusals = {}
+    for send in (finding for finding in findings if finding.kind == "send-queue-failing"):
+        kinds = (kind for error, kinds in _REFUSALS.items() if re.search(error, send.evidence) for kind in kinds)
+        for kind in kinds:
+            of_server = by_kind_and_table.get((kind, ""))
+            if refusal := by_kind_and_table.get((kind, local_tables.get(send.table, "")), of_server):
+                refusals[id(send)] = refusal
+    return refusals
 
 
 def move_problems(moves: Sequence[Move], tables: Sequence[Table], stuck_after: float) -> Iterator[ShardProblem]:

@@ -1,7 +1,11 @@
 """Send queues and part moves in `why`, `check` and the page. Their remedies are in incidents/cases/shards.py."""
 
+import pytest
+
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.diagnosis.explanations import Question
+from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity
+from clickhouse_sim.inspector.diagnosis.shard_checks import refused_sends
 from clickhouse_sim.inspector.sources.snapshot import ServerReport, Snapshot
 from clickhouse_sim.inspector.sources.system_tables import server_report
 from clickhouse_sim.inspector.ui.views import overview
@@ -67,3 +71,45 @@ async def test_a_stalled_move_and_the_mutation_behind_it(cluster):
         }
 
     await in_greenlet(lambda: run(ModelSite(cluster)))
+
+
+def limit_parts(site):
+    site.sql("r2", "SYSTEM STOP MERGES; ALTER TABLE t MODIFY SETTING parts_to_throw_insert = 12")
+    for number in range(12):
+        site.sql("r2", f"INSERT INTO t VALUES (1, '{number}')")
+
+
+def detach_table(site):
+    site.sql("r2", "DETACH TABLE t")
+
+
+@pytest.mark.parametrize(("fault", "kind"), [(limit_parts, "too-many-parts"), (detach_table, "table-detached")])
+async def test_a_refused_send_is_a_symptom_of_the_shard(cluster, fault, kind):
+    def run(site):
+        shards.two_shards(site)
+        fault(site)
+        site.sql("r1", "INSERT INTO d VALUES (3, 'second')")
+        site.sleep(60)
+        (found,) = site.diagnosis().root_causes()
+        assert found.kind == kind
+        assert "send-queue-failing" in {symptom.kind for symptom in found.also}
+        site.execute(found.steps)
+        site.sleep(60)
+        assert site.diagnosis().root_causes() == []
+        assert 3 in site.keys("r2")
+
+    await in_greenlet(lambda: run(ModelSite(cluster)))
+
+
+def test_a_refusal_is_not_blamed_on_another_table():
+    definition = "CREATE TABLE d.t ENGINE = Distributed('c', 'd', 'local')"
+    snapshot = with_queue().snapshot
+    snapshot.servers[0].rows["tables"] = [{"database": "d", "name": "t", "create_table_query": definition}]
+
+    def finding(kind, table, evidence=""):
+        return Finding(Severity.ERROR, kind, table, "", "s", evidence, "", "", "")
+
+    crowded, full = finding("too-many-parts", "d.other"), finding("disk-full", "")
+    assert refused_sends([finding("send-queue-failing", "d.t", "Code: 252."), crowded, full], snapshot) == {}
+    send = finding("send-queue-failing", "d.t", "Code: 243.")
+    assert refused_sends([send, crowded, full], snapshot) == {id(send): full}
