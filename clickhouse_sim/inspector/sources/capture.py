@@ -7,7 +7,8 @@ its parts, and the shared log last. An entry that moves meanwhile may be seen tw
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from enum import IntEnum
 
 from clickhouse_sim.inspector.sources.discovery import (
@@ -19,7 +20,7 @@ from clickhouse_sim.inspector.sources.discovery import (
     too_many,
     zero_copy_above,
 )
-from clickhouse_sim.inspector.sources.readers import Reader, concurrently
+from clickhouse_sim.inspector.sources.readers import ListingReader, Reader, concurrently
 from clickhouse_sim.inspector.sources.secrets import hide_secrets
 from clickhouse_sim.inspector.sources.shapes import TASK
 from clickhouse_sim.inspector.sources.snapshot import (
@@ -113,15 +114,17 @@ class _Capture:
         self._reader = reader
         self._nodes = nodes
         self._detail = detail
+        self._lister = reader if isinstance(reader, ListingReader) else None
 
     async def table(self, path: str) -> None:
-        names = await self._read(path)
+        names = await self._directory(path, may_be_old=True)  # the search has just listed it
         path = path.rstrip("/")  # a chroot can make the table the root
-        replicas = _paths(f"{path}/replicas", await self._read(f"{path}/replicas"))
+        replicas = _paths(f"{path}/replicas", await self._directory(f"{path}/replicas"))
         await concurrently(self._pointers_and_queue, replicas)
         await concurrently(self._parts, replicas)
         await concurrently(lambda name: self._shared(path, name), sorted(set(names) - {"replicas", "log"}))
-        entries = await self._read(f"{path}/log")
+        # The shared znodes have renewed the table's listing, so the stat of the log is newer than the pointers.
+        entries = await self._directory(f"{path}/log")
         if self._detail not in (Detail.LOG, Detail.EVERYTHING):
             pointers = (self._nodes.get(f"{replica}/log_pointer", Node()).text for replica in replicas)
             first = min((f"log-{pointer:0>10}" for pointer in pointers), default="")
@@ -152,13 +155,13 @@ class _Capture:
 
     async def _pointers_and_queue(self, replica: str) -> None:
         await concurrently(self.tree, _paths(replica, sorted(set(await self._read(replica)) - {"queue", "parts"})))
-        await self.tree(f"{replica}/queue")
+        entries = await self._directory(f"{replica}/queue")
+        await concurrently(self.tree, _paths(f"{replica}/queue", entries))
 
     async def _parts(self, replica: str) -> None:
-        parts = _paths(f"{replica}/parts", await self._read(f"{replica}/parts"))
-        self._skip(
-            parts
-        )  # a part that is merged away after the listing must stay, because its successor is not listed
+        parts = _paths(f"{replica}/parts", await self._directory(f"{replica}/parts"))
+        # A part that is merged away after the listing must stay, because its successor is not listed.
+        self._skip(parts)
         if self._detail >= Detail.DIAGNOSIS:
             await concurrently(self.tree, parts)
 
@@ -177,21 +180,38 @@ class _Capture:
 
     async def _read(self, path: str, *, with_children: bool = True) -> list[str]:
         """Record one znode, unless it has been deleted, and return the names of its children."""
-        node, names = Node(), []
-        try:
+        with self._recording(path) as node:
             node.data, node.stat = await self._reader.get(path)
             if node.stat.num_children > MAX_CHILDREN:
                 node.gap = too_many(node.stat.num_children)
             elif not with_children:
                 node.gap = NOT_RECORDED
-            elif node.stat.num_children or path.endswith("/queue"):  # its stat can be as old as the log_pointer
-                names = await self._reader.children(path)
+            elif node.stat.num_children:
+                return await self._reader.children(path)
+        return []
+
+    async def _directory(self, path: str, *, may_be_old: bool = False) -> list[str]:
+        """Like `_read`, but the stat may be older than the names. That saves listing the parent again."""
+        with self._recording(path) as node:
+            node.data, node.stat = await (self._lister.get_as_listed if self._lister else self._reader.get)(path)
+            if node.stat.num_children > MAX_CHILDREN:
+                node.gap = too_many(node.stat.num_children)
+            elif self._lister:
+                return await self._lister.listing(path, may_be_old=may_be_old)
+            else:
+                return await self._reader.children(path)
+        return []
+
+    @contextmanager
+    def _recording(self, path: str) -> Iterator[Node]:
+        node = Node()
+        try:
+            yield node
         except NoNode:
-            return []
+            return
         except RequestRefused as refusal:
             node.gap = refusal.meaning
         self._nodes[path] = node
-        return names
 
     def _skip(self, paths: Iterable[str]) -> None:
         self._nodes.update((path, Node(gap=NOT_RECORDED)) for path in paths)

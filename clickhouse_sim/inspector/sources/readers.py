@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextvars import ContextVar
-from typing import Protocol, TypeVar
+from typing import Protocol, TypeVar, runtime_checkable
 
 from clickhouse_sim.inspector.sources.snapshot import Node, Snapshot
 from coordinator.api import NoNode, RequestRefused, Stat, Watch
@@ -30,6 +30,19 @@ class Reader(Protocol):
     async def exists(self, path: str, watch: Watch | None = None) -> Stat | None: ...
 
     async def children(self, path: str, watch: Watch | None = None) -> list[str]: ...
+
+
+@runtime_checkable
+class ListingReader(Protocol):
+    """A reader that can get a znode only by listing its parent, with the data of all its siblings."""
+
+    async def get_as_listed(self, path: str) -> tuple[bytes, Stat]:
+        """Like `get`, but an earlier listing of the parent will do, however old."""
+        ...
+
+    async def listing(self, path: str, *, may_be_old: bool) -> list[str]:
+        """Like `children`, but a directory that has been deleted is empty."""
+        ...
 
 
 class NotRecorded(RequestRefused):

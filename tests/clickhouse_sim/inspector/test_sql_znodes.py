@@ -1,6 +1,7 @@
 """Reading znodes through system.zookeeper, as current and old releases provide it."""
 
 import re
+from collections import Counter
 
 import pytest
 
@@ -131,6 +132,37 @@ def test_an_entry_that_is_queued_while_the_pointer_is_read_is_not_missed():
 
     server.before = copy_an_entry
     assert server.capture().nodes["/tables/01/t/replicas/r2/queue"].children == ["queue-0000000000"]
+
+
+def test_a_first_part_that_leaves_the_queue_meanwhile_is_not_missed():
+    server = SystemZookeeper(Tree().queue("r2", get("all_1_1_0")))
+
+    def fetch(paths):
+        if "/tables/01/t/replicas/r2/queue" in paths:
+            server.nodes = Tree().parts("r2", "all_1_1_0").snapshot().nodes
+
+    server.nodes["/tables/01/t/replicas/r2/parts"].children = []
+    server.before = fetch
+    assert "all_1_1_0" in server.capture().nodes["/tables/01/t/replicas/r2/parts"].children
+
+
+def test_the_stat_of_the_log_is_not_older_than_the_pointers():
+    server = SystemZookeeper(Tree())
+
+    def append(paths):
+        if "/tables/01/t/replicas/r1" in paths:
+            log = server.nodes["/tables/01/t/log"]
+            log.stat = log.stat._replace(num_children=77)
+
+    server.before = append
+    assert server.capture().nodes["/tables/01/t/log"].stat.num_children == 77
+
+
+def test_only_the_directory_of_a_table_is_listed_twice():
+    server = SystemZookeeper(*tables(3))
+    server.capture()
+    listings = Counter(path for paths in server.queries for path in paths if path.startswith("/tables/"))
+    assert {path: count for path, count in listings.items() if count > 1} == {f"/tables/t{n}": 2 for n in range(3)}
 
 
 def test_the_shared_znodes_are_not_older_than_those_of_the_replicas():

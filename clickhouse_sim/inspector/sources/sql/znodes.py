@@ -128,12 +128,12 @@ class _Pace:
 class _BatchedReader:
     """A `Reader` whose results are never older than the last round, so that reads keep their order.
 
-    It has no watches. `sizes` has the last known number of children of each znode.
+    It is also a `ListingReader`, and has no watches. `sizes` has the last known number of children of each znode.
     """
 
     def __init__(self, sizes: dict[str, int]) -> None:
         self._sizes = sizes
-        self._listed: set[str] = set()
+        self._listed: dict[str, _Listing] = {}
         self._last_round: dict[str, _Result] = {}
         self._pending: dict[str, list[asyncio.Future[_Result]]] = defaultdict(list)
         self._has_pending = asyncio.Event()
@@ -146,6 +146,16 @@ class _BatchedReader:
         if name_of(path) not in siblings:
             raise NoNode(path)
         return siblings[name_of(path)]
+
+    async def get_as_listed(self, path: str) -> tuple[bytes, Stat]:
+        if not is_root(path) and (found := self._listed.get(parent_of(path), {}).get(name_of(path))):
+            return found
+        return await self.get(path)
+
+    async def listing(self, path: str, *, may_be_old: bool) -> list[str]:
+        if may_be_old and path in self._listed:
+            return sorted(self._listed[path])
+        return sorted(await self._listing(path))
 
     async def get_many(self, paths: Sequence[str]) -> list[tuple[bytes, Stat] | None]:
         return await concurrently(self._get_or_none, paths)
@@ -204,7 +214,7 @@ class _BatchedReader:
 
     def resolve(self, results: dict[str, _Result]) -> None:
         self._last_round = results
-        self._listed.update(path for path, result in results.items() if not isinstance(result, str))
+        self._listed |= {path: result for path, result in results.items() if not isinstance(result, str)}
         self._has_pending.clear()
         for path, result in results.items():
             for future in self._pending.pop(path):
