@@ -25,13 +25,13 @@ from clickhouse_sim.inspector.model.hosts import macros, table_names
 from clickhouse_sim.inspector.model.table import Replica, Table
 from clickhouse_sim.inspector.sources.discovery import TableName, sql_name
 from clickhouse_sim.inspector.sources.snapshot import Node, Row, ServerReport, Snapshot, Structure
+from clickhouse_sim.inspector.sources.targets import STRING
 from replica.protocol.log_entry import INSERT_TYPES
 from replica.protocol.part_name import PartName
 from replica.protocol.quoting import backquote_if_needed, string_literal
 
-_STRING = r"'(?:[^'\\]|\\.)*'"
-_TABLE_ENGINE = re.compile(rf"( ENGINE = Replicated\w*MergeTree\()({_STRING}), ({_STRING})")
-_DATABASE_ENGINE = re.compile(rf"Replicated\({_STRING}, ({_STRING}), ({_STRING})\)")
+_TABLE_ENGINE = re.compile(rf"( ENGINE = Replicated\w*MergeTree\()({STRING}), ({STRING})")
+_DATABASE_ENGINE = re.compile(rf"Replicated\({STRING}, ({STRING}), ({STRING})\)")
 _CREATE = re.compile(r"^CREATE (TABLE|MATERIALIZED VIEW) ")
 
 

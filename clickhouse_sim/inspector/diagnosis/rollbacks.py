@@ -64,8 +64,8 @@ class Rollback:
                 holders[listed(parts) or "parts that system.parts does not list"].append(replica.name)
         places = listed(f"{parts} on {listed(names)}" for parts, names in holders.items())
         text = f"The znodes of {self.table.name} are older than its disks: no replica has registered {places}."
-        if self._reinserted:
-            text += f" Later inserts have used block numbers again, for {listed(self._reinserted)}."
+        if self.reinserted:
+            text += f" Later inserts have used block numbers again, for {listed(self.reinserted)}."
         return text
 
     def steps(self, name_of: Naming) -> list[Step]:
@@ -103,7 +103,7 @@ class Rollback:
         """The parts with reused block numbers whose rows the steps may leave in detached/."""
         own = [part for state in self._states for part in self._parts_since(state)]
         whole = [part for part in own if not self._is_mixed(part)] if self._restore else []
-        return [part for part in self._reinserted if not any(other.contains(part) for other in whole)]
+        return [part for part in self.reinserted if not any(other.contains(part) for other in whole)]
 
     @cached_property
     def _only_detached(self) -> list[Ignored]:
@@ -143,7 +143,7 @@ class Rollback:
         return restore if restore.is_order_known else None
 
     @cached_property
-    def _reinserted(self) -> list[PartName]:
+    def reinserted(self) -> list[PartName]:
         """The inserts since the rollback whose names say nothing, because an older part has the same number."""
         older = outermost(
             part
@@ -160,13 +160,13 @@ class Rollback:
         """Return the replica's active parts that have rows of those inserts."""
         replica = next(replica for replica in self.table.replicas if replica.server is state)
         registered = (part for part in state.active_parts if part in replica.registered)
-        return sorted(part for part in registered if any(map(part.contains, self._reinserted)))
+        return sorted(part for part in registered if any(map(part.contains, self.reinserted)))
 
     def _is_mixed(self, part: PartName) -> bool:
-        return blocks_in(filter(part.contains, self._reinserted)) < part.blocks_count
+        return blocks_in(filter(part.contains, self.reinserted)) < part.blocks_count
 
     def _before_reuse(self, state: ServerState) -> ServerState:
-        newer = {*self._parts_since(state), *(self._reinserted - state.active_parts.keys())}
+        newer = {*self._parts_since(state), *(self.reinserted - state.active_parts.keys())}
         parts = {part: row for part, row in (state.parts or {}).items() if part not in newer}
         return replace(state, parts=parts, active_parts={part: row for part, row in parts.items() if row["active"]})
 

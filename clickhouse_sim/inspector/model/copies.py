@@ -14,20 +14,18 @@ from clickhouse_sim.inspector.model.table import Table
 from clickhouse_sim.inspector.sources.discovery import TableName, is_below, is_named
 from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport, Snapshot, is_path
 from clickhouse_sim.inspector.sources.system_tables import PER_SERVER
-from clickhouse_sim.inspector.sources.targets import distributed_target, view_targets
+from clickhouse_sim.inspector.sources.targets import NAME, STRING, distributed_target, view_targets
 
 NEW_SUFFIX, OLD_SUFFIX = "_chsim_new", "_chsim_old"
 """A conversion fills a table with the first suffix, and keeps the original under the second."""
 
 _OF_CONVERSION = re.compile(rf"({NEW_SUFFIX}|{OLD_SUFFIX})[0-9]*$")
 _SCRATCH = re.compile(r"(^|[_.])(tmp|temp|scratch|staging|backup|bak|old)[0-9]*($|[_.])", re.IGNORECASE)
-_STRING = r"'(?:[^'\\]|\\.)*'"
-_NAME = rf"(?:{_STRING}|`(?:[^`\\]|\\.)*`|\w+)"
 _DEFINITION = re.compile(
-    rf"CREATE TABLE {_NAME}\.{_NAME}(?: UUID {_STRING})?(?P<columns>.*?)"
+    rf"CREATE TABLE {NAME}\.{NAME}(?: UUID {STRING})?(?P<columns>.*?)"
     r" ENGINE = (?:Replicated)?(?P<engine>\w*MergeTree)"
-    rf"(?:\((?:(?P<path>{_STRING}), {_STRING}(?:, )?)?(?P<arguments>(?:[^()]|\((?:[^()]|\([^()]*\))*\))*)\))?"
-    rf"(?P<keys>.*?)(?P<settings> SETTINGS .*?)?(?: COMMENT {_STRING})?",
+    rf"(?:\((?:(?P<path>{STRING}), {STRING}(?:, )?)?(?P<arguments>(?:[^()]|\((?:[^()]|\([^()]*\))*\))*)\))?"
+    rf"(?P<keys>.*?)(?P<settings> SETTINGS .*?)?(?: COMMENT {STRING})?",
     re.DOTALL,
 )
 _AUXILIARY_KEEPER = re.compile(r"\w+\('(?!default:)(\w+:)/")

@@ -8,9 +8,12 @@ from collections.abc import Iterable
 from clickhouse_sim.inspector.sources.discovery import TableName, is_named
 from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport
 
-_NAME = r"(?:'(?:[^'\\]|\\.)*'|`(?:[^`\\]|\\.)*`|\w+)"
-_DISTRIBUTED = re.compile(rf" ENGINE = Distributed\(({_NAME}), ({_NAME}), ({_NAME})")
-_VIEW_TARGET = re.compile(rf" TO ({_NAME})\.({_NAME})")
+STRING = r"'(?:[^'\\]|\\.)*'"
+NAME = rf"(?:{STRING}|`(?:[^`\\]|\\.)*`|\w+)"
+"""Patterns for a literal and for a name in a statement that a server has formatted."""
+
+_DISTRIBUTED = re.compile(rf" ENGINE = Distributed\(({NAME}), ({NAME}), ({NAME})")
+_VIEW_TARGET = re.compile(rf" TO ({NAME})\.({NAME})")
 
 
 def distributed_target(row: Row) -> tuple[str, TableName] | None:

@@ -83,13 +83,11 @@ def inserts_with_reused_numbers(table: Table) -> list[PartName]:
         for replica in table.replicas
         for ignored in ignored_on(table, replica, (replica.server and replica.server.detached) or ())
     ]
-    if find_rollback(table):
-        restored = min(map(table.activated, table.replicas))  # no session outlives a restore
-        for replica in table.replicas:
-            active = replica.server.active_parts if replica.server else ()
-            older += ((part, restored) for part in active if not replica.has(part))
     inserts = table.insert_times().items()
-    return sorted({new for part, since in older for new, time in inserts if time > since and part.contains(new)})
+    reused = {new for part, since in older for new, time in inserts if time > since and part.contains(new)}
+    if rollback := find_rollback(table):
+        reused.update(rollback.reinserted)
+    return sorted(reused)
 
 
 def rows_in(files: Iterable[tuple[str, bytes]]) -> list[int]:

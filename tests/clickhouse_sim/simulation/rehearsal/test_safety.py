@@ -9,7 +9,7 @@ from clickhouse_sim.inspector.diagnosis.steps import Action, Step
 from clickhouse_sim.inspector.sources.snapshot import Snapshot
 from clickhouse_sim.inspector.sources.snapshot_file import load, save
 from clickhouse_sim.simulation.rehearsal.rehearsal import rehearsals_of
-from tests.support.inspected import HEAD, NOW, Tree, chsim, get
+from tests.support.inspected import HEAD, NOW, Tree, chsim, get, mutate
 from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.slow
@@ -101,6 +101,14 @@ def test_the_answer(rehearse, tree, sql, is_safe, reason):
     report = json.loads(rehearse(tree, "--format", "json", *(["--sql", sql] if sql else [])))
     assert report["is_safe"] is is_safe, report["safety_reasons"]
     assert reason in " ".join(report["safety_reasons"])
+
+
+def test_a_killed_mutation_is_not_said_to_delete_rows(rehearse):
+    tree = Tree(replicas=("r1",)).mutation(commands="DELETE WHERE throwIf(k)")
+    tree.queue("r1", mutate("all_0_0_0", "all_0_0_0_5"), num_tries=20, last_exception="Code: 395. throwIf")
+    sql = "KILL MUTATION WHERE database = 'db' AND table = 't' AND mutation_id = '0000000000'"
+    report = json.loads(rehearse(tree, "--format", "json", "--sql", sql))
+    assert (report["is_safe"], report["safety_reasons"]) == (True, [])
 
 
 def test_a_forced_restore_needs_the_parts_on_the_server(rehearse):
