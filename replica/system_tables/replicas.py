@@ -60,14 +60,20 @@ _COLUMNS = Columns.parse("""
 
 
 _LONGEST_COUNTER = 19  # digits that always fit a UInt64
-_NAMES = frozenset(("database", "table", "zookeeper_path", "replica_name"))  # they need no request to the coordinator
+# Only a query with one of these reads the coordinator (StorageSystemReplicas.cpp, `with_zk_fields`).
+_FROM_COORDINATOR = frozenset(
+    (
+        *("log_max_index", "log_pointer", "total_replicas", "active_replicas"),
+        *("lost_part_count", "zookeeper_exception", "replica_is_active"),
+    )
+)
 _MERGES = frozenset({EntryType.MERGE_PARTS})
 _MUTATIONS = frozenset({EntryType.MUTATE_PART})
 
 
 async def _rows(asked: Asked) -> list[Row]:
     rows = [_own(state, asked.now()) for state in asked.replicated]
-    if not (asked.columns and _NAMES.issuperset(asked.columns)):
+    if asked.columns is None or not _FROM_COORDINATOR.isdisjoint(asked.columns):
         for row, state in zip(rows, asked.replicated, strict=True):
             row |= await _asked_of_the_coordinator(state)
     rows += [_failed(each, asked) for each in asked.share.failed.values()]

@@ -188,6 +188,23 @@ async def test_replicas_tells_the_oldest_work_and_the_delay(
     assert await table_of(r2, "replicated_fetches") == []
 
 
+async def test_replicas_reads_the_coordinator_only_for_its_columns(cluster: Cluster) -> None:
+    r1 = await started(cluster, "r1")
+    state = r1.table().state
+    session, listed = state.server.sessions.current, []
+    children = session.children
+
+    async def recording(path, watch=None):
+        listed.append(path)
+        return await children(path, watch)
+
+    session.children = recording
+    await r1.server.scan("system", "replicas", ["table", "is_readonly", "queue_size"])
+    assert state.znodes.table.replicas not in listed
+    assert (await r1.server.scan("system", "replicas", ["total_replicas"])).to_pylist() == [{"total_replicas": 1}]
+    assert state.znodes.table.replicas in listed
+
+
 async def test_replicas_knows_since_when_it_is_readonly(cluster: Cluster) -> None:
     r1 = await started(cluster, "r1")
     state = r1.table().state
