@@ -5,26 +5,18 @@ This also works for a stopped replica. Attempt counts and postpone reasons exist
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
-import ssl
-from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import TypeVar
 
 from clickhouse_sim.inspector.model.entries import DecodedEntry as DecodedEntry
 from clickhouse_sim.inspector.model.entries import decode_entry
 from clickhouse_sim.inspector.sources.discovery import find_tables
 from clickhouse_sim.inspector.sources.readers import NotRecorded, Reader, concurrently
 from clickhouse_sim.inspector.sources.secrets import shown_znode, task_of
+from clickhouse_sim.inspector.sources.session import CONNECT_SECONDS as CONNECT_SECONDS
+from clickhouse_sim.inspector.sources.session import with_session as with_session
 from clickhouse_sim.inspector.sources.snapshot import NO_STAT, child_of
-from coordinator.api import CoordinatorUnreachable, NoNode, RequestRefused, Session, Stat, Watch
-from coordinator.clients.kazoo_client import KazooCoordinator
-
-T = TypeVar("T")
-
-CONNECT_SECONDS = 10.0
-_CLOSE_SECONDS = 1.0
+from coordinator.api import NoNode, RequestRefused, Stat, Watch
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,50 +25,6 @@ class Znode:
     data: bytes
     stat: Stat
     problem: str = ""  # why it could not be read
-
-
-def with_session(
-    address: str,
-    work: Callable[[Session], Awaitable[T]],
-    seconds: float = CONNECT_SECONDS,
-    *,
-    bounded: bool = False,
-    digest: str = "",
-    tls: ssl.SSLContext | None = None,
-) -> T:
-    """Run `work` in a new session. Raises CoordinatorUnreachable.
-
-    `seconds` is the time limit for connecting and, if `bounded`, for each response. The whole work has no limit,
-    because it grows with the number of tables.
-    """
-
-    async def run() -> T:
-        session = await KazooCoordinator(address, connect_timeout_seconds=seconds, digest=digest, tls=tls).connect()
-        try:
-            return await (_while_responding(session, work(session), seconds) if bounded else work(session))
-        except TimeoutError:
-            raise CoordinatorUnreachable(f"{address}: no response in {seconds:g} s") from None
-        finally:
-            await _closed(session)
-
-    return asyncio.run(run())
-
-
-async def _while_responding(session: Session, work: Awaitable[T], seconds: float) -> T:
-    """Raises TimeoutError. A session answers in order, so a probe also waits for all earlier requests."""
-    task = asyncio.ensure_future(work)
-    try:
-        while not (await asyncio.wait([task], timeout=seconds / 10))[0]:
-            await asyncio.wait_for(session.exists("/"), seconds)
-        return task.result()
-    finally:
-        task.cancel()
-
-
-async def _closed(session: Session) -> None:
-    """End the session, without patience for a service that no longer answers: it gives the session up by itself."""
-    with contextlib.suppress(TimeoutError):
-        await asyncio.wait_for(session.close(), _CLOSE_SECONDS)
 
 
 async def tables(session: Reader) -> list[str]:

@@ -8,7 +8,6 @@ import pytest
 
 from clickhouse_sim.cluster.cluster import Cluster
 from clickhouse_sim.cluster.folder import ClusterFolder
-from clickhouse_sim.inspector import znodes
 from clickhouse_sim.inspector.sources.http_server import HttpServer
 from coordinator.api import CoordinatorUnreachable
 from tests.support.http_cluster import http_cluster, wait_until
@@ -152,7 +151,7 @@ def test_without_keeper_the_servers_are_still_reported(cluster, monkeypatch):
         assert (result.exit_code, "no connection" in result.stderr) == (69, True)
         return result
 
-    monkeypatch.setattr(znodes, "with_session", refuse)
+    monkeypatch.setattr("clickhouse_sim.inspector.sources.source.with_session", refuse)
     wait_until(lambda: '"kind": "fetches-stopped"' in run("check").stdout)
     assert "r2 waits for queue-" in run("why").stderr
     assert '"type": "GET_PART"' in run("queue").stdout

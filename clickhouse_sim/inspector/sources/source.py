@@ -9,7 +9,6 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Protocol, TypeVar
 
-from clickhouse_sim.inspector import znodes
 from clickhouse_sim.inspector.sources.capture import Detail, capture, locate
 from clickhouse_sim.inspector.sources.discovery import databases_named, is_below
 from clickhouse_sim.inspector.sources.readers import PacedReader, Reader, SnapshotReader
@@ -20,6 +19,7 @@ from clickhouse_sim.inspector.sources.recheck import (
     suspect_tables,
     unsettled_znodes,
 )
+from clickhouse_sim.inspector.sources.session import with_session
 from clickhouse_sim.inspector.sources.snapshot import ServerReport, Snapshot, Structure, is_path, is_root
 from clickhouse_sim.inspector.sources.sql.znodes import SqlZnodes
 from clickhouse_sim.inspector.sources.targets import named_targets
@@ -69,7 +69,7 @@ class LiveSource:
     def read(self, work: Callable[[Reader], Awaitable[T]]) -> T:
         if self.through:
             return self.through.read(work)
-        return znodes.with_session(
+        return with_session(
             self.name, lambda session: work(PacedReader(session, self.rate)), digest=self.digest, tls=self.tls
         )
 

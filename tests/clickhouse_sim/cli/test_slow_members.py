@@ -35,7 +35,9 @@ def read_100_znodes(monkeypatch, responses):
     async def work(session):
         return len([await session.exists("/") for _ in range(100)])
 
-    monkeypatch.setattr(znodes, "KazooCoordinator", lambda *_, **__: SlowCoordinator(responses))
+    monkeypatch.setattr(
+        "clickhouse_sim.inspector.sources.session.KazooCoordinator", lambda *_, **__: SlowCoordinator(responses)
+    )
     monkeypatch.setattr(asyncio, "run", lambda main: run(main, Tape(1)))  # virtual time
     return znodes.with_session("coordinator", work, 2, bounded=True)
 
