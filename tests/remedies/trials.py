@@ -25,6 +25,7 @@ _REAL_SECONDS = 120
 _WORDS = {
     "hidden": r"\blos(e|es|t)\b|detach|stay only in",
     "destroyed": r"\blos(e|es)\b|deletes",
+    "discarded": r"\blos(e|es)\b|deletes",
     "duplicated": r"duplicates|stored again",
     "revived": r"come back|comes back|revives|brings their rows back",
     "cancelled": r"cancels",
@@ -32,7 +33,10 @@ _WORDS = {
 
 
 class Harm(NamedTuple):
-    """`what` is a key of `_WORDS`. Hidden rows have left the table but not the server's disk; destroyed ones have."""
+    """`what` is a key of `_WORDS`. Hidden rows have left the table but not the server's disk; destroyed ones have.
+
+    Discarded rows were only in detached/, on a server that a step names.
+    """
 
     what: str
     server: str
@@ -99,9 +103,12 @@ async def _measure(cluster: Deployment, console: Console, steps: Sequence[Step])
         earlier = set().union(*(before[name, table] for name in shard))
         gone = (rows.acknowledged - rows.deleted - rows.optional - after) & stored[server, table]
         kept = keys_anywhere_on_disk(cluster, server, table) if gone else set()
+        is_named = any(server_of(step.replica) == server for step in steps)
+        discarded = gone - kept - before[server, table] if is_named else set()
         found = {
             "hidden": gone & kept & before[server, table],
-            "destroyed": gone - kept,
+            "destroyed": gone - kept - discarded,
+            "discarded": discarded,
             "duplicated": await _doubles(cluster, server, table) - doubles[server, table],
             "revived": (rows.deleted & keys_on_disk(cluster, server, table)) - earlier,
         }
