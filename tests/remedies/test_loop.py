@@ -47,6 +47,12 @@ def test_an_incident_is_cured(incident):
     assert result.outcome in (Outcome.CURED, Outcome.NEEDS_FACT), result.reason
 
 
+@pytest.mark.parametrize("seed", [6027, 6037])
+def test_a_seed_that_was_wrong(seed):
+    result = play(seed, "one URL")
+    assert result.outcome in (Outcome.CURED, Outcome.NEEDS_FACT), result.reason
+
+
 def test_the_inner_table_of_a_view_changes_keeper():
     result = play(38, "like ClickHouse 25", "split_keeper")
     assert result.outcome is Outcome.CURED, result.reason

@@ -109,15 +109,22 @@ class IgnoredParts:
         return bool(is_committed) and not (self._has_ends(part) or is_dropped)
 
     def _may_be_lost(self, part: PartName) -> bool:
-        """Whether all of several replicas have moved one insert, and no registration shows a copy from before."""
+        """Whether several replicas have moved one insert, and no registration shows a copy from before."""
         table = self._table
-        if part.level or part.mutation or not 1 < len(self._holders([part])) == len(table.replicas):
+        holders = {*self._holders([part]), *self._ready_to_attach(part)}
+        if part.level or part.mutation or len(holders) < 2:
             return False
         if all(map(table.is_chsim, table.replicas)):  # it does not detach outdated parts
             return True
         paths = (path for each in table.replicas for other, path in each.registered.items() if other.contains(part))
         moved = max(copy.moved for copy in self._copies[part])
         return all(table.snapshot.nodes[path].stat.ctime / 1000 > moved for path in paths)
+
+    def _ready_to_attach(self, part: PartName) -> Iterator[str]:
+        """Yield the replicas whose copy has lost its prefix, as between the two steps that attach it."""
+        for replica in self._table.replicas:
+            if replica.server and any(row["name"] == str(part) for row in replica.server.detached or ()):
+                yield replica.name
 
     def _reused(self, part: PartName) -> list[PartName]:
         """Return the inserts that got one of the part's numbers after it was moved."""

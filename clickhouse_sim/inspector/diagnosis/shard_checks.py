@@ -30,6 +30,7 @@ _REFUSALS = {
     r"\bCode: 252\b": ("too-many-parts",),
     r"\bCode: 243\b|No space left on device": ("disk-full",),
     r"\bCode: 60\b|There is no table": ("table-definition-missing", "table-missing", "table-detached"),
+    r"Cannot convert column|Cannot parse": ("mutation-failing", "mutation-killed"),  # after MODIFY COLUMN
 }
 _AT_SOURCE = (MoveState.SYNC_SOURCE, MoveState.SOURCE_DROP)
 _AT_DESTINATION = (MoveState.SYNC_DESTINATION, MoveState.DESTINATION_FETCH, MoveState.DESTINATION_ATTACH)

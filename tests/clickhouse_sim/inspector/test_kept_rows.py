@@ -111,6 +111,14 @@ TREES = {
         detached(merged(), "ignored_all_1_1_0", *BOTH, age=5000),
         "unknown rows-detached",
     ),
+    "merged since, and one copy is ready to attach": (
+        detached(detached(merged(), "ignored_all_1_1_0", "r2", age=5000), "all_1_1_0", "r1", age=5000),
+        "unknown rows-detached",
+    ),
+    "merged since, and the third replica was behind": (
+        detached(merged(replicas=("r1", "r2", "r3")), "ignored_all_1_1_0", *BOTH, age=5000),
+        "unknown rows-detached",
+    ),
     "detached on purpose": (detached(merged(), "all_1_1_0", *BOTH, age=5000), ""),
     "broken and fetched again": (detached(inserts(), "broken_all_1_1_0", *BOTH, age=5000), ""),
     "interrupted fetch": (detached(inserts(), "ignored_all_1_1_0", "r2", age=1000), ""),
