@@ -32,7 +32,11 @@ NAMES: dict[str, dict[str, str]] = {
     "broken_parts": {**_LOST_PARTS, "replica-readonly": "broken|parts", "part-not-on-disk": "part"},
     "blocked_send_queue": {"send-queue-stopped": "stopped|blocked"},
     "stopped_action": _STOPS,
-    "stopped_server": {"replica-inactive": "not active|stopped|not running", "server-unreachable": "{server}"},
+    "stopped_server": {
+        "replica-inactive": "not active|stopped|not running",
+        "database-replica-inactive": "not active",
+        "server-unreachable": "{server}",
+    },
     "detached_table": {"table-detached": "not attached|does not have", "table-missing": "does not have"},
     "restored_keeper": {
         "znodes-outdated": "older than",
