@@ -20,7 +20,7 @@ from tests.support.paths import ROOT
 pytestmark = pytest.mark.slow
 
 SEEDS = {
-    "local": (190,),
+    "local": (191,),
     "remote": (21, 42, 79, 169),
     "like ClickHouse 25": (37, 41, 130),
     "like ClickHouse 23": (200,),
