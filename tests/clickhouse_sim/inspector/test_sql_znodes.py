@@ -158,6 +158,17 @@ def test_the_stat_of_the_log_is_not_older_than_the_pointers():
     assert server.capture().nodes["/tables/01/t/log"].stat.num_children == 77
 
 
+def test_an_earlier_listing_is_used_only_if_it_may_be_old():
+    server, queue = SystemZookeeper(Tree()), "/tables/01/t/replicas/r2/queue"
+
+    async def list_again(reader):
+        await reader.children(queue)
+        server.nodes = Tree().queue("r2", get("all_1_1_0")).snapshot().nodes
+        return await reader.listing(queue, may_be_old=True), await reader.listing(queue, may_be_old=False)
+
+    assert server.read(list_again) == ([], ["queue-0000000000"])
+
+
 def test_only_the_directory_of_a_table_is_listed_twice():
     server = SystemZookeeper(*tables(3))
     server.capture()
