@@ -371,6 +371,13 @@ FAULTS = {
             Kind.WRITE,
             "The connection closes after the statement and then before each",
         ),
+        _outage(
+            "outage-midway",
+            _MIDWAY,
+            ConnectionDropped,
+            Kind.NONE,
+            "The connection closes after a part of an insert and then before each statement",
+        ),
         _in_result("lost-result", ConnectionDropped, "The connection closes"),
         _in_result("memory-limit-in-result", errors.MemoryLimitExceeded, "MEMORY_LIMIT_EXCEEDED"),
         _cut("empty-result", 0, "no rows"),

@@ -20,7 +20,7 @@ from clickhouse_sim.verify.explain.local_causes import (
     missed_local_write,
     unreplicated_source,
 )
-from clickhouse_sim.verify.explain.loss_causes import cause_of_loss, with_safe_retry
+from clickhouse_sim.verify.explain.loss_causes import cause_of_loss, trusted_partial_insert, with_safe_retry
 from clickhouse_sim.verify.explain.remedies import sentences, start_over
 from clickhouse_sim.verify.explain.removal_causes import cancelled_rows, deleted_before_retry
 from clickhouse_sim.verify.explain.session_causes import refilled_temporary_table
@@ -225,6 +225,8 @@ def _loss(seen: Observation, clean: Observation, found: Sequence[Difference]) ->
             )
             if not any(difference.table in own or difference.missing_sample for difference in found):
                 continue  # the insert was stored, although the program did not learn of it
+        if cause := trusted_partial_insert(seen, clean, hit):
+            return cause
         if cause := abandoned_statement(seen, hit) or cause_of_loss(seen, clean, hit):
             if cause.kind == "ignored-error":
                 cause = unread_error(hit, cause)

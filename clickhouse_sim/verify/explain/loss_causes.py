@@ -36,6 +36,28 @@ def cause_of_loss(seen: Observation, clean: Observation, hit: Hit) -> Cause | No
     )
 
 
+def trusted_partial_insert(seen: Observation, clean: Observation, hit: Hit) -> Cause | None:
+    """Find a program that read some rows of a failed insert, and took them for all.
+
+    For example, a job that fails after the first of two partitions resumes from the highest id in the table.
+    """
+    failed, position = hit.attempt, hit.injection.position
+    if not failed or failed.last_point not in AFTER_A_PART:
+        return None
+    if any(failed.has_rows_of(later) and not later.error for later in seen.attempts[failed.number :]):
+        return None
+    written = seen.tables_written([failed]) | clean.tables_written(clean.attempts[position - 1 : position])
+    reads = (later for later in seen.history.statements[hit.statement.number :] if later.is_read and not later.error)
+    if all(written.isdisjoint(map(seen.tables.shown, read.reads)) for read in reads):
+        return None
+    return Cause(
+        "skipped-insert",
+        f"After {hit.place} had failed, the program read the table and did not send the batch again. A failed insert "
+        "can be stored in only some of its partitions or views.",
+        _BY_ACKNOWLEDGEMENT,
+    )
+
+
 def with_safe_retry(cause: Cause, seen: Observation, clean: Observation, hit: Hit) -> Cause:
     """Complete a remedy that asks for a retry, if that insert would not be deduplicated."""
     position = hit.injection.position
@@ -82,7 +104,7 @@ class _Aftermath:
 
     def cause(self) -> Cause | None:
         """Return the cause of the first rule that fits."""
-        if cause := self._trusted_running_insert() or self._trusted_partial_insert() or self._killed_in_hang():
+        if cause := self._trusted_running_insert() or self._killed_in_hang():
             return cause
         if self._extra_rows > 0 or self._has_repeated_select() or self._has_usual_selects():
             return None  # nothing shows that it left rows out
@@ -97,19 +119,6 @@ class _Aftermath:
             return None
         why = f"Statement {blocked.number} got {blocked.error} while {self._hit.place} was running."
         return Cause("ignored-error", f"{why} The program continued, although that insert then failed.", _RETRY)
-
-    def _trusted_partial_insert(self) -> Cause | None:
-        """Find a program that read some rows of the failed insert, and took them for all."""
-        if self._target.last_point not in AFTER_A_PART or self._resent:
-            return None
-        if not any(later.is_read and later.reads for later in self._later_statements):
-            return None
-        return Cause(
-            "skipped-insert",
-            f"After {self._hit.place} had failed, the program read the table and did not send the batch again. A "
-            "failed insert can be stored in only some of its partitions or views.",
-            _BY_ACKNOWLEDGEMENT,
-        )
 
     def _killed_in_hang(self) -> Cause | None:
         """Find a restart that skipped a hanging insert. Retries in the hang do not count as rows that were sent."""

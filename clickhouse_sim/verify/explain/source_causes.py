@@ -11,6 +11,7 @@ from collections import Counter
 from collections.abc import Sequence
 
 from clickhouse_sim.faults.catalog import Effect
+from clickhouse_sim.verify.explain.loss_causes import trusted_partial_insert
 from clickhouse_sim.verify.explain.remedies import sentences
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.statements import Hit, Statement
@@ -22,14 +23,20 @@ from clickhouse_sim.verify.report import Cause, Difference
 _NOT_SENT = ("early-checkpoint", "skipped-insert", "dropped-in-outage", "unexplained")
 _LEASE = "If the source hands them out again after a lease, give its length with --redelivery."
 _AFTER_INSERT = "Read without removing or marking the rows, and record them as done only after their insert."
+_SAME_RANGE = (
+    "Record the range of each batch before its insert, and resend exactly that range with the same "
+    "insert_deduplication_token. Or compute totals from a ReplacingMergeTree with FINAL, instead of storing them."
+)
 
 
 def source_cause(seen: Observation, clean: Observation, found: Cause, differences: Sequence[Difference]) -> Cause:
     """Improve on the cause that the statements alone suggest."""
     is_unsent = any(difference.lost for difference in differences) and found.kind in _NOT_SENT
     replay = _replacing_table(clean, {difference.table for difference in differences})
-    if found.kind == "rebuilt-batch" and _is_redelivered(seen) and replay:
-        found = Cause(found.kind, f"{found.explanation} Its input came again in other batches.", replay)
+    if found.kind == "rebuilt-batch" and _is_redelivered(seen):
+        found = Cause(
+            found.kind, f"{found.explanation} Its input came again in other batches.", replay or _SAME_RANGE
+        )
     if hits := seen.history.traffic.hits:
         hit = hits[-1]
         cause = _torn_progress(clean, hit) if is_unsent or found.kind in ("changed-token", "reused-token") else None
@@ -38,6 +45,8 @@ def source_cause(seen: Observation, clean: Observation, found: Cause, difference
         return _after_event(_event(seen, hit), cause or found)
     if not (is_unsent and seen.exit.restarts and seen.hits):
         return found
+    if any(trusted_partial_insert(seen, clean, hit) for hit in seen.hits):
+        return found  # it keeps its progress in ClickHouse
     if cause := _timed_progress(seen, seen.hits[-1], replay):
         return cause
     if not seen.exit.has_used_state and (cause := _after_restart(seen, clean, replay)):

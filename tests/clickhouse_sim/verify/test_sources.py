@@ -127,6 +127,46 @@ def test_the_remedy_names_the_table_with_wrong_rows(verify):
     assert "Make default.events a ReplacingMergeTree" in report.findings()[0][0].cause.remedy
 
 
+WATERMARK = """
+def attempts(action):
+    for _ in range(3):
+        try: return action()
+        except OSError: pass
+    sys.exit(1)
+done = int({})
+ids = [n for n in map(int, ask('LRANGE', KEY, 0, -1)) if n > done]
+for batch in (ids[:3], ids[3:]):
+    if batch:
+        attempts(lambda: sql("INSERT INTO events (id) VALUES " + ",".join(f"({{n}})" for n in batch)))
+        ask('SET', KEY + 'done', batch[-1])
+"""
+
+
+def test_a_watermark_from_the_table_skips_the_rest_of_a_partial_insert(verify):
+    """A retry repairs a single error, so only an outage shows this."""
+    schema, options = REPLACING.replace("ORDER", "PARTITION BY id % 2 ORDER"), {"restart": True, "fail_fast": True}
+    mistaken = WATERMARK.format("attempts(lambda: sql('SELECT max(id) FROM events'))")
+    assert verify(mistaken, schema, faults="memory-limit-midway,outage", **options).passed
+    report = verify(mistaken, schema, faults="outage-midway", **options)
+    assert finding(report) == ("lost", "skipped-insert")
+    assert "only some of its partitions" in report.findings()[0][0].cause.explanation
+    corrected = WATERMARK.format("ask('INCRBY', KEY + 'done', 0)")
+    assert verify(corrected, schema, faults="outage-midway", **options).passed
+
+
+def test_the_remedy_for_totals_of_a_longer_replay_is_not_just_a_token(verify):
+    schema = (
+        REPLACING + "; CREATE TABLE totals (name String, n UInt64) ENGINE = ReplicatedSummingMergeTree ORDER BY name"
+    )
+    schema += "; CREATE MATERIALIZED VIEW v TO totals AS SELECT name, count() AS n FROM events GROUP BY name"
+    program = SAFE.replace("0, 1)", "0, 9)")
+    report = verify(program, schema, schedule="kill-program-after-insert@insert:1", more_input=push(5), restart=True)
+    assert finding(report) == ("duplicated", "rebuilt-batch")
+    remedy = report.findings()[0][0].cause.remedy
+    assert remedy.startswith("Record the range of each batch")
+    assert words(remedy) <= MOST_WORDS
+
+
 def test_the_repeat_command_names_the_turn(verify):
     run = verify(LIST.format("ask_again"), faults="source-lost-reply", fail_fast=True, restart=True).findings()[0][0]
     command = shlex.split(run.repeat)
