@@ -25,6 +25,7 @@ _LINGER_SECONDS = 10.0
 LATER_STOP_SECONDS = _BACKOFF_SECONDS + _LINGER_SECONDS  # after a failure without a retry
 _QUIET_SECONDS = 1.0
 _QUERY_SECONDS = 0.2
+_LONGEST_QUERY_PAUSE_SECONDS = 2.0
 _USUAL_IDLE_SECONDS = 2.0  # without --until-idle: after the driver, and after the first part of the input
 
 
@@ -100,17 +101,26 @@ class _Goal:
         self._sql = sql
         self._backend = backend
         self._queried = self._caught_up_with = -math.inf
+        self._pause = _QUERY_SECONDS
+        self._ended_writes = 0
         self.holds_since = math.inf
 
-    def check(self, now: float, last_write: float) -> None:
-        if now < self._queried + _QUERY_SECONDS:
+    def check(self, now: float, last_write: float, ended_writes: int) -> None:
+        """Run the query if it is due. While it is false and no write ends, as during a lease, its pauses double."""
+        if ended_writes != self._ended_writes:
+            self._ended_writes, self._pause = ended_writes, _QUERY_SECONDS
+        if now < self._queried + self._pause:
             return
         holds = self._backend.holds(self._sql)
         self._queried = time.monotonic()
         self.holds_since = min(self.holds_since, self._queried) if holds else math.inf
-        if not holds and self._caught_up_with < last_write <= now - _QUIET_SECONDS:
-            self._caught_up_with = last_write
+        if holds:
+            self._pause = _QUERY_SECONDS
+        elif self._caught_up_with < last_write <= now - _QUIET_SECONDS:
+            self._caught_up_with, self._pause = last_write, _QUERY_SECONDS
             self._backend.catch_up()
+        else:
+            self._pause = min(2 * self._pause, _LONGEST_QUERY_PAUSE_SECONDS)
 
 
 @dataclass(eq=False)
@@ -181,7 +191,7 @@ class _Finished:
             return True
         if self.goal is None:
             return False
-        self.goal.check(now, last_write)
+        self.goal.check(now, last_write, sum(write.ended is not None for write in writes))
         return self._has_settled(self.goal.holds_since)
 
     def _has_settled(self, goal_since: float) -> bool:

@@ -152,6 +152,20 @@ def test_a_restarted_daemon_gets_time_to_start(stops_at, options, expected):
     assert stops_at([write(5), write(6), other(7, "CREATE")], restart=7, **options)[0] == expected
 
 
+def test_a_false_query_is_repeated_less_often_until_the_next_write(monkeypatch):
+    clock, statements, queries = SimpleNamespace(now=0.0), [write(0.01)], []
+    monkeypatch.setattr(daemon, "time", SimpleNamespace(monotonic=lambda: clock.now))
+    backend = SimpleNamespace(holds=lambda _: queries.append(clock.now) or len(statements) > 1, catch_up=lambda: None)
+    should_stop = stop_condition(Options(("daemon",), until="SELECT 1"), backend, statements)
+    for tick in range(1, 450):
+        clock.now = tick / 10
+        assert not should_stop(0)
+    assert 20 < len(queries) < 30
+    statements.append(write(clock.now))
+    clock.now += 0.25
+    assert should_stop(0)
+
+
 def test_a_write_that_fails_during_the_query_is_retried_first():
     statements = [write(time.monotonic())]
 
