@@ -59,7 +59,7 @@ class Firing(ABC):
         self._policy = policy
         self._listener = listener
         self._cursor = Cursor(places) if places else None
-        self._unique = places.unique if places else set()
+        self._unique = places.unique if places and not conditions.counts_inserts else set()
         # Threads may send their statements in another order in each run, so counting would miss some.
         self._uncountable = self._unique if conditions.is_concurrent else set()
         self.hits = history.hits
@@ -342,7 +342,7 @@ class Firing(ABC):
 
     def _begin_outage(self, fault: Fault, table: str) -> None:
         """Make the following attempts fail too. Only the first one may have had an effect."""
-        lasting = fault if fault.is_before else replace(fault, point=Point.INSERT_RECEIVED)
+        lasting = fault if fault.is_before else replace(fault, point=Point.INSERT_RECEIVED, statements=Kind.ANY)
         self._outages[lasting, table] = Outage(self._options.outage_attempts, self._options.outage_seconds, failed=1)
 
     def _has_timed_out(self, hit: Hit) -> bool:

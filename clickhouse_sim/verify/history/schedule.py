@@ -121,6 +121,7 @@ class Conditions:
     variant: str = ""  # the name of the variant that called for the run; empty in the first run of a schedule
     is_probe: bool = False  # a place gets its next fault only after an exit, and not at a retry
     trusts_record: bool = False  # an outage ends when a restart reaches one of `History.fatal`
+    counts_inserts: bool = False  # the first fault fires at the insert with its number, whatever its rows are
 
     # --- what the runs without faults have shown about the statements ---
     is_concurrent: bool = False  # statements overlap

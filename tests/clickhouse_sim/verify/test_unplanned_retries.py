@@ -1,8 +1,8 @@
-"""A busy machine makes a client resend a request. The fault must still fire at its own place."""
+"""A client resends a request on a busy machine, or forms other batches. The fault must still fire at its place."""
 
 import pytest
 
-from tests.clickhouse_sim.verify.programs import PIPELINE, STAGING
+from tests.clickhouse_sim.verify.programs import PASSED, PIPELINE, STAGING, finding
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("no_clock_tick")]
 
@@ -34,3 +34,27 @@ except OSError: sys.exit()
 put("events", 5)
 """
     assert verify(f"--faults lost-request {place}", program, STAGING).exit_code == 1
+
+
+def with_other_batches(tmp_path, store):
+    """Only the two runs without faults agree on the batches, as those of a Kafka consumer can by chance."""
+    return f"""{PIPELINE}
+with open({str(tmp_path / "runs")!r}, "a") as runs:
+    runs.write(".")
+    batches = [(1, 2), (3, 4)] if runs.tell() <= 2 else [(3, 4), (2, 1)]
+def ignoring(text):
+    try: once(text)
+    except OSError: pass
+for batch in batches: {store}
+"""
+
+
+@pytest.mark.parametrize(("send", "expected"), [("run", PASSED), ("ignoring", ("lost", "ignored-error"))])
+def test_a_fault_fires_although_its_batch_does_not_occur_again(verify, tmp_path, send, expected):
+    program = with_other_batches(tmp_path, f"{send}(values('events', batch))")
+    assert finding(verify("--faults lost-request --position 1", program, STAGING)) == expected
+
+
+def test_an_insert_into_another_table_does_not_stand_for_that_batch(verify, tmp_path):
+    program = with_other_batches(tmp_path, "put('events' if 1 in batch else 'stage', *batch)")
+    assert finding(verify("--faults lost-request --position 1", program, STAGING)) == ("inconclusive", "not-fired")

@@ -7,9 +7,9 @@ from dataclasses import dataclass, replace
 
 from clickhouse_sim.faults.catalog import Effect
 from clickhouse_sim.verify.history.observation import Observation
-from clickhouse_sim.verify.history.schedule import Conditions, Schedule, Staleness
+from clickhouse_sim.verify.history.schedule import Conditions, Injection, Schedule, Staleness
 from clickhouse_sim.verify.oracle.comparison import Keys
-from clickhouse_sim.verify.oracle.judgement import inconclusive, judge_fault
+from clickhouse_sim.verify.oracle.judgement import NOT_FIRED, inconclusive, judge_fault
 from clickhouse_sim.verify.oracle.keys import attempt_columns
 from clickhouse_sim.verify.oracle.limits import ended_lag
 from clickhouse_sim.verify.report import Cause
@@ -17,6 +17,8 @@ from clickhouse_sim.verify.run.search.knowledge import Knowledge, Lesson, Outcom
 from clickhouse_sim.verify.run.search.triggers import redelivery
 from clickhouse_sim.verify.run.search.variants import DAEMON, VARIANTS, Variant, up_to
 from clickhouse_sim.verify.run.time_limit import TimeLimit
+
+_RUNS_BY_COUNT = 4  # some faults need luck, such as a batch with two partitions
 
 
 class Superseded(Exception):
@@ -55,10 +57,26 @@ class Experiment:
         if conditions.has_session and any(fault.ends_program for fault in faults):
             conditions = replace(conditions, is_cold=True)  # a repetition with cold starts would wait for it again
         if not is_probe:
-            return self._search(conditions, VARIANTS)
+            return self._search_until_fired(conditions)
         return self._search(
             replace(conditions, is_probe=True, next_second=self.known.traits.sends_vary), up_to(DAEMON)
         )
+
+    def _search_until_fired(self, conditions: Conditions) -> Outcome:
+        """Search, and if the batch of the first fault has not occurred, let it hit the insert with the same number.
+
+        A consumer of several partitions forms other batches in each run, although the two runs without faults may
+        agree by chance. If they sent [1, 2] and [3, 4], a run that sends [3, 4] and [2, 1] has no insert 1.
+        """
+        outcome = self._search(conditions, VARIANTS)
+        for _ in range(_RUNS_BY_COUNT):
+            seen, judgement = outcome
+            if judgement.gap != NOT_FIRED.gap or not _lacks_batch(seen, conditions.schedule[0]):
+                break
+            counted = self._search(replace(conditions, counts_inserts=True), VARIANTS)
+            if counted[1].is_wrong or _has_hit_same_loop(counted[0]):
+                outcome = counted
+        return outcome
 
     def _search(self, conditions: Conditions, variants: Sequence[Variant]) -> Outcome:
         """Run with the conditions, and then with each variant that the runs so far call for."""
@@ -125,3 +143,16 @@ class Experiment:
             )
             self.known.learn(Lesson(note=note))
         return compared
+
+
+def _lacks_batch(seen: Observation, cell: Injection) -> bool:
+    """Return True if the cell is at an insert whose rows the run has not sent together."""
+    return bool(cell.position) and all(sent.usual_number != cell.statement for sent in seen.history.statements)
+
+
+def _has_hit_same_loop(seen: Observation) -> bool:
+    """Return True if the first fault has fired at an insert with the shape and table of its cell."""
+    if not (seen.hits and (attempt := seen.hits[0].attempt)):
+        return False
+    hit = seen.hits[0]
+    return (hit.statement.shape, attempt.table) == (hit.injection.shape, hit.injection.table)
