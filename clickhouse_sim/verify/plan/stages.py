@@ -74,8 +74,9 @@ class Stages:
 
     def __init__(self, options: Options, plan: Plan, clean: History, *, is_concurrent: bool = False) -> None:
         self._is_concurrent = is_concurrent
+        self._is_consumer = is_consumer(options, clean)
         # After each exit, a consumer may wait for a lease. In separate runs, those waits overlap.
-        self._overlaps_leases = is_concurrent and is_consumer(options, clean)
+        self._overlaps_leases = is_concurrent and self._is_consumer
         self.expected: list[Schedule] = []
         self._options = options
         self._plan = plan
@@ -116,6 +117,8 @@ class Stages:
             return True
         if (self._clean.traffic.services or self._options.driver) and cell.fault.name in _FIRST_WITH_A_SOURCE:
             return True
+        if self._is_consumer and cell.fault.name == "outage" and cell.position:
+            return True  # a broker's limit on deliveries loses rows, which would otherwise show after all its leases
         return cell.fault.name in LIKELY and self._clean.statements[cell.statement - 1].is_swap
 
     def _waits_beside_others(self, cell: Injection) -> bool:
