@@ -153,6 +153,7 @@ def test_without_keeper_the_servers_are_still_reported(cluster, monkeypatch):
 
     monkeypatch.setattr("clickhouse_sim.inspector.sources.source.with_session", refuse)
     wait_until(lambda: '"kind": "fetches-stopped"' in run("check").stdout)
+    assert "without the tables' znodes: " in run("check").stderr
     assert "r2 waits for queue-" in run("why").stderr
     assert '"type": "GET_PART"' in run("queue").stdout
     r2.sql(f"DROP TABLE {table} ON CLUSTER c SYNC")

@@ -205,6 +205,9 @@ def _check(diagnosis: Diagnosis, renderer: Renderer) -> int:
     replicas = counted(sum(len(each.replicas) for each in diagnosis.tables), "replica")
     result = f"{counted(len(findings), 'finding')} ({counts})" if findings else "no findings"
     checked = [*_ddl_counts(diagnosis.snapshot), counted(len(diagnosis.tables), "table"), replicas]
+    if "/" in diagnosis.snapshot.unsearched and not diagnosis.tables:
+        servers = sum(not server.error for server in diagnosis.snapshot.servers)
+        checked = [f"{counted(servers, 'server')} without the tables' znodes"]
     if diagnosis.send_queues:
         checked.append(counted(len(diagnosis.send_queues), "send queue"))
     narrate(f"Checked {listed(checked, len(checked))}: {result}.")
