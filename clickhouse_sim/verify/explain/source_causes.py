@@ -23,6 +23,7 @@ from clickhouse_sim.verify.report import Cause, Difference
 _NOT_SENT = ("early-checkpoint", "skipped-insert", "dropped-in-outage", "unexplained")
 _LEASE = "If the source hands them out again after a lease, give its length with --redelivery."
 _AFTER_INSERT = "Read without removing or marking the rows, and record them as done only after their insert."
+_DELIVERY_LIMIT = "If it returns a failed batch to a broker, a limit on deliveries may have dropped it."
 _SAME_RANGE = (
     "Record the range of each batch before its insert, and resend exactly that range with the same "
     "insert_deduplication_token. Or compute totals from a ReplacingMergeTree with FINAL, instead of storing them."
@@ -43,6 +44,8 @@ def source_cause(seen: Observation, clean: Observation, found: Cause, difference
         if cause is None and is_unsent:
             cause = _after_source_fault(seen, clean, hit, replay)
         return _after_event(_event(seen, hit), cause or found)
+    if found.kind == "dropped-in-outage" and seen.conditions.has_service and _has_outlived_outage(seen):
+        return Cause(found.kind, sentences(found.explanation, _DELIVERY_LIMIT), found.remedy)
     if not (is_unsent and seen.exit.restarts and seen.hits):
         return found
     if any(trusted_partial_insert(seen, clean, hit) for hit in seen.hits):
@@ -56,6 +59,13 @@ def source_cause(seen: Observation, clean: Observation, found: Cause, difference
 
 def _after_event(event: str, cause: Cause) -> Cause:
     return Cause(cause.kind, f"{event} {cause.explanation}", cause.remedy)
+
+
+def _has_outlived_outage(seen: Observation) -> bool:
+    """Return True if the start that met the last fault has stored rows afterwards, so that no restart lost any."""
+    failed = seen.hits[-1].statement
+    later = seen.history.statements[failed.number :]
+    return any(sent.start == failed.start and sent.has_rows and not sent.error for sent in later)
 
 
 def _is_redelivered(seen: Observation) -> bool:

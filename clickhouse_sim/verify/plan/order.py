@@ -26,6 +26,7 @@ LIKELY = (
     *LEADING,
     "memory-limit",
     "outage",
+    "too-many-parts-outage",
     "error-under-200",
     "proxy-502",
     "source-lost-request",

@@ -117,7 +117,7 @@ class Stages:
             return True
         if (self._clean.traffic.services or self._options.driver) and cell.fault.name in _FIRST_WITH_A_SOURCE:
             return True
-        if self._is_consumer and cell.fault.name == "outage" and cell.position:
+        if self._is_consumer and cell.fault.name == "too-many-parts-outage":
             return True  # a broker's limit on deliveries loses rows, which would otherwise show after all its leases
         return cell.fault.name in LIKELY and self._clean.statements[cell.statement - 1].is_swap
 

@@ -199,7 +199,7 @@ def test_a_consumer_has_its_leases_side_by_side_and_still_a_whole_outage(monkeyp
     assert max(task.number for task in kills) < min(task.number for task in probes)
     assert all(len({cell.place for cell in task.cells}) == len(task.cells) for task in probes)
     assert any(task.purpose is Purpose.WHOLE_OUTAGE for task in tasks)
-    outage = next(task for task in tasks if task.cells[0].fault.name == "outage")
+    outage = next(task for task in tasks if task.cells[0].fault.name == "too-many-parts-outage")
     assert outage.number < max(task.number for task in kills)  # a limit on deliveries shows before most leases
 
 

@@ -127,6 +127,20 @@ def test_the_remedy_names_the_table_with_wrong_rows(verify):
     assert "Make default.events a ReplacingMergeTree" in report.findings()[0][0].cause.remedy
 
 
+LIMITED_DELIVERIES = """
+while batch := ask('LRANGE', KEY, 0, 1):
+    has_failed = insert([{"id": int(n), "name": "n"} for n in batch])
+    if not has_failed or int(ask('INCR', KEY + batch[0])) == 6:
+        ask('LTRIM', KEY, len(batch), -1)
+"""
+
+
+def test_a_batch_that_is_dropped_in_an_outage_is_not_blamed_on_a_later_start(verify):
+    report = verify(LIMITED_DELIVERIES, schedule="too-many-parts-outage@insert:1", restart=True, redelivery=0.1)
+    assert finding(report) == ("lost", "dropped-in-outage")
+    assert "a limit on deliveries" in report.findings()[0][0].cause.explanation
+
+
 WATERMARK = """
 def attempts(action):
     for _ in range(3):
