@@ -62,10 +62,8 @@ def _after_event(event: str, cause: Cause) -> Cause:
 
 
 def _has_outlived_outage(seen: Observation) -> bool:
-    """Return True if the start that met the last fault has stored rows afterwards, so that no restart lost any."""
-    failed = seen.hits[-1].statement
-    later = seen.history.statements[failed.number :]
-    return any(sent.start == failed.start and sent.has_rows and not sent.error for sent in later)
+    """Return True if the program has neither failed nor been killed. Any further start was for `--redelivery`."""
+    return not (seen.history.exits or any(hit.injection.fault.ends_program for hit in seen.hits))
 
 
 def _is_redelivered(seen: Observation) -> bool:

@@ -97,7 +97,11 @@ class Durations:
         # A late request can hold the session of the retries, which then fail.
         if cell.fault.is_late and self.backoff > _SHORTEST_BACKOFF_SECONDS:
             return self._options.outage_seconds / 2
-        return min(self._options.outage_seconds, _BACKOFFS_IN_OUTAGE * self.backoff) if cell.fault.lasts else 0.0
+        if not cell.fault.lasts:
+            return 0.0
+        if self._lease and not self.is_measured:
+            return self._options.outage_seconds  # a consumer usually backs off, or waits for its batch to come again
+        return min(self._options.outage_seconds, _BACKOFFS_IN_OUTAGE * self.backoff)
 
     def mostly_waits(self, cells: Schedule) -> bool:
         """Return True if a run with these faults should leave its core idle for most of its time."""

@@ -25,8 +25,8 @@ LEADING = (
 LIKELY = (
     *LEADING,
     "memory-limit",
-    "outage",
     "too-many-parts-outage",
+    "outage",
     "error-under-200",
     "proxy-502",
     "source-lost-request",

@@ -135,8 +135,10 @@ while batch := ask('LRANGE', KEY, 0, 1):
 """
 
 
-def test_a_batch_that_is_dropped_in_an_outage_is_not_blamed_on_a_later_start(verify):
-    report = verify(LIMITED_DELIVERIES, schedule="too-many-parts-outage@insert:1", restart=True, redelivery=0.1)
+@pytest.mark.parametrize("batch", [1, 2])
+def test_a_batch_that_is_dropped_in_an_outage_is_not_blamed_on_a_later_start(verify, batch):
+    schedule = f"too-many-parts-outage@insert:{batch}"
+    report = verify(LIMITED_DELIVERIES, schedule=schedule, restart=True, redelivery=0.1)
     assert finding(report) == ("lost", "dropped-in-outage")
     assert "a limit on deliveries" in report.findings()[0][0].cause.explanation
 
