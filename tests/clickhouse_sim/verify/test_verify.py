@@ -87,7 +87,7 @@ def test_every_default_fault_fires_and_a_plain_retry_survives_it(verify, client)
     result = verify("--delay 0.05 --exhaustive", client + program, schema)
     assert finding(result) == PASSED
     fired = {run["fault"] for run in json.loads(result.stdout)["runs"]} - {""}
-    assert len(fired) == (46 if client else 50)
+    assert len(fired) == (47 if client else 51)
 
 
 @pytest.mark.parametrize(
