@@ -203,6 +203,15 @@ def test_a_consumer_has_its_leases_side_by_side_and_still_a_whole_outage(monkeyp
     assert outage.number < max(task.number for task in kills)  # a limit on deliveries shows before most leases
 
 
+def test_an_outage_of_a_consumer_counts_as_a_wait_until_its_backoff_is_measured():
+    outage, options = (Injection(FAULTS["too-many-parts-outage"], 1, 1),), Options(("daemon",))
+    consumer = Durations(options, run_seconds=1.0, lease=4.0)
+    assert consumer.mostly_waits(outage)
+    assert not Durations(options, run_seconds=1.0).mostly_waits(outage)
+    consumer.add([Timing(restarts=0.0, backoff=0.0)])
+    assert not consumer.mostly_waits(outage)
+
+
 @pytest.mark.parametrize(
     ("has_session", "first"), [(False, "kill-program-before-insert"), (True, "kill-program-in-outage")]
 )

@@ -36,7 +36,7 @@ TABLE = TableZnodes("/t")
 R1 = TABLE.replica("r1")
 PART = PartName.parse("p_0_0_0")
 QUORUM = InsertOptions(insert_quorum="2")
-TOLD = BlockOutcome(0, 4, (PartOutcome("p", InsertStatus.STORED, 4, part_name=str(PART)),), "", 0)
+SUCCESS = BlockOutcome(0, 4, (PartOutcome("p", InsertStatus.STORED, 4, part_name=str(PART)),), "", 0)
 
 
 def made(path: str, data: bytes | str = b"") -> NodeCreated:
@@ -152,7 +152,7 @@ class _Quorums:
     def give(self, part: str, *replicas: str) -> None:
         self.follow([made(TABLE.replica(name).part(part)) for name in replicas])
 
-    def broken_by(self, options: InsertOptions, outcome: BlockOutcome = TOLD) -> str:
+    def broken_by(self, options: InsertOptions, outcome: BlockOutcome = SUCCESS) -> str:
         with pytest.raises(PropertyBroken) as broken:
             self.invariant.answered(options, outcome)
         assert broken.value.property == acknowledged_quorum.NAME
@@ -170,10 +170,10 @@ def test_a_quorum_is_told_when_its_part_does_not_wait(quorums: _Quorums) -> None
     quorums.give(str(PART), "r1", "r2")
     status = f"{TABLE.quorum_parallel}/{PART}"
     quorums.follow([made(status, QuorumStatus(PART, 2, frozenset(["r1"])).to_text())])
-    quorums.invariant.answered(InsertOptions(), TOLD)
+    quorums.invariant.answered(InsertOptions(), SUCCESS)
     assert "its quorum is pending" in quorums.broken_by(QUORUM)
     quorums.follow([NodeDeleted(status)])
-    quorums.invariant.answered(QUORUM, TOLD)
+    quorums.invariant.answered(QUORUM, SUCCESS)
     quorums.follow([made(f"{TABLE.quorum_failed_parts}/{PART}")])
     assert "its quorum failed" in quorums.broken_by(QUORUM)
 
@@ -188,7 +188,7 @@ def test_a_success_has_as_many_holders_as_were_asked_for(
     quorums.give(str(PART), *enough[:-1])
     assert f"with a quorum of {number}, but was held by {', '.join(enough[:-1])}" in quorums.broken_by(options)
     quorums.give("p_0_3_1", enough[-1])  # a bigger part has its rows
-    quorums.invariant.answered(options, TOLD)
+    quorums.invariant.answered(options, SUCCESS)
     quorums.without_files.add((enough[-1], "p_0_3_1"))
     quorums.broken_by(options)
 
@@ -198,23 +198,23 @@ def test_who_found_its_copy_destroyed_counts_only_where_disks_are_lost(quorums: 
     quorums.give(str(PART), "r1", "r2")
     queued = made(f"{TABLE.replica('r2').queue}/queue-0000000007", entry(EntryType.GET_PART, str(PART)))
     quorums.follow([NodeDeleted(TABLE.replica("r2").part(str(PART))), queued])
-    lossy.answered(QUORUM, TOLD)
+    lossy.answered(QUORUM, SUCCESS)
     quorums.broken_by(QUORUM)
 
 
 def test_auto_is_a_majority_of_the_registered(quorums: _Quorums) -> None:
     quorums.give(str(PART), "r1", "r2")
-    quorums.invariant.answered(InsertOptions(insert_quorum="auto"), TOLD)
+    quorums.invariant.answered(InsertOptions(insert_quorum="auto"), SUCCESS)
     quorums.register("r4")
     assert "with a quorum of 3" in quorums.broken_by(InsertOptions(insert_quorum="auto"))
 
 
 def test_the_parts_of_duplicates_have_holders_as_well(quorums: _Quorums) -> None:
     quorums.give(str(PART), "r1", "r2")
-    part = replace(TOLD.parts[0], duplicate_of="p_4_4_0, p_5_5_0")
+    part = replace(SUCCESS.parts[0], duplicate_of="p_4_4_0, p_5_5_0")
     quorums.give("p_4_4_0", "r1", "r2")
     assert "part p_5_5_0 was reported as stored with a quorum of 2, but was held by no replica" in quorums.broken_by(
-        QUORUM, replace(TOLD, parts=(part,))
+        QUORUM, replace(SUCCESS, parts=(part,))
     )
 
 
@@ -225,7 +225,7 @@ def test_a_response_about_a_dropped_part_may_follow_forget_partition(quorums: _Q
     quorums.give(str(PART), "r1")
     quorums.follow([made(f"{TABLE.log}/log-0000000000", drop.to_text())], [NodeDeleted(R1.part(str(PART)))])
     quorums.follow([NodeDeleted(TABLE.partition("p"))])
-    quorums.invariant.answered(QUORUM, TOLD)
+    quorums.invariant.answered(QUORUM, SUCCESS)
     quorums.give(str(PART), "r1")  # a new part of that name needs its quorum
     quorums.broken_by(QUORUM)
 
@@ -235,6 +235,6 @@ def test_what_was_dropped_needs_no_holders_until_its_names_come_again(quorums: _
         type=EntryType.DROP_RANGE, create_time=1, source_replica="r1", new_part=PartName.drop_range("p", 3)
     )
     quorums.follow([made(f"{TABLE.log}/log-0000000000", drop.to_text())])
-    quorums.invariant.answered(QUORUM, TOLD)
+    quorums.invariant.answered(QUORUM, SUCCESS)
     quorums.follow([NodeDeleted(TABLE.partition("p"))])
     quorums.broken_by(QUORUM)
