@@ -154,19 +154,19 @@ ids = [n for n in map(int, ask('LRANGE', KEY, 0, -1)) if n > done]
 for batch in (ids[:3], ids[3:]):
     if batch:
         attempts(lambda: sql("INSERT INTO events (id) VALUES " + ",".join(f"({{n}})" for n in batch)))
-        ask('SET', KEY + 'done', batch[-1])
+        {}
 """
 
 
 def test_a_watermark_from_the_table_skips_the_rest_of_a_partial_insert(verify):
     """A retry repairs a single error, so only an outage shows this."""
     schema, options = REPLACING.replace("ORDER", "PARTITION BY id % 2 ORDER"), {"restart": True, "fail_fast": True}
-    mistaken = WATERMARK.format("attempts(lambda: sql('SELECT max(id) FROM events'))")
+    mistaken = WATERMARK.format("attempts(lambda: sql('SELECT max(id) FROM events'))", "pass")
     assert verify(mistaken, schema, faults="memory-limit-midway,outage", **options).passed
     report = verify(mistaken, schema, faults="outage-midway", **options)
     assert finding(report) == ("lost", "skipped-insert")
     assert "only some of its partitions" in report.findings()[0][0].cause.explanation
-    corrected = WATERMARK.format("ask('INCRBY', KEY + 'done', 0)")
+    corrected = WATERMARK.format("ask('INCRBY', KEY + 'done', 0)", "ask('SET', KEY + 'done', batch[-1])")
     assert verify(corrected, schema, faults="outage-midway", **options).passed
 
 
