@@ -170,17 +170,28 @@ def test_a_watermark_from_the_table_skips_the_rest_of_a_partial_insert(verify):
     assert verify(corrected, schema, faults="outage-midway", **options).passed
 
 
+RECORDED_RANGE = """
+while size := int(ask('INCRBY', KEY + 'size', 0)) or int(ask('LLEN', KEY)):
+    ask('SET', KEY + 'size', size)
+    batch = ask('LRANGE', KEY, 0, size - 1)
+    store(batch, insert_deduplication_token=f"{batch[0]}-{batch[-1]}")
+    ask('MULTI'); ask('LTRIM', KEY, size, -1); ask('DEL', KEY + 'size'); ask('EXEC')
+"""
+
+
 def test_the_remedy_for_totals_of_a_longer_replay_is_not_just_a_token(verify):
     schema = (
         REPLACING + "; CREATE TABLE totals (name String, n UInt64) ENGINE = ReplicatedSummingMergeTree ORDER BY name"
     )
     schema += "; CREATE MATERIALIZED VIEW v TO totals AS SELECT name, count() AS n FROM events GROUP BY name"
-    program = SAFE.replace("0, 1)", "0, 9)")
-    report = verify(program, schema, schedule="kill-program-after-insert@insert:1", more_input=push(5), restart=True)
+    options = {"more_input": push(5), "restart": True}
+    token_only = RECORDED_RANGE.replace("ask('SET', KEY + 'size', size)", "")
+    report = verify(token_only, schema, schedule="kill-program-after-insert@insert:1", **options)
     assert finding(report) == ("duplicated", "rebuilt-batch")
     remedy = report.findings()[0][0].cause.remedy
     assert remedy.startswith("Record the range of each batch")
     assert words(remedy) <= MOST_WORDS
+    assert verify(RECORDED_RANGE, schema, faults="kill-program-after-insert", **options).passed
 
 
 def test_the_repeat_command_names_the_turn(verify):
