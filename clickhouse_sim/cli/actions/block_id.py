@@ -57,9 +57,9 @@ def run_block_id(request: FileInsert, ddl: Path, check: Check | None, renderer: 
     root = None if check is None else _root(check, definition)
     ids = _ids(request, structure)
     if check is None or root is None:
-        with renderer.records() as tell:
+        with renderer.records() as print_record:
             for number, each in ids:
-                tell(_values(number, each), _sentence(number, each))
+                print_record(_values(number, each), _sentence(number, each))
         return
     missing = _report_checked(list(ids), check.address, root, renderer)
     if missing and (names := [column.name for column in structure.schema.columns if uses_server_zone(column.type)]):
@@ -78,9 +78,9 @@ def _report_checked(ids: list[tuple[int, BlockId]], address: str, root: str, ren
         return [await _found(session, nodes, each) for _, each in ids], await _legacy(session, root)
 
     found, legacy = znodes.with_session(address, look)
-    with renderer.records() as tell:
+    with renderer.records() as print_record:
         for (number, each), there in zip(ids, found, strict=True):
-            tell(_values(number, each) | _whereabouts(there), f"{_sentence(number, each)}  {_fate(there)}")
+            print_record(_values(number, each) | _whereabouts(there), f"{_sentence(number, each)}  {_fate(there)}")
     known = sum(there is not None for there in found)
     narrate(f"{known} of {counted(len(ids), 'id')} found in {root}/deduplication_hashes.")
     if all(number == 0 for number, _ in ids):

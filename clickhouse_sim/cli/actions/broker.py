@@ -43,7 +43,7 @@ def push(url: str, queue: str, partition: str, source: Path, renderer: Renderer)
     content = b"".join(bounded_lines(standard_input() if source == _STDIN else source.open("rb")))
     lines = content.removeprefix(BOM_UTF8).split(b"\n")
     messages = [_message(queue, partition, line, number) for number, line in enumerate(lines, 1) if line.strip()]
-    with BrokerClient(url) as client, renderer.records() as tell:
+    with BrokerClient(url) as client, renderer.records() as print_record:
         for batch in _batches(messages):
             for item, receipt in zip(batch, client.push(batch), strict=True):
                 values = {
@@ -55,7 +55,8 @@ def push(url: str, queue: str, partition: str, source: Path, renderer: Renderer)
                 }
                 of = " of" if receipt.status is PushStatus.DUPLICATE else ""
                 where = f"{item.partition}/{receipt.offset}"
-                tell(values, f"{shown(item.transaction_id)}  {receipt.status}{of} {where}  {receipt.message_id}")
+                text = f"{shown(item.transaction_id)}  {receipt.status}{of} {where}  {receipt.message_id}"
+                print_record(values, text)
 
 
 def pop(url: str, queue: str, partition: str | None, group: str, batch: int, lease: int, renderer: Renderer) -> None:
@@ -77,10 +78,10 @@ def pop(url: str, queue: str, partition: str | None, group: str, batch: int, lea
 def ack(url: str, queue: str, partition: str, group: str, transaction_ids: Sequence[str], renderer: Renderer) -> bool:
     """Print each status and return whether all messages are acknowledged."""
     items = [AckItem(queue, id, partition, group) for id in transaction_ids]
-    with BrokerClient(url) as client, renderer.records() as tell:
+    with BrokerClient(url) as client, renderer.records() as print_record:
         statuses = client.ack(items)
         for id, status in zip(transaction_ids, statuses, strict=True):
-            tell({"transactionId": id, "status": status.value}, f"{shown(id)}  {status.value}")
+            print_record({"transactionId": id, "status": status.value}, f"{shown(id)}  {status.value}")
     if AckStatus.UNKNOWN in statuses:
         narrate(f"Some ids were not found in partition {shown(partition)} of {shown(queue)}. Check --partition.")
     if AckStatus.NOT_DELIVERED in statuses:

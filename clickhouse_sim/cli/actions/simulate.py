@@ -55,12 +55,12 @@ def many_seeds(seeds: range, plan_name: str, jobs: int, runs: Path, renderer: Re
     sometimes: Counter[Name] = Counter()
     played, begun = 0, time.monotonic()
     try:
-        with renderer.records() as tell:
+        with renderer.records() as print_record:
             for played, (seed, verdict) in enumerate(judge_seeds(seeds, plan_name, jobs), start=1):
                 if verdict.ending is not Ending.HELD:
                     failures.append(verdict)
                     recorded, folder = _record(seed, plan_name, Tape(seed), runs)
-                    tell(_values(seed, verdict, folder), _sentence(f"seed {seed}", verdict))
+                    print_record(_values(seed, verdict, folder), _sentence(f"seed {seed}", verdict))
                     narrate(f"  {replay_command(folder)}")
                     verdict = recorded
                 if verdict.report is not None:
@@ -81,11 +81,11 @@ def scenario(file: Path, accept: bool, runs: Path) -> int:
     recording, tape = Recording(TABLE), Tape.replaying(())
     transcript: list[str] = []
 
-    def tell(line: str) -> None:
+    def print_line(line: str) -> None:
         transcript.append(line)
         click.echo(printable(line))
 
-    verdict = judged(lambda: play_scenario(story, tell, recording, tape), recording)
+    verdict = judged(lambda: play_scenario(story, print_line, recording, tape), recording)
     golden = file.with_suffix(".golden")
     if accept and verdict.ending is Ending.HELD:
         golden.write_text("".join(f"{line}\n" for line in transcript), "utf-8")

@@ -18,7 +18,7 @@ from replica.protocol.plurals import counted
 _USUAL = str(deduplication_of(InsertOptions()))
 
 
-def show_outcome(outcome: BlockOutcome, tell: PrintRecord) -> None:
+def show_outcome(outcome: BlockOutcome, print_record: PrintRecord) -> None:
     """Print the record of one block."""
     values = {
         "block": outcome.source_number,
@@ -39,7 +39,7 @@ def show_outcome(outcome: BlockOutcome, tell: PrintRecord) -> None:
         [*map(_part_result, outcome.parts), *(f"shard {each.shard}: sent with later rows" for each in held)]
     )
     in_views = "".join(f"; {_name(view)}: {_view_result(view)}" for view in outcome.views)
-    tell(values, _block_text(outcome.source_number, outcome.rows, results + in_views))
+    print_record(values, _block_text(outcome.source_number, outcome.rows, results + in_views))
 
 
 def _block_text(number: int, rows: int, result: str) -> str:
@@ -75,7 +75,7 @@ UNANSWERED = (NetworkError, Aborted, KeyboardInterrupt)
 
 
 @contextmanager
-def reporting_unknown_status(number: int, rows: int, tell: PrintRecord) -> Iterator[None]:
+def reporting_unknown_status(number: int, rows: int, print_record: PrintRecord) -> Iterator[None]:
     """Wrap the wait for a response. If it is interrupted, the block's status is *unknown*."""
     try:
         yield
@@ -90,7 +90,7 @@ def reporting_unknown_status(number: int, rows: int, tell: PrintRecord) -> Itera
             "parts": [],
             "views": [],
         }
-        tell(values, _block_text(number, rows, f"{InsertStatus.UNKNOWN.value}: {why}"))
+        print_record(values, _block_text(number, rows, f"{InsertStatus.UNKNOWN.value}: {why}"))
         raise
 
 

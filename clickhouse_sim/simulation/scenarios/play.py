@@ -39,7 +39,7 @@ from replica.sql_engine.syntax import parse, settings_of
 
 EXPECTED = INVARIANTS.add("what the scenario expects", "the scenario's expectations hold")
 _LONGEST_WAIT_SECONDS = 3600
-_TOLD = frozenset(
+_PRINTED_MARKS = frozenset(
     {Mark.LOG_WRITTEN, Mark.CONFLICT, Mark.LOST, Mark.CLONED, Mark.PART_REGISTERED, Mark.SESSION_EXPIRED}
 )
 # How the multis of a replica begin.
@@ -58,12 +58,14 @@ def play_scenario(scenario: Scenario, tell: Callable[[str], None], recording: Re
 
 
 class _Play:
-    def __init__(self, scenario: Scenario, tell: Callable[[str], None], recording: Recording, tape: Tape) -> None:
+    def __init__(
+        self, scenario: Scenario, print_line: Callable[[str], None], recording: Recording, tape: Tape
+    ) -> None:
         self._scenario = scenario
-        self._tell = tell
+        self._print = print_line
         self._recording = recording
         self._tape = tape
-        self._told = 0
+        self._events_printed = 0
         self._begun: dict[str, asyncio.Task[str]] = {}
         self._sessions: dict[str, Session] = {}
         self._injectors: list[tuple[str, PausingInjector]] = []
@@ -93,20 +95,20 @@ class _Play:
         self._session = await self._cluster.observer()
         await self._create_tables()
         await self._everything_is_done("at the beginning")
-        self._told = len(self._recording.events)
-        self._tell(scenario.title)
+        self._events_printed = len(self._recording.events)
+        self._print(scenario.title)
         for step in scenario.steps:
             self._tables.line = step.line
             with _mistakes_in(f"line {step.line}: {step.text!r}"):
                 outcome = await self._take(step)
                 is_expected = not step.expected or _matches(outcome, step.expected)
-            self._tell(f"  {step.text.removesuffix(f' -> {step.expected}')}{f'  -> {outcome}' if outcome else ''}")
+            self._print(f"  {step.text.removesuffix(f' -> {step.expected}')}{f'  -> {outcome}' if outcome else ''}")
             self._print_events()
             self._tables.check()
             if not is_expected:
                 raise PropertyBroken(EXPECTED, f"line {step.line}: {step.text!r}, but it was {outcome}")
         async for loss in self._tables.losses(self._cluster):
-            self._tell(f"LOST: {loss}")
+            self._print(f"LOST: {loss}")
         for name, injector in self._injectors:
             if unused := injector.pauses + [
                 row["fault"] for row in injector.execute(ListFaults()) if not row["fired"]
@@ -137,10 +139,10 @@ class _Play:
 
     def _print_events(self) -> None:
         """Add the protocol's events since the last step to the transcript."""
-        for event in self._recording.events[self._told :]:
-            if event.mark in _TOLD and event.who not in ("checker", "operator"):
-                self._tell(f"      {event.mark.value} {event.who}  {event.what}")
-        self._told = len(self._recording.events)
+        for event in self._recording.events[self._events_printed :]:
+            if event.mark in _PRINTED_MARKS and event.who not in ("checker", "operator"):
+                self._print(f"      {event.mark.value} {event.who}  {event.what}")
+        self._events_printed = len(self._recording.events)
 
     # --- steps -----------------------------------------------------------------------------------------------
 

@@ -125,7 +125,7 @@ def test_network_faults_are_not_confused_with_table_partitions():
 
 def test_the_docs_explain_every_mark_of_a_transcript():
     page = (ROOT / "docs/internals/simulation.md").read_text()
-    assert set(map(Mark, re.findall(r"^\| `(.)` \|", page, re.MULTILINE))) == play._TOLD
+    assert set(map(Mark, re.findall(r"^\| `(.)` \|", page, re.MULTILINE))) == play._PRINTED_MARKS
 
 
 def test_a_mutant_can_fix_a_fault_whose_name_has_a_comma():
