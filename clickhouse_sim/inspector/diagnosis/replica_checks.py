@@ -41,9 +41,9 @@ def availability(waits: Waits) -> Iterator[Finding]:
         return
     for replica in table.replicas:
         if (cause := replica_cause(replica)) and cause.verdict is Verdict.STUCK:
-            backlog = (
-                f"It has {entry_count(len(replica.queue))} queued and {len(replica.uncopied):,} to copy from the log."
-            )
+            # The finding may come to stand for all tables of its server, whose backlogs differ.
+            queued, uncopied = entry_count(len(replica.queue)), len(replica.uncopied)
+            backlog = f"For this table, it has {queued} queued and {uncopied:,} to copy from the log."
             reason = waits.unavailable[replica] or cause
             state = finding(
                 Severity.ERROR, cause.kind, table, replica.name, f"{cause.root} {backlog}", **reason.values

@@ -245,6 +245,11 @@ def test_every_cause_of_an_entry_is_listed(name):
     assert {each.kind for each in tree.check()} >= set(expected) - {NO_HOLDER}
 
 
+def test_the_backlog_of_an_inactive_replica_is_that_of_one_table():
+    (found,) = Tree().behind().stop("r2").check()
+    assert found.evidence.endswith("For this table, it has 1 entry queued and 0 to copy from the log.")
+
+
 def test_a_mutation_has_all_causes_of_its_entries():
     found = dead_source(**reporting("fetches")).mutation().why(replica="r2", mutation="0000000000")
     assert [each.cause for each in found] == [NO_HOLDER, STOPPED]
