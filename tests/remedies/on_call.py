@@ -52,7 +52,7 @@ class Operator:
             holds = await self._has_old_type(table, alternative.steps[-1])
         elif re.match(r"If the rows of .* are saved", condition):
             holds = await self._save_rows(alternative.steps)
-        elif condition.startswith("If the table lacks their rows"):
+        elif condition.startswith("If the table lacks"):
             holds = await self._lacks_renamed_parts(alternative.steps)
         elif condition == "If it is down":
             holds = server_of(alternative.steps[0].replica) in facts.servers_down()
@@ -96,16 +96,18 @@ class Operator:
         return bool({f"({key})" for key in keys} - await self._rows(server, f"SELECT k FROM {'.'.join(table)}"))
 
     async def _lacks_renamed_parts(self, steps: Sequence[Step]) -> bool:
-        """Whether the directories have rows that are needed, and none that the table has."""
-        needed: set[int] = set()
-        for step in steps:
-            server = server_of(step.replica)
-            for directory, _, table in renames(step):
-                keys = self._facts.rows_in_directory(server, table, directory)
-                if {f"({key})" for key in keys} & await self._rows(server, f"SELECT k FROM {table[0]}.`{table[1]}`"):
-                    return False
-                needed |= keys & self._facts.rows_in_source(server, table)
-        return bool(needed)
+        """Whether the steps attach rows that are needed, and neither duplicate nor detach any other."""
+        folders = [(server_of(step.replica), table, old) for step in steps for old, _, table in renames(step)]
+        attached = set().union(*(self._facts.rows_in_directory(*folder) for folder in folders))
+        server, table, _ = folders[0]
+        replaced = {step.value.split("'")[1] for step in steps if " DETACH PART " in step.value}
+        kept: set[int] = set()
+        detached: set[int] = set()
+        rows = await self._sql(server, f"SELECT k, _part FROM {table[0]}.`{table[1]}`")
+        for key, part in re.findall(r"\((\d+),'(.*?)'\)", rows):
+            (detached if part in replaced else kept).add(int(key))
+        needed = self._facts.rows_in_source(server, table)
+        return bool(needed & attached - detached) and attached.isdisjoint(kept) and needed & detached <= attached
 
     async def _save_rows(self, steps: Sequence[Step]) -> bool:
         """Save the rows of each table that the steps detach or restart."""

@@ -6,6 +6,9 @@ detached one then has other rows:
     detached/   ignored_all_0_9_2                      blocks 0 to 9, inserted before the rollback
     active      all_0_0_0, all_1_1_0                   in the backup: attaching all_0_9_2 duplicates them
     active      all_2_2_0, registered after the move   a new insert: it does not replace block 2
+
+A merge hides that difference: all_0_2_1 can have the rows of either block 2. So the steps detach an active part
+only on the condition that the operator has compared its rows.
 """
 
 from __future__ import annotations
@@ -56,6 +59,13 @@ class Ignored(NamedTuple):
         return [Step(Action.REPAIR, server, "detached-prefix", rename), self.alter("ATTACH PART", name)]
 
 
+class _Plan(NamedTuple):
+    """How to add a part's rows without a duplicate. The steps detach the active parts in `replaced`."""
+
+    steps: list[Step]
+    replaced: list[PartName]
+
+
 def ignored_on(table: Table, replica: Replica, rows: Iterable[Row]) -> Iterator[Ignored]:
     """Select them from rows of system.detached_parts. Without a date, they are older than the replica's session."""
     for row in rows:
@@ -89,7 +99,9 @@ class IgnoredParts:
                 "before the active parts with those blocks were written. That is harmless for outdated parts after a "
                 "crash. If ZooKeeper was restored from a backup, the active parts have other rows."
             )
-            yield self._finding(Severity.UNKNOWN, doubtful, reason, drop=self._dropping(doubtful))
+            attach = [step for part in doubtful for step in self._copies[part][0].attaching()]
+            drop = self._dropping(doubtful)
+            yield self._finding(Severity.UNKNOWN, doubtful, reason, reattach_if_missing=attach, drop=drop)
 
     @cached_property
     def _by_size(self) -> list[PartName]:
@@ -153,18 +165,29 @@ class IgnoredParts:
         )
         return sum(max(0, count) for count in shared)
 
-    def _attaching(self, part: PartName) -> list[Step] | None:
-        """Return steps that add the part's rows without a duplicate, or None if there are none."""
+    def _plan(self, part: PartName) -> _Plan | None:
+        """Attach the part, or its sources that the table lacks, or else put it in place of the parts it overlaps."""
         copy, kept = self._copies[part][0], self._kept_blocks(part)
         inside = (other for other in self._by_size if part.contains(other) and other.data_version >= part.mutation)
         pieces = outermost(other for other in inside if not self._kept_blocks(other))
         overlapping = list(outermost(self._overlapping(part)))
         is_mutated = all(other.data_version >= part.mutation for other in overlapping)
         if not kept or (is_mutated and blocks_in(pieces) + kept == part.blocks_count):
-            return [step for piece in pieces for step in self._copies[piece][0].attaching()] or None
+            steps = [step for piece in pieces for step in self._copies[piece][0].attaching()]
+            return _Plan(steps, []) if steps else None
         if self._reused(part) or not all(map(part.contains, overlapping)):
             return None
-        return [*(copy.alter("DETACH PART", str(other)) for other in overlapping), *copy.attaching()]
+        detach = [copy.alter("DETACH PART", str(other)) for other in overlapping]
+        return _Plan([*detach, *copy.attaching()], overlapping)
+
+    def _is_certainly_missing(self, part: PartName) -> bool:
+        """Whether the table cannot have the part's rows under other names, as after an ATTACH or a second insert.
+
+        Each part of the partition must be registered since before the move. A later merge can hide such an insert.
+        """
+        moved = min(copy.moved for copy in self._copies[part])
+        is_unchanged = all(self._table.first_registered(other) <= moved for other in self._filled[part.partition_id])
+        return is_unchanged and self._table.never_allocated(part)
 
     def _dropping(self, parts: list[PartName]) -> list[Step]:
         covered = (each for each in self._ignored if any(part.contains(each.part) for part in parts))
@@ -181,14 +204,18 @@ class IgnoredParts:
                 f" {part} overlaps the active {listed(outermost(self._overlapping(part)))}, so attaching it as it is "
                 "duplicates rows."
             )
-        plans = [self._attaching(part) for part in parts]
-        attach = [step for plan in plans for step in plan or ()]
-        # Then nothing was inserted or attached since, so the table cannot have these rows under other names.
-        moved = min(self._copies[part][0].moved for part in parts)
-        is_certain = all(plans) and all(map(self._table.never_allocated, parts))
-        is_certain = is_certain and not reused and all(time <= moved for time in self._inserted.values())
-        values = {"reattach" if is_certain else "reattach_if_missing": attach or None}
+        values = self._attaching(parts, is_reused=bool(reused))
         return self._finding(Severity.WARNING, parts, reason, drop=self._dropping(parts), **values)
+
+    def _attaching(self, parts: list[PartName], *, is_reused: bool) -> dict[str, object]:
+        """Return the remedy's values. The key of the steps selects the condition under which they are printed."""
+        plans = list(filter(None, map(self._plan, parts)))
+        steps = [step for plan in plans for step in plan.steps]
+        if replaced := [other for plan in plans for other in plan.replaced]:
+            return {"replace_if_compared": steps, "replaced": listed(replaced)}
+        if len(plans) == len(parts) and not is_reused and all(map(self._is_certainly_missing, parts)):
+            return {"reattach": steps}
+        return {"reattach_if_missing": steps or None}
 
     def _holders(self, parts: list[PartName]) -> list[str]:
         return sorted({copy.replica.name for part in parts for copy in self._copies[part]})

@@ -238,6 +238,11 @@ class Table:
             if all(part in replica.registered for replica in self.holders(part))
         }
 
+    def first_registered(self, part: PartName) -> float:
+        """Return when the oldest znode of exactly this part was created, or infinity."""
+        paths = (replica.registered[part] for replica in self.replicas if part in replica.registered)
+        return min((self.snapshot.nodes[path].stat.ctime / 1000 for path in paths), default=inf)
+
     def activated(self, replica: Replica) -> float:
         """Return when the replica became active in its current session, or infinity."""
         return self.node(f"replicas/{replica.name}/is_active").stat.ctime / 1000 or inf

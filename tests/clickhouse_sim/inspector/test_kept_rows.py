@@ -126,7 +126,9 @@ TREES = {
     "number used again, without a date": (detached(inserts(started=5000), "ignored_all_1_1_0", "r2"), LOST),
     "no merge of the detached part": (detached(merged(), "ignored_all_0_2_2", "r1"), LOST),
     "new partition": (detached(merged(), "ignored_7_0_0_0", "r1"), f"{LOST}, with steps"),
-    "undone mutation": (detached(merged(), "ignored_all_0_3_2_4", "r1"), f"{LOST}, with steps"),
+    "undone mutation": (detached(merged(), "ignored_all_0_3_2_4", "r1"), LOST),
+    "new number": (detached(merged(), "ignored_all_4_4_0", "r1"), f"{LOST}, with steps"),
+    "new number, and a merge since": (detached(merged(), "ignored_all_4_4_0", "r1", age=5000), LOST),
     "insert that both have detached": (detached(table("all_0_0_0", blocks=2), "ignored_all_1_1_0", *BOTH), LOST),
     "part ahead of the znodes": (read_only(on_disk(inserts(), "r2", "all_2_2_0"), "r2"), OUTDATED),
     "insert after the read": (on_disk(inserts(), "r2", "all_2_2_0"), ""),
@@ -157,6 +159,23 @@ def test_constructed(name):
     assert [f"{each.severity} {each.kind}{', with steps' if each.steps else ''}" for each in found] == (
         [expected] if expected else []
     )
+
+
+@pytest.mark.parametrize("age", [1000, 5000], ids=["registered before the move", "registered after it"])
+def test_an_active_part_is_replaced_only_after_a_comparison(age):
+    """Inserts can have used its numbers again, also before the move."""
+    (found,) = Diagnosis(detached(merged(), "ignored_all_0_9_3", *BOTH, age=age).snapshot()).root_causes()
+    replacing = found.alternatives[0]
+    assert found.steps == ()
+    assert "no row that you need is only in the active parts that they replace (all_0_3_2)" in replacing.condition
+    assert replacing.steps[0].value.endswith("DETACH PART 'all_0_3_2'")
+    assert attached(replacing.steps) == ["all_0_9_3"]
+
+
+def test_a_part_that_may_be_lost_has_steps_to_attach_it():
+    (found,) = Diagnosis(TREES["merged since it was detached on both"][0].snapshot()).root_causes()
+    assert found.alternatives[0].condition.startswith("If the table lacks their rows")
+    assert attached(found.alternatives[0].steps) == ["all_1_1_0"]
 
 
 # --- the model ---------------------------------------------------------------------------------------------------
@@ -285,6 +304,17 @@ def test_an_interrupted_remedy_is_continued(build, done):
         assert_healthy(site, "t", rollbacks.ALL)
 
     play(lambda cluster: in_greenlet(lambda: test(ModelSite(cluster))))
+
+
+@on_model
+def test_no_step_detaches_the_merge_of_later_inserts(site):
+    rollbacks.sources_of_the_merged_part_are_gone(site)
+    site.insert("r1", 11)
+    site.settle()
+    site.optimize()
+    site.sleep(1000)  # until the insert's own znodes are gone
+    (found,) = site.diagnosis().root_causes()
+    assert (found.kind, found.steps) == ("rows-detached", ())
 
 
 @on_model

@@ -240,7 +240,7 @@ def merged_part_overlaps(site):
     forced(site)
 
 
-@detached(ALL)
+@detached(ALL, when="If the table lacks rows of them")
 def sources_of_the_merged_part_are_gone(site):
     forced(site)
     for name in site.running:
