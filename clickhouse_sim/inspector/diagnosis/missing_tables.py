@@ -187,7 +187,8 @@ class _Search:
         rebuild, snapshot = self._rebuild, self._snapshot
         if rebuild.name not in map(replica_name, snapshot.servers):  # only the znodes have its name
             rebuild.server_names[self._report.name] = rebuild.name
-        if not self._report.rows["replicas"]:
+        # After the loss of a volume, a Replicated database can have brought back its own tables already.
+        if all(in_replicated_database(snapshot, name) for name in table_names(self._report, "replicas")):
             rows = (row for peer in self._peers.values() for row in peer.rows.get("tables", ()))
             found = {name_in(row): row for row in rows if row["engine"] == "Distributed"}
             rebuild.distributed = [row for name, row in found.items() if not in_replicated_database(snapshot, name)]

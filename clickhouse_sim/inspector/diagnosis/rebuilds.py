@@ -1,7 +1,7 @@
 """What a running server lacks, as after the loss of its volume, and the steps that give it back.
 
-All old registrations are dropped before anything is created. An interrupted rebuild therefore leaves either a server
-without replicated tables or tables without a registration, and the next check continues it.
+All old registrations are dropped before a replicated table is created. An interrupted rebuild therefore leaves either
+a server without replicated tables or tables without a registration, and the next check continues it.
 """
 
 from __future__ import annotations
@@ -95,7 +95,7 @@ class Rebuild:
         return advice(self.kind, names, "", self._host, "", has_whole_log=not has_gap or None, **self.values())
 
     def values(self) -> dict[str, object]:
-        steps = [*self._drops(), *self._creations(), Step(Action.WAIT, self._host)]
+        steps = [*self._preparations(), *self._drops(), *self._creations(), Step(Action.WAIT, self._host)]
         values: dict[str, object] = {
             "rebuild" if self._is_safe() else "rebuild_if_gone": steps,
             "probe": self._probe(),
@@ -156,13 +156,23 @@ class Rebuild:
         source = f"DATABASE {backquote_if_needed(name[0])}" if is_whole_database else f"TABLE {sql_name(name)}"
         return _sql(self._on(peer), f"{statement} {source}")
 
-    def _creations(self) -> Iterator[Step]:
-        """Distributed tables go first, because no finding would show that one is still missing."""
-        tables = [missing for missing in self.tables if missing.name[0] not in self.rejoining]
-        names = [*(missing.name for missing in tables), *self.views, *map(name_in, self.distributed)]
+    @property
+    def _tables_to_create(self) -> list[MissingTable]:
+        return [missing for missing in self.tables if missing.name[0] not in self.rejoining]
+
+    def _preparations(self) -> Iterator[Step]:
+        """Create the non-replicated databases and the Distributed tables.
+
+        No finding shows that a Distributed table is missing, and a drop can already end this one: it lets a
+        Replicated database recover.
+        """
+        names = [*(missing.name for missing in self._tables_to_create), *self.views, *map(name_in, self.distributed)]
         for database in sorted({name[0] for name in names} - {"default"}):
             yield _sql(self._host, f"CREATE DATABASE IF NOT EXISTS {backquote_if_needed(database)}")
         yield from (self._copy(name_in(row), row["create_table_query"]) for row in self.distributed)
+
+    def _creations(self) -> Iterator[Step]:
+        tables = self._tables_to_create
         inner = {missing.name: view for missing in tables if (view := self._owner(missing))}
         yield from (self._create_table(missing) for missing in tables if missing.name not in inner)
         yield from map(self._create_database, self.databases)

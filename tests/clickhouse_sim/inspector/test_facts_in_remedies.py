@@ -167,8 +167,8 @@ def emptied(tree, arguments=f"'{PATH}', 'r1'", shard="01", query=CREATE):
 def test_the_table_is_created_under_its_own_names(given, created):
     (found,) = causes(emptied(Tree().stop("r2"), given))
     assert values(found.steps) == [
-        ("r1", "SYSTEM DROP REPLICA 'r2' FROM TABLE db.t"),
         ("r2", "CREATE DATABASE IF NOT EXISTS db"),
+        ("r1", "SYSTEM DROP REPLICA 'r2' FROM TABLE db.t"),
         ("r2", CREATE.format(created).replace("TABLE", "TABLE IF NOT EXISTS")),
         ("r2", ""),
     ]

@@ -264,6 +264,24 @@ def test_a_table_of_a_replicated_database_is_not_detached(site):
     assert_healthy(site, ["d.t"], [1, 2, 3])
 
 
+@on_model
+def test_a_distributed_table_is_created_although_a_database_has_recovered(site):
+    with_database(site, "ReplicatedMergeTree")
+    site.filled()
+    for name in BOTH:
+        site.sql(name, "CREATE TABLE front AS t ENGINE = Distributed(default, default, t)")
+    site.stop("r2")
+    site.start = lambda name: start(site, name)
+    site.lose_volume("r2")
+    site.sleep(70)
+    site.sql("r1", "SYSTEM DROP DATABASE REPLICA '01|r2' FROM DATABASE d; SYSTEM DROP REPLICA 'r2' FROM DATABASE d")
+    site.sql("r1", "SYSTEM DROP REPLICA 'r2' FROM TABLE t")
+    site.sql("r2", "CREATE DATABASE d ENGINE = Replicated('/d', '{shard}', '{replica}')")
+    site.sleep(70)
+    cure(site, "table-missing")
+    assert_healthy(site, ["front"], [1, 2])
+
+
 def test_a_send_to_an_outdated_table_is_its_symptom():
     snapshot = load(ROOT / "tests/data/inspector/model-rollback.jsonl.gz")
     queue = {"database": "db", "table": "d", "data_files": 1, "error_count": 20, "last_exception": "Code: 242."}
