@@ -53,6 +53,21 @@ def test_a_seed_that_was_wrong(seed):
     assert result.outcome in (Outcome.CURED, Outcome.NEEDS_FACT), result.reason
 
 
+@pytest.mark.timeout(300)
+@pytest.mark.parametrize(
+    "seed",
+    [
+        pytest.param(4164442, id="Distributed table of a lost volume"),
+        pytest.param(4164481, id="attaching detached parts"),
+        pytest.param(4164486, id="restoring outdated znodes"),
+        pytest.param(4164503, id="restoring a database"),
+    ],
+)
+def test_an_interrupted_remedy_is_continued(seed):
+    result = play(seed)
+    assert result.outcome in (Outcome.CURED, Outcome.NEEDS_FACT), result.reason
+
+
 def test_the_inner_table_of_a_view_changes_keeper():
     result = play(38, "like ClickHouse 25", "split_keeper")
     assert result.outcome is Outcome.CURED, result.reason

@@ -112,7 +112,9 @@ class DatabaseRehearsal:
         self._stored = {unquote(name): snapshot.nodes[f"{path}/{name}"].text for name in self._metadata.children}
 
     def proposed_steps(self) -> list[Step]:
-        return [step for finding in self.findings for step in finding.steps]
+        """Return each remedy once. The findings of several replicas can have the same one."""
+        remedies = dict.fromkeys(finding.steps for finding in self.findings)
+        return [step for steps in remedies for step in steps]
 
     def run(self, steps: Sequence[Step], seeds: int, confirmed: Collection[str] = ()) -> DatabaseReport:
         report = DatabaseReport(self._name, self.database.path, list(steps), seeds, reasons=list(self._unloadable()))
