@@ -17,7 +17,11 @@ _STOPS = {
     "mutation-stuck": "waits for mutation",
     "mutation-not-assigned": "assigned",
 }
-_NO_TABLE = dict.fromkeys(("table-definition-missing", "table-missing", "table-detached"), "does not have")
+_NO_TABLE = {
+    "table-definition-missing": "does not have|has no definition",
+    "table-missing": "does not have",
+    "table-detached": "does not have",
+}
 _NO_ZNODES = {"znodes-missing": "no znodes", "database-znodes-missing": "znodes", "database-replica-dropped": "znode"}
 _LOST_PARTS = {"parts-were-lost": "has lost", "part-lost": "No replica has", "rows-detached": "detached/"}
 _UNSHARED = {"table-not-replicated": "non-replicated table"}
@@ -57,7 +61,7 @@ NAMES: dict[str, dict[str, str]] = {
 # A fault or its remedy leads to these, but they alone do not name it.
 _RESTORING = {"rows-detached": "detached/", **_NO_ZNODES}
 _SEQUELS: dict[str, dict[str, str]] = {
-    "lost_volume": _LOST_PARTS,
+    "lost_volume": {**_LOST_PARTS, "database-replica-inactive": "{server} runs, but does not have the database"},
     "half_dropped_replica": _LOST_PARTS,
     "lost_keeper": _RESTORING,
     "empty_database_root": _RESTORING,
