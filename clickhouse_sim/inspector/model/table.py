@@ -227,14 +227,11 @@ class Table:
 
         Otherwise the first registration may be gone, and the others are those of later fetches.
         """
-        times: dict[PartName, float] = {}
-        for replica in self.replicas:
-            for part, path in replica.registered.items():
-                if not (part.level or part.mutation):
-                    times[part] = min(self.snapshot.nodes[path].stat.ctime / 1000, times.get(part, inf))
+        parts = dict.fromkeys(part for replica in self.replicas for part in replica.registered)
+        inserts = (part for part in parts if not (part.level or part.mutation))
         return {
-            part: time
-            for part, time in times.items()
+            part: self.first_registered(part)
+            for part in inserts
             if all(part in replica.registered for replica in self.holders(part))
         }
 
