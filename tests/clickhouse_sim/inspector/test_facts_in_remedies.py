@@ -174,6 +174,16 @@ def test_the_table_is_created_under_its_own_names(given, created):
     ]
 
 
+def test_a_distributed_table_is_created_before_the_old_replica_is_dropped():
+    definition = "db.d (k UInt8) ENGINE = Distributed(c, db, t)"
+    row = {"name": "d", "engine": "Distributed", "create_table_query": f"CREATE TABLE {definition}"}
+    (found,) = causes(emptied(Tree().stop("r2").report("r1", "tables", **row)))
+    assert values(found.steps)[1:3] == [
+        ("r2", f"CREATE TABLE IF NOT EXISTS {definition}"),
+        ("r1", "SYSTEM DROP REPLICA 'r2' FROM TABLE db.t"),
+    ]
+
+
 def test_a_definition_with_hidden_strings_is_not_printed():
     (found,) = causes(emptied(Tree().stop("r2"), query=CREATE.replace("UInt64", "String DEFAULT 'secret'")))
     assert (found.steps[2].action, "secret" in found.remedy, "HIDDEN" in found.remedy) == ("repair", False, False)
