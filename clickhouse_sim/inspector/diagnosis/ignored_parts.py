@@ -138,9 +138,12 @@ class IgnoredParts:
             if replica.server and any(row["name"] == str(part) for row in replica.server.detached or ()):
                 yield replica.name
 
+    def _first_moved(self, part: PartName) -> float:
+        return min(copy.moved for copy in self._copies[part])
+
     def _reused(self, part: PartName) -> list[PartName]:
         """Return the inserts that got one of the part's numbers after it was moved."""
-        moved = min(copy.moved for copy in self._copies[part])
+        moved = self._first_moved(part)
         return [other for other, time in self._inserted.items() if time > moved and not part.is_disjoint(other)]
 
     def _crossing(self, part: PartName) -> list[PartName]:
@@ -180,14 +183,16 @@ class IgnoredParts:
         detach = [copy.alter("DETACH PART", str(other)) for other in overlapping]
         return _Plan([*detach, *copy.attaching()], overlapping)
 
-    def _is_certainly_missing(self, part: PartName) -> bool:
-        """Whether the table cannot have the part's rows under other names, as after an ATTACH or a second insert.
+    def _is_unchanged_since_move(self, part: PartName) -> bool:
+        """Whether its partition shows no later insert or ATTACH, which could have the part's rows under other names.
 
-        Each part of the partition must be registered since before the move. A later merge can hide such an insert.
+        A merge can hide such an insert, so each part must be registered since before the move. Without a date, the
+        move seems as late as the last restart, so the table must also lack the blocks of every moved part.
         """
-        moved = min(copy.moved for copy in self._copies[part])
-        is_unchanged = all(self._table.first_registered(other) <= moved for other in self._filled[part.partition_id])
-        return is_unchanged and self._table.never_allocated(part)
+        partition, moved = part.partition_id, self._first_moved(part)
+        if any(self._table.first_registered(other) > moved for other in self._filled[partition]):
+            return False
+        return not any(self._has_ends(other) for other in self._copies if other.partition_id == partition)
 
     def _dropping(self, parts: list[PartName]) -> list[Step]:
         covered = (each for each in self._ignored if any(part.contains(each.part) for part in parts))
@@ -213,7 +218,8 @@ class IgnoredParts:
         steps = [step for plan in plans for step in plan.steps]
         if replaced := [other for plan in plans for other in plan.replaced]:
             return {"replace_if_compared": steps, "replaced": listed(replaced)}
-        if len(plans) == len(parts) and not is_reused and all(map(self._is_certainly_missing, parts)):
+        is_missing = not is_reused and all(map(self._table.never_allocated, parts))
+        if is_missing and len(plans) == len(parts) and all(map(self._is_unchanged_since_move, parts)):
             return {"reattach": steps}
         return {"reattach_if_missing": steps or None}
 

@@ -129,6 +129,10 @@ TREES = {
     "undone mutation": (detached(merged(), "ignored_all_0_3_2_4", "r1"), LOST),
     "new number": (detached(merged(), "ignored_all_4_4_0", "r1"), f"{LOST}, with steps"),
     "new number, and a merge since": (detached(merged(), "ignored_all_4_4_0", "r1", age=5000), LOST),
+    "new number, after one that may be used again": (
+        detached(detached(merged(), "ignored_all_3_3_0", "r1"), "ignored_all_4_4_0", "r1"),
+        LOST,
+    ),
     "insert that both have detached": (detached(table("all_0_0_0", blocks=2), "ignored_all_1_1_0", *BOTH), LOST),
     "part ahead of the znodes": (read_only(on_disk(inserts(), "r2", "all_2_2_0"), "r2"), OUTDATED),
     "insert after the read": (on_disk(inserts(), "r2", "all_2_2_0"), ""),
@@ -333,6 +337,28 @@ def test_no_step_detaches_the_merge_of_later_inserts(site):
     site.sleep(1000)  # until the insert's own znodes are gone
     (found,) = site.diagnosis().root_causes()
     assert (found.kind, found.steps) == ("rows-detached", ())
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("merges", [False, True])
+def test_rows_that_were_inserted_again_are_not_attached_after_a_restart(merges):
+    """Without a date, a directory seems to have been moved at the last start."""
+
+    def test(site):
+        rollbacks.forced(site)
+        site.sql("r1", "INSERT INTO t (k) VALUES (3), (4), (5), (6), (7)")
+        site.settle()
+        if merges:
+            site.optimize()
+        site.sleep(1000)
+        for name in BOTH:
+            site.stop(name)
+            site.start(name)
+        site.sleep(70)
+        (found,) = site.diagnosis().root_causes()
+        assert (found.kind, found.steps) == ("rows-detached", ())
+
+    play(lambda cluster: in_greenlet(lambda: test(ModelSite(cluster))))
 
 
 @on_model
