@@ -145,6 +145,24 @@ def test_reports_with_alike_cells(chsim, tmp_path):
     assert ("too-many-parts", "lost-request") in {(row["fault"], row["alike"]) for row in coverage}
 
 
+@pytest.mark.parametrize("release", ["3412c19"])
+def test_a_table_that_was_created_from_a_file(chsim):
+    chsim.records("up")
+    queued_fetch = "SYSTEM SYNC REPLICA agents; SELECT code AS x FROM agents ORDER BY code"
+    assert values(chsim, "r2", queued_fetch) == ["007", "008", "009"]
+
+
+@pytest.mark.parametrize("release", ["3412c19"])
+def test_a_snapshot_from_one_url_and_reports_with_services(chsim, tmp_path):
+    queue = chsim.records("queue", "--snapshot", str(tmp_path / "snapshot.jsonl.gz"))
+    assert sum("fetches are cancelled" in str(entry) for entry in queue) == 1
+    reports = [str(tmp_path / "report-1.json"), str(tmp_path / "report-2.json")]
+    merged = chsim.run("merge-reports", *reports)
+    assert merged.returncode == 0
+    assert "PASSED: the same rows as without faults in 4 cells" in merged.stdout
+    assert json.loads(chsim.run("merge-reports", "--format", "json", *reports).stdout)["services"] == []
+
+
 def test_the_ledger_of_a_killed_verification_is_cleaned_up(tmp_path):
     with ThrowawayCluster(1) as server:
         server.sql((DATA / "released" / "c567d96-ledger.sql").read_text())

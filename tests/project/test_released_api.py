@@ -23,6 +23,8 @@ from tests.support.sql_session import SqlSession
 RECORDS = {
     "123838c-api.txt": "a3c90147535ed77e",
     "123838c-data.tar.gz": "54128b5f4e9c6f71",
+    "3412c19-api.txt": "b4293334eab04f60",
+    "3412c19-data.tar.gz": "f1ac5e4dc7e5130e",
     "431e004-api.txt": "944dea3b9e5fabad",
     "431e004-data.tar.gz": "ac3baf133aae984f",
     "431e004-modules.txt": "d3bed2a85fded328",
