@@ -72,7 +72,8 @@ class ThrowawayCluster:
     `--macro` and `--config` of `chsim up`. `schema` names one or more files of SQL for the cluster to start with; a
     process executes their leading definitions only once. With the `deployment` "cloud", the load balancer chooses a
     replica for each connection. An idle HTTP connection is closed after `keep_alive_timeout` seconds. `tls` is
-    for `chsim verify`, whose ports also accept TLS. Methods block, and raise `replica.api.errors.ClickHouseError`.
+    for `chsim verify`, whose ports also accept TLS. `strict` is the server setting of that name.
+    Methods block, and raise `replica.api.errors.ClickHouseError`.
     """
 
     host = LOOPBACK
@@ -92,6 +93,7 @@ class ThrowawayCluster:
         deployment: str = "default",
         keep_alive_timeout: int = KEEP_ALIVE_SECONDS,
         tls: Tls | None = None,
+        strict: bool = False,
     ) -> None:
         self._keep_alive_timeout = keep_alive_timeout
         self._schema = _read_schema(schema)
@@ -101,7 +103,9 @@ class ThrowawayCluster:
         given = (None if replicas == DEFAULT_REPLICAS else replicas, None if shards == 1 else shards)
         self.topology = deployed(chosen_topology(*given, config, self._names), deployment)
         configured = self.topology.configured
-        self._settings = ServerSettings.from_text({**configured.server, "clickhouse_version": clickhouse_version})
+        self._settings = ServerSettings.from_text(
+            {**configured.server, "clickhouse_version": clickhouse_version, "strict": str(strict)}
+        )
         self._profile = cli_profile(configured)
         self._services: dict[ReplicaHost, Service] = {}
         self.failed_inserts: list[ClickHouseError] = []
