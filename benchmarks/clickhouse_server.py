@@ -59,6 +59,10 @@ class ClickHouseServer:
     `merge_tree` are settings of all its tables. Raises NotInstalled.
     """
 
+    config_template = _CONFIG
+    users_template = _USERS
+    root_element = "yandex"
+
     def __init__(
         self,
         name: str,
@@ -67,23 +71,20 @@ class ClickHouseServer:
         merge_tree: Mapping[str, int] | None = None,
         session_timeout_seconds: float = 30.0,
     ) -> None:
-        program = shutil.which("clickhouse-server") or shutil.which("clickhouse-server", path="/usr/sbin")
-        if program is None:
-            raise NotInstalled(f"ClickHouse is not installed here: {INSTALL}")
         self.name = name
-        self._program = program
+        self._program = self._find_program()
         self._folder = folder
         self._process: Process | None = None
-        self.http_port, self.tcp_port, interserver_port = free_ports(3)
+        self.http_port, self.tcp_port, self._interserver_port = free_ports(3)
         folder.mkdir(parents=True)
-        (folder / "users.xml").write_text(_USERS.format(host=LOOPBACK))
+        (folder / "users.xml").write_text(self.users_template.format(host=LOOPBACK))
         (folder / "config.xml").write_text(
-            _CONFIG.format(
+            self.config_template.format(
                 folder=folder,
                 host=LOOPBACK,
                 http=self.http_port,
                 tcp=self.tcp_port,
-                interserver=interserver_port,
+                interserver=self._interserver_port,
                 zookeeper=zookeeper.partition(":")[2],
                 session_timeout_ms=round(session_timeout_seconds * 1000),
                 name=name,
@@ -95,12 +96,12 @@ class ClickHouseServer:
         """Add XML to the `config` or the `users` of the next start."""
         folder = self._folder / f"{file}.d"
         folder.mkdir(exist_ok=True)
-        (folder / f"{len(list(folder.iterdir()))}.xml").write_text(f"<yandex>{elements}</yandex>")
+        root = self.root_element
+        (folder / f"{len(list(folder.iterdir()))}.xml").write_text(f"<{root}>{elements}</{root}>")
 
     def start(self) -> None:
         """Start it, with what it has; returns when it answers. Raises NotMeasured when it does not."""
-        command = [self._program, f"--config-file={self._folder}/config.xml"]
-        self._process = Process(command, self._folder / "output")
+        self._process = self._launch()
         self._process.wait_until(self._answers, f"ClickHouse's {self.name} is ready")
 
     def stop(self) -> None:
@@ -117,6 +118,15 @@ class ClickHouseServer:
         """The answer over a connection of its own. Raises NotMeasured with what the server says of an error."""
         with contextlib.closing(HttpConnection(self.http_port)) as connection:
             return connection.query(text, settings=settings)
+
+    def _find_program(self) -> str:
+        program = shutil.which("clickhouse-server") or shutil.which("clickhouse-server", path="/usr/sbin")
+        if program is None:
+            raise NotInstalled(f"ClickHouse is not installed here: {INSTALL}")
+        return program
+
+    def _launch(self) -> Process:
+        return Process([self._program, f"--config-file={self._folder}/config.xml"], self._folder / "output")
 
     def _answers(self) -> bool:
         with contextlib.suppress(OSError, http.client.HTTPException, NotMeasured):

@@ -1,0 +1,76 @@
+"""One server of ClickHouse 26.11, the reference, on loopback with a folder of its own."""
+
+from __future__ import annotations
+
+from benchmarks.clickhouse_server import ClickHouseServer
+from benchmarks.our_services import ROOT
+from benchmarks.processes import NotInstalled, Process
+
+PYTHON = ROOT / ".venv" / "reference" / "bin" / "python"
+
+# The embedded build has other defaults than a server for its pools and for these table and query settings.
+# Every embedded server has the same UUID, so each needs its own sessions_path.
+_CONFIG = """\
+<clickhouse>
+  <listen_host>{host}</listen_host>
+  <http_port>{http}</http_port>
+  <tcp_port>{tcp}</tcp_port>
+  <users_config>users.xml</users_config>
+  <default_database>embedded</default_database>
+  <timezone>UTC</timezone>
+  <zookeeper>
+    <node><host>{host}</host><port>{zookeeper}</port></node>
+    <session_timeout_ms>{session_timeout_ms}</session_timeout_ms>
+    <sessions_path>/clickhouse/sessions/{name}</sessions_path>
+  </zookeeper>
+  <macros><shard>01</shard><replica>{name}</replica></macros>
+  <background_pool_size>16</background_pool_size>
+  <background_fetches_pool_size>16</background_fetches_pool_size>
+  <background_common_pool_size>8</background_common_pool_size>
+  <background_schedule_pool_size>512</background_schedule_pool_size>
+  <background_distributed_schedule_pool_size>16</background_distributed_schedule_pool_size>
+  <merge_tree>
+    <old_parts_lifetime>480</old_parts_lifetime>
+    <number_of_free_entries_in_pool_to_lower_max_size_of_merge>8</number_of_free_entries_in_pool_to_lower_max_size_of_merge>
+    <number_of_free_entries_in_pool_to_execute_mutation>20</number_of_free_entries_in_pool_to_execute_mutation>
+    {merge_tree}
+  </merge_tree>
+</clickhouse>
+"""
+_USERS = """\
+<clickhouse>
+  <profiles><default>
+    <mutations_sync>0</mutations_sync>
+    <implicit_select>0</implicit_select>
+  </default></profiles>
+  <quotas><default/></quotas>
+  <users><default>
+    <password></password>
+    <networks><ip>{host}</ip></networks>
+    <profile>default</profile>
+    <default_database>default</default_database>
+    <access_management>1</access_management>
+  </default></users>
+</clickhouse>
+"""
+
+
+class ReferenceServer(ClickHouseServer):
+    """As `ClickHouseServer`, for the release that the model follows. It has no orderly shutdown."""
+
+    config_template = _CONFIG
+    users_template = _USERS
+    root_element = "clickhouse"
+
+    def stop(self) -> None:
+        self.kill()
+
+    def _find_program(self) -> str:
+        if not PYTHON.exists():
+            raise NotInstalled("ClickHouse 26.11 is not installed here: scripts/peers reference (Linux on x86-64)")
+        return str(PYTHON)
+
+    def _launch(self) -> Process:
+        arguments = map(str, (self._folder, self.http_port, self._interserver_port))
+        command = [self._program, "-m", "benchmarks.reference", *arguments]
+        return Process(command, self._folder / "output", {"PYTHONPATH": str(ROOT)})

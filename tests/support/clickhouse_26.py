@@ -1,0 +1,37 @@
+"""Replicas of ClickHouse 26.11, the reference, on our coordinator, as the cluster `default`."""
+
+import os
+import platform
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager
+
+import pytest
+
+from benchmarks.our_services import OurService
+from benchmarks.reference_server import PYTHON, ReferenceServer
+
+
+def require_reference():
+    """Skip the test if the reference is not installed. In CI on x86-64, fail instead."""
+    if PYTHON.exists():
+        return
+    reason = "needs ClickHouse 26.11: scripts/peers reference"
+    if os.environ.get("CHSIM_REQUIRE_REFERENCE") and platform.machine() == "x86_64":
+        pytest.fail(reason)
+    pytest.skip(reason)
+
+
+@contextmanager
+def replicas(folder, count=2):
+    """Yield running servers. Raises NotInstalled."""
+    with ExitStack() as stack:
+        coordinator = stack.enter_context(OurService.coordinator(folder / "coordinator"))
+        servers = [ReferenceServer(f"r{n}", folder / f"r{n}", coordinator.address()) for n in range(1, count + 1)]
+        hosts = "".join(f"<replica><host>127.0.0.1</host><port>{s.tcp_port}</port></replica>" for s in servers)
+        shard = f"<shard><internal_replication>true</internal_replication>{hosts}</shard>"
+        for server in servers:
+            server.configure(f"<remote_servers><default>{shard}</default></remote_servers>")
+            stack.callback(server.kill)
+        with ThreadPoolExecutor() as threads:
+            list(threads.map(ReferenceServer.start, servers))
+        yield servers
