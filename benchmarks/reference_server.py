@@ -27,12 +27,16 @@ _CONFIG = """\
   <background_pool_size>16</background_pool_size>
   <background_fetches_pool_size>16</background_fetches_pool_size>
   <background_common_pool_size>8</background_common_pool_size>
+  <background_move_pool_size>8</background_move_pool_size>
+  <background_buffer_flush_schedule_pool_size>16</background_buffer_flush_schedule_pool_size>
+  <background_message_broker_schedule_pool_size>16</background_message_broker_schedule_pool_size>
   <background_schedule_pool_size>512</background_schedule_pool_size>
   <background_distributed_schedule_pool_size>16</background_distributed_schedule_pool_size>
   <merge_tree>
     <old_parts_lifetime>480</old_parts_lifetime>
     <number_of_free_entries_in_pool_to_lower_max_size_of_merge>8</number_of_free_entries_in_pool_to_lower_max_size_of_merge>
     <number_of_free_entries_in_pool_to_execute_mutation>20</number_of_free_entries_in_pool_to_execute_mutation>
+    <number_of_free_entries_in_pool_to_execute_optimize_entire_partition>25</number_of_free_entries_in_pool_to_execute_optimize_entire_partition>
     {merge_tree}
   </merge_tree>
 </clickhouse>
@@ -42,6 +46,14 @@ _USERS = """\
   <profiles><default>
     <mutations_sync>0</mutations_sync>
     <implicit_select>0</implicit_select>
+    <max_insert_threads>0</max_insert_threads>
+    <materialize_statistics_on_insert>1</materialize_statistics_on_insert>
+    <allow_parallel_distinct>1</allow_parallel_distinct>
+    <allow_introspection_functions>0</allow_introspection_functions>
+    <storage_file_read_method>pread</storage_file_read_method>
+    <output_format_arrow_use_native_writer>1</output_format_arrow_use_native_writer>
+    <output_format_pretty_max_rows>1000</output_format_pretty_max_rows>
+    <output_format_pretty_max_value_width>10000</output_format_pretty_max_value_width>
   </default></profiles>
   <quotas><default/></quotas>
   <users><default>

@@ -13,6 +13,7 @@ from uuid import uuid4
 
 from chdb import _chdb
 
+from benchmarks.reference import insert_queue
 from benchmarks.reference.part_sender import PartSender
 from benchmarks.reference.patches import patch
 
@@ -25,8 +26,17 @@ def main(folder: str, http_port: str, interserver_port: str) -> None:
     _create_default_database()
     threading.Thread(target=PartSender(int(interserver_port), int(http_port)).serve_forever, daemon=True).start()
     patch(int(interserver_port))
+    # The queue needs the running engine, and must be there before the first client. The engine waits for the pipe.
+    reader, writer = os.pipe()
+    threading.Thread(target=_start_insert_queue, args=(writer,), daemon=True).start()
+    wait = f"SELECT * FROM file({reader}, LineAsString) FORMAT Null"
     # This entry runs clickhouse-local, which can listen, but only until its last query ends.
-    _chdb.query(f"{_LISTEN}; {_FOREVER}", "TabSeparated", path=os.path.abspath("data"))  # type: ignore[attr-defined]
+    _chdb.query(f"{wait}; {_LISTEN}; {_FOREVER}", "TabSeparated", path=os.path.abspath("data"))  # type: ignore[attr-defined]
+
+
+def _start_insert_queue(pipe: int) -> None:
+    insert_queue.start()
+    os.close(pipe)
 
 
 def _create_default_database() -> None:

@@ -7,6 +7,7 @@ The offsets are those of the x86-64 wheel of chdb-core 26.11.1, and each is foun
 from __future__ import annotations
 
 import ctypes
+import functools
 import mmap
 import struct
 from pathlib import Path
@@ -29,8 +30,8 @@ def patch(interserver_port: int) -> None:
     """Set the interserver address and attach `system.zookeeper`. Exits if the library is another build."""
     # Where the getter would throw, set the interserver settings and read them again.
     code = _store(_CREDENTIALS, struct.pack("<Q", ctypes.addressof(_NO_CREDENTIALS)))
-    code += _store(_SCHEME, _short_string(b"http"))
-    code += _store(_HOST, _short_string(b"127.0.0.1"))
+    code += _store(_SCHEME, short_string(b"http"))
+    code += _store(_HOST, short_string(b"127.0.0.1"))
     code += _store(_PORT, struct.pack("<Q", interserver_port))
     code += b"\xe9" + struct.pack("<i", _ADDRESS_READ - (_ADDRESS_THROW + len(code) + 5))  # jmp
     _replace(_ADDRESS_THROW, "bf80010000e89d8c570b", code)
@@ -38,7 +39,18 @@ def patch(interserver_port: int) -> None:
     _replace(_ZOOKEEPER_IF_FALSE, "7422", b"\x90\x90")  # nop; nop
 
 
-def _short_string(text: bytes) -> bytes:
+def address_of(offset: int) -> int:
+    """Return the address in this process of an offset in the library."""
+    return _library_start() + offset
+
+
+@functools.cache
+def _library_start() -> int:
+    mappings = Path("/proc/self/maps").read_text().splitlines()
+    return min(int(line.split("-")[0], 16) for line in mappings if "_chdb.abi3.so" in line)
+
+
+def short_string(text: bytes) -> bytes:
     return text.ljust(23, b"\0") + bytes([len(text)])  # the layout of libc++
 
 
@@ -51,8 +63,7 @@ def _store(offset: int, data: bytes) -> bytes:
 
 
 def _replace(offset: int, expected: str, code: bytes) -> None:
-    mappings = Path("/proc/self/maps").read_text().splitlines()
-    address = offset + min(int(line.split("-")[0], 16) for line in mappings if "_chdb.abi3.so" in line)
+    address = address_of(offset)
     if chdb.engine_version != _VERSION or ctypes.string_at(address, len(expected) // 2).hex() != expected:
         raise SystemExit("This needs the x86-64 wheel of chdb-core 26.11.1: run scripts/peers reference.")
     libc, page = ctypes.CDLL(None), ctypes.c_void_p(address & -mmap.PAGESIZE)
