@@ -13,6 +13,7 @@ from replica.api.errors import AllReplicasLost, ReplicaStatusChanged
 from replica.keeper.batches import batches
 from replica.keeper.entry_znode import read_entry
 from replica.keeper.session import ServerSession
+from replica.membership.restoration import has_waiting_parts
 from replica.mutations.finalisation import reset_progress
 from replica.operations.alter_metadata import clone_metadata
 from replica.protocol.log_entry import PART_PRODUCING_TYPES, EntryType, LogEntry
@@ -22,6 +23,7 @@ from replica.protocol.znodes import ReplicaZnodes, sequence_number
 from replica.quorum.confirm import required_quorums
 from replica.quorum.failure import failed_parts
 from replica.state.replicated import TableState
+from replica.storage.checksums import PartHeader
 from replica.storage.part_store import PartState
 
 
@@ -130,8 +132,9 @@ async def _take_over_parts(state: TableState, session: ServerSession, source: _S
     quorums = await required_quorums(session, znodes.table)
     # Read after those: what waits no longer is settled, or is here. The source may not know yet that it has failed.
     failed = {part for _, part in await failed_parts(session, znodes.table)}
+    is_restoring = await has_waiting_parts(state)
     entries = [
-        await _fetch_entry(session, source, part, quorums.get(part, 0))
+        await _fetch_entry(session, source, part, quorums.get(part, 0), is_restoring=is_restoring)
         for part in wanted
         if part not in failed and not _covered(part, drop_ranges)
     ]
@@ -199,7 +202,13 @@ async def _check_not_lost(session: ServerSession, source: _Source) -> None:
         raise ReplicaStatusChanged(f"Replica {source.znodes.root} changed while it was being cloned") from failure
 
 
-async def _fetch_entry(session: ServerSession, source: _Source, part: PartName, quorum: int) -> LogEntry:
-    stat = await session.exists(source.znodes.part(str(part)))
-    created = 0 if stat is None else stat.ctime // 1000
+async def _fetch_entry(
+    session: ServerSession, source: _Source, part: PartName, quorum: int, *, is_restoring: bool
+) -> LogEntry:
+    """A replica that is being restored probably has the part in `detached/`. Only a fetch counts for a quorum."""
+    [znode] = await session.get_many([source.znodes.part(str(part))])
+    created = 0 if znode is None else znode[1].ctime // 1000
+    if is_restoring and znode is not None and znode[0] and not quorum:
+        checksum = PartHeader.parse(znode[0]).total
+        return LogEntry(type=EntryType.ATTACH_PART, create_time=created, new_part=part, part_checksum=checksum)
     return LogEntry(type=EntryType.GET_PART, create_time=created, new_part=part, quorum=quorum)

@@ -21,7 +21,7 @@ from replica.background.taken_place import TakenPlace
 from replica.background.uncertain_parts import settle_uncertain_parts
 from replica.keeper.entry_znode import read_entry
 from replica.keeper.session import ServerSession
-from replica.membership.restoration import attach_restored_parts, check_registered
+from replica.membership.restoration import attach_restored_parts, check_registered, release_parts_if_joined
 from replica.merges.assigner import MergeAssigner
 from replica.mutations.finalisation import finalise_mutations
 from replica.mutations.loading import loading_mutations, watch_mutations
@@ -122,6 +122,7 @@ async def _activate(state: TableState, session: ServerSession, host: Host, ident
     await _announce(state, session, host, identifier)
     await put_failed_parts_away(state, session)
     await clone_if_lost(state, session)
+    await release_parts_if_joined(state, session)
     async with loading_mutations(state, session):
         await _load_queue(state, session)
     await fetch_missing_parts(state, session)

@@ -190,7 +190,7 @@ class ReplicatedTable(TableWithParts[TableState]):
             return await self.state.requests.wait_for(kill_part_move(self.state, task_uuid))
 
     async def drop_replica(self, name: str) -> None:
-        """SYSTEM DROP REPLICA. Raises BadArguments, TableWasNotDropped, TableIsReadOnly and KeeperException."""
+        """SYSTEM DROP REPLICA. Raises TableWasNotDropped, TableIsReadOnly and KeeperException."""
         with self._as_keeper_exception("DROP REPLICA"):
             await self.state.requests.wait_for(drop_other_replica(self.state, name))
 

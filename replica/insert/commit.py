@@ -145,7 +145,8 @@ class PartCommit(PieceCommit):
         self, part: StoredPart, lock: BlockNumberLock, quorum: Sequence[Operation]
     ) -> list[Operation]:
         znodes, name = self._state.znodes, str(part.name)
-        attaches = bool(self.piece.detached_folder)
+        restored = [Create(f"{znodes.table.restored_parts}/{old}")] if (old := self.piece.restored_from) else []
+        attaches = bool(self.piece.detached_folder or restored)
         entry = LogEntry(
             type=EntryType.ATTACH_PART if attaches else EntryType.GET_PART,
             create_time=int(self._state.now()),
@@ -160,6 +161,7 @@ class PartCommit(PieceCommit):
             Delete(lock.path),
             *quorum,
             *(Create(path, name.encode()) for path in self._paths(self.piece.hashes)),
+            *restored,
             Create(znodes.part(name), part.header.to_bytes()),
         ]
 

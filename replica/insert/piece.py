@@ -77,7 +77,7 @@ class Piece:
     `claims` pairs each deduplication id with the index of its token in the block, and is empty without deduplication.
     A piece without an `origin` is an existing part, which is deduplicated as a whole. `removed_rows` were
     deduplicated, and `merged_rows` were eliminated by `optimize_on_insert`. A part from `detached/` returns to
-    `detached_folder` unless it is stored.
+    `detached_folder` unless it is stored. `restored_from` is the old name of a part that RESTORE REPLICA attaches.
     """
 
     partition_id: str
@@ -88,6 +88,7 @@ class Piece:
     detached_folder: str = ""
     merged_rows: int = 0
     level: int = 0
+    restored_from: str = ""
 
     @staticmethod
     def of_part(partition_id: str, image: PartImage, block_id: str, detached_folder: str = "") -> Piece:

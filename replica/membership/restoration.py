@@ -2,17 +2,17 @@
 
 ClickHouse: StorageReplicatedMergeTree.cpp, `restoreMetadataInZooKeeper`. All parts go to `detached/`, because block
 numbers restart. The znodes are made from the local definition; the replica that makes those of the table attaches its
-parts again, each under a new number, and the others join and fetch.
+parts again, each under a new number, and the others join and reuse their parts that have the same content.
 
-Parts wait in `detached/restoring_<part>`, so the next activation resumes after an interruption. A deduplication id
-keeps each part from being attached twice.
+Unlike in ClickHouse, parts wait in `detached/restoring_<part>`, so the next activation resumes after an interruption.
+The commit of a part also records its old name in `restored_parts`, so that it is never attached twice.
 """
 
 from __future__ import annotations
 
 import asyncio
-import itertools
 import logging
+from dataclasses import replace
 from functools import partial
 
 from coordinator.api import CoordinationError, NoNode
@@ -21,7 +21,7 @@ from replica.api.errors import BadArguments, ClickHouseError, KeeperException, T
 from replica.insert.commit import PartCommit
 from replica.insert.piece import Piece
 from replica.keeper.column_ids import read_column_ids
-from replica.keeper.session import ServerSession
+from replica.keeper.session import ServerSession, ensure_path
 from replica.membership.registration import read_shared_metadata
 from replica.protocol.part_name import PartName
 from replica.protocol.znodes import ReplicaZnodes
@@ -110,18 +110,29 @@ async def put_parts_aside(state: TableState) -> None:
     await state.environment.disk.fsync_folder(folder)
 
 
-async def attach_restored_parts(state: TableState, session: ServerSession) -> None:
-    """Attach the parts that RESTORE REPLICA detached, if any.
+async def has_waiting_parts(state: TableState) -> bool:
+    """Whether RESTORE REPLICA has detached parts that it has not dealt with yet."""
+    return bool(await _waiting_parts(state))
 
-    Of a replica that has joined a table it stays detached: the parts come from the others.
+
+async def release_parts_if_joined(state: TableState, session: ServerSession) -> None:
+    """Make the waiting parts of a replica that has joined ordinary detached ones, which ATTACH_PART entries can take.
+
+    Call it after the clone, and before the queue runs. Raises CoordinationError and OSError.
     """
+    waiting = await _waiting_parts(state)
+    if waiting and not await _made_the_table(session, state.znodes):
+        for name in waiting:
+            await state.store.detached.take_in(_waiting_path(state, name), str(name))
+
+
+async def attach_restored_parts(state: TableState, session: ServerSession) -> None:
+    """Attach the parts that still wait after `release_parts_if_joined`, which are those of the first replica."""
     while session.alive:
         try:
-            if left := await _put_aside(state):
-                attaching = await _made_the_table(session, state.znodes)
-                for name in left:
-                    await (_attach(state, name) if attaching else _leave_detached(state, name))
-                    await state.environment.disk.fsync_folder(_detached(state))
+            for name in await _waiting_parts(state):
+                await _attach(state, session, name)
+                await state.environment.disk.fsync_folder(_detached(state))
             state.restored.set()
             return
         except (ClickHouseError, CoordinationError, OSError) as problem:
@@ -135,41 +146,40 @@ async def _made_the_table(session: ServerSession, znodes: ReplicaZnodes) -> bool
     return table[1].czxid == replica[1].czxid
 
 
-async def _put_aside(state: TableState) -> list[PartName]:
+async def _waiting_parts(state: TableState) -> list[PartName]:
     disk, folder = state.environment.disk, _detached(state)
     entries = await disk.list(folder) if await disk.exists(folder) else []
     found = (PartName.try_parse(each.removeprefix(_PREFIX)) for each in entries if each.startswith(_PREFIX))
     return sorted(name for name in found if name is not None)
 
 
-async def _attach(state: TableState, name: PartName) -> None:
-    """Commit a copy of the part as an insert does, then remove it from `detached/`."""
-    environment, path = state.environment, f"{_detached(state)}/{_PREFIX}{name}"
+async def _attach(state: TableState, session: ServerSession, name: PartName) -> None:
+    """Commit a copy of the part, then remove it from `detached/`."""
+    environment, path, table = state.environment, _waiting_path(state, name), state.znodes.table
+    earlier_record = table.deduplication_hash(f"{name.partition_id}_restored_{name}")  # of releases up to 0.6.0
+    if any(await session.get_many([f"{table.restored_parts}/{name}", earlier_record])):
+        await environment.disk.remove(path)
+        return
     try:
         job = partial(verified_part, await load_part(environment.disk, path), environment.codec)
         image = await environment.workers.run("verify restored part", job)
     except ClickHouseError as problem:
         log.error("%s: part %s is broken and stays detached: %s", state.full_name, name, problem)
-        await _rename(state, name, f"broken_{name}")
+        await state.store.detached.take_in(path, f"broken_{name}")
         return
-    piece = Piece.of_part(name.partition_id, image, f"{name.partition_id}_restored_{name}")
+    await ensure_path(session, table.restored_parts)
+    piece = Piece(name.partition_id, image, restored_from=str(name))
+    if state.structure.merging.mode and name.level:
+        piece = replace(piece, level=1)  # its rows are already merged
     temporary = await state.store.write_temporary(INSERT_PREFIX, image)
     outcome = await state.requests.run_to_its_end(PartCommit(state, piece, temporary).run())
-    if outcome.status not in (InsertStatus.STORED, InsertStatus.DUPLICATE):
+    if outcome.status is not InsertStatus.STORED:
         raise KeeperException(f"part {name} is not attached yet: {outcome.error}")
     await environment.disk.remove(path)
 
 
-async def _leave_detached(state: TableState, name: PartName) -> None:
-    """As any other detached part, under its plain name."""
-    await _rename(state, name, str(name))
-
-
-async def _rename(state: TableState, name: PartName, wished: str) -> None:
-    disk, folder = state.environment.disk, _detached(state)
-    taken = await disk.list(folder)
-    tries = (wished if number == 0 else f"{wished}_try{number}" for number in itertools.count())
-    await disk.rename(f"{folder}/{_PREFIX}{name}", f"{folder}/{next(each for each in tries if each not in taken)}")
+def _waiting_path(state: TableState, name: PartName) -> str:
+    return f"{_detached(state)}/{_PREFIX}{name}"
 
 
 def _detached(state: TableState) -> str:

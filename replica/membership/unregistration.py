@@ -21,7 +21,7 @@ from coordinator.api import (
     Operation,
     Set,
 )
-from replica.api.errors import BadArguments, TableWasNotDropped
+from replica.api.errors import TableWasNotDropped
 from replica.keeper.batches import delete_batches
 from replica.keeper.part_moves import abandon_move
 from replica.keeper.session import ServerSession
@@ -50,21 +50,19 @@ async def drop_other_replica(state: TableState, name: str) -> None:
     """SYSTEM DROP REPLICA: remove the znodes of another replica, one that is not active.
 
     Between the check of `is_active` and the removal it may become active; ClickHouse does not rule that out either.
-    Raises BadArguments for the local or an unknown replica, TableWasNotDropped, TableIsReadOnly and
-    CoordinationError.
+    An unknown name is no error. Raises TableWasNotDropped, TableIsReadOnly and CoordinationError.
     """
     session, table = state.writable_session(), state.znodes.table
     if name == state.znodes.name:
-        raise BadArguments(f"Cannot drop the local replica {name}: use DROP TABLE {state.full_name}")
+        raise TableWasNotDropped(f"Cannot drop the local replica {name}: use DROP TABLE {state.full_name}")
     await drop_inactive_replica(session, table, name, state.full_name)
 
 
 async def drop_inactive_replica(session: ServerSession, table: TableZnodes, name: str, table_name: str) -> None:
     """Raises as `drop_other_replica`."""
     await session.sync(table.root)  # a lagging follower may not show that the replica is active
-    names = await session.children(table.replicas)
-    if name not in names:
-        raise BadArguments(f"{table.root} has no replica {name!r}; its replicas are {', '.join(names)}")
+    if name not in await session.children(table.replicas):
+        return
     replica = table.replica(name)
     if await session.exists(replica.is_active) is not None:
         raise TableWasNotDropped(

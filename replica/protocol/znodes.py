@@ -164,6 +164,11 @@ class TableZnodes:
         return f"{self.root}/column_ids"
 
     @property
+    def restored_parts(self) -> str:
+        """Not in ClickHouse. Its children are the old names of the parts that RESTORE REPLICA has attached."""
+        return f"{self.root}/restored_parts"
+
+    @property
     def replicas(self) -> str:
         return f"{self.root}/replicas"
 

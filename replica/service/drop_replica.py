@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from coordinator.api import CoordinationError
 from replica.api.commands import DropReplica
-from replica.api.errors import BadArguments, KeeperException, TableWasNotDropped
+from replica.api.errors import KeeperException, TableWasNotDropped
 from replica.keeper.session import ServerSession
 from replica.membership.unregistration import drop_inactive_replica, drop_other_replica
 from replica.protocol.znodes import ReplicaZnodes, TableZnodes, checked_replica_name, checked_table_path
@@ -39,5 +39,7 @@ async def _drop_at_path(session: ServerSession, replica: ReplicaZnodes, local: l
         if table.znodes.root == replica.root:
             raise TableWasNotDropped(f"{replica.root} belongs to a local table: use DROP TABLE {table.full_name}")
     if await session.exists(replica.table.replicas) is None:
-        raise BadArguments(f"{replica.table.root} is not the path of a table: omit /replicas and the replica's name")
+        raise TableWasNotDropped(
+            f"{replica.table.root} is not the path of a table: omit /replicas and the replica's name"
+        )
     await drop_inactive_replica(session, replica.table, replica.name, replica.table.root)

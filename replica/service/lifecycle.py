@@ -264,6 +264,7 @@ class TableLifecycle:
             if problem:
                 raise problem
             restored = self._registry.replicated_table(command.database, command.table)
+            restored.state.blockers = table.state.blockers  # SYSTEM STOP outlasts a restore, unlike a restart
         await restored.wait_restored()
 
     async def _compile(self, definition: Definition) -> Instance:

@@ -10,8 +10,7 @@ from datetime import UTC, datetime
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.diagnosis.findings import Finding
 from clickhouse_sim.inspector.diagnosis.steps import Action, Step
-from clickhouse_sim.inspector.sources.capture import Detail
-from clickhouse_sim.inspector.sources.recheck import RESTORED
+from clickhouse_sim.inspector.sources.capture import RESTORED_PARTS, Detail
 from clickhouse_sim.inspector.sources.snapshot import ServerReport, Snapshot
 from clickhouse_sim.inspector.sources.source import LiveSource, OnlyServersRespond
 from clickhouse_sim.inspector.sources.system_tables import COLUMNS, server_report
@@ -72,7 +71,7 @@ class Console:
 
         snapshot = await in_greenlet(read)
         if "ClickHouse" in self._source:
-            snapshot.nodes = {path: node for path, node in snapshot.nodes.items() if RESTORED not in path}
+            snapshot.nodes = {path: node for path, node in snapshot.nodes.items() if RESTORED_PARTS not in path}
             snapshot.link()
         return snapshot
 

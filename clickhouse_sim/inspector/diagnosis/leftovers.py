@@ -19,6 +19,7 @@ from clickhouse_sim.inspector.diagnosis.waits import Waits
 from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.model.entries import decode_detached, decode_part, outermost
 from clickhouse_sim.inspector.model.table import Replica, Table
+from clickhouse_sim.inspector.sources.capture import RESTORED_PARTS
 from clickhouse_sim.inspector.sources.discovery import sql_name
 from clickhouse_sim.inspector.sources.recheck import RESTORED, RESTORED_IDS
 from clickhouse_sim.inspector.sources.snapshot import Row
@@ -32,7 +33,8 @@ class Restoration:
 
     def __init__(self, table: Table) -> None:
         self._table = table
-        names = (name.partition(RESTORED)[2] for name in table.node(RESTORED_IDS).children)
+        names = [name.partition(RESTORED)[2] for name in table.node(RESTORED_IDS).children]
+        names += table.node(RESTORED_PARTS).children
         self.attached = outermost(filter(None, map(decode_part, names)))
 
     @property

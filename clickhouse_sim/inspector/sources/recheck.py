@@ -18,7 +18,7 @@ from coordinator.api import NoNode, RequestRefused
 
 RESTORED_IDS = "deduplication_hashes"
 RESTORED = "_restored_"
-"""A chsim server puts this before the old name in the deduplication id of a part that RESTORE REPLICA attaches."""
+"""Up to 0.6.0, this came before the old name in the deduplication id of a part that RESTORE REPLICA attached."""
 
 Registrations = dict[str, dict[str, bool] | None]
 """By table, whether each replica is active and not lost. None is a table without znodes."""

@@ -17,16 +17,11 @@ NAME = INVARIANTS.add("no id is there without its rows", "every deduplication id
 async def check_ids_have_their_rows(
     session: Session, table: TableZnodes, name: str, server: Server, blocks: Sequence[BlockIds]
 ) -> None:
-    """No id is there without its rows, which it would refuse for ever, and none that no block has.
-
-    The ids of parts that RESTORE REPLICA attached stand for no block.
-    """
+    """No id is there without its rows, which it would refuse for ever, and none that no block has."""
     stored = set((await server.scan(DEFAULT_DATABASE, "t")).column("k").to_pylist())
     keys = {known: each.keys for each in blocks for known in each.ids}
     for kind in HashKind:
         for block_id in await session.children(table.deduplication_directory(kind)):
-            if "_restored_" in block_id:
-                continue
             if (kind, block_id) not in keys:
                 raise PropertyBroken(NAME, f"{kind}/{block_id} does not belong to any inserted block")
             if not stored.issuperset(keys[kind, block_id]):

@@ -11,7 +11,6 @@ from coordinator.api import Create, Delete, Operation, Session
 from replica.api.commands import DropReplica, DropTable, InsertStatus, ListTables, SyncReplica
 from replica.api.errors import (
     Aborted,
-    BadArguments,
     TableIsDropped,
     TableWasNotDropped,
     UnknownTable,
@@ -340,10 +339,9 @@ async def test_an_active_replica_stays(cluster: Cluster) -> None:
     assert await session.exists(f"{ROOT}/replicas/r2/host") is not None
 
 
-@pytest.mark.parametrize(
-    ("name", "complaint"), [("r1", "DROP TABLE"), ("r9", "has no replica 'r9'; its replicas are r1, r2")]
-)
-async def test_the_own_replica_and_one_that_is_none_are_refused(cluster: Cluster, name: str, complaint: str) -> None:
+async def test_the_own_replica_is_refused_and_an_unknown_one_ignored(cluster: Cluster) -> None:
     await filled(cluster, "r1", "r2")
-    with pytest.raises(BadArguments, match=complaint):
-        await cluster.replicas["r1"].server.execute(DropReplica("default", "t", name))
+    await cluster.replicas["r1"].server.execute(DropReplica("default", "t", "r9"))
+    assert await (await cluster.session()).children(f"{ROOT}/replicas") == ["r1", "r2"]
+    with pytest.raises(TableWasNotDropped, match="DROP TABLE"):
+        await cluster.replicas["r1"].server.execute(DropReplica("default", "t", "r1"))

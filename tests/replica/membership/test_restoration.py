@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 from coordinator.api import Session
-from replica.api.commands import OptimizeTable, RestartReplica, RestoreReplica
+from replica.api.commands import Action, OptimizeTable, RestartReplica, RestoreReplica
 from replica.api.errors import BadArguments, KeeperException, TableIsReadOnly
 from replica.membership.restoration import put_parts_aside
-from tests.support.cluster import ROOT, Cluster, Replica, eventually, rows
+from tests.support.cluster import ROOT, Cluster, Replica, eventually, let_run, rows
 
 RESTORE = RestoreReplica("default", "t")
 CALM = {
@@ -110,9 +110,27 @@ async def test_the_first_attaches_its_parts_and_the_others_join(cluster: Cluster
     await r2.server.execute(RESTORE)
     await cluster.settled()
     assert await r2.active_parts() == await r1.active_parts()
-    assert (await r2.count(), detached(cluster, "r2")) == (5, ["0_0_0_0", "0_1_1_0", "1_0_0_0"])
+    assert (await r2.count(), detached(cluster, "r2")) == (5, [])
+    assert not await session.children(f"{ROOT}/deduplication_hashes")
+    texts = [(await session.get(f"{ROOT}/log/{name}"))[0] for name in await session.children(f"{ROOT}/log")]
+    assert [b"block_id: \nattach\n" in text for text in texts] == [True] * 3
     await r2.insert(rows(8))
     await eventually(lambda: len(r1.table().state.store.active_parts()) == 4)
+
+
+async def test_a_replica_that_joins_needs_no_fetch_and_keeps_what_only_it_has(cluster: Cluster) -> None:
+    r1, r2, session = await two_with_parts(cluster, (2, 4), (6,))
+    await cluster.sql("SYSTEM STOP FETCHES t; SYSTEM STOP REPLICATED SENDS t", "r1")
+    await r2.insert(rows(8))
+    await let_run()
+    await wipe(session, ROOT)
+    await cluster.sql("SYSTEM START FETCHES t", "r1")
+    for replica in (r1, r2):
+        await told_gone(replica)
+        await replica.server.execute(RESTORE)
+    await cluster.settled()
+    assert r1.table().state.blockers.is_stopped(Action.REPLICATED_SENDS)
+    assert (await r2.count(), detached(cluster, "r2")) == (3, ["0_2_2_0"])
 
 
 async def test_merged_parts_come_back_once(cluster: Cluster) -> None:
@@ -191,7 +209,7 @@ async def test_a_part_that_is_still_put_aside_is_not_attached_twice(cluster: Clu
     assert (await r1.count(), detached(cluster, "r1")) == (3, [])
 
 
-async def test_what_one_that_joined_has_put_aside_stays_detached(cluster: Cluster) -> None:
+async def test_an_interrupted_replica_that_joins_reuses_its_parts(cluster: Cluster) -> None:
     r1, r2, session = await two_with_parts(cluster, (2, 4))
     await wipe(session, ROOT)
     await told_gone(r1)
@@ -201,7 +219,7 @@ async def test_what_one_that_joined_has_put_aside_stays_detached(cluster: Cluste
     await r2.server.execute(RESTORE)
     await cluster.settled()
     await eventually(lambda: len(r2.table().state.store.active_parts()) == 1)
-    assert (await r1.count(), await r2.count(), detached(cluster, "r2")) == (2, 2, ["0_0_0_0"])
+    assert (await r1.count(), await r2.count(), detached(cluster, "r2")) == (2, 2, [])
 
 
 async def test_a_broken_part_does_not_hold_the_others_up(cluster: Cluster) -> None:
