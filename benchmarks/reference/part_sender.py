@@ -16,8 +16,10 @@ from urllib.request import ProxyHandler, build_opener
 from clickhouse_cityhash import cityhash
 
 _HASHED_BYTES = 2048
+# system.parts lists a PreActive part only if the query uses _state.
 _FIND_PART = """
-SELECT path, part_type, toString(uuid) FROM system.parts WHERE name = {part:String} AND (database, table) IN
+SELECT path, part_type, toString(uuid) FROM system.parts
+WHERE name = {part:String} AND _state IN ('PreActive', 'Active', 'Outdated') AND (database, table) IN
 (SELECT database, table FROM system.replicas WHERE endsWith({endpoint:String}, replica_path))
 FORMAT JSONCompactEachRow"""
 _OPENER = build_opener(ProxyHandler({}))

@@ -17,7 +17,13 @@ from clickhouse_sim.cluster.config_files import children_of, text_at, text_of
 from clickhouse_sim.cluster.config_profiles import as_in_sql, named_profiles, read_profiles
 from clickhouse_sim.sql.query_settings import amount, checked_settings, release_defaults, setting_type
 from replica.api.errors import BadArguments, ClickHouseError
-from replica.metadata.settings import SETTINGS, MergeTreeSettings, ServerSettings, shapes_definition
+from replica.metadata.settings import (
+    SERVER_BANDWIDTHS,
+    SETTINGS,
+    MergeTreeSettings,
+    ServerSettings,
+    shapes_definition,
+)
 from replica.metadata.stored_settings import earlier_table_defaults
 from replica.protocol.configured import Configured
 from replica.protocol.time_zone import canonical_zone
@@ -27,7 +33,7 @@ _SERVER_SETTINGS = frozenset(field.name for field in fields(ServerSettings))
 _OF_SERVER = (
     *("background_pool_size", "background_fetches_pool_size", "background_common_pool_size"),
     *("background_merges_mutations_concurrency_ratio", "database_atomic_delay_before_drop_table_sec"),
-    "max_concurrent_queries",
+    *("max_concurrent_queries", *SERVER_BANDWIDTHS),
 )
 _OF_DDL_QUEUE = ("task_max_lifetime", "cleanup_delay_period", "max_tasks_in_queue")
 _READ_BY_NAME = (
@@ -167,6 +173,7 @@ def _server_settings(server: Element, profile: Mapping[str, str]) -> dict[str, s
     given = {name: text for name, text in profile.items() if name in _SERVER_SETTINGS and setting_type(name)}
     paths = (*_OF_SERVER, *(f"distributed_ddl/{name}" for name in _OF_DDL_QUEUE))
     given |= {path.rpartition("/")[2]: text for path in paths if (text := text_at(server, path))}
+    given |= {name: str(int(amount(given[name]))) for name in SERVER_BANDWIDTHS if name in given}
     if given.get("max_concurrent_queries") == "0":  # no limit
         del given["max_concurrent_queries"]
     try:

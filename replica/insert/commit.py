@@ -9,6 +9,7 @@ until no id conflicts or no row is left.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Sequence
 from dataclasses import replace
 
@@ -262,7 +263,10 @@ class PartCommit(PieceCommit):
     # --- outcomes --------------------------------------------------------------------------------------------
 
     async def _stored(self, part: StoredPart, lock: BlockNumberLock) -> PartOutcome:
-        if part.state is PartState.PRE_ACTIVE:
+        if delay_ms := self._state.structure.settings.sleep_before_commit_local_part_in_replicated_table_ms:
+            await asyncio.sleep(delay_ms / 1000)
+        # Meanwhile a new session may have activated the part, or detached it for a failed quorum.
+        if self._state.store.pre_active(part.name) is part:
             self._state.activate(part)
         for path in self._paths(self.piece.hashes):
             self._state.recent_ids.saw(path)

@@ -15,7 +15,7 @@ from coordinator.api import MAX_REQUEST_BYTES
 from replica.api.errors import BadArguments, UnknownSetting
 from replica.dedup.hashes import DeduplicationVersion
 from replica.metadata.releases import CURRENT, RELEASES
-from replica.metadata.stored_settings import UNCHECKED, check_stored_settings, clickhouse_defaults
+from replica.metadata.stored_settings import UNCHECKED, check_stored_settings, clickhouse_defaults, stored_number
 from replica.protocol.log_entry import NEWEST_FORMAT_VERSION, USUAL_FORMAT_VERSION
 
 _LARGEST = (1 << 64) - 1
@@ -48,6 +48,8 @@ class Setting:
             return float(text)
         text = _BOOLEANS.get(text.lower(), text) if self.type == "Bool" else text
         if not (text.isascii() and text.isdigit()):
+            if self.name in _FORMERLY_STORED:
+                return stored_number(self.name, text)
             raise BadArguments(f"Setting {self.name} takes a whole number, not {text!r}")
         value = int(text)
         if value < self.least:
@@ -62,6 +64,12 @@ _OF_DEFINITION = re.compile(
     r"(allow|enable|add|enforce|check|compatibility)_"
     r"(?!remote_fs|vertical_merge|the_endpoint|row_mask|max_bytes_limit|reduce_blocking)\w+|\w+_mode"
     r"|index_granularity\w*|min_\w+_for_wide_part|storage_policy|default_compression_codec"
+)
+# Earlier releases stored these in any spelling that ClickHouse accepts, such as '10M', and their tables must open.
+_FORMERLY_STORED = (
+    "max_replicated_fetches_network_bandwidth",
+    "max_replicated_sends_network_bandwidth",
+    "sleep_before_commit_local_part_in_replicated_table_ms",
 )
 _BOOLEANS = {"false": "0", "true": "1"}
 
@@ -234,6 +242,17 @@ class MergeTreeSettings:
         "Seconds that a move to another shard waits before and after dropping the source part",
         tier="Experimental",
     )
+    max_replicated_fetches_network_bandwidth: int = _setting(
+        0, "Bytes per second for the table's fetches; 0 for no limit. A change applies after SYSTEM RESTART REPLICA."
+    )
+    max_replicated_sends_network_bandwidth: int = _setting(
+        0, "The same for the parts that the table sends to other replicas"
+    )
+    sleep_before_commit_local_part_in_replicated_table_ms: int = _setting(
+        0,
+        "An insert waits this long between its commit in the coordinator and making its part active",
+        type="Milliseconds",
+    )
 
     @staticmethod
     def from_text(texts: Mapping[str, str]) -> MergeTreeSettings:
@@ -317,6 +336,8 @@ class ServerSettings:
     max_tasks_in_queue: int = 1000
     distributed_ddl_port: int = 9000  # in the id of a host, which must outlive the real port
     strict: bool = False  # also refuse what ClickHouse refuses and an earlier release accepted
+    max_replicated_fetches_network_bandwidth_for_server: int = 0  # bytes per second; 0 for no limit
+    max_replicated_sends_network_bandwidth_for_server: int = 0
 
     @property
     def merges_mutations_at_once(self) -> int:
@@ -347,14 +368,21 @@ class ServerSettings:
                 continue
             whole = isinstance(known[name], int)
             value = _whole_number(name, text) if whole else _number(name, text)
-            if not value and name not in ("insert_keeper_max_retries", "database_atomic_delay_before_drop_table_sec"):
+            if not value and name not in _MAY_BE_ZERO:
                 raise BadArguments(f"Setting {name} must be greater than 0")
             values[name] = value
         return ServerSettings(**values)
 
 
+SERVER_BANDWIDTHS = (
+    "max_replicated_fetches_network_bandwidth_for_server",
+    "max_replicated_sends_network_bandwidth_for_server",
+)
+_MAY_BE_ZERO = ("insert_keeper_max_retries", "database_atomic_delay_before_drop_table_sec", *SERVER_BANDWIDTHS)
+
+
 def _whole_number(name: str, text: str) -> int:
-    if not re.fullmatch(r"[0-9]{1,9}", text):
+    if not re.fullmatch(r"[0-9]{1,20}" if name in SERVER_BANDWIDTHS else r"[0-9]{1,9}", text):
         raise BadArguments(f"Setting {name} takes a whole number, not {text!r}")
     return int(text)
 

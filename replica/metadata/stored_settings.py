@@ -79,3 +79,12 @@ def check_stored_settings(settings: tuple[tuple[str, str], ...]) -> None:
             connection.query(
                 f"CREATE TEMPORARY TABLE t (a UInt8) ENGINE = MergeTree ORDER BY a SETTINGS {settings_text(checked)}"
             )
+
+
+@lru_cache(maxsize=64)
+def stored_number(name: str, text: str) -> int:
+    """Return the value that the SQL engine gives to a table setting of bytes or milliseconds. Raises its error."""
+    of_same_type = "queue_max_wait_ms" if name.endswith("_ms") else "max_backup_bandwidth"
+    sql = f"SELECT value FROM system.settings WHERE name = '{of_same_type}'"
+    with connect() as connection:
+        return max(0, int(connection.query(f"{sql} SETTINGS {settings_text({of_same_type: text})}").text))

@@ -11,17 +11,23 @@ from functools import partial
 from coordinator.api import CoordinationError, NoNode
 from coordinator.primitives.brief import brief_if
 from replica.api.commands import Action
-from replica.api.errors import BadArguments, ClickHouseError, NoReplicaHasPart, PartIsTemporarilyLocked
+from replica.api.errors import (
+    BadArguments,
+    ClickHouseError,
+    NoReplicaHasPart,
+    PartIsTemporarilyLocked,
+)
 from replica.keeper.dedup_ids import remove_ids_inside
 from replica.keeper.session import ServerSession
 from replica.operations.commit_part import commit_part
 from replica.operations.not_done import NotDone
+from replica.operations.transfer_part import transfer_part
 from replica.protocol.part_name import PartName
 from replica.protocol.znodes import Host, ReplicaZnodes
 from replica.quorum.confirm import confirm_fetched
 from replica.quorum.failure import give_up_quorum
 from replica.quorum.insert_quorum import is_failed
-from replica.runtime.environment import PartRequest, shuffled
+from replica.runtime.environment import shuffled
 from replica.scheduling.queue import QueuedEntry
 from replica.state.replicated import TableState
 from replica.storage.file_names import FETCH_PREFIX, table_folder
@@ -178,15 +184,14 @@ def _check_free(state: TableState, name: PartName) -> None:
 
 
 async def _download(state: TableState, fetch: RunningFetch) -> TemporaryPart:
-    environment, request = state.environment, PartRequest(fetch.replica.root, str(fetch.part))
+    environment = state.environment
     files = None
     if environment.shared_storage:
         folder = f"{table_folder(fetch.host.database, fetch.host.table)}/{fetch.part}"
         with suppress(FileNotFoundError):  # the table is being renamed there
             files = in_part_order(await environment.shared_storage.read_folder(fetch.replica.name, folder))
-    files = files or await environment.transfer.fetch(
-        fetch.host.interserver_address, request, state.server.settings.replicated_fetches_timeout_seconds
-    )
+    files = files or await transfer_part(state, fetch)
+    fetch.bytes_read = fetch.total_bytes = files.size
     job = partial(verified_part, files, environment.codec)
     fetch.image = image = await environment.workers.run("verify fetched part", brief_if(is_small(files), job))
     if environment.shared_storage:  # after an EXCHANGE, the folder may have been another table's

@@ -18,14 +18,15 @@ from replica.api.errors import (
 )
 from replica.keeper.column_ids import read_column_ids
 from replica.keeper.session import ServerSession
+from replica.operations.transfer_part import transfer_part
 from replica.partition_commands.meant_partition import one_partition
 from replica.protocol.part_name import PartName
 from replica.protocol.part_set import PartSet
 from replica.protocol.znodes import Host, ReplicaZnodes, TableZnodes, checked_table_path
-from replica.runtime.environment import PartRequest
 from replica.state.replicated import TableState
 from replica.storage.file_names import FETCH_PREFIX
 from replica.storage.part_files import verified_part
+from replica.telemetry.running_operations import RunningFetch
 
 
 async def fetch_partition(state: TableState, command: FetchPartition) -> None:
@@ -34,18 +35,18 @@ async def fetch_partition(state: TableState, command: FetchPartition) -> None:
     await session.sync(state.znodes.table.root)
     source, names = await (_one_part if command.part else _whole_partition)(state, session, table, command)
     await _check_same_history(state, session, table)
-    address = Host.parse((await session.get(source.host))[0].decode(errors="replace")).interserver_address
-    environment, seconds = state.environment, state.server.settings.replicated_fetches_timeout_seconds
+    host = Host.parse((await session.get(source.host))[0].decode(errors="replace"))
+    environment = state.environment
     fetched = {}
     try:
-        for name in map(str, names):
-            files = await environment.transfer.fetch(address, PartRequest(source.root, name), seconds)
+        for name in names:
+            files = await transfer_part(state, RunningFetch(name, state.now(), source, host))
             image = await environment.workers.run(
                 "verify fetched part", partial(verified_part, files, environment.codec)
             )
-            fetched[name] = await state.store.write_temporary(FETCH_PREFIX, image)
-        for name in list(fetched):
-            await state.store.detached.take_in(fetched.pop(name).folder, name)
+            fetched[str(name)] = await state.store.write_temporary(FETCH_PREFIX, image)
+        for folder in list(fetched):
+            await state.store.detached.take_in(fetched.pop(folder).folder, folder)
     finally:
         for temporary in fetched.values():
             await state.store.discard(temporary)

@@ -99,6 +99,7 @@ class Executor:
             fetches_executing=self._pools.fetches.running,
             max_fetches=self._pools.fetches.capacity,
             common_pool_is_full=self._pools.common.running >= self._pools.common.capacity,
+            fetches_throttled=self._state.fetch_throttler.is_throttling,
             fetches_blocked=self._state.blockers.is_stopped(Action.FETCHES),
             merges_blocked=self._state.blockers.is_stopped(Action.MERGES),
             ttl_merges_blocked=self._state.blockers.is_stopped(Action.TTL_MERGES),

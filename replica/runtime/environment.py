@@ -90,17 +90,30 @@ class Disk(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class PartRequest:
-    """Which part a replica asks another for. `replica_path` is the sender's znode path of the table."""
+    """Which part a replica asks another for. `replica_path` is the sender's znode path of the table.
+
+    `has_waited` is set when the request is repeated after `PartFiles.send_seconds`.
+    """
 
     replica_path: str
     part_name: str
+    has_waited: bool = False
 
 
 @dataclass(frozen=True, slots=True)
 class PartFiles:
-    """A part as it crosses between replicas: file name to content, in a fixed order."""
+    """A part as it crosses between replicas: file name to content, in a fixed order.
+
+    `send_seconds` is how long the sender's bandwidth limits make the transfer take. The receiver does the waiting,
+    so that a slow transfer does not look like a sender that has stopped responding.
+    """
 
     files: tuple[tuple[str, bytes], ...]
+    send_seconds: float = 0.0
+
+    @property
+    def size(self) -> int:
+        return sum(len(content) for _, content in self.files)
 
 
 class PartSource(Protocol):

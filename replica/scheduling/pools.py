@@ -13,6 +13,7 @@ from contextlib import ExitStack, contextmanager
 from replica.metadata.settings import ServerSettings
 from replica.protocol.log_entry import EntryType
 from replica.protocol.pool_kinds import PoolKind, pool_of
+from replica.scheduling.throttler import Throttler
 
 
 class Pool:
@@ -33,6 +34,10 @@ class Pool:
     def finish(self) -> None:
         """Give the slot back."""
         self.running -= 1
+        self.wake()
+
+    def wake(self) -> None:
+        """Make the waiters look at their queues again."""
         for wake_up in self._wake_ups:
             wake_up.set()
 
@@ -70,12 +75,14 @@ class Slot:
 
 
 class Pools:
-    """The pools that all tables of a server share."""
+    """The pools and the bandwidth that all tables of a server share."""
 
     def __init__(self, settings: ServerSettings) -> None:
         self.fetches = Pool(settings.background_fetches_pool_size)
         self.merges_mutations = Pool(settings.merges_mutations_at_once)
         self.common = Pool(settings.background_common_pool_size)
+        self.fetch_throttler = Throttler(settings.max_replicated_fetches_network_bandwidth_for_server)
+        self.send_throttler = Throttler(settings.max_replicated_sends_network_bandwidth_for_server)
         self.by_kind = {
             PoolKind.FETCH: self.fetches,
             PoolKind.MERGE: self.merges_mutations,

@@ -16,6 +16,7 @@ class Wait(StrEnum):
     ALTER = auto()
     FETCHES_STOPPED = auto()
     FETCH_SLOT = auto()
+    FETCH_BANDWIDTH = auto()
     MERGES_STOPPED = auto()
     TTL_MERGES_STOPPED = auto()
     MERGE_SIZE_LIMIT = auto()

@@ -41,6 +41,7 @@ class Limits:
     fetches_executing: int = 0
     max_fetches: int = 16
     common_pool_is_full: bool = field(default=False, kw_only=True)
+    fetches_throttled: bool = field(default=False, kw_only=True)
     fetches_blocked: bool = False
     merges_blocked: bool = False
     ttl_merges_blocked: bool = False
@@ -235,13 +236,20 @@ def _fetches_full(queued: QueuedEntry, limits: Limits) -> Postponement | None:
     cause = f"{limits.fetches_executing} fetches already executing, max {limits.max_fetches}"
     if kind is Wait.FETCHES_STOPPED:
         cause = "replicated fetches are cancelled now"
+    elif kind is Wait.FETCH_BANDWIDTH:
+        cause = (
+            "fetches have already throttled by network settings <max_replicated_fetches_network_bandwidth> or "
+            "<max_replicated_fetches_network_bandwidth_for_server>"
+        )
     return Postponement(kind, None, f"Not executing fetch of part {queued.new_part_name} because {cause}.")
 
 
 def _why_no_fetches(limits: Limits) -> Wait | None:
     if limits.fetches_blocked:
         return Wait.FETCHES_STOPPED
-    return Wait.FETCH_SLOT if limits.fetches_executing >= limits.max_fetches else None
+    if limits.fetches_executing >= limits.max_fetches:
+        return Wait.FETCH_SLOT
+    return Wait.FETCH_BANDWIDTH if limits.fetches_throttled else None
 
 
 def _merges_blocked(queued: QueuedEntry, limits: Limits) -> Postponement | None:

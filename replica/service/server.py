@@ -348,5 +348,8 @@ class Server:
         for _, table in sorted(self._tables.items()):
             if isinstance(table, ReplicatedTable) and table.state.znodes.root == request.replica_path:
                 await self._reach(Point.BEFORE_SENDING_PART, table.state.full_name)
-                return await table.send_part(request.part_name)
+                files = await table.send_part(request.part_name)
+                if request.has_waited:
+                    return files
+                return PartFiles(files.files, table.state.send_throttler.reserve(files.size))
         raise NoSuchDataPart(f"This server has no table at {request.replica_path[:200]!r}")

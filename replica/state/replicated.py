@@ -35,6 +35,7 @@ from replica.protocol.part_name import PartName
 from replica.protocol.part_set import PartFilter
 from replica.protocol.znodes import ReplicaZnodes
 from replica.scheduling.queue import ReplicationQueue
+from replica.scheduling.throttler import Throttler
 from replica.state.mutations import Mutation
 from replica.state.optimize import Optimizer
 from replica.state.parts_to_check import PartsToCheck
@@ -61,6 +62,10 @@ class TableState(StoredTable):
         self.block_numbers = BlockNumbers(znodes)
         self.replicas = ReplicaList(znodes.table)
         self.recent_ids = RecentIds()
+        # As in ClickHouse, a change of these limits applies when the table is next loaded.
+        settings, pools = self.structure.settings, server.pools
+        self.fetch_throttler = Throttler(settings.max_replicated_fetches_network_bandwidth, pools.fetch_throttler)
+        self.send_throttler = Throttler(settings.max_replicated_sends_network_bandwidth, pools.send_throttler)
         self.queue_changed = asyncio.Event()
         self.queue_progress = asyncio.Condition()
         self.loading_mutations = asyncio.Lock()

@@ -33,17 +33,16 @@ async def _rows(asked: Asked) -> list[Row]:
 
 
 def _row(state: TableState, fetch: RunningFetch, now: float) -> Row:
-    size = 0 if fetch.image is None else fetch.image.size
     return {
         "database": state.database,
         "table": state.name,
         "elapsed": now - fetch.started,
-        "progress": 0.0 if fetch.image is None else 1.0,
+        "progress": fetch.bytes_read / max(fetch.total_bytes, 1),
         "result_part_name": str(fetch.part),
         "result_part_path": f"{table_folder(state.database, state.name)}/{fetch.part}/",
         "partition_id": fetch.part.partition_id,
-        "total_size_bytes_compressed": size,
-        "bytes_read_compressed": size,
+        "total_size_bytes_compressed": fetch.total_bytes,
+        "bytes_read_compressed": fetch.bytes_read,
         "source_replica_path": fetch.replica.root,
         "source_replica_hostname": fetch.host.host,
         "source_replica_port": fetch.host.port,

@@ -43,6 +43,8 @@ class RunningFetch:
     replica: ReplicaZnodes
     host: Host
     image: PartImage | None = None
+    total_bytes: int = 0  # 0 until the sender has responded
+    bytes_read: int = 0
 
 
 class RunningOperations:

@@ -14,7 +14,7 @@ from replica.api.errors import NetworkError
 from replica.runtime.environment import PartFiles, PartRequest
 from replica.transfer.flight_auth import call_options
 from replica.transfer.flight_errors import received_as_clickhouse_errors
-from replica.transfer.part_stream import join
+from replica.transfer.part_stream import join, send_seconds
 
 _OPTIONS = [
     # Messages of any size: a block crosses whole.
@@ -54,6 +54,7 @@ class PartClients:
             "part_name": request.part_name,
             "seconds": seconds,
             "packed": True,
+            "has_waited": request.has_waited,
         }
         client = self._kept.get(address) or self._kept.setdefault(address, connect(address, self._proxy))
         try:
@@ -62,7 +63,7 @@ class PartClients:
                     flight.Ticket(json.dumps(ticket).encode()), call_options(self._secret, seconds)
                 )
                 with _cancelled_unless_finished(reader):
-                    return join(_batches(reader, abandoned))
+                    return PartFiles(join(_batches(reader, abandoned)).files, send_seconds(reader.schema))
         except NetworkError:
             self._kept.pop(address, None)
             raise

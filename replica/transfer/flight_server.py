@@ -1,4 +1,4 @@
-"""The sending side of part transfer: answers tickets `{"replica_path", "part_name", "seconds", "packed"}`."""
+"""The sending side of a fetch. A ticket is `{"replica_path", "part_name", "seconds", "packed", "has_waited"}`."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from replica.api.errors import BadArguments
 from replica.runtime.environment import PartRequest, PartSource
 from replica.transfer.flight_errors import sent_as_flight_errors
 from replica.transfer.flight_host import HostedFlightServer, request_record, text_of
-from replica.transfer.part_stream import SCHEMA, cut, packed
+from replica.transfer.part_stream import cut, packed, schema_of
 
 _LONGEST_PATH = 4096
 _LONGEST_PART_NAME = 1024
@@ -29,7 +29,9 @@ class PartServer(HostedFlightServer):
         with sent_as_flight_errors():
             record = request_record(ticket.ticket)
             request = PartRequest(
-                text_of(record, "replica_path", _LONGEST_PATH), text_of(record, "part_name", _LONGEST_PART_NAME)
+                text_of(record, "replica_path", _LONGEST_PATH),
+                text_of(record, "part_name", _LONGEST_PART_NAME),
+                has_waited=bool(record.get("has_waited")),
             )
             seconds = record.get("seconds")
             if not isinstance(seconds, int | float) or not 0 < seconds <= _LONGEST_WAIT_SECONDS:
@@ -37,4 +39,4 @@ class PartServer(HostedFlightServer):
             part = self.answer(self._source.send_part(request), seconds + _GRACE_SECONDS)
             if record.get("packed") and (message := packed(part)) is not None:
                 return flight.RecordBatchStream(message)
-            return flight.RecordBatchStream(pa.RecordBatchReader.from_batches(SCHEMA, cut(part)))
+            return flight.RecordBatchStream(pa.RecordBatchReader.from_batches(schema_of(part), cut(part)))

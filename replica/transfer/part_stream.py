@@ -2,13 +2,16 @@
 
 Columns: `file` (its name), `size` (of the whole file, bytes) and `piece`. Files come one after the other in the
 order of `PartFiles`, pieces in order, an empty file as one empty piece. No message grows with the part. If the
-receiver allows it, a small part is packed into one batch with a row for each file.
+receiver allows it, a small part is packed into one batch with a row for each file. A sender with a bandwidth limit
+puts `send_seconds` into the metadata of the schema.
 """
 
 from __future__ import annotations
 
 import io
+import math
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from typing import Any
 
 import pyarrow as pa
@@ -21,6 +24,22 @@ SCHEMA = pa.schema([("file", pa.string()), ("size", pa.uint64()), ("piece", pa.b
 
 _PIECE_BYTES = 1 << 20
 _LONGEST_NAME = 255
+_SEND_SECONDS = b"send_seconds"
+
+
+def schema_of(part: PartFiles) -> pa.Schema:
+    if not part.send_seconds:
+        return SCHEMA
+    return SCHEMA.with_metadata({_SEND_SECONDS: repr(part.send_seconds).encode()})
+
+
+def send_seconds(schema: pa.Schema) -> float:
+    """Raises CorruptedData if the schema has a value that is no duration."""
+    text = (schema.metadata or {}).get(_SEND_SECONDS, b"0")
+    with suppress(ValueError):
+        if 0 <= float(text) < math.inf:
+            return float(text)
+    raise CorruptedData(f"{text[:40]!r} is not a valid duration of a send")
 
 
 def cut(part: PartFiles) -> Iterator[pa.RecordBatch]:
@@ -38,7 +57,7 @@ def packed(part: PartFiles) -> pa.Table | None:
     if not 0 < sum(sizes) <= _PIECE_BYTES:
         return None
     names, contents = zip(*part.files, strict=True)
-    return pa.Table.from_arrays(list(map(pa.array, (names, sizes, contents), SCHEMA.types)), schema=SCHEMA)
+    return pa.Table.from_arrays(list(map(pa.array, (names, sizes, contents), SCHEMA.types)), schema=schema_of(part))
 
 
 def join(batches: Iterable[pa.RecordBatch]) -> PartFiles:

@@ -450,7 +450,9 @@ def _corrupted(part: PartFiles, chance: Chance) -> PartFiles:
     corrupted, content = chance.choose(label, [file for file in part.files if file[1]])
     position = chance.choose(named("spoiled byte", "byte corrupted in transfer"), range(len(content)))
     changed = content[:position] + bytes([content[position] ^ 1]) + content[position + 1 :]
-    return PartFiles(tuple((name, changed if name == corrupted else old) for name, old in part.files))
+    return PartFiles(
+        tuple((name, changed if name == corrupted else old) for name, old in part.files), part.send_seconds
+    )
 
 
 # --- clients -----------------------------------------------------------------------------------------------------

@@ -8,13 +8,17 @@ from clickhouse_sim.simulation.harness.cluster import DEFAULTS
 from replica.dedup.hashes import DeduplicationVersion
 from replica.metadata.settings import ServerSettings
 
-# The default, or so few that entries wait for slots.
+# The default, or so few that entries wait for slots. The bandwidths allow a few small parts a second.
 POOLS = (
     DEFAULTS,
     ServerSettings(background_fetches_pool_size=1),
     ServerSettings(background_pool_size=1, background_merges_mutations_concurrency_ratio=1),
     ServerSettings(
-        background_fetches_pool_size=1, background_pool_size=1, background_merges_mutations_concurrency_ratio=1
+        background_fetches_pool_size=1,
+        background_pool_size=1,
+        background_merges_mutations_concurrency_ratio=1,
+        max_replicated_fetches_network_bandwidth_for_server=3000,
+        max_replicated_sends_network_bandwidth_for_server=4000,
     ),
 )
 # How often an insert tries again: as by default, or so seldom that the commit of one may end unknown.

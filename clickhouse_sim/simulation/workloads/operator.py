@@ -37,6 +37,9 @@ _SETTINGS = {
     "prefer_fetch_merged_part_time_threshold": "0",
     "max_replicated_merges_in_queue": "1",
     "min_age_to_force_merge_seconds": "1",
+    "max_replicated_fetches_network_bandwidth": "2000",
+    "max_replicated_sends_network_bandwidth": "2000",
+    "sleep_before_commit_local_part_in_replicated_table_ms": "1500",
 }
 
 _ACTIONS = (Action.MERGES, Action.FETCHES, Action.REPLICATION_QUEUES, Action.PULLING_REPLICATION_LOG)

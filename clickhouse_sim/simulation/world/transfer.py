@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import struct
+from dataclasses import asdict
 
 from clickhouse_sim.simulation.world.fault_state import MachineFaults
 from clickhouse_sim.simulation.world.gate import Gate
@@ -14,6 +15,7 @@ from replica.runtime.environment import PartFiles, PartRequest, PartSource
 
 _PORT = 9009
 
+_SEND_SECONDS = struct.Struct(">d")
 _LENGTHS = struct.Struct(">II")
 
 
@@ -37,7 +39,7 @@ class SimulatedTransfer:
 
     async def fetch(self, address: str, request: PartRequest, deadline_seconds: float) -> PartFiles:
         self._gate.check()
-        question = json.dumps({"replica_path": request.replica_path, "part_name": request.part_name}).encode()
+        question = json.dumps(asdict(request)).encode()
         try:
             async with asyncio.timeout(deadline_seconds):
                 answer = await self._network.ask(self._owner, address, f"fetch {request.part_name}", question)
@@ -59,8 +61,8 @@ class SimulatedTransfer:
 
 
 def part_to_bytes(part: PartFiles) -> bytes:
-    """Each file as the lengths of its name and its content, its name, its content."""
-    pieces: list[bytes] = []
+    """`send_seconds`, then each file as the lengths of its name and its content, its name, its content."""
+    pieces = [_SEND_SECONDS.pack(part.send_seconds)]
     for name, content in part.files:
         encoded = name.encode()
         pieces += (_LENGTHS.pack(len(encoded), len(content)), encoded, content)
@@ -70,11 +72,11 @@ def part_to_bytes(part: PartFiles) -> bytes:
 def part_from_bytes(data: bytes) -> PartFiles:
     """Decode the result of `part_to_bytes`."""
     files: list[tuple[str, bytes]] = []
-    position = 0
+    (send_seconds,), position = _SEND_SECONDS.unpack_from(data), _SEND_SECONDS.size
     while position < len(data):
         name_length, content_length = _LENGTHS.unpack_from(data, position)
         name_at = position + _LENGTHS.size
         content_at = name_at + name_length
         position = content_at + content_length
         files.append((data[name_at:content_at].decode(), data[content_at:position]))
-    return PartFiles(tuple(files))
+    return PartFiles(tuple(files), send_seconds)

@@ -112,6 +112,7 @@ def test_a_folder_is_read_as_the_server_reads_it(tmp_path):
             "values.xml": TWO.replace("remote_servers", "hosts"),
             "config.d/a.yaml": "timezone: Asia/Tokyo\nbackground_pool_size: 32\nmacros: {replica: n1}",
             "config.d/b.xml": tags(distributed_ddl=tags(path="/q", max_tasks_in_queue=7)) + profile(limit=1),
+            "config.d/c.xml": tags(max_replicated_sends_network_bandwidth_for_server="2G"),
             "accounts.xml": tags(
                 profiles=tags(
                     base=tags(max_threads=2, join_use_nulls=1), default=tags(profile="base", max_threads=3)
@@ -124,6 +125,7 @@ def test_a_folder_is_read_as_the_server_reads_it(tmp_path):
     (tmp_path / "config.d" / "gone.xml").symlink_to("absent.xml")
     settings = {"max_threads": "3", "join_use_nulls": "1", "insert_keeper_max_retries": "1"}
     server = {"background_pool_size": "32", "max_tasks_in_queue": "7", "insert_keeper_max_retries": "1"}
+    server["max_replicated_sends_network_bandwidth_for_server"] = "2000000000"
     for given in (tmp_path, tmp_path / "config.xml"):
         topology = chosen_topology(None, None, given)
         expected = Configured("Asia/Tokyo", server, profile=UserProfile(settings))

@@ -54,6 +54,18 @@ async def transfer() -> AsyncIterator[FlightTransfer]:
     await transfer.stop()
 
 
+@pytest.mark.parametrize("content", [b"small", bytes(2 << 20)], ids=["packed", "streamed"])
+async def test_the_wait_for_a_limited_send_crosses_both_ways(transfer: FlightTransfer, content: bytes) -> None:
+    part, request = PartFiles((("data", content),), send_seconds=2.5), PartRequest("/t", "all_0_0_0", has_waited=True)
+
+    async def gives_it_slowly(_: PartRequest) -> PartFiles:
+        return part
+
+    source = Source(gives_it_slowly)
+    assert await transfer.fetch(await transfer.serve(source), request, 30) == part
+    assert source.requests == [request]
+
+
 async def test_a_part_arrives_whole_and_is_read_on_the_event_loop(transfer: FlightTransfer) -> None:
     source = Source(gives_the_part)
     address = await transfer.serve(source)

@@ -91,7 +91,7 @@ def test_a_part_crosses_as_bytes() -> None:
 
 @given(st.lists(st.tuples(st.text(st.characters(codec="utf-8"), min_size=1), st.binary())))
 def test_part_files_survive_as_bytes(files: list[tuple[str, bytes]]) -> None:
-    part = PartFiles(tuple(files))
+    part = PartFiles(tuple(files), send_seconds=len(files) / 2)
     assert part_from_bytes(part_to_bytes(part)) == part
 
 

@@ -139,8 +139,10 @@ def limited_fetches(site):
 
 @incident("fetch-bandwidth", [1, 2, 3], transient=True, not_on_18=lacks("max_replicated_fetches_network_bandwidth"))
 def limited_bandwidth(site):
-    one_slot_for_fetches(site)
-    reworded(site, postpone_reason="because fetches have already throttled by network settings")
+    site.create(max_replicated_fetches_network_bandwidth=100)
+    site.insert("r1", 1)
+    site.sleep(1)
+    site.insert("r1", 2, 3)
 
 
 @incident("ttl-pool-full", [1, 2, 3], transient=True, not_on_18=lacks("TTL"))
