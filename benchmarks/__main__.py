@@ -57,7 +57,12 @@ _LONG = ("verify-times", "verify-ratios", "verify-batches")
     show_default=True,
     help="catch-up: inserts that the replica misses.",
 )
-def main(names: tuple[str, ...], inserts: int, absent_for: int) -> None:
+@click.option(
+    "--zookeeper",
+    is_flag=True,
+    help="insert, http, catch-up: run both systems on Apache ZooKeeper instead of the built-in coordinator.",
+)
+def main(names: tuple[str, ...], inserts: int, absent_for: int, zookeeper: bool) -> None:
     """Run the named benchmarks, or all of them, against their baselines.
 
     verify-times, verify-ratios and verify-batches are slow, and run only if they are named.
@@ -74,7 +79,7 @@ def main(names: tuple[str, ...], inserts: int, absent_for: int) -> None:
         for name in names or _NAMES:
             click.echo(f"{name} …", err=True)
             try:
-                rows += _bench(name, inserts, absent_for)()
+                rows += _bench(name, inserts, absent_for, zookeeper)()
             except NotMeasured as problem:
                 rows.append(Row(name, "failed", str(problem)))
                 status = 1
@@ -86,7 +91,7 @@ def main(names: tuple[str, ...], inserts: int, absent_for: int) -> None:
     sys.exit(status)
 
 
-def _bench(name: str, inserts: int, absent_for: int) -> Callable[[], list[Row]]:
+def _bench(name: str, inserts: int, absent_for: int, on_zookeeper: bool) -> Callable[[], list[Row]]:
     """Each is imported when it runs: a bench measures no import of another."""
     match name:
         case "hash":
@@ -112,11 +117,11 @@ def _bench(name: str, inserts: int, absent_for: int) -> Callable[[], list[Row]]:
         case "insert":
             from benchmarks.insert import insert
 
-            return lambda: insert(inserts)
+            return lambda: insert(inserts, on_zookeeper=on_zookeeper)
         case "http":
             from benchmarks.http_interface import http_interface
 
-            return lambda: http_interface(inserts)
+            return lambda: http_interface(inserts, on_zookeeper=on_zookeeper)
         case "stages":
             from benchmarks.stages import stages
 
@@ -184,7 +189,7 @@ def _bench(name: str, inserts: int, absent_for: int) -> Callable[[], list[Row]]:
         case _:
             from benchmarks.catch_up import catch_up
 
-            return lambda: catch_up(absent_for)
+            return lambda: catch_up(absent_for, on_zookeeper=on_zookeeper)
 
 
 def _interrupt(_number: int, _frame: FrameType | None) -> None:

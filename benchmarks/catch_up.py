@@ -20,10 +20,10 @@ _CLIENTS = 4
 _SECONDS = 600.0
 
 
-def catch_up(absent_for: int) -> list[Row]:
+def catch_up(absent_for: int, *, on_zookeeper: bool) -> list[Row]:
     """`absent_for` is how many inserts the replica misses."""
-    with pairs(embedded=False) as measured:
-        # Not in turns but one after the other: nobody else works while one of them catches up.
+    with pairs(on_zookeeper=on_zookeeper) as measured:
+        # One after the other, so that the other pairs are idle while one catches up.
         seconds = {pair.name: _seconds_to_catch_up(pair, absent_for) for pair in measured.all}
         theirs = None if measured.real is None else seconds[measured.real.name]
         beside = "" if measured.real is None else measured.real.name

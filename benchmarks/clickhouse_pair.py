@@ -1,15 +1,18 @@
-"""Two servers from Debian's ClickHouse package, on loopback with separate directories.
+"""Two servers of the reference, ClickHouse 26.11, on loopback with separate directories.
 
 Merges and the insert delay for too many parts are disabled.
 """
 
 from __future__ import annotations
 
+from contextlib import ExitStack
 from pathlib import Path
 from types import TracebackType
 
 from benchmarks.blocks import COLUMNS, ORDER_BY, PARTITION_BY, Block
-from benchmarks.clickhouse_server import ClickHouseServer, HttpConnection
+from benchmarks.clickhouse_server import HttpConnection
+from benchmarks.our_services import OurService
+from benchmarks.reference_server import ReferenceServer
 from benchmarks.zookeeper import ZooKeeper, packets_received
 
 _NAMES = ("r1", "r2")
@@ -26,30 +29,33 @@ _CREATE = (
 
 
 class ClickHousePair:
-    """The pair on a ZooKeeper. Raises NotInstalled."""
+    """The pair on a ZooKeeper, or on our coordinator when there is none. Entering it raises NotInstalled."""
 
-    def __init__(self, folder: Path, zookeeper: ZooKeeper) -> None:
-        self._zookeeper = zookeeper
-        self._servers = [ClickHouseServer(name, folder / name, zookeeper.address, _MERGE_TREE) for name in _NAMES]
+    def __init__(self, folder: Path, zookeeper: ZooKeeper | None) -> None:
+        self._folder = folder
+        self._service = "" if zookeeper is None else zookeeper.address
+        self._servers: list[ReferenceServer] = []
+        self._running = ExitStack()
         self.name = "ClickHouse"
 
     def __enter__(self) -> ClickHousePair:
-        try:
-            for server in self._servers:
+        with ExitStack() as stack:
+            if not self._service:
+                self._service = stack.enter_context(OurService.coordinator(self._folder / "coordinator")).address()
+            for name in _NAMES:
+                server = ReferenceServer(name, self._folder / name, self._service, _MERGE_TREE)
+                stack.callback(server.stop)
                 server.start()
-            for server in self._servers:
                 server.query(_CREATE)
+                self._servers.append(server)
             self.name = f"ClickHouse {self._servers[0].query('SELECT version()')}"
-        except BaseException:
-            self.__exit__(None, None, None)
-            raise
+            self._running = stack.pop_all()
         return self
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        for server in self._servers:
-            server.stop()
+        self._running.close()
 
     def connect(self, replica: int) -> InsertConnection:
         return InsertConnection(self._servers[replica].http_port)
@@ -61,24 +67,22 @@ class ClickHousePair:
         return int(self._servers[replica].query("SELECT count() FROM default.t"))
 
     def stop(self, replica: int) -> None:
+        # The reference can only crash. Detaching the table first ends its activity in the coordinator at once.
+        self._servers[replica].query("DETACH TABLE default.t SYNC")
         self._servers[replica].stop()
 
     def start(self, replica: int) -> None:
         self._servers[replica].start()
 
     def requests(self) -> int:
-        return packets_received(self._zookeeper.address)
+        return packets_received(self._service)
 
 
 class InsertConnection(HttpConnection):
-    """A connection that brings blocks."""
-
-    def __init__(self, port: int, **settings: int) -> None:
-        super().__init__(port)
-        self._settings = settings
+    """A connection for synchronous inserts. An asynchronous one would mostly measure the queue's timeout."""
 
     def prepare(self, block: Block) -> None:
         assert block.row_binary
 
     def insert(self, block: Block) -> None:
-        self.query("INSERT INTO default.t FORMAT RowBinary", block.row_binary, self._settings)
+        self.query("INSERT INTO default.t FORMAT RowBinary", block.row_binary, {"async_insert": 0})

@@ -19,14 +19,14 @@ _SELECT_TARGET = 5
 _INSERT = "INSERT INTO default.t FORMAT RowBinary"
 
 
-def http_interface(inserts: int) -> list[Row]:
+def http_interface(inserts: int, *, on_zookeeper: bool) -> list[Row]:
     """Measure the latency of `SELECT 1` and of synchronous inserts, whose targets are the inverse of a rate."""
-    with pairs(durable=False, embedded=False) as running:
+    with pairs(on_zookeeper=on_zookeeper, durable=False) as running:
         ours, real = running.ours[0], running.real
         empty = [b""] * (10 * inserts * (_ROUNDS + 1))
         rows = [_latency("HTTP SELECT 1", ours, real, "SELECT 1", empty, _SELECT_TARGET)]
         sent = 0
-        for size, count, rate in ((1, inserts, 0.6), (100_000, max(1, inserts // 20), 0.9)):
+        for size, count, rate in ((1, inserts, 1.0), (100_000, max(1, inserts // 20), 0.7)):
             bodies = [Block(sent + number * size, size).row_binary for number in range(count * (_ROUNDS + 1))]
             rows.append(_latency(f"HTTP insert, {size:,}-row block", ours, real, _INSERT, bodies, round(1 / rate, 2)))
             sent += size * len(bodies)
@@ -47,7 +47,7 @@ def _latency(what: str, ours: Pair, real: Pair | None, query: str, bodies: list[
         works = []
         for pair in filter(None, (ours, real)):
             connection = stack.enter_context(closing(HttpConnection(pair.http_port(0))))
-            settings = {"async_insert": 0} if pair is ours and query == _INSERT else {}  # 18.16 lacks the setting
+            settings = {"async_insert": 0} if query == _INSERT else {}
             works.append(partial(one_round, connection, settings, iter(bodies)))
         mine, *theirs = (1000 * seconds / count for seconds in in_turns(works, _ROUNDS))
     return compared(what, mine, real.name if real else "", theirs[0] if theirs else None, "{:,.2f} ms", False, target)

@@ -1,4 +1,4 @@
-"""Insert through one of two replicas, and compare with ClickHouse on the same ZooKeeper.
+"""Insert through one of two replicas, and compare with ClickHouse on the same kind of coordinator.
 
 The rate is acknowledged blocks divided by the time from the first request to the last response. Coordinator requests
 are the packets received until shortly after the other replica has all rows, minus idle traffic.
@@ -35,8 +35,7 @@ class Load:
     rows: int
     clients: int
     blocks: int
-    target: float | None = None  # our rate over ClickHouse's, without fsync
-    http_target: float | None = None
+    target: float | None = None  # our rate over ClickHouse's, both over HTTP and without fsync
 
     @property
     def title(self) -> str:
@@ -64,19 +63,19 @@ class Route:
     over_http: bool = False
 
     def connect(self) -> Connection:
-        return InsertConnection(self.pair.http_port(0), async_insert=0) if self.over_http else self.pair.connect(0)
+        return InsertConnection(self.pair.http_port(0)) if self.over_http else self.pair.connect(0)
 
 
-def insert(one_row_blocks: int) -> list[Row]:
+def insert(one_row_blocks: int, *, on_zookeeper: bool) -> list[Row]:
     """`one_row_blocks` is the length of a round of one client; four clients insert twice as many together."""
     loads = (
-        Load(1, 1, one_row_blocks, 0.7, 0.6),
-        Load(1, 4, max(1, one_row_blocks // 2), 0.7, 0.5),
-        Load(100_000, 1, 8, 1.0, 0.9),
+        Load(1, 1, one_row_blocks, 1.0),
+        Load(1, 4, max(1, one_row_blocks // 2)),
+        Load(100_000, 1, 8, 0.7),
     )
-    with pairs() as running:
-        equal, *durable = running.ours
-        ours = [Route(equal), Route(equal, over_http=True), *map(Route, durable)]
+    with pairs(on_zookeeper=on_zookeeper) as running:
+        equal, durable = running.ours
+        ours = [Route(equal, over_http=True), Route(equal), Route(durable, over_http=True)]
         figures = _measure([*ours, Route(running.real)] if running.real else ours, loads)
         return [*(row for load in loads for row in _rows_of(load, ours, running, figures)), *running.missing()]
 
@@ -173,7 +172,7 @@ def _rows_of(
     baseline = "" if running.real is None else running.real.name
     for route in ours:
         title = f"{load.title}, {'HTTP' if route.over_http else 'Flight'}, on {route.pair.name}"
-        target = (load.http_target if route.over_http else load.target) if route.pair is ours[0].pair else None
+        target = load.target if route is ours[0] else None
         yield compared(
             title, figures[route, load].rate, baseline, real.rate if real else None, "{:,.1f} /s", True, target
         )

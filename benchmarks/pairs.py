@@ -1,4 +1,4 @@
-"""The available systems: ClickHouse, chsim on the same ZooKeeper, and chsim on its built-in coordinator."""
+"""The systems to compare: the model and ClickHouse 26.11, on the same kind of coordinator."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from benchmarks.zookeeper import ZooKeeper
 
 @dataclass(frozen=True, slots=True)
 class Pairs:
-    """`ours` are those of ours that run; `real` is the one to compare with, or None, and `why_not` says why."""
+    """`real` is the baseline. It is None if it is not installed, and `why_not` then says how to install it."""
 
     ours: tuple[Pair, ...]
     real: Pair | None
@@ -29,30 +29,27 @@ class Pairs:
         return self.ours if self.real is None else (self.real, *self.ours)
 
     def missing(self) -> list[Row]:
-        """The row that says why there is nothing to compare with; none when there is something."""
+        """Return a row that explains a missing baseline, if it is missing."""
         return [] if self.real is not None else [Row("  compared with ClickHouse", "", self.why_not)]
 
 
 @contextmanager
-def pairs(*, durable: bool = True, embedded: bool = True) -> Iterator[Pairs]:
-    """Start all that is installed; everything is stopped, and its folder gone, afterwards.
+def pairs(*, on_zookeeper: bool, durable: bool = True) -> Iterator[Pairs]:
+    """Start the pairs, and stop and remove them afterwards. Raises NotInstalled if ZooKeeper is wanted and missing.
 
-    The first of ours does not sync parts, like ClickHouse. `durable` adds a pair that does, and `embedded` one
-    that also uses the built-in coordinator.
+    They share one ZooKeeper, or each has a built-in coordinator. The first of ours does not sync parts, which is
+    ClickHouse's default. `durable` adds a pair that does, which is the model's default.
     """
     with TemporaryDirectory(prefix="chsim-bench-") as name, ExitStack() as stack:
         folder = Path(name)
-        ours: list[Pair] = []
+        zookeeper = stack.enter_context(ZooKeeper(folder / "zookeeper")) if on_zookeeper else None
+        ours: list[Pair] = [stack.enter_context(OurPair(folder / "ours", zookeeper, fsync=False))]
+        if durable:
+            ours.append(stack.enter_context(OurPair(folder / "durable", zookeeper)))
         real: Pair | None = None
         why_not = ""
         try:
-            zookeeper = stack.enter_context(ZooKeeper(folder / "zookeeper"))
-            ours.append(stack.enter_context(OurPair(folder / "ours", zookeeper, fsync=False)))
-            if durable:
-                ours.append(stack.enter_context(OurPair(folder / "durable", zookeeper)))
             real = stack.enter_context(ClickHousePair(folder / "clickhouse", zookeeper))
         except NotInstalled as missing:
             why_not = str(missing)
-        if embedded or not ours:
-            ours.append(stack.enter_context(OurPair(folder / "embedded", None)))
         yield Pairs(tuple(ours), real, why_not)

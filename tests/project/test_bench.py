@@ -10,7 +10,7 @@ import psutil
 import pytest
 from click.testing import CliRunner
 
-from benchmarks import clickhouse_server, zookeeper
+from benchmarks import reference_server, zookeeper
 from benchmarks.__main__ import main
 from benchmarks.blocks import Block
 from benchmarks.clickhouse_pair import ClickHousePair
@@ -81,9 +81,9 @@ def test_what_is_not_installed_is_said_with_the_way_to_install_it(
         ZooKeeper(tmp_path / "zookeeper")
     somewhere = object.__new__(ZooKeeper)
     somewhere.address = "127.0.0.1:2181"
-    monkeypatch.setattr(clickhouse_server.shutil, "which", lambda *_, **__: None)
-    with pytest.raises(NotInstalled, match="apt-get install -y clickhouse-server"):
-        ClickHousePair(tmp_path / "clickhouse", somewhere)
+    monkeypatch.setattr(reference_server, "PYTHON", tmp_path / "absent")
+    with pytest.raises(NotInstalled, match="scripts/peers reference"), ClickHousePair(tmp_path / "pair", somewhere):
+        pass
     assert [row.beside for row in Pairs((), None, "install it").missing()] == ["install it"]
 
 
