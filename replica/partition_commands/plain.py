@@ -25,7 +25,7 @@ from replica.api.errors import NoSuchDataPart, NotImplementedInModel
 from replica.partition_commands.attach import attach_partition
 from replica.partition_commands.drop_detached import drop_detached
 from replica.partition_commands.meant_partition import meant_partition
-from replica.partition_commands.replace_local import replace_local_partition
+from replica.partition_commands.replace_local import move_local_partition, replace_local_partition
 from replica.protocol.part_name import PartName
 from replica.runtime.cancellation import to_the_end
 from replica.state.non_replicated import PlainState
@@ -58,9 +58,7 @@ async def carry_out_plain(state: PlainState, command: PartitionCommand) -> None:
         case ReplacePartition():
             await to_the_end(replace_local_partition(state, command))
         case MovePartition():
-            raise NotImplementedInModel(
-                f"Table {state.full_name} is not replicated: use ATTACH PARTITION FROM and DROP PARTITION, not MOVE"
-            )
+            await to_the_end(move_local_partition(state, command))
 
 
 async def _drop_partition(state: PlainState, command: DropPartition) -> None:

@@ -118,7 +118,7 @@ async def test_one_part_is_detached_attached_and_removed_by_name(t: Plain) -> No
         (DropDetached("default", "t", part="1_9_9_0", allow_drop_detached=True), "BAD_DATA_PART_NAME"),
         (ForgetPartition("default", "t", partition="1"), "NOT_IMPLEMENTED"),
         (ReplacePartition("default", "t", "default", "u", partition="1"), "UNKNOWN_TABLE"),
-        (MovePartition("default", "t", "default", "u", partition="1"), "NOT_IMPLEMENTED"),
+        (MovePartition("default", "t", "default", "u", partition="1"), "UNKNOWN_TABLE"),
     ],
 )
 async def test_what_cannot_be_done_is_refused_and_changes_nothing(
