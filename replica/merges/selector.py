@@ -86,7 +86,7 @@ class Run(NamedTuple):
     youngest: float
 
 
-def allowed(run: Run, parts_in_range: int, settings: MergeTreeSettings, base: int) -> bool:
+def allowed(run: Run, parts_in_range: int, settings: MergeTreeSettings, base: float) -> bool:
     """Whether the parts are balanced enough, or old enough, to be merged.
 
     Balanced: the sum is at least so many times the largest part, `base` times at first. Age and the number of parts
@@ -116,7 +116,7 @@ def score(count: int, total: int, left: int) -> float:
     return work
 
 
-def max_parts_to_merge(parts_in_range: int, settings: MergeTreeSettings, base: int) -> int:
+def max_parts_to_merge(parts_in_range: int, settings: MergeTreeSettings, base: float) -> int:
     """How many parts one merge may take; 0 for any number.
 
     Fewer as inserts come close to being refused: many small merges then lower the number of parts sooner.
@@ -128,7 +128,7 @@ def max_parts_to_merge(parts_in_range: int, settings: MergeTreeSettings, base: i
     return int(_between(base, limit, 1.0 - _position(parts_in_range, base, refused_at) ** exponent))
 
 
-def _runs(parts: PartRange, max_bytes: int, settings: MergeTreeSettings, base: int) -> Iterator[Run]:
+def _runs(parts: PartRange, max_bytes: int, settings: MergeTreeSettings, base: float) -> Iterator[Run]:
     """The runs of two and more parts, by begin and then by end, that are neither too many parts nor too large."""
     longest = max_parts_to_merge(len(parts), settings, base) or len(parts)
     for begin in range(max(0, len(parts) - settings.merge_selector_window_size), len(parts)):

@@ -46,6 +46,10 @@ class Setting:
             if not _RATIO.fullmatch(text):
                 raise BadArguments(f"Setting {self.name} takes a number like 0.5, not {text!r}")
             return float(text)
+        if self.type == "Float" and not text.isdigit() and _RATIO.fullmatch(text):
+            return float(text)
+        if self.type == "UInt64" and (size := _SIZE.fullmatch(text)):
+            text = str(int(size[1]) * (1024 if size[3] else 1000) ** ("KMGT".index(size[2].upper()) + 1))
         text = _BOOLEANS.get(text.lower(), text) if self.type == "Bool" else text
         if not (text.isascii() and text.isdigit()):
             if self.name in _FORMERLY_STORED:
@@ -60,6 +64,7 @@ class Setting:
 
 
 _RATIO = re.compile(r"[0-9]{1,9}(\.[0-9]{1,9})?(e-[0-9]{1,2})?", re.ASCII)
+_SIZE = re.compile(r"([0-9]{1,18})([kKMGT])(i?)")
 _OF_DEFINITION = re.compile(
     r"(allow|enable|add|enforce|check|compatibility)_"
     r"(?!remote_fs|vertical_merge|the_endpoint|row_mask|max_bytes_limit|reduce_blocking)\w+|\w+_mode"
@@ -169,7 +174,7 @@ class MergeTreeSettings:
     max_parts_to_merge_at_once: int = _setting(100, "Maximum number of source parts in a merge")
     min_parts_to_merge_at_once: int = _setting(0, "Minimum number of source parts in a merge")
     min_age_to_force_merge_seconds: int = _setting(0, "Parts of this age are merged regardless of size")
-    merge_selector_base: int = _setting(5, "How balanced the part sizes of a merge must be", type="Float")
+    merge_selector_base: float = _setting(5, "How balanced the part sizes of a merge must be", type="Float")
     merge_selector_window_size: int = _setting(1000, "Number of newest parts per partition considered for a merge")
     merge_selector_enable_heuristic_to_remove_small_parts_at_right: int = _switch(
         1, "Leave a very small last part for a later merge"

@@ -268,6 +268,16 @@ def test_settings_have_clickhouses_defaults() -> None:
     assert MergeTreeSettings.from_text({"replicated_deduplication_window": "0"}).replicated_deduplication_window == 0
 
 
+def test_settings_take_size_suffixes_and_the_selector_base_a_fraction() -> None:
+    texts = {
+        "max_bytes_to_merge_at_max_space_in_pool": "2Gi",
+        "index_granularity": "4k",
+        "merge_selector_base": "1.5",
+    }
+    settings = MergeTreeSettings.from_text(texts)
+    assert [getattr(settings, name) for name in texts] == [2 * 2**30, 4000, 1.5]
+
+
 def test_unknown_settings_and_wrong_values_are_refused() -> None:
     with pytest.raises(UnknownSetting, match="replicated_deduplication_window"):
         MergeTreeSettings.from_text({"replicated_deduplication_windw": "1"})
