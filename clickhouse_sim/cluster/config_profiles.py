@@ -99,7 +99,8 @@ def _constrained(profile: UserProfile, constraint: Element) -> UserProfile:
             profile = replace(profile, maximum={**profile.maximum, name: text_of(rule)})
         elif rule.tag in ("readonly", "const"):
             profile = replace(profile, constant=tuple(sorted({*profile.constant, name})))
-        elif rule.tag == "changeable_in_readonly":  # readonly = 1 allows every change here
+        elif rule.tag == "changeable_in_readonly":
+            profile = replace(profile, changeable_in_readonly=tuple(sorted({*profile.changeable_in_readonly, name})))
             profile = replace(profile, constant=tuple(other for other in profile.constant if other != name))
         else:
             raise BadArguments(f"The constraint <{rule.tag}> of {name} is not supported: remove it")

@@ -151,7 +151,8 @@ async def _serve(options: ReplicaOptions) -> None:
     server = Server(environment, config)
     endpoint = Endpoint(server, host, port, secret)
     service = _service(options, server, endpoint, port, injector)
-    server.ddl_queue.start(DispatchedStatements(service.servers, service.profile))
+    task_profile = replace(service.profile, strict=False)  # the initiator of a task has checked it
+    server.ddl_queue.start(DispatchedStatements(service.servers, task_profile))
     running = asyncio.create_task(server.run())
     started = asyncio.create_task(_wait_until_ready(server))
     stopping = asyncio.create_task(told_to_stop.wait())
@@ -240,7 +241,7 @@ def _service(options: ReplicaOptions, server: Server, endpoint: Endpoint, port: 
         Credentials.configured(),
         queries,
         endpoint.answer,
-        network_profile(options.settings.clickhouse_version, options.configured),
+        network_profile(options.settings.clickhouse_version, options.configured, strict=options.settings.strict),
         observer=StatementFaults(injector, endpoint.answer).observer,
     )
 

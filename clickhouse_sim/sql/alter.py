@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from itertools import groupby
 
-from clickhouse_sim.sql.alter_partition import alter_sync, parse_partition_action
+from clickhouse_sim.sql.alter_partition import alter_sync, inactive_timeout, parse_partition_action
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.ddl.refresh import parse_refresh
 from clickhouse_sim.sql.ddl.tables import (
@@ -63,7 +63,7 @@ def parse_truncate(tree: Node, context: Context) -> DropPartition:
     database, table = context.table_of(tree)
     if not table:
         raise NotImplementedInModel("TRUNCATE DATABASE is not supported: use TRUNCATE TABLE for each table")
-    return DropPartition(database, table, alter_sync=alter_sync(context))
+    return DropPartition(database, table, alter_sync=alter_sync(context), inactive_timeout=inactive_timeout(context))
 
 
 def parse_definition_change(
@@ -76,7 +76,13 @@ def parse_definition_change(
     apply_column_settings(columns, context)
     qualify_lookups(columns, context)
     refuse_session_zone(((column["name"], text_at(column, "data_type")) for column in columns), context)
-    command = AlterTable(*name, tuple(map(to_sql, actions)), validation_settings(context), alter_sync(context))
+    command = AlterTable(
+        *name,
+        tuple(map(to_sql, actions)),
+        validation_settings(context),
+        alter_sync(context),
+        inactive_timeout=inactive_timeout(context),
+    )
     unlogged = [each for each in actions if changes_settings(each) or each["command_type"] == "MODIFY_COMMENT"]
     if context.profile.ddl_on_cluster and unlogged and not all(map(is_local, actions)):
         return [command, replace(command, actions=tuple(map(to_sql, unlogged)))]  # for the other replicas

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from clickhouse_sim.sql.context import Context
+from clickhouse_sim.sql.query_settings import amount
 from clickhouse_sim.sql.script import tokens
-from clickhouse_sim.sql.setting_rules import refuse_settings
 from replica.api.commands import (
     AttachPartition,
     DropDetached,
@@ -24,11 +24,12 @@ from replica.sql_engine.syntax import Node, string_of, to_sql
 def parse_partition_action(action: Node, name: tuple[str, str], context: Context) -> PartitionCommand | None:
     """Return None for an action of another kind."""
     detach, sync = bool(action.get("detach")), alter_sync(context)
+    timeout = inactive_timeout(context)
     match action["command_type"]:
         case "DROP_PARTITION" if action.get("part"):
-            return DropPart(*name, _target(action)[2], detach, sync)
+            return DropPart(*name, _target(action)[2], detach, sync, timeout)
         case "DROP_PARTITION":
-            return DropPartition(*name, *_target(action)[:2], detach, sync)
+            return DropPartition(*name, *_target(action)[:2], detach, sync, timeout)
         case "ATTACH_PARTITION" if not action.get("from"):
             return AttachPartition(*name, *_target(action))
         case "DROP_DETACHED_PARTITION":
@@ -42,14 +43,16 @@ def parse_partition_action(action: Node, name: tuple[str, str], context: Context
             partition = parse_partition(action["partition"], may_be_all=not replaces)
             may_be_empty = context.is_on("allow_replace_partition_from_empty_source")
             return ReplacePartition(
-                *name, *context.table_of(action, "from_"), *partition, replaces, sync, may_be_empty
+                *name, *context.table_of(action, "from_"), *partition, replaces, sync, may_be_empty, timeout
             )
         case "MOVE_PARTITION" if action["move_destination_type"] == "SHARD":  # the grammar has it only for a PART
             return MovePartToShard(*name, _target(action)[2], action.get("move_destination_name", ""))
         case "MOVE_PARTITION":
             if action["move_destination_type"] != "TABLE" or action.get("part"):
                 raise NotImplementedInModel("MOVE PARTITION needs TO TABLE: disks and volumes are not supported")
-            return MovePartition(*name, *context.table_of(action, "to_"), *parse_partition(action["partition"]), sync)
+            return MovePartition(
+                *name, *context.table_of(action, "to_"), *parse_partition(action["partition"]), sync, timeout
+            )
     return None
 
 
@@ -57,9 +60,12 @@ def alter_sync(context: Context) -> int:
     text = context.settings.get("alter_sync", "1")
     if text not in ("0", "1", "2", "3"):
         raise BadArguments(f"setting alter_sync must be 0, 1, 2 or 3, not {text!r}")
-    if text == "2":
-        refuse_settings("a statement with alter_sync = 2", context.settings)
     return int(text)
+
+
+def inactive_timeout(context: Context) -> float | None:
+    text = context.settings.get("replication_wait_for_inactive_replica_timeout")
+    return None if text is None else amount(text)
 
 
 def _target(action: Node, *, may_be_all: bool = True) -> tuple[str, str, str]:

@@ -6,7 +6,7 @@ import re
 from collections.abc import Mapping
 
 from clickhouse_sim.sql.query_settings import amount, default_of
-from replica.api.errors import error_class
+from replica.api.errors import Readonly, error_class
 from replica.protocol.configured import UserProfile
 
 _NUMBER = re.compile(r"(?i)[0-9]+(\.[0-9]+)?([kmgt]i?)?|true|false")
@@ -28,6 +28,19 @@ def check_constraints(profile: UserProfile, current: Mapping[str, str], changes:
             raise error_class(452, "SETTING_CONSTRAINT_VIOLATION")(
                 f"Setting {name} {rule}: see the constraints of the profile in the configuration"
             )
+
+
+def changeable_in_readonly(profile: UserProfile) -> tuple[str, ...]:
+    """Return the settings that a session with `readonly = 1` may change. Some only shape the result."""
+    return ("limit", "offset", "default_format", *profile.changeable_in_readonly)
+
+
+def check_unchanged(profile: UserProfile, current: Mapping[str, str], changes: Mapping[str, str]) -> None:
+    """Raise READONLY for a change that a session with `readonly = 1` may not make."""
+    for name, value in changes.items():
+        is_changed = _normal(value) != _normal(current.get(name, default_of(name)))
+        if is_changed and name not in changeable_in_readonly(profile):
+            raise Readonly(f"Cannot modify '{name}' setting in readonly mode: readonly = 2 allows that")
 
 
 def _number(text: str) -> float:

@@ -23,7 +23,7 @@ class Profile:
     `settings` override the defaults of `InsertOptions` and of the engine. With `strict_input`, out-of-range values
     are refused and data is cut into blocks by row count alone. With `ddl_on_cluster`, ON CLUSTER is implied for
     CREATE, DROP and changes of table settings. `configured` is the user's configuration, and `login` chooses the
-    profile in it.
+    profile in it. `strict` is the server setting of that name.
     """
 
     settings: Mapping[str, str]
@@ -33,6 +33,7 @@ class Profile:
     configured: Configured = field(default_factory=Configured)
     login: str = DEFAULT_USER
     selected: UserProfile | None = None  # the user's, with the constraints that `SET profile` has added
+    strict: bool = False
 
     @property
     def is_cli(self) -> bool:
@@ -53,6 +54,7 @@ class Profile:
 CLICKHOUSE = Profile(
     {"async_insert": "1", "max_partitions_per_insert_block": "100"}, strict_input=False, ddl_on_cluster=False
 )
+STRICT = replace(CLICKHOUSE, strict=True)
 CLI = Profile(
     {"async_insert": "0", "joined_subquery_requires_alias": "0", "allow_replace_partition_from_empty_source": "1"},
     strict_input=True,
@@ -70,13 +72,13 @@ _CLOUD_DEFAULTS = {
 }
 
 
-def network_profile(release: str, configured: Configured | None = None) -> Profile:
+def network_profile(release: str, configured: Configured | None = None, *, strict: bool = False) -> Profile:
     configured = _on_cloud(configured or Configured(), _CLOUD_DEFAULTS)
-    return replace(CLICKHOUSE, release="" if release == CURRENT else release, configured=configured)
+    return replace(CLICKHOUSE, release="" if release == CURRENT else release, configured=configured, strict=strict)
 
 
-def cli_profile(configured: Configured) -> Profile:
-    return replace(CLI, configured=_on_cloud(configured, _CLOUD_MODE))
+def cli_profile(configured: Configured, *, strict: bool = False) -> Profile:
+    return replace(CLI, configured=_on_cloud(configured, _CLOUD_MODE), strict=strict)
 
 
 def _on_cloud(configured: Configured, defaults: Mapping[str, str]) -> Configured:
@@ -117,6 +119,11 @@ class Context:
     def effective_settings(self) -> dict[str, str]:
         """The profile's settings, overridden by `changed_settings`."""
         return {**self.profile.settings, **self.changed_settings}
+
+    @property
+    def has_fixed_settings(self) -> bool:
+        """True if `readonly` forbids changes of other settings."""
+        return self.profile.strict and self.settings.get("readonly", "0").lower() in ("1", "true")
 
     @property
     def is_cloud(self) -> bool:

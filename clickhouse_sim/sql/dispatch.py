@@ -47,6 +47,7 @@ from clickhouse_sim.sql.setting_rules import for_fixed_rows
 from clickhouse_sim.sql.sharded_insert import as_one_statement, per_shard
 from clickhouse_sim.sql.show import DescribeQuery, ExistsTable, Question, ShowTables
 from clickhouse_sim.sql.statements import Parsed, Statement
+from clickhouse_sim.sql.strict import check_cluster, check_strictly
 from clickhouse_sim.sql.subcolumns import with_subcolumns
 from clickhouse_sim.sql.table_statements import run_check
 from clickhouse_sim.sql.temporary.routing import SessionServers, is_temporary
@@ -106,6 +107,9 @@ class Dispatcher:
     def execute(self, parsed: Parsed) -> Generator[Result]:
         """Run each step as its result is requested. Raises ClickHouseError."""
         _check_permissions(parsed, self.session.context)
+        if parsed.context.profile.strict and parsed.tree:
+            with self._local() as replica:
+                check_strictly(parsed, replica, implies_cluster=self._implies_cluster(parsed))
         parsed = self.with_listed_cluster(parsed)
         if any(logged := [logging_database(step, parsed, self._servers) for step in parsed.steps]):
             yield from self._execute_logged(parsed, logged)
@@ -137,6 +141,9 @@ class Dispatcher:
         """Add the name after ON CLUSTER to system.clusters, once."""
         if parsed.is_listed or parsed.cluster in ("", "default"):
             return parsed
+        if parsed.context.profile.strict:
+            with self._local() as replica:
+                check_cluster(parsed.cluster, replica)
         return replace(parsed, is_listed=True, missed_cluster=use_cluster(parsed.cluster, self.servers))
 
     def require_database(self, name: str) -> None:

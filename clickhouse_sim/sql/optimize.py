@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 
-from clickhouse_sim.sql.alter_partition import alter_sync, parse_partition
+from clickhouse_sim.sql.alter_partition import alter_sync, inactive_timeout, parse_partition
 from clickhouse_sim.sql.columns import matched_columns
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.query_settings import amount
@@ -49,6 +49,7 @@ def parse_optimize(tree: Node, context: Context) -> Optimization:
         cleanup=bool(tree.get("cleanup")),
         alter_sync=alter_sync(context),
         receive_timeout=amount(context.settings.get("receive_timeout", "0")),
+        inactive_timeout=inactive_timeout(context),
     )
     listed = children(tree, "deduplicate_by_columns")
     nodes = [node for each in listed for node in walk(each)]

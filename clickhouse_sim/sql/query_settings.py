@@ -56,7 +56,8 @@ _SAME = {
 INSERT_SETTINGS: Mapping[str, type] = {
     field.name: int if field.default is None else type(field.default)
     for field in fields(InsertOptions)
-    if field.name not in ("row_source", "view_settings", "distributed_depth", "statement_id", "query_id")
+    if field.name
+    not in ("row_source", "view_settings", "distributed_depth", "statement_id", "query_id", "is_token_in_text")
 }
 _OF_DISTRIBUTED = [
     each.name for each in fields(SendSettings) if not re.search("insert_block|materialized", each.name)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 
-from clickhouse_sim.sql.constraints import check_constraints
+from clickhouse_sim.sql.constraints import check_constraints, check_unchanged
 from clickhouse_sim.sql.context import CLICKHOUSE, Context, Profile, name_at
 from clickhouse_sim.sql.query_settings import canonical_name, checked_settings, default_of, setting_type
 from clickhouse_sim.sql.temporary.tables import TemporaryTables
@@ -82,7 +82,7 @@ def checked_changes(settings: Mapping[str, str]) -> dict[str, str]:
 
 def check_inner_settings(tree: Node, context: Context) -> None:
     """Check every SETTINGS clause of a statement against the constraints. Raises as `check_constraints`."""
-    if not context.profile.of_user.has_constraints:
+    if not (context.profile.of_user.has_constraints or context.has_fixed_settings):
         return
     for node in walk(tree):
         if node["type"] == "SetQuery" and node is not tree:
@@ -90,8 +90,10 @@ def check_inner_settings(tree: Node, context: Context) -> None:
 
 
 def _check_changes(changes: Mapping[str, str], context: Context) -> None:
-    if (profile := context.profile.of_user).has_constraints:
+    if (profile := context.profile.of_user).has_constraints or context.has_fixed_settings:
         known = {canonical_name(name): value for name, value in changes.items() if setting_type(name)}
+        if context.has_fixed_settings:
+            check_unchanged(profile, context.effective_settings, known)
         check_constraints(profile, context.effective_settings, known)
 
 

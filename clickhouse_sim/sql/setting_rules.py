@@ -49,7 +49,6 @@ _REFUSED = {
     """,
     "a mutation with a subquery": f"{_OF_READING} max_bytes_to_read max_rows_to_read",
     "a partition command": "alter_partition_verbose_result",
-    "a statement with alter_sync = 2": "replication_wait_for_inactive_replica_timeout",
     "OPTIMIZE": "optimize_skip_merged_partitions",
     "DROP": "ignore_drop_queries_probability",
     "DESCRIBE": "describe_compact_output describe_include_virtual_columns",

@@ -13,7 +13,7 @@ from clickhouse_sim.sql.context import Context, name_at
 from clickhouse_sim.sql.ddl.create import DerivedCreate, parse_create
 from clickhouse_sim.sql.ddl.credentials import remove_call_credentials, remove_credentials
 from clickhouse_sim.sql.ddl.declared import executable_part, replace_table_functions
-from clickhouse_sim.sql.ddl.drop import parse_drop
+from clickhouse_sim.sql.ddl.drop import SYNCHRONOUS_DROP, parse_drop
 from clickhouse_sim.sql.ddl.entities import entity_tree, parse_entity
 from clickhouse_sim.sql.ddl.functions import expand_functions, functions_after, parse_function
 from clickhouse_sim.sql.ddl.lenient import parse_leniently
@@ -33,7 +33,8 @@ from clickhouse_sim.sql.table_statements import parse_attach, parse_check, parse
 from clickhouse_sim.sql.temporary.names import TEMPORARY_DATABASE, bind_temporary
 from replica.api.commands import Command, CreateMemoryTable, DropTable
 from replica.api.commands.entities import CreateEntities, DropEntities
-from replica.api.errors import BadArguments, ClickHouseError, NotImplementedInModel, SqlSyntaxError
+from replica.api.errors import BadArguments, ClickHouseError, NotImplementedInModel, SqlSyntaxError, SupportIsDisabled
+from replica.metadata.shadow_table import SUSPICIOUS_TYPES
 from replica.sql_engine.guard import check_access
 from replica.sql_engine.syntax import Node, check_nesting, children, copied, name_parts, parse, to_sql
 
@@ -56,6 +57,11 @@ _DDL_TYPES = (
     *("CreateQuery", "DropQuery", "RenameQuery", "AlterQuery"),
     *("DeleteQuery", "UpdateQuery", "CreateIndexQuery", "DropIndexQuery"),
 )
+_LENIENT_BY_DEFAULT = {
+    "CreateQuery": SUSPICIOUS_TYPES,
+    "AlterQuery": SUSPICIOUS_TYPES,
+    "DropQuery": (SYNCHRONOUS_DROP,),
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -133,7 +139,7 @@ def parse_statement(text: StatementText, context: Context) -> Parsed:
     """Raises SqlSyntaxError, AccessDenied, NotImplementedInModel and the errors of settings and parameters."""
     sql = substitute(text.sql, context.parameters)
     try:
-        tree = parse_leniently(sql)
+        tree = parse(sql) if context.profile.strict else parse_leniently(sql)
     except SqlSyntaxError:
         if not context.profile.is_cli:
             raise
@@ -147,7 +153,10 @@ def parse_statement(text: StatementText, context: Context) -> Parsed:
         replace_table_functions(tree)
     check_access(executable_part(tree))
     check_inner_settings(executable_part(tree), context)
-    context = parse_change(tree.pop("settings_ast", {})).applied_to(context)
+    clause = parse_change(tree.pop("settings_ast", {}))
+    context = clause.applied_to(context)
+    if context.profile.strict:
+        context = _with_strict_defaults(tree, context)
     output_format = tree.pop("format_ast", {}).get("name", "")
     if context.is_cloud:
         apply_cloud_rules(tree)
@@ -157,12 +166,29 @@ def parse_statement(text: StatementText, context: Context) -> Parsed:
     apply_statement_settings(tree, context)
     cluster = tree.pop("cluster") if isinstance(tree.get("cluster"), str) else ""
     on_cluster = bool(cluster)
+    if on_cluster and "attach_as_replicated" in tree:
+        raise SupportIsDisabled("ATTACH TABLE … AS [NOT] REPLICATED takes no ON CLUSTER: run it on each server")
     steps: list[Statement] = []
     for each in _for_each_table(tree):
         bind_temporary(each, context, on_cluster=on_cluster)
         steps += _steps(each, context, text.data)
+    if "insert_deduplication_token" in clause.settings:
+        steps = list(map(_with_token_in_text, steps))
     if_exists = bool(tree.get("if_exists"))
     return Parsed(steps, context, output_format, on_cluster, if_exists, cluster, sql=text.sql, tree=queued)
+
+
+def _with_token_in_text(step: Statement) -> Statement:
+    if isinstance(step, InsertStatement) and step.options.async_insert:
+        return replace(step, options=replace(step.options, is_token_in_text=True))
+    return step
+
+
+def _with_strict_defaults(tree: Node, context: Context) -> Context:
+    """Set ClickHouse's defaults where ours are more lenient. As explicit settings, they also reach a DDL task."""
+    changed = context.changed_settings
+    defaults = {name: "0" for name in _LENIENT_BY_DEFAULT.get(tree["type"], ()) if name not in changed}
+    return replace(context, settings={**defaults, **context.settings}) if defaults else context
 
 
 def _steps(tree: Node, context: Context, data: str | None) -> Sequence[Statement]:

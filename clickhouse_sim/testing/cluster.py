@@ -72,7 +72,7 @@ class ThrowawayCluster:
     `--macro` and `--config` of `chsim up`. `schema` names one or more files of SQL for the cluster to start with; a
     process executes their leading definitions only once. With the `deployment` "cloud", the load balancer chooses a
     replica for each connection. An idle HTTP connection is closed after `keep_alive_timeout` seconds. `tls` is
-    for `chsim verify`, whose ports also accept TLS. `strict` is the server setting of that name.
+    for `chsim verify`, whose ports also accept TLS. `strict` is the server setting; `schema` is exempt from it.
     Methods block, and raise `replica.api.errors.ClickHouseError`.
     """
 
@@ -162,8 +162,9 @@ class ThrowawayCluster:
 
         Without `replica`, DDL runs on all running replicas, and other statements on the one behind `url`.
         """
+        profile = replace(self._profile, strict=self._settings.strict)
         return run_script(
-            text, partial(self.servers, replica), pinned=replica is not None, is_logged=True, profile=self._profile
+            text, partial(self.servers, replica), pinned=replica is not None, is_logged=True, profile=profile
         )
 
     def inject(
@@ -325,7 +326,9 @@ class ThrowawayCluster:
                 _AnyCredentials(),
                 RunningQueries(self._settings.max_concurrent_queries, host.server.queries),
                 host.on_loop,
-                network_profile(self._settings.clickhouse_version, self.topology.configured),
+                network_profile(
+                    self._settings.clickhouse_version, self.topology.configured, strict=self._settings.strict
+                ),
                 self.failed_inserts.append,
                 self._note_abandoned_insert,
                 lambda: self.observer(host),

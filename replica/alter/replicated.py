@@ -117,7 +117,7 @@ async def wait_for_alter(state: TableState, assigned: Assigned, command: AlterTa
     try:
         if command.alter_sync:
             await _wait_for_earlier_alters(state, assigned.version)
-        await wait_until_done(state, [assigned.entry], command.alter_sync)
+        await wait_until_done(state, [assigned.entry], command.alter_sync, command.inactive_timeout)
         if assigned.mutation:
             await wait_for_mutation(state, assigned.mutation, command.alter_sync)
         if command.wait_for_peers and command.alter_sync:

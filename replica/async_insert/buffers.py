@@ -23,7 +23,7 @@ SHARDS = 16
 
 @dataclass(frozen=True, slots=True)
 class Shape:
-    """What inserts have in common that can be one block; `options` without a token."""
+    """What inserts have in common that can be one block; `options` have a token only if it is in the text."""
 
     database: str
     table: str

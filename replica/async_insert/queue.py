@@ -160,9 +160,8 @@ class AsyncInserts:
         require_server_memory(BLOCK_COPIES * unflushed, self._memory_mib)
         self._unflushed_bytes = unflushed
         self._came += 1
-        shape = Shape(
-            database, table, tuple(block.column_names), replace(options, insert_deduplication_token=""), schema
-        )
+        shared = options if options.is_token_in_text else replace(options, insert_deduplication_token="")
+        shape = Shape(database, table, tuple(block.column_names), shared, schema)
         query_id = options.query_id or f"insert-{self._came}"
         insert = QueuedInsert(query_id, self._clock.now(), options.insert_deduplication_token, block, CAUSES.get())
         loop = asyncio.get_running_loop()

@@ -157,18 +157,18 @@ class ReplicatedTable(TableWithParts[TableState]):
         what is wrong with the command.
         """
         asked = await asked_by(command, self.state)
-        return await self.state.requests.wait_for(self._optimize(asked, command.alter_sync))
+        return await self.state.requests.wait_for(self._optimize(asked, command))
 
-    async def _optimize(self, asked: Optimize, alter_sync: int) -> list[dict[str, str]]:
+    async def _optimize(self, asked: Optimize, command: OptimizeTable) -> list[dict[str, str]]:
         with self._as_keeper_exception("OPTIMIZE"):
             assigned = await self.state.optimizer().optimize(asked)
             await self.state.puller().pull()  # what the queue does not know from here on was dropped
-        if alter_sync:
+        if command.alter_sync:
             await self._wait_for([each.new_part for each in assigned if each.new_part is not None])
-        if alter_sync > 1:
+        if command.alter_sync > 1:
             with self._as_keeper_exception("OPTIMIZE"):
                 entries = [Logged(*each.log_entry) for each in assigned if each.log_entry]
-                await wait_until_done(self.state, entries, alter_sync)
+                await wait_until_done(self.state, entries, command.alter_sync, command.inactive_timeout)
         return [each.to_row() for each in assigned]
 
     async def sync(self, mode: SyncMode, timeout: float = 0) -> None:

@@ -302,9 +302,10 @@ class PartCommit(PieceCommit):
         """Check the original parts for an insert without a quorum. Return "", or why the status is unknown.
 
         It does not wait for their quorum, but cannot succeed as the duplicate of a part that may still be removed.
+        ClickHouse does succeed, and so does a strict server.
         """
         names = list(filter(None, map(PartName.try_parse, self._duplicate_names())))
-        if not names:
+        if not names or self._state.server.settings.strict:
             return ""
         try:
             session = self._state.writable_session()

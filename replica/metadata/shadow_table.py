@@ -25,11 +25,12 @@ SHADOW = "shadow"
 
 _T = TypeVar("_T", bound=TableDefinition)
 
-# These guard against slow tables. Earlier releases accepted such definitions.
-_LENIENT = {
-    f"allow_suspicious_{name}": "1" for name in ("low_cardinality_types", "fixed_string_types", "variant_types")
-}
-_LENIENT_TABLE = {"allow_dimensions_outside_sorting_key": "1"}  # published schemas predate this check
+SUSPICIOUS_TYPES = tuple(f"allow_suspicious_{name}_types" for name in ("low_cardinality", "fixed_string", "variant"))
+"""These guard against slow tables. They default to 1, because earlier releases accepted such definitions."""
+ALLOW_DIMENSIONS = "allow_dimensions_outside_sorting_key"
+"""Defaults to 1, because published schemas predate this check."""
+
+_LENIENT = dict.fromkeys(SUSPICIOUS_TYPES, "1")
 # An existing table may have been created with these, whatever the session that alters it has set.
 _WAIVERS = ("allow_suspicious_ttl_expressions", "allow_suspicious_primary_key", "allow_suspicious_codecs")
 _SAMPLE_CHECK = "check_sample_column_is_correct"
@@ -83,6 +84,8 @@ def _executed(
         for tree in trees:
             is_existing = tree is not trees[-1]
             waived = {name: "1" if is_existing else settings.get(name, "0") for name in _WAIVERS}
+            if is_existing:
+                waived |= _LENIENT
             connection.set({**_LENIENT, **settings, **waived, "alter_sync": "0"})
             check_access(tree)
             _mark_moves(tree)
@@ -106,7 +109,7 @@ def _local(definition: TableDefinition) -> TableDefinition:
         for name, text in definition.settings.items()
         if name in KEY_SETTINGS or not (name in SETTINGS or name in UNCHECKED)
     }
-    return replace(definition, engine=Engine.MERGE_TREE, settings=_LENIENT_TABLE | settings)
+    return replace(definition, engine=Engine.MERGE_TREE, settings={ALLOW_DIMENSIONS: "1", **settings})
 
 
 def _refuse_lookups(nodes: list[Node]) -> None:

@@ -30,7 +30,7 @@ async def drop_part(state: TableState, command: DropPart) -> None:
     for _ in range(TRIES):
         entry = await log_drop_part(state, name, command.detach)
         if entry is not None:
-            await wait_until_done(state, [entry], command.alter_sync)
+            await wait_until_done(state, [entry], command.alter_sync, command.inactive_timeout)
             return
     raise too_many_tries(state)
 

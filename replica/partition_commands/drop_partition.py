@@ -39,7 +39,7 @@ async def drop_partition(state: TableState, command: DropPartition) -> None:
     logged: list[Logged] = []
     for batch in batches(session, partitions, partial(_largest_operations, state), versions, max_items=None):
         logged += await _log_drops(state, batch, command.detach)
-    await wait_until_done(state, logged, command.alter_sync)
+    await wait_until_done(state, logged, command.alter_sync, command.inactive_timeout)
 
 
 def _largest_operations(state: TableState, partition_id: str) -> list[Operation]:

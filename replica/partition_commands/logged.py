@@ -6,6 +6,7 @@ ClickHouse: StorageReplicatedMergeTree.cpp, `waitForReplicaToProcessLogEntry`.
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -41,11 +42,13 @@ def check_alter_sync(alter_sync: int) -> None:
         raise BadArguments(f"setting alter_sync must be 0, 1, 2 or 3, not {alter_sync}")
 
 
-async def wait_until_done(state: TableState, entries: Sequence[Logged], alter_sync: int) -> None:
+async def wait_until_done(
+    state: TableState, entries: Sequence[Logged], alter_sync: int, inactive_timeout: float | None = None
+) -> None:
     """Wait until no replica (0), this one (1), all (2) or all active ones (3) have executed the entries.
 
-    Raises Unfinished, with the names, when replicas are inactive for `replication_wait_for_inactive_replica_timeout`
-    seconds, and TimeoutExceeded; what is in the log happens nevertheless.
+    Raises Unfinished, with the names, when replicas are inactive for `inactive_timeout` seconds, and TimeoutExceeded;
+    what is in the log happens nevertheless. None means the server's timeout, and a negative one means no limit.
     """
     table = state.znodes.table
     names = [state.znodes.name] if alter_sync else []
@@ -53,6 +56,8 @@ async def wait_until_done(state: TableState, entries: Sequence[Logged], alter_sy
         session = await state.server.sessions.live()
         names += [name for name in await session.children(table.replicas) if name != state.znodes.name]
     patience = state.server.settings.replication_wait_for_inactive_replica_timeout
+    if inactive_timeout is not None:
+        patience = math.inf if inactive_timeout < 0 else inactive_timeout
     optional = names[1:] if alter_sync == 3 else []
     done = await asyncio.gather(
         *(_all_done(state, table.replica(name), entries, 0 if name in optional else patience) for name in names)

@@ -54,10 +54,10 @@ async def move_partition(state: TableState, command: MovePartition) -> None:
         await _announce(state, session, alter_stat.version)
         await clear_range(state, session, drop_range)
         arrived = await _bring_in(state, destination, session, partition_id)
-        await wait_until_done(destination, [arrived], command.alter_sync)
+        await wait_until_done(destination, [arrived], command.alter_sync, command.inactive_timeout)
         dropped = await _drop(state, session, drop_range, delimiter)
         await pull_before_the_intent_ends(state)
-    await wait_until_done(state, [dropped], command.alter_sync)
+    await wait_until_done(state, [dropped], command.alter_sync, command.inactive_timeout)
 
 
 async def _announce(state: TableState, session: ServerSession, version: int) -> None:

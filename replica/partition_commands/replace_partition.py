@@ -51,7 +51,7 @@ async def replace_partition(state: TableState, command: ReplacePartition) -> Non
     for _ in range(TRIES):
         entry = await _replace(state, source, partition_id, command.replace)
         if entry is not None:
-            await wait_until_done(state, [entry], command.alter_sync)
+            await wait_until_done(state, [entry], command.alter_sync, command.inactive_timeout)
             return
     raise too_many_tries(state)
 

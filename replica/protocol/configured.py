@@ -23,6 +23,7 @@ class UserProfile:
     constant: tuple[str, ...] = ()
     database: str = "default"
     refusal: str = ""
+    changeable_in_readonly: tuple[str, ...] = ()
 
     @property
     def has_constraints(self) -> bool:
@@ -35,6 +36,7 @@ class UserProfile:
             minimum={**self.minimum, **other.minimum},
             maximum={**self.maximum, **other.maximum},
             constant=tuple(sorted({*self.constant, *other.constant})),
+            changeable_in_readonly=tuple(sorted({*self.changeable_in_readonly, *other.changeable_in_readonly})),
         )
 
 
@@ -96,7 +98,9 @@ class Configured:
 
 
 def _profile(record: Any) -> UserProfile:
-    profile = UserProfile(**{**record, "constant": tuple(record.get("constant", ()))})
+    names = {key: tuple(record.get(key, ())) for key in ("constant", "changeable_in_readonly")}
+    profile = UserProfile(**{**record, **names})
+    _require_text(*profile.changeable_in_readonly)
     _require_text(profile.settings, profile.minimum, profile.maximum, profile.database, *profile.constant)
     return profile
 

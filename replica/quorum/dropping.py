@@ -32,14 +32,18 @@ async def refuse_quorum_part(session: ServerSession, table: TableZnodes, name: P
         )
 
 
-async def end_quorums_inside(session: ServerSession, table: TableZnodes, drop_range: PartName) -> None:
+async def end_quorums_inside(
+    session: ServerSession, table: TableZnodes, drop_range: PartName, *, strict: bool
+) -> None:
     """What is dropped waits for no quorum any more, and no reader is to miss it. Raises CoordinationError.
 
-    ClickHouse leaves the status of such a part, which then refuses every other sequential quorum insert forever. Here
-    the part counts as failed. Each replica that drops the range does this when its own parts are gone: the last one
-    finds no replica that could have a part in it.
+    ClickHouse leaves the status of such a part, which then refuses every other sequential quorum insert forever.
+    Unless `strict`, the part counts as failed here. Each replica that drops the range does this when its own parts
+    are gone: the last one finds no replica that could have a part in it.
     """
-    for part in [*await parallel_quorum_parts(session, table), await sequential_quorum_part(session, table)]:
+    parallel = await parallel_quorum_parts(session, table)
+    sequential = None if strict else await sequential_quorum_part(session, table)
+    for part in [*parallel, sequential]:
         if part is not None and drop_range.contains(part):
             await _fail(session, table, part)
     await _forget_last_part(session, table, drop_range)

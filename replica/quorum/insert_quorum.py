@@ -24,12 +24,12 @@ from coordinator.api import (
 )
 from replica.api.commands import InsertOptions
 from replica.api.errors import (
-    BadArguments,
     ClickHouseError,
     TableIsReadOnly,
     TooFewLiveReplicas,
     UnknownStatusOfInsert,
     UnsatisfiedQuorumForPreviousWrite,
+    error_class,
 )
 from replica.keeper.session import ServerSession
 from replica.protocol.part_name import PartName
@@ -159,9 +159,9 @@ class InsertQuorum:
     def operations(self, terms: QuorumTerms, part: PartName) -> list[Operation]:
         """What goes into the multi that commits the part; the first is the status of its quorum.
 
-        Nothing, when this replica alone is a quorum.
+        Nothing, when this replica alone is a quorum. ClickHouse, like a strict server, then waits until the timeout.
         """
-        if terms.required == 1:
+        if terms.required == 1 and not self._state.server.settings.strict:
             return []
         znodes = self._state.znodes
         status = QuorumStatus(part, terms.required, frozenset([znodes.name]))
@@ -180,10 +180,15 @@ class InsertQuorum:
         """Until the part, of this insert or of the one that it repeats, has its quorum.
 
         A `repeated` part may have been written for another quorum or for none, so its holders are counted as well.
+        ClickHouse, like a strict server, only waits for a status of the kind that this insert would have written.
         Raises UnknownStatusOfInsert after `insert_quorum_timeout` without a change, when too many replicas have died
         for it, when the session ends, and when the quorum has failed: then the rows are in no replica that counts.
         """
         try:
+            if repeated and self._state.server.settings.strict:
+                await self._wait_at(terms, self._path(part), part)
+                await self._check_still_active(terms)
+                return
             for path in (self._table.quorum_status, status_path(self._table, part, parallel=True)):
                 await self._wait_at(terms, path, part)
             if await is_failed(terms.session, self._table, part):
@@ -289,12 +294,12 @@ class InsertQuorum:
 
 
 def asked_quorum(state: TableState, options: InsertOptions, *, is_async: bool = False) -> InsertQuorum | None:
-    """The quorum that an insert asks for; None for none. Raises BadArguments."""
+    """The quorum that an insert asks for; None for none. Raises BadArguments and UNSUPPORTED_PARAMETER."""
     size = quorum_size(options.insert_quorum)
     if size in (0, 1):
         return None
     if is_async and not options.insert_quorum_parallel:
-        raise BadArguments(
+        raise error_class(2, "UNSUPPORTED_PARAMETER")(
             "asynchronous inserts cannot use a sequential quorum: set insert_quorum_parallel = 1 or insert_quorum = 0"
         )
     return InsertQuorum(

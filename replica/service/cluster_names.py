@@ -53,7 +53,11 @@ class ClusterNames:
     def describe(self, text: str) -> dict[str, Any]:
         """See `DescribeCluster`. Raises NoElementsInConfig for an unknown macro."""
         port = self._config.native_port
-        return self._row(expanded(text, self._macros)) | ({"native_port": port} if port else {})
+        name = expanded(text, self._macros)
+        row = self._row(name) | ({"native_port": port} if port else {})
+        if self._config.topology().clusters and name not in self._declared and name not in self._databases:
+            row["is_unconfigured"] = True
+        return row
 
     def layout(self, text: str) -> tuple[Shard, ...]:
         """Return the shards of a cluster name, which may contain macros. Raises BadArguments for an unknown macro."""

@@ -173,7 +173,7 @@ class Ddl:
                 raise TableNotEmpty(f"Table {'.'.join(name)} is not empty")
             await commit_metadata(dict.fromkeys(_with_inner(definition)))
             await self._remove(definition, sync=command.sync)
-            orphans = await self._drop_orphans(definition)
+            orphans = await self._drop_orphans(definition, sync=command.sync)
         await self._wait([name, *orphans])
 
     async def restore(self, definition: Definition) -> None:
@@ -291,7 +291,7 @@ class Ddl:
             await self._catalog.remove(definition)
             await self._lifecycle.stop(_name(definition))
 
-    async def _drop_orphans(self, dropped: Definition | None = None) -> list[Name]:
+    async def _drop_orphans(self, dropped: Definition | None = None, *, sync: bool = True) -> list[Name]:
         """Drop the inner tables that have no view. They are created before their view and dropped after it.
 
         In a Replicated database, only that of the `dropped` view: another view may be detached on other replicas.
@@ -306,7 +306,7 @@ class Ddl:
             or (dropped and name == inner_name(dropped))
         ]
         for name in orphans:
-            await self._remove(self._views.stored(name))
+            await self._remove(self._views.stored(name), sync=sync)
         return orphans
 
     async def _wait(self, names: list[Name]) -> None:

@@ -22,6 +22,7 @@ _PATHS_AT_ONCE = 64
 _COLUMNS = Columns.parse("""
     name String
     value String
+    zookeeperName String
     czxid Int64
     mzxid Int64
     ctime DateTime
@@ -71,6 +72,7 @@ def _row(path: str, name: str, value: bytes, stat: Stat) -> Row:
     return {
         "name": name,
         "value": value,
+        "zookeeperName": "default",
         "czxid": stat.czxid,
         "mzxid": stat.mzxid,
         "ctime": stat.ctime // 1000,

@@ -8,6 +8,7 @@ import uuid
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Any, TypeVar
 
 import pyarrow as pa
@@ -22,6 +23,7 @@ from clickhouse_sim.simulation.world.gate import Gate
 from clickhouse_sim.simulation.world.loop import SimulatedLoop
 from clickhouse_sim.simulation.world.tape import Tape
 from clickhouse_sim.simulation.world.world import COORDINATOR, World
+from clickhouse_sim.sql.context import CLI
 from clickhouse_sim.sql.servers import Member
 from clickhouse_sim.sql.view_select import ViewEngine
 from clickhouse_sim.testing.cluster import run_script
@@ -211,7 +213,8 @@ class Cluster:
     async def sql(self, text: str, replica: str | None = None) -> list[tuple[Any, ...]]:
         """Run statements as `chsim sql` does. Without `replica`, DDL runs everywhere and the rest on the first."""
         servers = _Servers(self, replica or next(iter(self.replicas)))
-        return await in_greenlet(lambda: run_script(text, lambda: servers, pinned=replica is not None))
+        profile = replace(CLI, strict=self.settings.strict)
+        return await in_greenlet(partial(run_script, text, lambda: servers, pinned=bool(replica), profile=profile))
 
     # --- waiting ---------------------------------------------------------------------------------------------
 

@@ -11,6 +11,7 @@ from clickhouse_sim.cluster.cluster import Cluster
 from clickhouse_sim.cluster.folder import ClusterFolder
 from clickhouse_sim.sql.server_zone import use_server_zone
 from clickhouse_sim.sql.servers import Member, Replica
+from replica.metadata.settings import ServerSettings
 from replica.protocol.configured import Configured
 
 
@@ -19,6 +20,11 @@ def adopt_configuration(folder: ClusterFolder) -> Configured:
     configured = folder.settings().topology.configured if folder.has_cluster() else Configured()
     use_server_zone(configured.time_zone)
     return configured
+
+
+def is_strict(folder: ClusterFolder) -> bool:
+    """Return the server setting `strict`, which a client that parses its own statements must apply."""
+    return folder.has_cluster() and ServerSettings.from_text(folder.settings().server_settings).strict
 
 
 class FlightServers:

@@ -12,7 +12,7 @@ from typing import BinaryIO
 
 import pyarrow as pa
 
-from clickhouse_sim.cli.actions.servers import FlightServers, adopt_configuration
+from clickhouse_sim.cli.actions.servers import FlightServers, adopt_configuration, is_strict
 from clickhouse_sim.cli.actions.writable import explaining_coordinator_outage, reporting_slow_insert
 from clickhouse_sim.cli.output.listing import Listing
 from clickhouse_sim.cli.output.messages import counted, narrate, reporting_if_slow
@@ -84,7 +84,8 @@ class SqlClient:
         self.cluster = Cluster(ClusterFolder(folder))
         self.replica = replica
         self.renderer = renderer
-        self.session = Session(cli_profile(adopt_configuration(self.cluster.folder)))
+        configured = adopt_configuration(self.cluster.folder)
+        self.session = Session(cli_profile(configured, strict=is_strict(self.cluster.folder)))
         self.session.context = replace(self.session.context, warn=narrate)
         self._data = data
         self._is_traced = trace

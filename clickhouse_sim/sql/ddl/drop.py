@@ -7,14 +7,14 @@ from replica.api.commands import DropDatabase, DropTable
 from replica.api.errors import NotImplementedInModel
 from replica.sql_engine.syntax import Node
 
-_SYNCHRONOUS = "database_atomic_wait_for_drop_and_detach_synchronously"
+SYNCHRONOUS_DROP = "database_atomic_wait_for_drop_and_detach_synchronously"
 
 
 def parse_drop(tree: Node, context: Context) -> DropTable | DropDatabase:
     """Return the command for one table or database. Raises NotImplementedInModel."""
     database, table = context.table_of(tree)
     if_exists, if_empty = bool(tree.get("if_exists")), bool(tree.get("if_empty"))
-    sync = bool(tree.get("sync")) or context.is_on(_SYNCHRONOUS, default=True)
+    sync = bool(tree.get("sync")) or context.is_on(SYNCHRONOUS_DROP, default=True)
     if table:
         is_view, is_dictionary = bool(tree.get("is_view")), bool(tree.get("is_dictionary"))
         checks = context.is_on("check_table_dependencies", default=True)

@@ -112,7 +112,8 @@ def parse_storing_table(tree: Node, context: Context) -> TableDefinition:
     try:
         definition = normalised(definition, settings=settings)
     except ClickHouseError:
-        if any(name.startswith(_VALIDATION_SETTINGS) for name in settings) or not was_accepted(definition):
+        is_asked = context.profile.strict or any(name.startswith(_VALIDATION_SETTINGS) for name in settings)
+        if is_asked or not was_accepted(definition):
             raise
     refuse_session_zone(((column.name, column.type) for column in definition.columns), context)
     return definition

@@ -14,6 +14,7 @@ from typing import Protocol
 import pyarrow as pa
 
 from clickhouse_sim.sql.mirror.objects import Part, Parts
+from clickhouse_sim.sql.query.definitions import hidden
 from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.sql.servers import Member, Replica, Servers
 from replica.api.commands import ColumnDefinition, DescribeStorage, DescribeTable, ListParts
@@ -36,6 +37,20 @@ class Storage:
     schema: TableSchema
     clauses: Mapping[str, str]
 
+
+_NOT_IN_ASTERISK = {
+    "databases": ("database",),
+    "events": ("name",),
+    "metrics": ("name",),
+    "parts": ("bytes", "marks_size", "part_name"),
+    "replicas": ("readonly_duration",),
+    "tables": ("table",),
+    "zookeeper": (
+        *("czxid", "mzxid", "ctime", "mtime", "version", "cversion", "aversion", "ephemeralOwner", "dataLength"),
+        *("numChildren", "pzxid"),
+    ),
+}
+"""The ALIAS and MATERIALIZED columns of system tables."""
 
 _SYSTEM_TABLES: dict[tuple[str, TableName], Storage] = {}  # by server; their columns never change
 
@@ -94,7 +109,7 @@ class ClusterSource:
             return known
         with self.servers.connect(local) as replica:
             if name.database == SYSTEM:
-                found = Storage(described_schema(replica, name.database, name.table), {})
+                found = Storage(_system_schema(replica, name), {})
                 return _SYSTEM_TABLES.setdefault((local.address, name), found)
             clauses = replica.execute(DescribeStorage(name.database, name.table))[0]
             described = clauses.get("described")  # a temporary table lacks it
@@ -250,3 +265,11 @@ def reads_rows(source: Source) -> bool:
     while isinstance(source, GivenSource) and source.others is not None:
         source = source.others
     return not isinstance(source, ClusterSource) or source.has_rows
+
+
+def _system_schema(replica: Replica, name: TableName) -> TableSchema:
+    columns, omitted = (
+        described_schema(replica, name.database, name.table).columns,
+        _NOT_IN_ASTERISK.get(name.table, ()),
+    )
+    return TableSchema(tuple(hidden(each) if each.name in omitted else each for each in columns))

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from clickhouse_sim.sql.cluster_names import described_shards
+from clickhouse_sim.sql.constraints import changeable_in_readonly
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.query.sources import SYSTEM
 from clickhouse_sim.sql.references import TableName
@@ -138,7 +139,9 @@ def settings_select(context: Context) -> str:
     changed = f"has({given}, {name}) OR {value} != default"
     replaced = [f"{value} AS value", f"({changed}) AS changed"]
     profile = context.profile.of_user
-    if profile.constant:
+    if context.has_fixed_settings:
+        replaced.append(f"toUInt8(NOT has({_array(changeable_in_readonly(profile))}, {name})) AS readonly")
+    elif profile.constant:
         replaced.append(f"toUInt8(readonly OR has({_array(profile.constant)}, {name})) AS readonly")
     for column, limits in (("min", profile.minimum), ("max", profile.maximum)):
         if limits:

@@ -76,6 +76,8 @@ class InsertOptions:
     # Joins the blocks of a foreground insert through a Distributed table into one INSERT. An empty block ends it.
     statement_id: str = field(default="", repr=False)
     query_id: str = field(default="", repr=False, compare=False)  # shown for an asynchronous insert
+    # The token is in the statement's text. Asynchronous inserts share a batch only if their texts are equal.
+    is_token_in_text: bool = field(default=False, repr=False)
 
 
 class InsertStatus(StrEnum):

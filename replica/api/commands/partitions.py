@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 
 @dataclass(frozen=True, slots=True)
@@ -11,7 +11,8 @@ class DropPartition:
 
     `partition` is a value as text and `partition_id` an id; if both are empty, it applies to every partition. In all
     partition commands, `alter_sync` 0 returns once the entry is in the log, 1 when this replica has executed it,
-    2 when all replicas have, 3 when all active ones have.
+    2 when all replicas have, 3 when all active ones have. `inactive_timeout` overrides the server setting
+    `replication_wait_for_inactive_replica_timeout`.
     """
 
     database: str
@@ -20,6 +21,7 @@ class DropPartition:
     partition_id: str = ""
     detach: bool = False
     alter_sync: int = 1
+    inactive_timeout: float | None = field(default=None, repr=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,6 +33,7 @@ class DropPart:
     part: str
     detach: bool = False
     alter_sync: int = 1
+    inactive_timeout: float | None = field(default=None, repr=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,6 +82,7 @@ class ReplacePartition:
     replace: bool = True
     alter_sync: int = 1
     allow_empty_source: bool = True  # then the partition is dropped, and the result is one row: {warning}
+    inactive_timeout: float | None = field(default=None, repr=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,6 +96,7 @@ class MovePartition:
     partition: str = ""
     partition_id: str = ""
     alter_sync: int = 1
+    inactive_timeout: float | None = field(default=None, repr=False)
 
 
 @dataclass(frozen=True, slots=True)

@@ -371,6 +371,7 @@ class OptimizeTable:
     cleanup: bool = False
     alter_sync: int = 1  # 0 does not wait, 2 waits for all replicas, and 3 for the active ones
     receive_timeout: float = 0  # limits the waits for the queue before a merge is assigned; 0 means the server's
+    inactive_timeout: float | None = field(default=None, repr=False)
 
 
 @dataclass(frozen=True, slots=True)

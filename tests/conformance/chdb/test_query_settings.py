@@ -214,7 +214,6 @@ REFUSED = {
     "session_timezone = 'Asia/Tokyo'": "ALTER TABLE t DROP PARTITION '2025-01-01 00:00:00'",
     "alter_update_mode = 'lightweight_force'": "ALTER TABLE t UPDATE v = 1 WHERE 1",
     "max_partitions_to_read = 1": "ALTER TABLE t DELETE WHERE k IN (SELECT k FROM t)",
-    "replication_wait_for_inactive_replica_timeout = 0": "OPTIMIZE TABLE t SETTINGS alter_sync = 2",
     "default_normal_view_sql_security = 'NONE'": "CREATE VIEW w AS SELECT 1",
     "data_type_default_nullable = 1": "CREATE TABLE n (k DEFAULT 1) ENGINE = Memory",
     "max_temporary_tables = 1": "CREATE TEMPORARY TABLE n (k UInt8)",

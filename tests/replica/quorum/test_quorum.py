@@ -20,6 +20,7 @@ from replica.api.commands import (
 )
 from replica.api.errors import (
     BadArguments,
+    ClickHouseError,
     NotImplementedInModel,
     ReplicaIsNotInQuorum,
     TooFewLiveReplicas,
@@ -314,8 +315,9 @@ async def test_bad_values(cluster: Cluster) -> None:
     (r1,) = await started(cluster, "r1")
     with pytest.raises(BadArguments, match="insert_quorum"):
         await r1.insert(rows(1), insert_quorum="many")
-    with pytest.raises(BadArguments, match="insert_quorum_parallel"):
+    with pytest.raises(ClickHouseError, match="insert_quorum_parallel") as refusal:
         asked_quorum(r1.table().state, InsertOptions(insert_quorum="2", insert_quorum_parallel=False), is_async=True)
+    assert refusal.value.code == 2
 
 
 # --- what may have changed meanwhile -------------------------------------------------------------------------

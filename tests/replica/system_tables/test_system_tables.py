@@ -59,7 +59,8 @@ PART_LOG = """
     ProfileEvents.Names Array(String) / ProfileEvents.Values Array(UInt64) / name String
 """
 ZOOKEEPER = """
-    name String / value String / czxid Int64 / mzxid Int64 / ctime DateTime / mtime DateTime / version Int32 /
+    name String / value String / zookeeperName String /
+    czxid Int64 / mzxid Int64 / ctime DateTime / mtime DateTime / version Int32 /
     cversion Int32 / aversion Int32 / ephemeralOwner Int64 / dataLength Int32 / numChildren Int32 / pzxid Int64 /
     path String
 """
