@@ -16,12 +16,10 @@ def parse_detach(tree: Node, context: Context) -> DetachTable:
 
 
 def parse_attach(tree: Node, context: Context) -> AttachTable:
-    if (
-        any(tree.get(key) for key in ("columns_list", "storage", "select", "as_table"))
-        or "attach_as_replicated" in tree
-    ):
+    if any(tree.get(key) for key in ("columns_list", "storage", "select", "as_table")):
         raise NotImplementedInModel("ATTACH takes only the name of a detached table: use CREATE for a new one")
-    return AttachTable(*_table(tree, context, "ATTACH"), bool(tree.get("if_not_exists")))
+    name, if_not_exists = _table(tree, context, "ATTACH"), bool(tree.get("if_not_exists"))
+    return AttachTable(*name, if_not_exists, tree.get("attach_as_replicated"))
 
 
 def parse_rename(tree: Node, context: Context) -> RenameTable:

@@ -14,6 +14,7 @@ from replica.api.errors import ClickHouseError
 from replica.protocol.mutation_entry import ALL_PARTITIONS, MutationEntry
 from replica.protocol.part_name import PartName
 from replica.runtime.cancellation import to_the_end
+from replica.runtime.environment import Disk
 from replica.state.mutations import Mutation
 from replica.state.non_replicated import PlainState
 from replica.storage.file_names import table_folder
@@ -36,6 +37,13 @@ async def load_local_mutations(state: PlainState) -> None:
         mutation.is_done = not state.has_parts_to_do(mutation)
         state.mutations.add(mutation)
         state.skip_block_numbers(number)
+
+
+async def remove_mutation_files(disk: Disk, folder: str) -> None:
+    """Remove those of a table that is not loaded. The caller syncs the folder."""
+    for name in await disk.list(folder):
+        if _FILE.fullmatch(name):
+            await disk.remove(f"{folder}/{name}")
 
 
 async def create_local_mutation(

@@ -36,7 +36,7 @@ from replica.engines.join_and_set import JoinOrSet
 from replica.engines.keeper_map import KeeperMap
 from replica.engines.merge import MergeTable
 from replica.engines.merge_tree import PlainTable
-from replica.engines.replicated_merge_tree import ReplicatedTable, known_znodes
+from replica.engines.replicated_merge_tree import ReplicatedTable, known_znodes, replica_znodes
 from replica.engines.views import Name, Table
 from replica.insert.retries import KeeperRetries
 from replica.keeper.metadata_transaction import commit_metadata
@@ -109,6 +109,7 @@ class TableLifecycle:
         self._workers = share.environment.workers
         self._retried: set[Name] = set()
         self.ddl_lock = share.ddl_lock
+        self.configured = share.configured
 
     async def prepare(self, definition: Definition) -> Instance:
         """Compile a new definition, and register its replica. Raises ClickHouseError."""
@@ -132,6 +133,14 @@ class TableLifecycle:
         if isinstance(instance, KeeperMap):
             await instance.register()
         return instance
+
+    async def check_converted(self, table: CreateTable) -> None:
+        """Raise the ClickHouseError that would keep a table from starting with its new engine."""
+        if table.engine is Engine.REPLICATED_MERGE_TREE:
+            self._config.require_confirmed_macros(table)
+            self._config.require_distinct_replica(table)
+            self._refuse_local_owner(replica_znodes(table, self._config.macros, is_stored=False).root)
+        await self._compile(table)
 
     async def as_late_replica(self, definition: Definition) -> Definition:
         """See `with_current_structure`."""

@@ -8,6 +8,7 @@ from dataclasses import replace
 from replica.api.commands import (
     AttachTable,
     CreatePlainView,
+    CreateReplicatedDatabase,
     CreateSpecialTable,
     CreateTable,
     CreateView,
@@ -19,6 +20,7 @@ from replica.api.commands import (
 from replica.api.errors import (
     Aborted,
     AccessDenied,
+    CannotGetCreateTableQuery,
     ClickHouseError,
     NotImplementedInModel,
     TableAlreadyExists,
@@ -33,6 +35,7 @@ from replica.protocol.macros import with_names_in_path
 from replica.runtime.environment import Disk
 from replica.service.catalog import Catalog
 from replica.service.drop_table import Drops
+from replica.service.engine_conversion import converted, remove_stale_local_state
 from replica.service.lifecycle import TableLifecycle
 from replica.service.registry import SYSTEM_DATABASE, TableRegistry
 from replica.service.rename_journal import Moves, commit_renames, retry_renames
@@ -106,11 +109,13 @@ class TableNames:
         name = (command.database, command.table)
         self._views.check_database(command.database)
         if self._views.find(name) is not None:
-            if command.if_not_exists:
+            if command.if_not_exists and command.as_replicated is None:
                 return []
             raise TableAlreadyExists(f"Table {'.'.join(name)} already exists")
         if (definition := self._registry.detached.get(name)) is None:
-            raise UnknownTable(f"There is no detached table {'.'.join(name)}")
+            raise CannotGetCreateTableQuery(f"There is no detached table {'.'.join(name)}")
+        if command.as_replicated is not None:
+            definition = await self._convert(name, replicated=command.as_replicated)
         published = definition
         if isinstance(definition, CreateTable) and current_transaction():
             published = await self._lifecycle.after_logged_alters(definition)
@@ -124,6 +129,22 @@ class TableNames:
         if problem:
             raise problem
         return [definition]
+
+    async def _convert(self, name: Name, *, replicated: bool) -> CreateTable:
+        """Store a detached table with its other engine."""
+        if isinstance(self._registry.databases[name[0]], CreateReplicatedDatabase):
+            raise NotImplementedInModel(
+                f"Only a table of an Atomic database can be converted, and {name[0]} is Replicated: create another "
+                "table and use ATTACH PARTITION … FROM"
+            )
+        stored = await self._catalog.read_again(self._registry.detached[name])
+        table = converted(stored, self._lifecycle.configured, replicated=replicated)
+        await self._lifecycle.check_converted(table)
+        if not replicated:
+            await remove_stale_local_state(self._disk, table)
+        await self._catalog.add(table)  # the commit point
+        self._registry.detached[name] = table
+        return table
 
     def _valid_steps(self, first: RenameTable) -> tuple[list[RenameTable], Moves, ClickHouseError | None]:
         """Return the renames up to the first that is refused, their combined effect, and that refusal."""

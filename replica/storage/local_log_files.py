@@ -17,7 +17,7 @@ from replica.runtime.environment import Disk
 from replica.storage.file_names import make_durable_folder
 
 TORN_FOLDER = "deduplication_logs_torn"
-_FOLDER = "deduplication_logs"
+LOG_FOLDER = "deduplication_logs"
 _TEMPORARY = ".tmp"
 
 _logger = logging.getLogger(__name__)
@@ -28,7 +28,7 @@ class LocalLogFiles:
 
     def __init__(self, disk: Disk, table_folder: str) -> None:
         self._disk = disk
-        self._folder = f"{table_folder}/{_FOLDER}"
+        self._folder = f"{table_folder}/{LOG_FOLDER}"
         self._torn_folder = f"{table_folder}/{TORN_FOLDER}"
         self._has_folder = False
         self._torn_tails: dict[str, bytes] = {}

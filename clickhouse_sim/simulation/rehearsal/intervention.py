@@ -16,6 +16,7 @@ from clickhouse_sim.simulation.rehearsal.operations import operate
 from clickhouse_sim.simulation.rehearsal.outcome import Outcome
 from clickhouse_sim.simulation.rehearsal.stage import Stage
 from clickhouse_sim.simulation.rehearsal.statements import Identifiers, NotRehearsed, PlaceholderLink
+from clickhouse_sim.sql.context import STRICT
 from clickhouse_sim.sql.session import Session
 from replica.api import commands
 from replica.api.errors import MetadataMismatch
@@ -67,7 +68,7 @@ class Intervention:
         self._attached: set[str] = set()
         self._refusals: list[NotRehearsed] = []
         self._identifiers = Identifiers()
-        self._sql_session = Session()
+        self._sql_session = Session(STRICT)
         self._sql_session.context = replace(self._sql_session.context, database=stage.incident.name[0])
 
     async def execute(self, step: Step) -> None:
@@ -146,6 +147,8 @@ class Intervention:
                 raise NotRehearsed(_DETACHED_OR_LOST.format(replica))
             case commands.CreateTable() if not self._holds(Fact(Unknown.DEFINITION, replica)):
                 raise MetadataMismatch("The definition differs from that in ZooKeeper")
+            case commands.AttachTable(as_replicated=bool()):
+                raise NotRehearsed("a rehearsal cannot change the table's engine")
             case commands.AttachTable() if self._is_assumed_detached(replica):
                 self.facts.append(Fact(Unknown.DETACHED_TABLE, replica))
             case commands.AttachPartition():

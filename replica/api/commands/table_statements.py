@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 
 @dataclass(frozen=True, slots=True)
@@ -17,9 +17,12 @@ class DetachTable:
 
 @dataclass(frozen=True, slots=True)
 class AttachTable:
+    """`as_replicated` is True for AS REPLICATED and False for AS NOT REPLICATED, which convert the engine."""
+
     database: str
     table: str
     if_not_exists: bool = False
+    as_replicated: bool | None = field(default=None, repr=False)
 
 
 @dataclass(frozen=True, slots=True)
