@@ -25,7 +25,7 @@ _OF_READING = """
 _REFUSED = {
     "INSERT": """
         insert_keeper_fault_injection_probability
-        materialized_views_ignore_errors min_free_disk_bytes_to_perform_insert min_free_disk_ratio_to_perform_insert
+        min_free_disk_bytes_to_perform_insert min_free_disk_ratio_to_perform_insert
         min_insert_block_size_bytes_for_materialized_views min_insert_block_size_rows_for_materialized_views
         parts_to_throw_insert wait_for_part_commit_in_dependent_materialized_views
     """,

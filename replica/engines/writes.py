@@ -13,7 +13,7 @@ from functools import partial
 import pyarrow as pa
 
 from replica.api.commands import BlockOutcome, CreateAlias, CreateDistributed, CreateView, InsertOptions
-from replica.api.errors import TooDeepRecursion
+from replica.api.errors import TooDeepRecursion, UnknownDatabase, UnknownTable
 from replica.dedup.mode import Deduplication, deduplication_of
 from replica.dedup.tokens import SourceToken
 from replica.distributed.settings import SendSettings
@@ -150,7 +150,7 @@ class Writes:
             return block
         own, target = self._views.schema(name), self._views.storage_schema(name, options)
         settings = options.view_settings
-        sends_all = _is_on(options, "insert_allow_materialized_columns")
+        sends_all = options.is_on("insert_allow_materialized_columns")
         ours, theirs = (own.stored, target.stored) if sends_all else (own.ordinary, target.ordinary)
         sent = [each for each in ours.names if each in theirs] or ours.names
         read = looked_up(own)
@@ -189,7 +189,8 @@ class Writes:
             for view in self._views.fed_by(source):
                 own, target = (view.database, view.table), (view.target_database, view.target_table)
                 self._views.check_not_external(target)
-                if self._views.find(target) is None and _is_on(options, _IGNORE_DROPPED):
+                may_skip = options.ignores_view_errors or options.is_on(_IGNORE_DROPPED)
+                if may_skip and self._views.find(target) is None:
                     continue
                 onward = (*trail, ".".join(own), ".".join(target))
                 if onward[-1] in trail:
@@ -199,7 +200,10 @@ class Writes:
                     )
                 table = self._receiver(own, options)
                 further = (*passages, self._passage(view, source, joined, options))
-                wanted += [n for n in (*view.joined, *looked_up(further[-1].target_schema)) if n not in joined]
+                read = [n for n in (*view.joined, *looked_up(further[-1].target_schema)) if n not in joined]
+                if options.ignores_view_errors:  # without its table, only this view fails
+                    read = [n for n in read if not self._is_dropped(n)]
+                wanted += read
                 if isinstance(table, DistributedTable):
                     schema = further[-1].target_schema
                     sink = DistributedSink(table, schema, replace(options, statement_id=""), {})
@@ -209,6 +213,13 @@ class Writes:
                 else:
                     yield Dependent(table.state, further, table.state.structure)
                 yield from self._behind(target, further, onward, joined, wanted, options)
+
+    def _is_dropped(self, name: Name) -> bool:
+        try:
+            self._views.stored(name)
+        except (UnknownTable, UnknownDatabase):
+            return name[0] != "system"
+        return False
 
     def _passage(self, view: CreateView, source: Name, joined: OtherTables, options: InsertOptions) -> Passage:
         target = (view.target_database, view.target_table)
@@ -223,7 +234,3 @@ class Writes:
             others=joined,
             settings=options.view_settings,
         )
-
-
-def _is_on(options: InsertOptions, setting: str) -> bool:
-    return dict(options.view_settings).get(setting, "0").lower() not in ("0", "false")

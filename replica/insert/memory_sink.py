@@ -58,7 +58,7 @@ async def prepare_for_views(
     source_number = max(token.source_number for token in tokens)
     for target in route.stored_targets:
         target.deduplication(options, is_async=is_async)  # raises if the settings cannot be met
-        if source_number == 0:
+        if source_number == 0 and not options.ignores_view_errors:
             refuse_too_many_parts(target)
     has_legacy = any(each.structure.settings.insert_deduplication_version.has_legacy for each in route.stored_targets)
 

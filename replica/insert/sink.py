@@ -15,8 +15,16 @@ import pyarrow as pa
 
 from coordinator.primitives.brief import BRIEF_BYTES, brief_if
 from replica.api.commands import BlockOutcome, InsertOptions, InsertStatus, PartOutcome, ViewOutcome
-from replica.api.errors import ClickHouseError, InsertWasDeduplicated, TooManyParts, UnknownStatusOfInsert
-from replica.api.fault_points import Point
+from replica.api.errors import (
+    ClickHouseError,
+    InsertWasDeduplicated,
+    NotImplementedInModel,
+    QueryWasCancelled,
+    TimeoutExceeded,
+    TooManyParts,
+    UnknownStatusOfInsert,
+)
+from replica.api.fault_points import ConnectionDropped, Point
 from replica.dedup.chunk_number import chunk_number
 from replica.dedup.info import DeduplicationInfo
 from replica.dedup.tokens import SourceToken, ViewStep
@@ -44,6 +52,9 @@ from replica.telemetry.part_log import PartEventType, error_code
 from replica.telemetry.profile_events import ProfileEvent
 
 _BRIEF_ROWS = 16  # each may become a part
+# The first three end the whole query. The last is a limit of the model, which must not look like a failing view.
+_NEVER_IGNORED = (ConnectionDropped, QueryWasCancelled, TimeoutExceeded, NotImplementedInModel)
+_MAY_BE_MISSING = (InsertStatus.NOT_STORED, InsertStatus.UNKNOWN)
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,8 +103,10 @@ async def insert_tokens(
     tokens = [replace(token, source_id=route.source_id) for token in tokens]
     source_number = max(token.source_number for token in tokens)
     if source_number == 0:
-        for each in (table, *route.stored_targets):
-            refuse_too_many_parts(each)
+        refuse_too_many_parts(table)
+        if not options.ignores_view_errors:
+            for target in route.stored_targets:
+                refuse_too_many_parts(target)
     started = table.now()
     deduplication = table.deduplication(options, is_async=is_async)
     quorum = await begin_quorum(table, options, is_async=is_async)
@@ -194,10 +207,10 @@ async def push_to_views(
 
     Each target deduplicates by its own ids, even if the block was a duplicate upstream, so a retry completes the
     views that a failure skipped. If a table may not have the block, the views that read from it are skipped. A failed
-    view does not affect its siblings.
+    view does not affect its siblings. With `materialized_views_ignore_errors`, it does not fail the insert either.
     """
     views, shards = list(outcome.views), outcome.shards
-    produced = Produced(stored)
+    produced, ignores_errors = Produced(stored), options.ignores_view_errors
     ends: set[tuple[str, ...]] = {()} if _may_be_missing(outcome.parts) else set()
     computations = outcome.data_hash_computations
     for dependent in dependents:
@@ -206,30 +219,53 @@ async def push_to_views(
             error = "skipped because the upstream table may not have the rows"
             view = ViewOutcome(dependent.views, dependent.state.full_name, error=error)
         elif isinstance(dependent.state, Sharded):
-            view, onward = await _push_to_shards(dependent.state, dependent, produced, outcome.source_number)
+            view, onward = await _push_to_shards(dependent.state, dependent, produced, outcome.source_number, options)
             behind = [replace(each, views=(*view.views, *each.views)) for each in onward.views]
-            shards += onward.shards
+            shards += tuple(each for each in onward.shards if not (ignores_errors and each.status in _MAY_BE_MISSING))
         elif isinstance(dependent.state, MemoryTable):
             view = await _push_to_memory(dependent.state, dependent, produced, options)
+        elif refused := await _begin_push(dependent.state, dependent, outcome.source_number, options):
+            view = refused
         else:
-            reach = dependent.state.environment.fault_points.reach
-            await reach(Point.BETWEEN_TABLE_AND_VIEW, dependent.state.full_name)
             version = dependent.state.structure.settings.insert_deduplication_version
             info = source.passed(tuple(map(ViewStep, dependent.views)), version)
             view = await _push(dependent.state, dependent, info, produced, options)
             computations += info.computations
-        views += (view, *behind)
         if view.error or _may_be_missing(view.parts):
             ends.add(dependent.views)
+            view = replace(view, is_ignored=ignores_errors)
+        views += (view, *behind)
     return replace(outcome, views=tuple(views), data_hash_computations=computations, shards=shards)
 
 
 def _may_be_missing(parts: Sequence[PartOutcome]) -> bool:
-    return any(part.status in (InsertStatus.NOT_STORED, InsertStatus.UNKNOWN) for part in parts)
+    return any(part.status in _MAY_BE_MISSING for part in parts)
+
+
+def _failed(view: ViewOutcome, problem: ClickHouseError, options: InsertOptions) -> ViewOutcome:
+    """Return the outcome with this error. Raise the error if the insert would wrongly ignore it."""
+    if options.ignores_view_errors and isinstance(problem, _NEVER_IGNORED):
+        raise problem
+    return replace(view, error=f"{problem.message} ({problem.name})", error_code=problem.code)
+
+
+async def _begin_push(
+    table: StoredTable, dependent: Dependent, source_number: int, options: InsertOptions
+) -> ViewOutcome | None:
+    """Return an outcome if the target refuses the block and the insert ignores that. Otherwise raise."""
+    try:
+        await table.environment.fault_points.reach(Point.BETWEEN_TABLE_AND_VIEW, table.full_name)
+        if source_number == 0 and options.ignores_view_errors:  # other inserts have checked this before any write
+            refuse_too_many_parts(table)
+    except ClickHouseError as problem:
+        if not options.ignores_view_errors:
+            raise
+        return _failed(ViewOutcome(dependent.views, table.full_name), problem, options)
+    return None
 
 
 async def _push_to_shards(
-    table: Sharded, dependent: Dependent, produced: Produced, source_number: int
+    table: Sharded, dependent: Dependent, produced: Produced, source_number: int, options: InsertOptions
 ) -> tuple[ViewOutcome, BlockOutcome]:
     """The shards get a new INSERT, so its ids do not name the view."""
     view = ViewOutcome(dependent.views, table.full_name)
@@ -237,8 +273,7 @@ async def _push_to_shards(
         rows = await table.workers.run("prepare insert", partial(view_rows, dependent, produced))
         onward = await table.insert(source_number, rows)
     except ClickHouseError as problem:
-        view = replace(view, error=f"{problem.message} ({problem.name})", error_code=problem.code)
-        return view, BlockOutcome(source_number, 0, ())
+        return _failed(view, problem, options), BlockOutcome(source_number, 0, ())
     return replace(view, parts=onward.parts, deduplication=onward.deduplication), onward
 
 
@@ -250,7 +285,7 @@ async def _push_to_memory(
         rows = await table.workers.run("prepare insert", partial(view_rows, dependent, produced))
         parts = await table.append(rows, dependent.passages[-1].target_schema, options)
     except ClickHouseError as problem:
-        return replace(outcome, error=f"{problem.message} ({problem.name})", error_code=problem.code)
+        return _failed(outcome, problem, options)
     return replace(outcome, parts=parts)
 
 
@@ -277,8 +312,7 @@ async def _push(
             pieces = await table.environment.workers.run("prepare insert", job)
             parts = await table.requests.run_to_its_end(_store(table, pieces, started, quorum, options))
     except ClickHouseError as problem:
-        error = f"{problem.message} ({problem.name})"
-        return ViewOutcome(dependent.views, table.full_name, (), str(deduplication), error, problem.code)
+        return _failed(ViewOutcome(dependent.views, table.full_name, (), str(deduplication)), problem, options)
     return ViewOutcome(dependent.views, table.full_name, with_partition_warning(parts, options), str(deduplication))
 
 

@@ -22,15 +22,16 @@ def require_reference():
 
 
 @contextmanager
-def replicas(folder, count=2):
-    """Yield running servers. Raises NotInstalled."""
+def replicas(folder, count=2, config="", users=""):
+    """Yield running servers. `config` and `users` are further XML elements for these files. Raises NotInstalled."""
     with ExitStack() as stack:
         coordinator = stack.enter_context(OurService.coordinator(folder / "coordinator"))
         servers = [ReferenceServer(f"r{n}", folder / f"r{n}", coordinator.address()) for n in range(1, count + 1)]
         hosts = "".join(f"<replica><host>127.0.0.1</host><port>{s.tcp_port}</port></replica>" for s in servers)
         shard = f"<shard><internal_replication>true</internal_replication>{hosts}</shard>"
         for server in servers:
-            server.configure(f"<remote_servers><default>{shard}</default></remote_servers>")
+            server.configure(f"<remote_servers><default>{shard}</default></remote_servers>{config}")
+            server.configure(users, "users")
             stack.callback(server.kill)
         with ThreadPoolExecutor() as threads:
             list(threads.map(ReferenceServer.start, servers))

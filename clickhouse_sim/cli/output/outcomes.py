@@ -49,6 +49,8 @@ def _block_text(number: int, rows: int, result: str) -> str:
 
 def _fields(outcome: PartOutcome | ViewOutcome | ShardOutcome) -> dict[str, Any]:
     omitted = ("error_code", "row_mask", *(() if getattr(outcome, "shard", 0) else ("shard", "server")))
+    if not getattr(outcome, "is_ignored", False):
+        omitted += ("is_ignored",)
     return {name: value for name, value in asdict(outcome).items() if name not in omitted}
 
 
@@ -134,7 +136,8 @@ def _name(view: ViewOutcome) -> str:
 
 
 def _view_result(view: ViewOutcome) -> str:
-    return view.error or ", ".join(map(_part_result, view.parts)) or "no rows"
+    result = view.error or ", ".join(map(_part_result, view.parts)) or "no rows"
+    return f"ignored: {result}" if view.is_ignored else result
 
 
 def _part_result(part: PartOutcome) -> str:

@@ -121,7 +121,7 @@ class _Watched:
     ) -> BlockOutcome:
         token = SourceToken(block.num_rows, options.insert_deduplication_token, source_number)
         inserting = self.client.insert(replica, table, options, block, source_number)
-        return await self._noted(replica, block, [token], inserting)
+        return await self._noted(replica, block, [token], inserting, ignores_errors=options.ignores_view_errors)
 
     async def insert_together(
         self, replica: str, table: str, tokens: Sequence[SourceToken], block: pa.Table
@@ -129,7 +129,13 @@ class _Watched:
         return await self._noted(replica, block, tokens, self.client.insert_together(replica, table, tokens, block))
 
     async def _noted(
-        self, replica: str, block: pa.Table, tokens: Sequence[SourceToken], inserting: Awaitable[BlockOutcome]
+        self,
+        replica: str,
+        block: pa.Table,
+        tokens: Sequence[SourceToken],
+        inserting: Awaitable[BlockOutcome],
+        *,
+        ignores_errors: bool = False,
     ) -> BlockOutcome:
         numbers = block["k"].to_pylist()[::ROWS_PER_BLOCK]
         blocks = tuple(zip((key // ROWS_PER_BLOCK for key in numbers), tokens, strict=True))
@@ -138,7 +144,9 @@ class _Watched:
         sent_twice = self.client_behavior.sends_twice
         outcome = await inserting
         attempt.covered = _covered_targets(outcome)
-        if outcome.status in _KNOWN:
+        # An insert that has ignored a failed view guarantees only the targets that it has covered.
+        has_ignored = ignores_errors and any(view.is_ignored for view in outcome.views)
+        if outcome.status in _KNOWN and not has_ignored:
             attempt.until = _now()
             attempt.latest = inf if sent_twice else attempt.until
         return outcome

@@ -2,7 +2,7 @@
 
 An insert is acknowledged only after it has passed through all views of that replica. A retry that the source table
 deduplicates must therefore complete any missing view output without duplicating it. Blocks inserted while a view does
-not exist do not reach its target.
+not exist do not reach its target. With materialized_views_ignore_errors, a failed view may lack the block.
 """
 
 from __future__ import annotations

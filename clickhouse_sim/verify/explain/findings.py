@@ -34,7 +34,7 @@ from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.schedule import Schedule
 from clickhouse_sim.verify.history.statements import Statement
 from clickhouse_sim.verify.oracle.deduplication import token_step
-from clickhouse_sim.verify.oracle.dropped_inserts import first_dropped_insert, unconfirmed_loss
+from clickhouse_sim.verify.oracle.dropped_inserts import first_dropped_insert, ignored_view_error, unconfirmed_loss
 from clickhouse_sim.verify.oracle.judgement import Judgement
 from clickhouse_sim.verify.report import Cause, Difference
 from replica.api.commands import RowSource
@@ -96,7 +96,7 @@ def _without_faults(seen: Observation, found: Sequence[Difference]) -> Cause:
 def _after_faults(seen: Observation, clean: Observation, reason: Cause | None, found: Sequence[Difference]) -> Cause:
     """Choose the cause of wrong rows, and refine it by what the fault and the source contributed."""
     tables = {difference.table for difference in found}
-    cause = reason
+    cause = reason or ignored_view_error(seen, tables)
     if not cause and not cancelled_rows(seen, clean, tables):  # any error has that effect, not only a late request
         cause = still_running(seen, clean)
     cause = cause or other_result(seen) or _of_wrong_rows(seen, clean, found)

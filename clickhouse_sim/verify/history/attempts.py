@@ -12,7 +12,7 @@ from itertools import filterfalse
 import pyarrow as pa
 
 from clickhouse_sim.access.redaction import without_passwords
-from replica.api.commands import BlockOutcome, InsertOptions, InsertStatus, PartOutcome
+from replica.api.commands import BlockOutcome, InsertOptions, InsertStatus, PartOutcome, ViewOutcome
 from replica.api.fault_points import Point
 from replica.schema import readable
 
@@ -152,6 +152,11 @@ class Attempt:
             return found
         found = [(name, part) for name, part in found if not (part.shard and part.status is InsertStatus.QUEUED)]
         return found + [part for block in self.delivered for part in block.parts()]
+
+    def view_outcomes(self) -> list[ViewOutcome]:
+        """Return what its views did, also on the servers that a send queue has delivered it to."""
+        own = self.outcome.views if self.outcome else ()
+        return [*own, *(view for block in self.delivered for view in block.view_outcomes())]
 
     def stored(self) -> list[tuple[str, PartOutcome]]:
         return [(name, part) for name, part in self.parts() if part.status is InsertStatus.STORED]

@@ -14,6 +14,7 @@ from clickhouse_sim.verify.oracle.dropped_inserts import (
     counted_losses,
     dropped_inserts,
     first_table,
+    ignored_view_error,
     is_sent_by_each_replica,
     unconfirmed_loss,
 )
@@ -134,7 +135,8 @@ def judge_rows(seen: Observation, deduplication: Judgement | None = None) -> Jud
     deduplication = deduplication or _evident_loss(seen)
     if deduplication.is_wrong:
         return deduplication
-    if cause := unreplicated_shard(seen):
+    unstated = seen.tables.contents.keys() - seen.stated.tables
+    if cause := unreplicated_shard(seen) or ignored_view_error(seen, unstated):
         return Judgement(Verdict.LOST, cause)
     if shared := shared_path(seen) or select_on_each_replica(seen):
         return Judgement(Verdict.DUPLICATED, *shared)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
 
 from clickhouse_sim.verify.history.attempts import Attempt, total_rows
@@ -10,7 +10,7 @@ from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.oracle.comparison import SAMPLE_ROWS
 from clickhouse_sim.verify.oracle.deduplication import deduplication_steps, token_step
 from clickhouse_sim.verify.report import Cause, Difference
-from replica.api.commands import InsertStatus
+from replica.api.commands import InsertStatus, ViewOutcome
 
 
 def dropped_inserts(seen: Observation, *, retries_expected: bool) -> Iterator[tuple[Cause, Attempt]]:
@@ -136,6 +136,32 @@ def reliance_on_flush(seen: Observation) -> Cause | None:
 def _replaces_copies(seen: Observation, name: str) -> bool:
     table = seen.tables.contents.get(seen.tables.shown(name))
     return bool(table and table.unmerged and not (table.roles.sums or table.roles.sign))
+
+
+def ignored_view_error(seen: Observation, tables: Collection[str]) -> Cause | None:
+    """Find an acknowledged insert that a failed view kept from one of these tables, and that no retry completed."""
+    for attempt in (attempt for attempt in seen.attempts if not attempt.error):
+        ignored = [view for view in attempt.view_outcomes() if view.is_ignored]
+        for view in ignored:
+            behind = [each.table for each in ignored if each.views[: len(view.views)] == view.views]
+            lacking = [table for table in map(seen.tables.shown, behind) if table in tables]
+            error = view.failure()
+            if not (error and lacking) or _has_passed(seen, attempt, view):
+                continue
+            return Cause(
+                "ignored-view-error",
+                f"Insert {attempt.number} was acknowledged although the view {view.views[-1]} failed with "
+                f"{error.name}, because materialized_views_ignore_errors is on. No retry gave {lacking[0]} its rows.",
+                "Set materialized_views_ignore_errors = 0, and retry an insert that fails. If the view fails again, "
+                "correct the view or the rows.",
+            )
+    return None
+
+
+def _has_passed(seen: Observation, attempt: Attempt, view: ViewOutcome) -> bool:
+    """Return True if an insert of the same rows has passed through that view."""
+    outcomes = (each for other in seen.attempts if _is_copy(other, attempt) for each in other.view_outcomes())
+    return any(each.views == view.views and not (each.error or each.failure()) for each in outcomes)
 
 
 def unconfirmed_loss(attempts: Sequence[Attempt]) -> Cause | None:

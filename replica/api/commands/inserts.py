@@ -79,6 +79,14 @@ class InsertOptions:
     # The token is in the statement's text. Asynchronous inserts share a batch only if their texts are equal.
     is_token_in_text: bool = field(default=False, repr=False)
 
+    def is_on(self, view_setting: str) -> bool:
+        """Return True if one of the `view_settings` is on. It must be off by default."""
+        return dict(self.view_settings).get(view_setting, "0").lower() not in ("0", "false")
+
+    @property
+    def ignores_view_errors(self) -> bool:
+        return self.is_on("materialized_views_ignore_errors")
+
 
 class InsertStatus(StrEnum):
     """The outcome of one part of an insert. With deduplication, retrying the same block is safe after any of them.
@@ -129,6 +137,7 @@ class ViewOutcome:
     """The outcome of one block in the target of a materialized view.
 
     `views` is the chain of views, whose last one writes to `table`. `error` is set if the view failed or was skipped.
+    With `is_ignored`, the target may lack the rows, and `materialized_views_ignore_errors` hides that.
     """
 
     views: tuple[str, ...]
@@ -137,6 +146,14 @@ class ViewOutcome:
     deduplication: str = ""
     error: str = ""
     error_code: int = 0  # if not 0, `error` ends with the code's name in parentheses
+    is_ignored: bool = field(default=False, repr=False)
+
+    def failure(self) -> ClickHouseError | None:
+        """Return the error of the view or of its target, even if it is ignored. A skipped view has none."""
+        if self.error_code:
+            message, _, name = self.error.removesuffix(")").rpartition(" (")
+            return error_class(self.error_code, name)(message)
+        return _failure(self.parts, f": while pushing to view {self.views[-1]}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -189,9 +206,10 @@ class BlockOutcome:
     @property
     def status(self) -> InsertStatus:
         """The worst status of any part: unknown, not stored, queued, stored. Duplicate only if all parts are."""
-        statuses = {part.status for part in (*self.parts, *(part for view in self.views for part in view.parts))}
+        views = self._reported_views
+        statuses = {part.status for part in (*self.parts, *(part for view in views for part in view.parts))}
         statuses.update(each.status for each in self.shards)
-        if any(view.error for view in self.views):
+        if any(view.error for view in views):
             statuses.add(InsertStatus.NOT_STORED)
         for status in (InsertStatus.UNKNOWN, InsertStatus.NOT_STORED, InsertStatus.QUEUED, InsertStatus.STORED):
             if status in statuses:
@@ -202,13 +220,14 @@ class BlockOutcome:
         """Return the error that ClickHouse would report for this block: the table's, else the first view's."""
         if error := _failure(self.parts, ""):
             return error
-        for view in self.views:
-            if view.error_code:
-                message, _, name = view.error.removesuffix(")").rpartition(" (")
-                return error_class(view.error_code, name)(message)
-            if error := _failure(view.parts, f": while pushing to view {view.views[-1]}"):
+        for view in self._reported_views:
+            if error := view.failure():
                 return error
-        return next((ClickHouseError(view.error) for view in self.views if view.error), None)
+        return next((ClickHouseError(view.error) for view in self._reported_views if view.error), None)
+
+    @property
+    def _reported_views(self) -> list[ViewOutcome]:
+        return [view for view in self.views if not view.is_ignored]
 
 
 def _failure(parts: tuple[PartOutcome, ...], where: str) -> ClickHouseError | None:

@@ -571,6 +571,15 @@ CASES = [
         f"run({ALL}, async_insert=1, wait_for_async_insert=1)",
     ),
     Case(
+        "ignored-view-error",
+        "--faults too-many-parts-midway",
+        "run(values('stage', (1, 2, 3, 4)), materialized_views_ignore_errors=1)",
+        "materialized_views_ignore_errors = 0",
+        "run(values('stage', (1, 2, 3, 4)), materialized_views_ignore_errors=0)",
+        schema=STAGING + "CREATE MATERIALIZED VIEW v TO events AS SELECT * FROM stage",
+        explanation="the view default.v failed with TOO_MANY_PARTS",
+    ),
+    Case(
         "unknown-status",
         "--faults session-lost-before-commit",
         "insert([{'id': n, 'name': f'n{n}'} for n in (1, 2, 3, 4)])",

@@ -30,6 +30,9 @@ def blind_spots(trial: Trial, initial: Mapping[TableName, int]) -> Iterator[Caus
     if trial.external_writes:
         why = f"The program writes to {listed(sorted(trial.external_writes))}, whose rows verify cannot compare."
         yield Cause(_GAP, why, "Check that a repeated write does no harm there.")
+    if views := _views_with_ignored_errors(trial):
+        why = f"materialized_views_ignore_errors hides the failures of {listed(sorted(views))} from the proxy."
+        yield Cause(_GAP, why, "Set it to 0, and retry an insert that fails. Or verify without --against.")
     tables = trial.lag.copies()
     sources = {table.trigger for table in tables}
     if streams := {str(t.name) for t in tables if STREAM_ENGINES.fullmatch(t.engine) and t.name in sources}:
@@ -39,6 +42,14 @@ def blind_spots(trial: Trial, initial: Mapping[TableName, int]) -> Iterator[Caus
     if others := {str(name) for ledger in trial.ledgers.values() for name in ledger.others}:
         yield Cause(_GAP, f"{listed(sorted(others))} appeared without the proxy, and was left alone.", _USE_PROXY)
     yield from _unexplained_rows(trial, initial)
+
+
+def _views_with_ignored_errors(trial: Trial) -> set[str]:
+    views = set()
+    for insert in trial.inserts:
+        if insert.described.context.is_on("materialized_views_ignore_errors"):
+            views |= {str(t.name) for t in insert.tables if t.engine == "MaterializedView" and t not in insert.chain}
+    return views
 
 
 def _unexplained_rows(trial: Trial, initial: Mapping[TableName, int]) -> Iterator[Cause]:
