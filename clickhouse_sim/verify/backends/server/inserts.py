@@ -79,7 +79,14 @@ class Insert:
 
     @property
     def is_async(self) -> bool:
-        return self.attempt.options.async_insert and self.attempt.options.row_source is RowSource.DATA
+        """See `Writes.may_queue`. The proxy cannot see whether a SELECT is too large for the queue."""
+        options = self.attempt.options
+        if not options.async_insert or options.row_source is RowSource.DATA:
+            return options.async_insert
+        if self.described.fills_table or (self.attempt.has_quorum and not options.insert_quorum_parallel):
+            return False
+        has_no_views = len(self.tables) == 1 and self.tables[0].has_parts
+        return has_no_views and self.described.context.is_on("async_insert_select_as_async_insert")
 
     @property
     def is_queued(self) -> bool:

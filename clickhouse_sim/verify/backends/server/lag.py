@@ -15,7 +15,13 @@ from clickhouse_sim.verify.backends.lag import LagPolicy, Poll
 from clickhouse_sim.verify.backends.server.catalog import Table
 from clickhouse_sim.verify.backends.server.connection import QUERY_SECONDS, in_thread
 from clickhouse_sim.verify.backends.server.ownership.ledger import Ledger
-from clickhouse_sim.verify.backends.server.waits import has_one_leader, is_leader, mutates_rows, waits_of
+from clickhouse_sim.verify.backends.server.waits import (
+    has_one_leader,
+    is_leader,
+    is_lightweight,
+    mutates_rows,
+    waits_of,
+)
 from clickhouse_sim.verify.history.schedule import Staleness
 from clickhouse_sim.verify.history.statements import Statement
 from replica.api.errors import TimeoutExceeded, Unfinished
@@ -37,6 +43,7 @@ class Lag:
         self._needed: dict[Statement, list[Table]] = {}  # what each running statement waits for
         self._mutated: set[str] = set()
         self._mutations: set[Statement] = set()
+        self._heavyweight: set[Statement] = set()  # SYNC REPLICA … LIGHTWEIGHT does not wait for these
         self._unassigned: set[Statement] = set()  # mutations that may not be in the log: nothing has waited for them
 
     def reading(self, statement: Statement, described: Description, tables: Sequence[Table]) -> None:
@@ -63,19 +70,38 @@ class Lag:
 
     def writing(self, statement: Statement, described: Description, tables: Sequence[Table]) -> None:
         """Call before any statement that changes these tables or waits for them."""
-        needed = self._needed.setdefault(statement, [])
+        self._needed.setdefault(statement, [])
         if described.kind is Kind.DDL:  # a table without a path is known by its name
             self.catch_up(table for table in tables if not table.path)
         if described.tree.get("query_type") == "SYNC_REPLICA":
-            needed += self.replicas_of(tables) if described.cluster else tables
-            self.catch_up(needed, with_mutations=False)
-            for table in needed:
-                statement.released |= self._unassigned.intersection(self._missing.get(_copy(table), ()))
+            for table in self.replicas_of(tables) if described.cluster else tables:
+                self._syncing(statement, described, table)
         if not (described.kind in (Kind.INSERT, Kind.CHANGE) or described.fills_table):
             return
         for table in tables:
             if table.has_parts:
                 self._changing(statement, described, table)
+
+    def _syncing(self, statement: Statement, sync: Description, table: Table) -> None:
+        """A queue runs whole or not at all. If SYNC REPLICA needs only some of its writes, later reads are gaps."""
+        mode, missing = sync.tree.get("sync_replica_mode"), self._missing.get(_copy(table), [])
+        if mode == "PULL":
+            return
+        awaited = missing
+        if mode == "LIGHTWEIGHT":
+            awaited = [write for write in missing if write not in self._heavyweight]
+        if sources := sync.tree.get("src_replicas"):
+            others = {copy.server.name for copy in self.replicas_of([table]) if copy.replica not in sources}
+            awaited = [write for write in awaited if write.is_distributed_ddl or write.replica not in others]
+        if missing and not awaited:
+            return
+        self._needed[statement].append(table)
+        # The servers choose the replica that logs a statement with ON CLUSTER.
+        if awaited != missing or (sources and any(write.is_distributed_ddl for write in missing)):
+            self._release_for(statement, [table])
+        else:
+            self.catch_up([table], with_mutations=False)
+            statement.released |= self._unassigned.intersection(self._missing.get(_copy(table), ()))
 
     def _changing(self, statement: Statement, described: Description, table: Table) -> None:
         """Let the replicas that a write waits for catch up, and hold back the others."""
@@ -96,6 +122,8 @@ class Lag:
                 self._missing.setdefault(_copy(replica), []).append(statement)
         if described.type in ("Alter", "Delete", "Update"):
             self._mutated.add(_copy(table)[1])
+        if not is_lightweight(described):
+            self._heavyweight.add(statement)
         if mutates_rows(described):
             self._mutations.add(statement)
             if not waits.awaited:

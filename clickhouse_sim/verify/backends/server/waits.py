@@ -63,6 +63,13 @@ def is_leader(table: Table) -> bool:
     return table.server.column(f"SELECT is_leader FROM system.replicas WHERE {table.condition}") == ["1"]
 
 
+def is_lightweight(write: Description) -> bool:
+    """Return True if its log entries only add or drop parts. Merges, mutations and other ALTERs do more."""
+    if write.type == "Optimize" or mutates_rows(write):
+        return False
+    return all(command["command_type"].endswith("_PARTITION") for command in write.alterations)
+
+
 def mutates_rows(statement: Description) -> bool:
     return statement.type in ("Delete", "Update") or any(
         command["command_type"].startswith(_MUTATIONS) or command.get("clear_column")

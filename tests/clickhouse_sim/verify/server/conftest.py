@@ -4,7 +4,7 @@ from benchmarks.processes import NotInstalled
 from clickhouse_sim.access import redaction
 from clickhouse_sim.testing import ThrowawayCluster
 from tests.clickhouse_sim.verify.server.support import Deployment
-from tests.support import clickhouse_18
+from tests.support import clickhouse_18, clickhouse_26
 
 
 @pytest.fixture(autouse=True)
@@ -29,6 +29,20 @@ def real(real_pair):
         yield deployment
 
 
+@pytest.fixture(scope="module")
+def reference_pair(tmp_path_factory):
+    clickhouse_26.require_reference()
+    with clickhouse_26.replicas(tmp_path_factory.mktemp("reference")) as servers:
+        yield servers
+
+
+@pytest.fixture
+def reference(reference_pair):
+    """ClickHouse 26.11."""
+    with Deployment([clickhouse_18.url_of(server) for server in reference_pair]) as deployment:
+        yield deployment
+
+
 @pytest.fixture
 def current():
     """The model's endpoints stand in for a current release."""
@@ -38,6 +52,6 @@ def current():
             yield deployment
 
 
-@pytest.fixture(params=["real", "current"])
+@pytest.fixture(params=["real", "reference", "current"])
 def servers(request):
     return request.getfixturevalue(request.param)

@@ -5,12 +5,16 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from unittest.mock import Mock
 
+import pytest
+
 from clickhouse_sim.verify.backends.authority import Authority
 from clickhouse_sim.verify.backends.server.backend import ServerBackend
 from clickhouse_sim.verify.backends.server.connection import CATALOGS, Server
 from clickhouse_sim.verify.history.observation import Exit
 from clickhouse_sim.verify.history.schedule import Conditions
 from clickhouse_sim.verify.options import Options
+
+with_on_cluster = pytest.mark.parametrize("servers", ["real", "current"], indirect=True)  # the reference lacks it
 
 PLAIN = "CREATE TABLE events (id UInt64, name String) ENGINE = MergeTree ORDER BY id;"
 _RETRY = """
@@ -56,10 +60,11 @@ class Deployment:
     def __exit__(self, *_):
         left = []
         for server in self.servers:
-            databases = set(server.column("SELECT name FROM system.databases")) - {"default", *CATALOGS}
+            server.log_in()
+            databases = set(server.column("SELECT name FROM system.databases")) - {"default", "embedded", *CATALOGS}
             drops = [f"DROP TABLE `{name}`" for name in server.column("SHOW TABLES")]
             for sql in drops + [f"DROP DATABASE `{name}`" for name in databases]:
-                server.query(sql)
+                server.query(sql if server.is_legacy else f"{sql} SYNC")
                 left.append(sql)
         assert set(left) <= {"DROP DATABASE `prod`"}
 

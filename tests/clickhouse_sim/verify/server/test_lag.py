@@ -121,3 +121,19 @@ def test_an_old_leader_without_the_parts_optimizes_nothing(verify, real, clause)
 use(1 - os.environ["CLICKHOUSE_URLS"].split(",").index(os.environ["CLICKHOUSE_URL"]))
 run('OPTIMIZE TABLE stage {clause}'); copy()"""
     assert finding(verify(f"{real.both} --faults lag", program, STAGING)) == GAP
+
+
+@pytest.mark.parametrize(
+    ("write", "mode", "expected"),
+    [
+        ("put('stage', 3)", "PULL", STALE),
+        ("put('stage', 3)", "LIGHTWEIGHT", PASSED),
+        ("put('stage', 3)", "LIGHTWEIGHT FROM 'r1'", PASSED),
+        ("put('stage', 3)", "LIGHTWEIGHT FROM 'r2'", STALE),
+        ("run('ALTER TABLE stage DELETE WHERE 1', mutations_sync=1)", "LIGHTWEIGHT", STALE),
+        ("put('stage', 3); run('ALTER TABLE stage DELETE WHERE id = 1', mutations_sync=1)", "LIGHTWEIGHT", GAP),
+    ],
+)
+def test_a_sync_catches_up_only_as_far_as_its_mode_waits(verify, reference, write, mode, expected):
+    program = f'{PROGRAM}{write}; use(1); run("SYSTEM SYNC REPLICA stage {mode}"); copy()'
+    assert finding(verify(f"{reference.both} --faults lag", program, STAGING))[1] == expected[1]

@@ -21,7 +21,7 @@ from clickhouse_sim.verify.backends.server.ownership.ledger import Ledger, table
 from clickhouse_sim.verify.options import BadOptions
 from replica.api.errors import AccessDenied, NetworkError
 from tests.clickhouse_sim.verify.programs import PRELUDE, finding
-from tests.clickhouse_sim.verify.server.support import CLIENTS, PLAIN, started
+from tests.clickhouse_sim.verify.server.support import CLIENTS, PLAIN, started, with_on_cluster
 from tests.support.clickhouse_18 import PASSWORD, url_of
 
 pytestmark = pytest.mark.slow
@@ -152,6 +152,7 @@ def test_the_guard_knows_the_context_of_a_statement(real):
     check()
 
 
+@with_on_cluster
 def test_a_reset_removes_tables_znodes_and_sessions(servers):
     with started(servers.urls, OWN) as run:
         for _ in range(2):

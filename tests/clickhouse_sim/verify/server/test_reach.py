@@ -7,7 +7,7 @@ import pytest
 
 from clickhouse_sim.verify.options import BadOptions
 from replica.api.errors import AccessDenied, ClickHouseError
-from tests.clickhouse_sim.verify.server.support import PLAIN, started
+from tests.clickhouse_sim.verify.server.support import PLAIN, started, with_on_cluster
 
 pytestmark = pytest.mark.slow
 
@@ -147,6 +147,7 @@ def test_a_detached_database_stays_detached(real):
     assert real.sql("SELECT id FROM prod.t") == ["1"]
 
 
+@with_on_cluster
 def test_a_schema_may_create_the_database_of_the_option(servers):
     with started(servers.urls, f"CREATE DATABASE own ON CLUSTER default; USE own; {PLAIN}", "own") as run:
         for _ in range(2):

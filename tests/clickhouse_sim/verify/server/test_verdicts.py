@@ -348,3 +348,16 @@ while True:
     alike = {cells["fault"]: cells["alike"] for cells in json.loads(result.stdout)["coverage"]}
     assert finding(result) == expected
     assert alike["proxy-504-after"] == ("lost-response" if expected == PASSED else "")
+
+
+@pytest.mark.parametrize(("waits", "expected"), [(0, ("lost", "unconfirmed-insert")), (1, PASSED)])
+def test_a_current_release_queues_the_rows_of_a_select(verify, reference, waits, expected):
+    program = HTTP + f"run(\"INSERT INTO events SELECT 1, 'a'\", wait_for_async_insert={waits})"
+    assert finding(verify(f"{reference.one} --faults too-many-parts", program, PLAIN)) == expected
+
+
+@pytest.mark.parametrize(("ignores", "expected"), [(0, PASSED), (1, ("inconclusive", "outside-proxy"))])
+def test_ignored_errors_of_views_are_a_gap(verify, reference, ignores, expected):
+    schema = PLAIN + "CREATE MATERIALIZED VIEW v ENGINE = MergeTree ORDER BY id AS SELECT id FROM events"
+    program = HTTP + f"put('events', 1, materialized_views_ignore_errors={ignores})"
+    assert finding(verify(f"{reference.one} --faults lost-request", program, schema)) == expected
