@@ -3,6 +3,7 @@
 Each folder in examples/writers has the options of verify in chsim.toml, and the pinned packages and the recorded
 verdict in writer.toml. A writer that reads PostgreSQL or Kafka gets a throwaway server on loopback, whose address is
 in WRITER_SOURCE. Exits with 1 if a writer or its source cannot be installed, or if it gets another verdict.
+With --reference, the cells that show a finding run on ClickHouse 26.11 instead of the model.
 """
 
 from __future__ import annotations
@@ -15,8 +16,8 @@ import sys
 import tempfile
 import time
 import tomllib
-from collections.abc import Sequence
-from contextlib import nullcontext
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass
 from pathlib import Path
 from xml.etree import ElementTree
@@ -25,12 +26,16 @@ ROOT = Path(__file__).resolve().parent.parent
 sys.path.insert(0, str(ROOT))
 
 from benchmarks.processes import NotInstalled  # noqa: E402
+from tests.support.clickhouse_18 import url_of  # noqa: E402
+from tests.support.clickhouse_26 import replicas  # noqa: E402
 from tests.support.sources import running_kafka_mock, running_postgres  # noqa: E402
 
 EXAMPLES = ROOT / "examples/writers"
 CACHE = ROOT / "build/writers"
 PASSED = "passed"
 SOURCES = {"postgres": running_postgres, "kafka": running_kafka_mock}
+# Without ON CLUSTER, ClickHouse refuses the {uuid} of its default path.
+REPLICA_PATH = "<default_replica_path>/clickhouse/tables/{shard}/{database}/{table}</default_replica_path>"
 
 
 @dataclass(frozen=True)
@@ -39,7 +44,8 @@ class Writer:
 
     `verdict` is PASSED, or a verdict that some run must get, such as `lost`. `release` names a Debian release other
     than the machine's. Its packages come with all their dependencies, including the C library. `source` is the
-    key in SOURCES of the service that the writer reads, if it reads one.
+    key in SOURCES of the service that the writer reads, if it reads one. `confirm` are the options of verify that
+    show the finding on the reference server, if that can run the writer.
     """
 
     name: str
@@ -50,6 +56,7 @@ class Writer:
     verdict: str
     release: str = ""
     source: str = ""
+    confirm: list[str] | None = None
 
     @property
     def prefix(self) -> Path:
@@ -122,6 +129,20 @@ def private_apt(prefix: Path, release: str) -> list[str]:
     return ["apt-get", "-qq", *(f"--option={name}={value}" for name, value in settings.items())]
 
 
+@contextmanager
+def reference_options(writer: Writer) -> Iterator[list[str]]:
+    """Start the writer's deployment of ClickHouse 26.11, and yield the options that name it. Raises NotInstalled."""
+    deployment = tomllib.loads((EXAMPLES / writer.name / "chsim.toml").read_text())["verify"]
+    users = ""
+    if release := deployment.get("clickhouse-version"):
+        users = f"<profiles><default><compatibility>{release}</compatibility></default></profiles>"
+    with (
+        tempfile.TemporaryDirectory() as folder,
+        replicas(Path(folder), deployment.get("replicas", 3), REPLICA_PATH, users) as servers,
+    ):
+        yield [f"--against={url_of(server)}" for server in servers]
+
+
 def verify(writer: Writer, options: Sequence[str]) -> list[str]:
     """Print the report. Return [PASSED], or the verdicts of the findings, or else those of the gaps.
 
@@ -155,7 +176,7 @@ def verdicts(status: int, report: Path) -> list[str]:
     return sorted({each.get("type", "inconclusive") for each in problems})
 
 
-def check(writer: Writer, options: Sequence[str], install_only: bool) -> tuple[bool, str]:
+def check(writer: Writer, options: Sequence[str], install_only: bool, on_reference: bool) -> tuple[bool, str]:
     """Return whether the result is as recorded, and its text for the summary."""
     try:
         install(writer)
@@ -165,9 +186,13 @@ def check(writer: Writer, options: Sequence[str], install_only: bool) -> tuple[b
         return True, str(writer.prefix)
     start = time.monotonic()
     try:
-        found = verify(writer, options)
+        if on_reference:
+            with reference_options(writer) as against:
+                found = verify(writer, [*against, *(options or writer.confirm or ())])
+        else:
+            found = verify(writer, options)
     except NotInstalled as problem:
-        return False, f"no source: {problem}"
+        return False, f"not started: {problem}"
     text = f"{', '.join(found)} in {time.monotonic() - start:.0f} s"
     if options:
         text += " with the given options"
@@ -175,11 +200,12 @@ def check(writer: Writer, options: Sequence[str], install_only: bool) -> tuple[b
 
 
 def main(arguments: list[str]) -> int:
-    usage = "%(prog)s [--list | --install-only] [NAME...] [-- OPTIONS OF VERIFY]"
+    usage = "%(prog)s [--list | --install-only | --reference] [NAME...] [-- OPTIONS OF VERIFY]"
     parser = argparse.ArgumentParser("scripts/verify-writers", usage, __doc__)
     parser.add_argument("names", nargs="*", metavar="NAME", help="a folder in examples/writers; default: all")
     parser.add_argument("--list", action="store_true", help="print the names, versions and recorded verdicts")
     parser.add_argument("--install-only", action="store_true", help="install, and print the folder of each tool")
+    parser.add_argument("--reference", action="store_true", help="confirm the findings on ClickHouse 26.11")
     end = arguments.index("--") if "--" in arguments else len(arguments)
     given, options = parser.parse_intermixed_args(arguments[:end]), arguments[end + 1 :]
     known = writers()
@@ -188,10 +214,14 @@ def main(arguments: list[str]) -> int:
     if any(each.partition("=")[0] == "--junit" for each in options):
         parser.error("The script uses --junit itself. Use --html or --format json.")
     chosen = [known[name] for name in given.names or known]
+    if given.reference:
+        if given.names and not options and (unfit := [each.name for each in chosen if each.confirm is None]):
+            parser.error(f"{unfit[0]} has no cells for the reference. Give options of verify after --.")
+        chosen = [each for each in chosen if given.names or each.confirm is not None]
     if given.list:
         results = [(True, f"{each.version:<10}{each.verdict}") for each in chosen]
     else:
-        results = [check(each, options, given.install_only) for each in chosen]
+        results = [check(each, options, given.install_only, given.reference) for each in chosen]
     width = max(len(each.name) for each in chosen)
     for writer, (_, text) in zip(chosen, results, strict=True):
         print(f"{writer.name:<{width}}  {text}")

@@ -29,6 +29,22 @@ def test_the_page_has_a_command_for_each_finding():
     assert set(repeated) == {name for name, writer in WRITERS.items() if writer.verdict != script.PASSED}
 
 
+def test_the_page_confirms_the_writers_that_have_cells_for_the_reference():
+    confirmed = re.findall(r"^\| `(\S+)` .*\| Confirmed \|", PAGE, re.MULTILINE)
+    assert set(confirmed) == {name for name, writer in WRITERS.items() if writer.confirm}
+
+
+def test_the_reference_gets_the_cells_of_the_finding(monkeypatch):
+    given = []
+    monkeypatch.setattr(script, "install", lambda writer: None)
+    monkeypatch.setattr(script, "reference_options", lambda writer: nullcontext(["--against=url"]))
+    monkeypatch.setattr(script, "verify", lambda writer, options: given.append(options) or [writer.verdict])
+    assert script.main(["--reference", "langchain"]) == 0
+    assert given == [["--against=url", "--faults", "memory-limit", "--position", "1"]]
+    with pytest.raises(SystemExit, match="2"):
+        script.main(["--reference", "ibis-cloud"])
+
+
 @pytest.mark.parametrize("writer", WRITERS.values(), ids=list(WRITERS))
 def test_a_writer_is_pinned_and_has_a_complete_plan(writer):
     assert writer.version in writer.pins[0]
@@ -72,7 +88,7 @@ def test_a_missing_source_fails_with_its_reason(monkeypatch, capsys):
     monkeypatch.setattr(script, "install", lambda writer: None)
     monkeypatch.setitem(script.SOURCES, "postgres", missing)
     assert script.main(["dlt-postgres"]) == 1
-    assert "no source: PostgreSQL is not installed here" in capsys.readouterr().out
+    assert "not started: PostgreSQL is not installed here" in capsys.readouterr().out
 
 
 @pytest.mark.parametrize("mirrors", ["http://one/debian/\\nhttp://two/debian/\\n", ""], ids=["mirrors", "no lists"])
