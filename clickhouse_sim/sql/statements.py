@@ -57,11 +57,7 @@ _DDL_TYPES = (
     *("CreateQuery", "DropQuery", "RenameQuery", "AlterQuery"),
     *("DeleteQuery", "UpdateQuery", "CreateIndexQuery", "DropIndexQuery"),
 )
-_LENIENT_BY_DEFAULT = {
-    "CreateQuery": SUSPICIOUS_TYPES,
-    "AlterQuery": SUSPICIOUS_TYPES,
-    "DropQuery": (SYNCHRONOUS_DROP,),
-}
+_LENIENT_BY_DEFAULT = {"AlterQuery": SUSPICIOUS_TYPES, "DropQuery": (SYNCHRONOUS_DROP,)}
 
 
 @dataclass(frozen=True, slots=True)
@@ -185,7 +181,10 @@ def _with_token_in_text(step: Statement) -> Statement:
 
 
 def _with_strict_defaults(tree: Node, context: Context) -> Context:
-    """Set ClickHouse's defaults where ours are more lenient. As explicit settings, they also reach a DDL task."""
+    """Set ClickHouse's defaults where ours are more lenient. As explicit settings, they also reach a DDL task.
+
+    CREATE needs none, because the initiator validates the whole definition.
+    """
     changed = context.changed_settings
     defaults = {name: "0" for name in _LENIENT_BY_DEFAULT.get(tree["type"], ()) if name not in changed}
     return replace(context, settings={**defaults, **context.settings}) if defaults else context

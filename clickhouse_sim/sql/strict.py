@@ -11,6 +11,7 @@ from clickhouse_sim.sql import run
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.ddl.create import DerivedCreate
 from clickhouse_sim.sql.ddl.tables import validation_settings
+from clickhouse_sim.sql.query_settings import setting_type
 from clickhouse_sim.sql.servers import Replica
 from clickhouse_sim.sql.statements import Parsed, Statement
 from replica.api.commands import (
@@ -32,7 +33,7 @@ from replica.metadata.distributed import distributed_engine
 from replica.metadata.shadow_table import ALLOW_DIMENSIONS, normalised
 from replica.mutations.delete_mode import lightweight_update_obstacle
 from replica.protocol.macros import as_engine_argument
-from replica.sql_engine.syntax import Node, children, parse, settings_of
+from replica.sql_engine.syntax import Node, children, parse, settings_of, walk
 
 _NotSupportedInView = error_class(397, "QUERY_IS_NOT_SUPPORTED_IN_MATERIALIZED_VIEW")
 
@@ -48,7 +49,7 @@ def _check_step(step: Statement, parsed: Parsed, server: Replica, *, on_cluster:
         step = step.resolve(server)
     if isinstance(step, Definition):
         if step.or_replace or not run.has_table(server, step.database, step.table):
-            _check_definition(step, parsed.context, server, on_cluster=on_cluster)
+            _check_definition(step, parsed, server, on_cluster=on_cluster)
     elif isinstance(step, ModifyQuery) and run.has_table(server, step.database, step.table):
         if "refresh_strategy" not in _stored_tree(step.database, step.table, server):
             _check_view_select(parse(step.select))
@@ -56,11 +57,11 @@ def _check_step(step: Statement, parsed: Parsed, server: Replica, *, on_cluster:
         _check_lightweight_update(step, parsed.context, server)
 
 
-def _check_definition(definition: Definition, context: Context, server: Replica, *, on_cluster: bool) -> None:
+def _check_definition(definition: Definition, parsed: Parsed, server: Replica, *, on_cluster: bool) -> None:
     if isinstance(definition, CreateTable):
         if not (on_cluster or definition.uuid):
             _check_no_uuid_macro(definition, server)
-        _check_dimensions(definition, context)
+        _check_dimensions(definition, parsed)
     elif isinstance(definition, CreateDistributed):
         with as_engine_argument():
             check_cluster(distributed_engine(definition.engine_full).cluster, server)
@@ -68,7 +69,7 @@ def _check_definition(definition: Definition, context: Context, server: Replica,
         if not isinstance(definition, CreateRefreshableView):
             _check_view_select(parse(definition.select))
         if isinstance(definition.inner, CreateTable):
-            _check_dimensions(definition.inner, context)
+            _check_dimensions(definition.inner, parsed)
 
 
 def check_cluster(name: str, server: Replica) -> None:
@@ -91,9 +92,9 @@ def _check_no_uuid_macro(table: CreateTable, server: Replica) -> None:
         )
 
 
-def _check_dimensions(table: CreateTable, context: Context) -> None:
+def _check_dimensions(table: CreateTable, parsed: Parsed) -> None:
     """AggregatingMergeTree refuses a column that is neither in its key nor an aggregate. Earlier releases do not."""
-    profile = context.profile
+    context, profile = parsed.context, parsed.context.profile
     if table.merging_mode is not MergingMode.AGGREGATING or profile.release:
         return
     if "compatibility" in profile.configured.profile.settings:
@@ -101,8 +102,11 @@ def _check_dimensions(table: CreateTable, context: Context) -> None:
     defaults = profile.configured.table_defaults(is_replicated=table.engine is not Engine.MERGE_TREE)
     if ALLOW_DIMENSIONS not in defaults and ALLOW_DIMENSIONS not in table.settings:
         unwaived = replace(table, settings={**table.settings, ALLOW_DIMENSIONS: "0"})
-        waivers = dict.fromkeys(("allow_suspicious_ttl_expressions", "allow_suspicious_primary_key"), "1")
-        normalised(unwaived, settings={**validation_settings(context), **waivers, "allow_suspicious_codecs": "1"})
+        settings = dict(context.settings)
+        for node in walk(parsed.tree):  # the table's SETTINGS clause may have those of the query
+            if node["type"] == "SetQuery":
+                settings |= {name: text for name, text in settings_of(node).items() if setting_type(name)}
+        normalised(unwaived, settings=validation_settings(replace(context, settings=settings)))
 
 
 def _check_view_select(query: Node, named: dict[str, Node] | None = None) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from clickhouse_sim.sql.context import Context
+from clickhouse_sim.sql.ddl.lenient import type_settings
 from replica.api.commands import ColumnDefinition, CreateAlias, CreateDistributed, CreateMemoryTable
 from replica.api.errors import (
     BadArguments,
@@ -15,7 +16,7 @@ from replica.api.errors import (
     error_class,
 )
 from replica.metadata.distributed import check_settings
-from replica.metadata.shadow_table import SUSPICIOUS_TYPES, normalised
+from replica.metadata.shadow_table import normalised
 from replica.metadata.table_syntax import KEYS, columns_of
 from replica.sql_engine.syntax import (
     Node,
@@ -58,8 +59,7 @@ def parse_distributed(tree: Node, context: Context) -> CreateDistributed:
     arguments[:3] = map(string_node, (cluster, database, table))
     name, columns = context.table_of(tree), columns_of(tree)
     if columns:
-        settings = {key: text for key, text in context.changed_settings.items() if key in SUSPICIOUS_TYPES}
-        checked = normalised(CreateMemoryTable(*name, columns), settings=settings)
+        checked = normalised(CreateMemoryTable(*name, columns), settings=type_settings(context))
         columns = checked.columns
         if len(arguments) > 3:
             _check_sharding_key(checked, to_sql(arguments[3]))

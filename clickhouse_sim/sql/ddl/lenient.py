@@ -6,10 +6,12 @@ import re
 from contextlib import suppress
 from dataclasses import replace
 
+from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.script import tokens
 from replica.api.commands import ColumnDefinition, CreateTable, TableDefinition
 from replica.api.errors import ClickHouseError, SqlSyntaxError
 from replica.expression import compile_expression
+from replica.metadata.shadow_table import SUSPICIOUS_TYPES
 from replica.metadata.table_structure import TableStructure
 from replica.protocol.quoting import backquote
 from replica.schema.types import Kind
@@ -59,6 +61,12 @@ def _ends_as_column(words: list[str]) -> bool:
         if word in ("TYPE", "CHECK", "ASSUME", "SELECT"):
             return False
     return True
+
+
+def type_settings(context: Context) -> dict[str, str]:
+    """Return the settings that allow suspicious types in a new table. Only with `strict` do they default to 0."""
+    defaults = dict.fromkeys(SUSPICIOUS_TYPES, "0") if context.profile.strict else {}
+    return defaults | {name: text for name, text in context.changed_settings.items() if name in SUSPICIOUS_TYPES}
 
 
 def was_accepted(definition: TableDefinition) -> bool:

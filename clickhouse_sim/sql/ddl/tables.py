@@ -10,7 +10,7 @@ from clickhouse_sim.sql.columns import select_columns
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.ddl.declared import is_declared
 from clickhouse_sim.sql.ddl.forwarders import parse_alias, parse_distributed
-from clickhouse_sim.sql.ddl.lenient import was_accepted
+from clickhouse_sim.sql.ddl.lenient import type_settings, was_accepted
 from clickhouse_sim.sql.ddl.special import JOIN_SETTINGS, SPECIAL_ENGINES, special_table
 from clickhouse_sim.sql.query.result import QueryResult
 from clickhouse_sim.sql.query.server_functions import refuse_server_calls
@@ -108,7 +108,7 @@ def parse_storing_table(tree: Node, context: Context) -> TableDefinition:
         raise IncorrectQuery("A table needs a list of columns, AS another table, or AS SELECT")
     if isinstance(definition, CreateTable):
         definition = _as_configured(definition, storage["engine"], context.profile.configured)
-    settings = validation_settings(context)
+    settings = {**type_settings(context), **validation_settings(context)}
     try:
         definition = normalised(definition, settings=settings)
     except ClickHouseError:

@@ -47,6 +47,8 @@ ACCEPTED = f"""
     CREATE TABLE a (x LowCardinality(UInt8)) ORDER BY x SETTINGS allow_suspicious_low_cardinality_types = 1;
     ALTER TABLE a ADD COLUMN y UInt8;
     CREATE TABLE b {DIMENSIONS} SETTINGS allow_dimensions_outside_sorting_key = 1;
+    CREATE TABLE e (k LowCardinality(UInt8)) ENGINE = AggregatingMergeTree ORDER BY k
+        SETTINGS allow_suspicious_low_cardinality_types = 1;
     CREATE TABLE IF NOT EXISTS b {DIMENSIONS};
     CREATE TABLE c UUID '11111111-2222-3333-4444-555555555555' (x UInt8) ENGINE = ReplicatedMergeTree ORDER BY x;
     CREATE TABLE d (x UInt8) ENGINE = Distributed(undeclared, default, s);
@@ -83,6 +85,15 @@ async def test_only_a_strict_server_refuses(cluster, sql, strict):
 async def test_it_accepts_what_clickhouse_accepts(cluster):
     await start(cluster, "r1")
     assert await cluster.sql(TABLES + ACCEPTED, "r1") == [(1,)]
+
+
+async def test_other_servers_follow_the_initiator(cluster):
+    await start(cluster, "r1", "r2")
+    await cluster.sql("CREATE DATABASE d ON CLUSTER default ENGINE = Replicated('/d', '{shard}', '{replica}')")
+    table = "(x LowCardinality(UInt8)) ENGINE = ReplicatedMergeTree ORDER BY x"
+    allowed = "SETTINGS allow_suspicious_low_cardinality_types = 1"
+    await cluster.sql(f"CREATE TABLE d.t {table} {allowed}; ALTER TABLE d.t ADD COLUMN y UInt8", "r1")
+    assert await cluster.sql("SELECT name FROM system.columns WHERE database = 'd'", "r2") == [("x",), ("y",)]
 
 
 async def test_stored_tables_load_and_can_be_altered(cluster):
