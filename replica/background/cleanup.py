@@ -27,12 +27,15 @@ log = logging.getLogger(__name__)
 
 
 async def clean_up(state: TableState, session: ServerSession) -> None:
-    """Clean up now and periodically until the session is lost. A change of settings restarts the period."""
+    """Clean up now, periodically, and after a range is dropped, until the session is lost.
+
+    A change of settings restarts the period.
+    """
     period = CleanupPeriod(state.structure.settings)
     windows = DeduplicationWindows(state, session)
     while True:
         await state.blockers.wait_until_going(Action.CLEANUP)
-        state.settings_changed.clear()
+        state.cleanup_wanted.clear()
         settings = state.structure.settings
         if period.settings is not settings:
             period = CleanupPeriod(settings)
@@ -54,7 +57,7 @@ async def clean_up(state: TableState, session: ServerSession) -> None:
         spread = drawn_factor(state.environment.chance, "cleanup delay", 0, settings.cleanup_delay_period_random_add)
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(period.after(cleaned, spread)):
-                await state.settings_changed.wait()
+                await state.cleanup_wanted.wait()
 
 
 async def remove_old_parts(state: TableState, session: ServerSession) -> int:

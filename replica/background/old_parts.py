@@ -21,7 +21,7 @@ async def delete_old_parts(table: PlainState) -> None:
     """Run now and every `cleanup_delay_period` seconds. A change of settings restarts the period."""
     while True:
         await table.blockers.wait_until_going(Action.CLEANUP)
-        table.settings_changed.clear()
+        table.cleanup_wanted.clear()
         settings = table.structure.settings
         try:
             for part in table.store.outdated_before(table.now() - settings.old_parts_lifetime):
@@ -32,4 +32,4 @@ async def delete_old_parts(table: PlainState) -> None:
             log.warning("%s: cannot delete old parts: %s", table.full_name, problem)
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(max(1, settings.cleanup_delay_period)):
-                await table.settings_changed.wait()
+                await table.cleanup_wanted.wait()

@@ -154,6 +154,7 @@ class PartCommit(PieceCommit):
             source_replica=znodes.name,
             block_id="" if self.piece.is_async else ",".join(self.piece.block_ids),
             new_part=part.name,
+            part_type=self._state.logged_part_type([part]),
             quorum=self._terms.required if self._terms is not None and quorum else 0,
             part_checksum=part.header.total if attaches else "",
         )

@@ -41,3 +41,4 @@ async def drop_range(state: TableState, session: ServerSession, queued: QueuedEn
     await unregister_inside(state, session, dropped)
     await end_quorums_inside(session, state.znodes.table, dropped, strict=state.server.settings.strict)
     await delete_inside(state, dropped)
+    state.cleanup_wanted.set()

@@ -47,6 +47,7 @@ async def replace_range(state: TableState, session: ServerSession, queued: Queue
         await unregister_inside(state, session, dropped)
         await end_quorums_inside(session, state.znodes.table, dropped, strict=state.server.settings.strict)
         await delete_inside(state, dropped)
+    state.cleanup_wanted.set()
 
 
 async def _missing_parts(

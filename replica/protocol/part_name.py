@@ -15,7 +15,7 @@ from itertools import pairwise
 from replica.api.errors import BadDataPartName, LogicalError
 
 MAX_LEVEL = 999_999_999
-MAX_BLOCK_NUMBER = 999_999_999
+MAX_BLOCK_NUMBER = 2**31 - 1  # ClickHouse 25.5 and our releases up to 0.6.0 wrote 999999999 into drop ranges
 LEGACY_MAX_LEVEL = 4_294_967_295
 
 _MAX_INT64 = 2**63 - 1

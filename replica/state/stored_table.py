@@ -31,11 +31,14 @@ from replica.state.blockers import Blockers
 from replica.state.failed import FailedTable
 from replica.state.mutations import Failure, Mutation, Mutations
 from replica.state.table_requests import TableRequests
+from replica.storage.checksums import data_bytes
 from replica.storage.file_names import table_folder
 from replica.storage.part_store import PartStore, StoredPart
 from replica.telemetry.part_log import PartEventType, PartLog, TableOfEvents, TablePartLog
 from replica.telemetry.profile_events import CurrentMetrics, ProfileEvents
 from replica.telemetry.running_operations import RunningOperations
+
+_WIDE_LIMITS = {"min_bytes_for_wide_part": 10 << 20, "min_rows_for_wide_part": 0}
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,7 +89,7 @@ class StoredTable(ABC):
             fsync=bool(structure.settings.fsync_after_insert),
         )
         self.parts_changed = asyncio.Event()
-        self.settings_changed = asyncio.Event()
+        self.cleanup_wanted = asyncio.Event()
         self.part_log = TablePartLog(
             server.part_log,
             self.environment.clock,
@@ -181,13 +184,27 @@ class StoredTable(ABC):
         """Wrap a read of these parts. Errors propagate."""
         return nullcontext()
 
+    def is_wide(self, parts: Sequence[StoredPart]) -> bool:
+        """Return whether ClickHouse would store their rows in one file for each column (`choosePartFormat`)."""
+        settings = self.definition.settings
+        min_bytes, min_rows = (
+            int(settings[name]) if settings.get(name, "").isdecimal() else default
+            for name, default in _WIDE_LIMITS.items()
+        )
+        size = sum(data_bytes(part.checksums)[1] for part in parts)
+        return size >= min_bytes and sum(part.rows for part in parts) >= min_rows
+
+    def logged_part_type(self, parts: Sequence[StoredPart]) -> str:
+        """Return the `part_type` of the log entry for a part with their rows. A Wide part has no such line."""
+        return "" if self.is_wide(parts) else "Compact"
+
     def change_settings(self, definition: CreateTable) -> None:
-        """Go at once by a definition that differs in its settings only; what sleeps by the old ones looks again."""
+        """Apply a definition that differs only in its settings, and wake the tasks that sleep by the old ones."""
         settings = self.server.table_settings(definition)
         self.definition = definition
         self.structure = replace(self.structure, settings=settings)
         self.store.fsync = bool(settings.fsync_after_insert)
-        self.settings_changed.set()
+        self.cleanup_wanted.set()
         self.parts_changed.set()
 
     async def redefine(self, definition: CreateTable, structure: TableStructure) -> None:
@@ -208,6 +225,8 @@ class StoredTable(ABC):
             self.blockers.stop(action)
         else:
             self.blockers.start(action)
+            if action is Action.CLEANUP:
+                self.cleanup_wanted.set()
             self.parts_changed.set()
 
     @abstractmethod

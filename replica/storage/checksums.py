@@ -231,3 +231,10 @@ def _read_varuint(data: bytes, place: int) -> tuple[int, int]:
 
 def _shown(value: bytes | int) -> str:
     return value.hex() if isinstance(value, bytes) else str(value)
+
+
+@lru_cache(maxsize=4096)
+def data_bytes(checksums: bytes) -> tuple[int, int]:
+    """Return the size of a part's data file and that of its uncompressed columns."""
+    parsed = PartChecksums.parse(checksums.decode())
+    return parsed.payload.size, sum(column.size for column in parsed.columns)

@@ -12,7 +12,7 @@ from replica.metadata.deployments import as_reported
 from replica.metadata.ttl import TtlKind
 from replica.protocol.quoting import unescape
 from replica.state.stored_table import StoredTable
-from replica.storage.checksums import PartChecksums
+from replica.storage.checksums import PartChecksums, data_bytes
 from replica.storage.file_names import table_folder
 from replica.storage.part_files import FILES_IN_A_PART, VERSION_FILES
 from replica.storage.part_store import PartState, StoredPart
@@ -97,8 +97,6 @@ _COLUMNS = Columns.parse("""
 # Every part is visible to every transaction: there are none (ClickHouse: Tx::PrehistoricTID, PrehistoricCSN).
 _NO_TRANSACTION = {"1": 1, "2": 1, "3": NO_UUID}
 
-_WIDE_BYTES = 10 << 20
-
 
 async def _rows(asked: Asked) -> list[Row]:
     found = [(table, part, _row(table, part)) for table in asked.tables for part in table.store.parts()]
@@ -113,13 +111,6 @@ async def _rows(asked: Asked) -> list[Row]:
 
 
 @lru_cache(maxsize=4096)
-def data_bytes(checksums: bytes) -> tuple[int, int]:
-    """Return the size of a part's data file and that of its uncompressed columns."""
-    parsed = PartChecksums.parse(checksums.decode())
-    return parsed.payload.size, sum(column.size for column in parsed.columns)
-
-
-@lru_cache(maxsize=4096)
 def column_bytes(checksums: bytes) -> dict[str, tuple[int, int]]:
     """As `data_bytes`, by column. The columns share the data file in proportion to their uncompressed sizes."""
     compressed, total = data_bytes(checksums)
@@ -127,16 +118,6 @@ def column_bytes(checksums: bytes) -> dict[str, tuple[int, int]]:
         unquote(each.name.removesuffix(".bin")): (compressed * each.size // max(total, 1), each.size)
         for each in PartChecksums.parse(checksums.decode()).columns
     }
-
-
-def is_wide(table: StoredTable, part: StoredPart) -> bool:
-    """Return whether ClickHouse would store a file for each column (MergeTreeData.cpp, `choosePartFormat`)."""
-    settings = table.definition.settings
-    limits = (settings.get("min_bytes_for_wide_part", ""), settings.get("min_rows_for_wide_part", ""))
-    least_bytes, least_rows = (
-        int(text) if text.isdecimal() else default for text, default in zip(limits, (_WIDE_BYTES, 0), strict=True)
-    )
-    return data_bytes(part.checksums)[1] >= least_bytes and part.rows >= least_rows
 
 
 def marks(table: StoredTable, part: StoredPart) -> int:
@@ -152,7 +133,7 @@ def _row(table: StoredTable, part: StoredPart) -> Row:
         "partition": table.structure.partition_key.value_of(name.partition_id),
         "name": str(name),
         "uuid": part.uuid or NO_UUID,
-        "part_type": "Wide" if is_wide(table, part) else "Compact",
+        "part_type": "Wide" if table.is_wide([part]) else "Compact",
         "part_storage_type": "Full",
         "active": active,
         "marks": marks(table, part),

@@ -11,7 +11,7 @@ from replica.metadata.system_columns import column_rows
 from replica.state.stored_table import StoredTable
 from replica.system_tables.asked import Asked, SystemTable
 from replica.system_tables.columns import Columns, Row
-from replica.system_tables.parts import column_bytes, is_wide
+from replica.system_tables.parts import column_bytes
 
 _COLUMNS = Columns.parse("""
     database String
@@ -53,7 +53,7 @@ def _of_merge_tree(table: StoredTable) -> list[Row]:
     if definition is not table.definition:
         rows = list(_with_keys(table))
         _DECLARED[table] = table.definition, rows
-    wide = [column_bytes(part.checksums) for part in table.store.active_parts() if is_wide(table, part)]
+    wide = [column_bytes(part.checksums) for part in table.store.active_parts() if table.is_wide([part])]
     return [_with_sizes(row, wide) for row in rows] if wide else rows
 
 

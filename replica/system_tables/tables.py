@@ -15,10 +15,11 @@ from replica.metadata.inner_table import inner_name
 from replica.state.failed import is_unreadable
 from replica.state.memory import MemoryTable
 from replica.state.stored_table import StoredTable
+from replica.storage.checksums import data_bytes
 from replica.storage.file_names import escape_for_file_name, table_folder
 from replica.system_tables.asked import Asked, SystemTable
 from replica.system_tables.columns import Columns, Row
-from replica.system_tables.parts import data_bytes, marks
+from replica.system_tables.parts import marks
 
 _COLUMNS = Columns.parse("""
     database String

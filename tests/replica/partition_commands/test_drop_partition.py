@@ -76,7 +76,7 @@ async def test_a_partition_goes_from_every_replica_and_its_ids_with_it(cluster: 
     odd = ["1_0_0_0", "1_1_1_0", "1_2_2_0"]
     assert await parts_everywhere(cluster) == [odd] * 4
     assert await ids(cluster) == odd
-    assert str((await log(cluster))[-1].new_part) == "0_0_2_999999999_999999999"
+    assert str((await log(cluster))[-1].new_part) == "0_0_2_999999999_2147483647"
     assert (await r1.insert(rows(0))).status is InsertStatus.STORED, "the very block that was dropped"
     assert (await r1.insert(rows(1))).status is InsertStatus.DUPLICATE
     await cluster.settled()
@@ -288,7 +288,7 @@ async def test_whoever_is_second_begins_anew_with_a_new_number(
 
     monkeypatch.setattr(drop_partition_module, "clear_range", disturbed)
     await r1.server.execute(EVEN)
-    assert str((await log(cluster))[-1].new_part) == "0_0_3_999999999_999999999", "the first number is a gap"
+    assert str((await log(cluster))[-1].new_part) == "0_0_3_999999999_2147483647", "the first number is a gap"
     disturbances = 10**6
     monkeypatch.setattr(drop_partition_module, "TRIES", 3)
     with pytest.raises(CannotAssignAlter):

@@ -95,7 +95,7 @@ async def test_the_partition_is_what_the_other_table_has_and_nobody_downloads(cl
     assert await downloads(cluster.replicas["r2"]) == before
     entry = (await log(cluster))[-1].replace_range
     assert entry is not None
-    assert str(entry.drop_range) == "0_0_2_999999999_999999999", "the number itself is in the range"
+    assert str(entry.drop_range) == "0_0_2_999999999_2147483647", "the number itself is in the range"
     assert [str(part.new) for part in entry.parts] == ["0_3_3_0", "0_4_4_0"]
     assert entry.parts[0].checksum == r1.table("s").state.store.active_parts()[0].header.total
     session = await cluster.session()

@@ -54,7 +54,7 @@ BODIES = {
         },
     ),
     "detach of a range": (
-        "detach\n202401_0_17_999999999_999999999\n",
+        "detach\n202401_0_17_999999999_2147483647\n",
         {"type": EntryType.DROP_RANGE, "new_part": PartName.drop_range("202401", 17), "is_detach": True},
     ),
     "drop of a part": ("drop\n202401_3_7_2\n", {"type": EntryType.DROP_PART, "new_part": name("202401_3_7_2")}),
@@ -67,7 +67,8 @@ BODIES = {
         {"type": EntryType.CLEAR_INDEX, "cleared_name": "it's", "new_part": name("201905_0_9_999999999")},
     ),
     "replace range": (
-        "REPLACE_RANGE\ndrop_range_name: 202401_0_18_999999999_999999999\nfrom_database: default\nfrom_table: a\\nb\n"
+        "REPLACE_RANGE\ndrop_range_name: 202401_0_18_999999999_2147483647\n"
+        "from_database: default\nfrom_table: a\\nb\n"
         "source_parts: ['202401_1_4_1','202401_5_5_0']\nnew_parts: ['202401_19_19_1','202401_20_20_0']\n"
         "part_checksums: ['0A1B','it\\'s']\ncolumns_version: -1\n",
         {
@@ -236,11 +237,11 @@ def test_virtual_parts_and_drop_ranges() -> None:
         entry = LogEntry.parse(HEAD + BODIES[body][0])
         return [str(part) for part in entry.virtual_parts], entry.drop_range and str(entry.drop_range)
 
-    whole = "202401_0_18_999999999_999999999"
+    whole = "202401_0_18_999999999_2147483647"
     assert derived("attach") == (["all_6_6_0"], None)
     assert derived("merge") == (["all_0_5_2"], None)
     assert derived("mutate for an alter") == (["all_0_5_2_7"], None)
-    assert derived("detach of a range") == (["202401_0_17_999999999_999999999"], "202401_0_17_999999999_999999999")
+    assert derived("detach of a range") == (["202401_0_17_999999999_2147483647"], "202401_0_17_999999999_2147483647")
     assert derived("drop of a part") == ([], "202401_3_7_2")
     assert derived("replace range") == (["202401_19_19_1", "202401_20_20_0", whole], whole)
     assert derived("replace by nothing") == ([], None)

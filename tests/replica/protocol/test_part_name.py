@@ -100,7 +100,7 @@ def test_the_legacy_level_counts_as_the_greatest_level() -> None:
 
 def test_names_that_arise() -> None:
     assert str(PartName.inserted("202401", 7)) == "202401_7_7_0"
-    assert str(PartName.drop_range("202401", 17)) == "202401_0_17_999999999_999999999"
+    assert str(PartName.drop_range("202401", 17)) == "202401_0_17_999999999_2147483647"
     assert PartName.drop_range("202401", 17).is_fake_drop_range
     assert not name("202401_0_17_1").is_fake_drop_range
 

@@ -87,6 +87,7 @@ async def test_the_entry_is_text_that_people_can_read_with_its_version_first(tab
     text = (await table.replica.session.get(f"{LOG}/log-0000000000"))[0].decode()
     assert re.sub(r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d", "<time>", text) == (
         f"format version: 4\ncreate_time: <time>\nsource replica: r1\nblock_id: {part.block_id}\nget\n0_0_0_0\n"
+        "part_type: Compact\n"
     )
 
 
