@@ -28,7 +28,7 @@ from replica.metadata.alter_actions import (
     settings_change,
 )
 from replica.metadata.table_syntax import text_at
-from replica.mutations.commands import is_mutation
+from replica.mutations.commands import is_clear, is_mutation
 from replica.sql_engine.syntax import Node, children, to_sql
 
 
@@ -38,8 +38,11 @@ def parse_alter(tree: Node, context: Context) -> list[Command]:
         raise NotImplementedInModel(f"ALTER {tree['alter_object']}: only ALTER TABLE is supported")
     name = context.table_of(tree)
     commands: list[Command] = []
-    runs = groupby(children(tree, "command_list"), lambda action: (is_mutation(action), changes_definition(action)))
-    for (mutates, redefines), actions in runs:
+    runs = groupby(
+        children(tree, "command_list"),
+        lambda action: (is_mutation(action), changes_definition(action), is_clear(action)),
+    )
+    for (mutates, redefines, _), actions in runs:
         if mutates:
             commands.append(parse_mutation(list(actions), name, context))
         elif redefines:

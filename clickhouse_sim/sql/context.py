@@ -52,7 +52,9 @@ class Profile:
 
 
 CLICKHOUSE = Profile(
-    {"async_insert": "1", "max_partitions_per_insert_block": "100"}, strict_input=False, ddl_on_cluster=False
+    {"async_insert": "1", "async_insert_select_as_async_insert": "1", "max_partitions_per_insert_block": "100"},
+    strict_input=False,
+    ddl_on_cluster=False,
 )
 STRICT = replace(CLICKHOUSE, strict=True)
 CLI = Profile(

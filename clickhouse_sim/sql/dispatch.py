@@ -30,6 +30,7 @@ from clickhouse_sim.sql.implied import (
     one_per_log,
     one_per_shard,
 )
+from clickhouse_sim.sql.initiator_constants import with_initiator_constants
 from clickhouse_sim.sql.insert import ClientBlocks, InsertSelect, InsertStatement, parse_insert
 from clickhouse_sim.sql.kill_query import KillQueries
 from clickhouse_sim.sql.mutations import KillMutations
@@ -78,6 +79,7 @@ from replica.mutations.commands import unknown_status
 from replica.runtime.insert_memory import INSERT_MEMORY, Reservation
 from replica.schema import TableSchema
 from replica.sql_engine.syntax import parse
+from replica.state.optimize import ALREADY_MERGED
 
 Kill = KillMutations | KillQueries
 
@@ -265,6 +267,9 @@ class Dispatcher:
             yield Executed(definition, [])
 
     def _mutate(self, step: Mutate, parsed: Parsed) -> Result:
+        step = with_initiator_constants(
+            step, parsed.context, lambda query: run.result_of(query, self._servers, self.cancellation).answer()
+        )
         if self._implies_cluster(parsed) and is_sharded(self._servers):
             return self._command(step, parsed)  # it reports each server's outcome
         try:
@@ -341,7 +346,7 @@ def _fill(
     definition: Definition, servers: Servers, options: InsertOptions, blocks: Mapping[str, list[pa.Table]]
 ) -> Iterator[PendingInsert]:
     """`blocks` has the rows of each shard."""
-    name = (definition.database, definition.table)
+    name, options = (definition.database, definition.table), replace(options, async_insert=False)
     with servers.connect(servers.local()) as replica:
         members = one_per_log(servers, *name) if is_replicated(replica, *name) else servers.members()
     for member in filter(lambda each: each.address, members):
@@ -351,7 +356,7 @@ def _fill(
 
 def _require_merge(rows: Sequence[Mapping[str, Any]]) -> None:
     """Each partition that was tried must merge. FINAL tries those with local parts, which may be none."""
-    if reasons := [row["reason"] for row in rows if not row["new_part"]]:
+    if reasons := [row["reason"] for row in rows if not row["new_part"] and row["reason"] != ALREADY_MERGED]:
         raise CannotAssignOptimize(f"Cannot select parts for optimization: {'; '.join(reasons)}")
 
 

@@ -16,7 +16,7 @@ from clickhouse_sim.sql.setting_rules import refuse_settings
 from replica.api.commands import KillMutation, KillPartMove, Mutate
 from replica.api.errors import BadArguments, NotImplementedInModel, SupportIsDisabled, error_with_code
 from replica.expression.settings import is_function_setting
-from replica.mutations.commands import VALIDATION_SETTINGS, statement_of
+from replica.mutations.commands import PRUNING, VALIDATION_SETTINGS, is_clear, statement_of
 from replica.mutations.delete_mode import DELETE_SETTINGS
 from replica.sql_engine.syntax import Node, children, parse, parse_expressions, string_node, to_sql, walk
 from replica.storage.row_mask import ROW_EXISTS
@@ -66,14 +66,12 @@ def parse_kill(tree: Node, context: Context) -> KillMutations:
 
 
 def parse_mutation(actions: Sequence[Node], name: tuple[str, str], context: Context) -> Mutate:
-    """Return one mutation for the actions. ClickHouse counts CLEAR as an ALTER, which `alter_sync` waits for."""
-    clears = any(action["command_type"].startswith("DROP_") for action in actions)
-    asked = (_sync(context, "mutations_sync", 0), alter_sync(context) if clears else 0)
+    """Return one mutation for the actions. ClickHouse counts CLEAR as an ALTER, which only `alter_sync` waits for."""
+    sync = alter_sync(context) if all(map(is_clear, actions)) else _sync(context, "mutations_sync", 0)
     if not context.is_on("allow_non_metadata_alters", default=True):
         raise error_with_code(
             _ALTER_OF_COLUMN_IS_FORBIDDEN, "This ALTER rewrites data: set allow_non_metadata_alters = 1"
         )
-    sync = 2 if 2 in asked else max(asked)  # all replicas are more than the active ones
     return _mutation(actions, name, context, sync)
 
 
@@ -111,6 +109,8 @@ def _mutation(actions: Sequence[Node], name: tuple[str, str], context: Context, 
     settings = {
         key: text for key, text in context.settings.items() if key in VALIDATION_SETTINGS or is_function_setting(key)
     }
+    if not context.is_on(PRUNING, default=True):
+        settings[PRUNING] = "0"
     return Mutate(*name, ", ".join(map(to_sql, actions)), sync, settings)
 
 

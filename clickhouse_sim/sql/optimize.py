@@ -50,6 +50,7 @@ def parse_optimize(tree: Node, context: Context) -> Optimization:
         alter_sync=alter_sync(context),
         receive_timeout=amount(context.settings.get("receive_timeout", "0")),
         inactive_timeout=inactive_timeout(context),
+        skip_merged_partitions=context.is_on("optimize_skip_merged_partitions"),
     )
     listed = children(tree, "deduplicate_by_columns")
     nodes = [node for each in listed for node in walk(each)]

@@ -13,7 +13,7 @@ import pyarrow as pa
 from clickhouse_sim.sql.query.result import QueryResult
 from clickhouse_sim.sql.run import DdlOutcome
 from clickhouse_sim.sql.servers import BlockSink, Replica
-from replica.api.commands import Command, InsertOptions
+from replica.api.commands import Command, InsertOptions, RowSource
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,6 +88,8 @@ def queued_only_if_small(
     ClickHouse likewise does not queue an INSERT whose data are large.
     """
     first = list(islice(blocks, 2)) if options.async_insert else []
-    if len(first) > 1:
+    is_select = options.row_source is not RowSource.DATA
+    # The chunks of a block are the blocks of its SELECT, which ClickHouse counts before joining them.
+    if len(first) > 1 or (is_select and any(len(block.to_batches()) > 1 for block in first)):
         options = replace(options, async_insert=False)
     return options, chain(first, blocks)

@@ -44,12 +44,9 @@ _REFUSED = {
         restore_replace_external_dictionary_source_to_null restore_replace_external_engines_to_null
         restore_replace_external_table_functions_to_null
     """,
-    "a mutation": """
-        alter_update_mode mutations_execute_nondeterministic_on_initiator mutations_execute_subqueries_on_initiator
-    """,
+    "a mutation": "alter_update_mode",
     "a mutation with a subquery": f"{_OF_READING} max_bytes_to_read max_rows_to_read",
     "a partition command": "alter_partition_verbose_result",
-    "OPTIMIZE": "optimize_skip_merged_partitions",
     "DROP": "ignore_drop_queries_probability",
     "DESCRIBE": "describe_compact_output describe_include_virtual_columns",
     "SHOW CREATE": """
@@ -81,7 +78,6 @@ _NOT_LOWERED = {
 _KINDS = {
     "AlterQuery": "ALTER",
     "CreateQuery": "CREATE",
-    "OptimizeQuery": "OPTIMIZE",
 }
 _SET_OPERATIONS = {
     "UNION": "union_default_mode",

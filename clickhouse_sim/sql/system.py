@@ -80,11 +80,8 @@ def _command(kind: str, tree: Node, context: Context) -> SystemCommand | Databas
             raise SqlSyntaxError(f"SYSTEM {kind} needs the name of a table")
         case ["SYNC", "REPLICA"]:
             mode = SyncMode(tree.get("sync_replica_mode", "DEFAULT"))
-            if tree.get("src_replicas"):
-                raise NotImplementedInModel(
-                    f"SYNC REPLICA … {mode} FROM is not supported: omit FROM to wait for entries from all replicas"
-                )
-            return SyncReplica(database, table, mode, amount(context.settings.get("receive_timeout", "0")))
+            timeout = amount(context.settings.get("receive_timeout", "0"))
+            return SyncReplica(database, table, mode, timeout, tuple(tree.get("src_replicas", ())))
         case ["RESTART", "REPLICA"]:
             return RestartReplica(database, table)
         case ["RESTORE", "REPLICA"]:

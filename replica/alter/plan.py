@@ -39,6 +39,7 @@ class AlterPlan:
     is_local: bool
     mutation: tuple[str, ...]
     vacated: frozenset[str]
+    partitions: Sequence[str] | None = None  # those of the mutation, if not all
 
 
 def plan_alter(old: CreateTable, structure: TableStructure, command: AlterTable) -> AlterPlan:

@@ -87,7 +87,7 @@ async def _attempt(state: TableState, session: ServerSession, plan: AlterPlan) -
         operations += await record_column_ids(session, table, structure.schema)
     async with AsyncExitStack() as stack:
         if plan.mutation:
-            adding = mutation_operations(state, session, ", ".join(plan.mutation), alter_version=version)
+            adding = mutation_operations(state, session, ", ".join(plan.mutation), plan.partitions, version)
             operations += await stack.enter_async_context(adding)
         if plan.vacated:
             await load_mutations(state, session)

@@ -19,7 +19,7 @@ import pyarrow as pa
 
 from coordinator.primitives.shielded import shielded
 from replica.api.causes import CAUSES
-from replica.api.commands import BlockOutcome, InsertOptions, InsertStatus, PartOutcome
+from replica.api.commands import BlockOutcome, InsertOptions, InsertStatus, PartOutcome, RowSource
 from replica.api.errors import Aborted, ClickHouseError, TimeoutExceeded, UnknownStatusOfInsert
 from replica.async_insert.buffers import Buffer, Buffers, QueuedInsert, Shape
 from replica.async_insert.busy_timeout import require_usable
@@ -160,6 +160,9 @@ class AsyncInserts:
         require_server_memory(BLOCK_COPIES * unflushed, self._memory_mib)
         self._unflushed_bytes = unflushed
         self._came += 1
+        if options.insert_deduplication_token and options.row_source is RowSource.UNSTABLE_SELECT:
+            # The token makes it stable, and the batch's options have no token.
+            options = replace(options, row_source=RowSource.STABLE_SELECT)
         shared = options if options.is_token_in_text else replace(options, insert_deduplication_token="")
         shape = Shape(database, table, tuple(block.column_names), shared, schema)
         query_id = options.query_id or f"insert-{self._came}"

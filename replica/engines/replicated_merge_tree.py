@@ -171,10 +171,10 @@ class ReplicatedTable(TableWithParts[TableState]):
                 await wait_until_done(self.state, entries, command.alter_sync, command.inactive_timeout)
         return [each.to_row() for each in assigned]
 
-    async def sync(self, mode: SyncMode, timeout: float = 0) -> None:
+    async def sync(self, mode: SyncMode, timeout: float = 0, source_replicas: tuple[str, ...] = ()) -> None:
         """SYSTEM SYNC REPLICA. Raises as `sync_replica`, and KeeperException."""
         with self._as_keeper_exception("SYNC REPLICA"):
-            await self.state.requests.wait_for(sync_replica(self.state, mode, timeout))
+            await self.state.requests.wait_for(sync_replica(self.state, mode, timeout, source_replicas))
 
     async def alter_partition(self, command: PartitionCommand) -> None:
         """Execute a command on whole partitions or parts. Raises as `carry_out`, but KeeperException."""

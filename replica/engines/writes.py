@@ -12,7 +12,15 @@ from functools import partial
 
 import pyarrow as pa
 
-from replica.api.commands import BlockOutcome, CreateAlias, CreateDistributed, CreateView, InsertOptions
+from replica.api.commands import (
+    BlockOutcome,
+    CreateAlias,
+    CreateDistributed,
+    CreateTable,
+    CreateView,
+    InsertOptions,
+    RowSource,
+)
 from replica.api.errors import TooDeepRecursion, UnknownDatabase, UnknownTable
 from replica.dedup.mode import Deduplication, deduplication_of
 from replica.dedup.tokens import SourceToken
@@ -80,6 +88,18 @@ class Writes:
         if isinstance(table, MemoryTable):
             return await insert_into_memory(table, options, tokens, block, route, is_async=True)
         return await table.insert_together(options, tokens, block, route)
+
+    def may_queue(self, name: Name, options: InsertOptions) -> bool:
+        """Return True if a small block of this insert goes through the queue of asynchronous inserts.
+
+        That of a SELECT does so only into a table with parts and no views, and without a sequential quorum.
+        """
+        if not options.async_insert or options.row_source is RowSource.DATA:
+            return options.async_insert
+        is_sequential = not options.insert_quorum_parallel and options.insert_quorum not in ("0", "1")
+        if is_sequential or not options.async_insert_select_as_async_insert:
+            return False
+        return isinstance(self._views.find(name), CreateTable) and not any(self._views.fed_by(name))
 
     def flushes_as_one(self, name: Name, options: InsertOptions) -> bool:
         """Return True if the release makes a flush one ordinary insert, with the token of the first one in it.

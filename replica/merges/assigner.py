@@ -44,7 +44,7 @@ from replica.replication.log_puller import LogPuller
 from replica.replication.sync import sync_replica
 from replica.runtime.environment import drawn_factor
 from replica.scheduling.merge_limits import max_bytes_to_merge
-from replica.state.optimize import Assigned, Optimize
+from replica.state.optimize import ALREADY_MERGED, Assigned, Optimize
 from replica.state.replicated import TableState
 
 log = logging.getLogger(__name__)
@@ -177,7 +177,7 @@ class MergeAssigner:
         assigned: list[Assigned] = []
         for partition, choose in choices(self._state, asked):
             # ClickHouse skips the remaining partitions after a failure, so it waits in vain only once.
-            may_wait = all(earlier.new_part for earlier in assigned)
+            may_wait = all(earlier.new_part or earlier.reason == ALREADY_MERGED for earlier in assigned)
             assigned.append(await self._assign_one(partition, choose, asked, may_wait))
         return assigned
 
@@ -190,6 +190,8 @@ class MergeAssigner:
             async with self._one_at_a_time:
                 had_entries = len(self._state.queue) > 0
                 assignment, outcome = await self._assign(choose, asked)
+            if outcome == ALREADY_MERGED:
+                break
             is_queue_busy = had_entries or len(self._state.queue) > 0
             if assignment is Assignment.NOTHING and is_queue_busy and may_wait and tries_left:
                 await self._wait_for_queue(asked)
@@ -255,6 +257,7 @@ class MergeAssigner:
             deduplicate_by_columns=asked.deduplicate_by,
             cleanup=asked.cleanup,
             merge_type=asked.merge_type,
+            part_type=self._state.logged_part_type([self._state.store[name] for name in sources]),
         )
         return await self._append(entry, log_version)
 

@@ -10,7 +10,7 @@ from replica.merges.predicate import KeeperMergePredicate, MergePredicate, range
 from replica.merges.selector import PartToMerge, select_merge
 from replica.protocol.part_name import PartName
 from replica.state.mutations import Mutation
-from replica.state.optimize import Optimize
+from replica.state.optimize import ALREADY_MERGED, Optimize
 from replica.state.stored_table import StoredTable
 
 Choice = Callable[[MergePredicate], "Sequence[PartToMerge] | str"]
@@ -65,18 +65,25 @@ def choices(table: StoredTable, asked: Optimize) -> list[tuple[str, Choice]]:
     A partition that is named, or that is one of all for FINAL, is merged whole; only else the selector chooses.
     """
     if asked.partition_id is not None:
-        return [(asked.partition_id, partial(_whole, table, asked.partition_id, asked.final))]
+        return [(asked.partition_id, partial(_whole, table, asked.partition_id, asked))]
     if asked.final:
         partitions = table.store.active.partition_ids()
-        return [(partition, partial(_whole, table, partition, asked.final)) for partition in partitions]
+        return [(partition, partial(_whole, table, partition, asked)) for partition in partitions]
     return [("", partial(_best, table))]
 
 
 def _whole(
-    table: StoredTable, partition_id: str, final: bool, predicate: MergePredicate
+    table: StoredTable, partition_id: str, asked: Optimize, predicate: MergePredicate
 ) -> Sequence[PartToMerge] | str:
     parts = parts_to_merge(table, table.store.active.in_partition(partition_id))
-    return whole_partition(partition_id, parts, predicate, final=final)
+    if asked.final and asked.skip_merged_partitions and len(parts) == 1 and _is_merged(table, parts[0].name):
+        return ALREADY_MERGED
+    return whole_partition(partition_id, parts, predicate, final=asked.final)
+
+
+def _is_merged(table: StoredTable, name: PartName) -> bool:
+    """A part from before the table's TTL still needs a merge (`selectAllPartsToMergeWithinPartition`)."""
+    return name.level > 0 and (not table.structure.ttl_rules or bool(table.store[name].ttl))
 
 
 def _best(table: StoredTable, predicate: MergePredicate) -> Sequence[PartToMerge] | str:

@@ -63,6 +63,11 @@ class PartitionKey:
         """The key as the `metadata` znode has it."""
         return self.key.text
 
+    @property
+    def columns(self) -> list[str]:
+        """The names of the columns that the key reads."""
+        return sorted({name for expression in self.key.expressions for name in expression.columns})
+
     def split(self, block: pa.Table) -> list[tuple[str, pa.Table]]:
         """The block's rows by partition id, in order of first appearance; inside, rows keep their order.
 

@@ -10,7 +10,7 @@ import re
 from dataclasses import dataclass, field, replace
 from functools import lru_cache
 
-from replica.api.commands import CreateTable, TableDefinition
+from replica.api.commands import CreateTable, MergingMode, TableDefinition
 from replica.api.errors import IncompatibleColumns, MetadataMismatch, ThereIsNoColumn
 from replica.expression import Key, check_defaults, check_primary_key, compile_key
 from replica.expression.spelling import plain_spelling
@@ -137,6 +137,8 @@ class TableStructure:
             self.schema.column(name)
         keys = (self.sorting_key, self.primary_key, self.partition_key.key)
         used = {column for key in keys for expression in key.expressions for column in expression.columns}
+        if self.merging.mode is MergingMode.VERSIONED_COLLAPSING:  # the engine appends it to the sorting key
+            used.add(self.merging.version)
         if missing := [name for name in self.schema.names if name in used and name not in names]:
             raise ThereIsNoColumn(
                 "DEDUPLICATE BY must name all columns of ORDER BY, PRIMARY KEY and PARTITION BY, "

@@ -21,6 +21,7 @@ VALIDATION_SETTINGS = (
     "number_of_mutations_to_throw",
     STRICT_MODE,
 )
+PRUNING = "optimize_mutations_with_partition_pruning"
 SESSION_TIME_ZONE = "session_timezone"
 
 _OBJECTS = ("COLUMN", "INDEX", "PROJECTION", "STATISTICS")
@@ -47,6 +48,10 @@ class MutationCommand:
     has_subquery: bool
     tables: tuple[tuple[str, str], ...]
 
+    @property
+    def clears(self) -> bool:
+        return self.kind.startswith("CLEAR_")
+
     def partition_ids(self, key: PartitionKey) -> list[str]:
         """Return the ids of IN PARTITION, or none for the whole table. Raises InvalidPartitionValue."""
         return [key.id_of(value) if value else _checked_id(given) for value, given in self.partitions]
@@ -55,6 +60,11 @@ class MutationCommand:
 def is_mutation(action: Node) -> bool:
     """Return whether an action of ALTER TABLE rewrites parts without changing the definition."""
     return _kind(action) in _KINDS
+
+
+def is_clear(action: Node) -> bool:
+    """Return whether an action is CLEAR COLUMN or the like, which ClickHouse runs as an ALTER of the definition."""
+    return _kind(action).startswith("CLEAR_")
 
 
 def statement_of(commands: str) -> Node:

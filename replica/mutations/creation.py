@@ -5,7 +5,7 @@ ClickHouse: StorageReplicatedMergeTree.cpp, `mutate` and `allocateBlockNumbersIn
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Collection, Sequence
 from contextlib import asynccontextmanager, suppress
 
 from coordinator.api import (
@@ -33,12 +33,14 @@ from replica.state.replicated import TableState
 Locks = dict[str, BlockNumberLock]
 
 
-async def create_mutation(state: TableState, commands: str, partitions: Sequence[str] | None) -> str:
+async def create_mutation(
+    state: TableState, commands: str, partitions: Sequence[str] | None, unaffected: Collection[str] = ()
+) -> str:
     """Return the new mutation's id. Raises TableIsReadOnly and KeeperException, which says if it may exist."""
     session = state.writable_session()
     with suppress(SessionLost):
         while True:
-            async with mutation_operations(state, session, commands, partitions) as operations:
+            async with mutation_operations(state, session, commands, partitions, unaffected=unaffected) as operations:
                 try:
                     return mutation_id((await to_the_end(commit_with_table(session, operations)))[-1])
                 except MultiFailed as failure:
@@ -61,10 +63,13 @@ async def mutation_operations(
     commands: str,
     partitions: Sequence[str] | None = None,
     alter_version: int = -1,
+    unaffected: Collection[str] = (),
 ) -> AsyncIterator[list[Operation]]:
-    """Lock a block number in each partition (None: all), and yield the two operations that add the entry.
+    """Lock a block number in each partition, and yield the two operations that add the entry.
 
-    Commit them inside the `with` block, with `to_the_end`. The first fails with BadVersion if another mutation came
+    Without `partitions`, those are all but `unaffected`, including any that this replica has not seen yet.
+
+    Commit inside the `with` block, with `to_the_end`. The first fails with BadVersion if another mutation came
     first; start again then. So a higher id has a higher block number in every partition.
     """
     table = state.znodes.table
@@ -72,7 +77,7 @@ async def mutation_operations(
     locks: Locks = {}
     try:
         if partitions is None:
-            await to_the_end(_lock_all_partitions(session, table, locks))
+            await to_the_end(_lock_all_partitions(session, table, locks, unaffected))
         for partition in partitions or ():
             locks[partition] = await state.block_numbers.allocate_delimiter(session, partition)
         numbers = {partition: lock.number for partition, lock in locks.items()}
@@ -82,7 +87,9 @@ async def mutation_operations(
         await to_the_end(release_all(locks.values()))
 
 
-async def _lock_all_partitions(session: ServerSession, table: TableZnodes, locks: Locks) -> None:
+async def _lock_all_partitions(
+    session: ServerSession, table: TableZnodes, locks: Locks, unaffected: Collection[str]
+) -> None:
     def lock(partition: str) -> Create:
         prefix = f"{table.partition(partition)}/block-"
         return Create(prefix, table.other_lock_value.encode(), ephemeral=True, sequential=True)
@@ -90,7 +97,11 @@ async def _lock_all_partitions(session: ServerSession, table: TableZnodes, locks
     await session.sync(table.block_numbers)
     while True:
         _, stat = await session.get(table.block_numbers)
-        missing = [name for name in await session.children(table.block_numbers) if name not in locks]
+        missing = [
+            name
+            for name in await session.children(table.block_numbers)
+            if name not in locks and name not in unaffected
+        ]
         no_new_partition = Check(table.block_numbers, stat.version)
         try:
             for batch in batches(session, missing, lambda name: [lock(name)], [no_new_partition], None):

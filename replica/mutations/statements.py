@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from coordinator.api import CoordinationError
 from replica.api.commands import KillMutation, Mutate
 from replica.api.errors import Aborted, KeeperException, as_clickhouse_error
-from replica.mutations.commands import unknown_status
+from replica.mutations.commands import parse_commands, unknown_status
 from replica.mutations.creation import create_mutation
 from replica.mutations.delete_mode import awaited_sync
 from replica.mutations.non_replicated import create_local_mutation, remove_local_mutation
+from replica.mutations.pruning import unaffected_partitions
 from replica.mutations.removal import kill_mutation
 from replica.mutations.validation import checked_mutation
 from replica.mutations.waiting import wait_for_mutation
@@ -24,7 +27,8 @@ async def mutate(table: TableState | PlainState, statement: Mutate) -> str:
 
     async def run() -> str:
         if isinstance(table, TableState):
-            mutation_id = await create_mutation(table, commands, partitions)
+            unaffected = () if partitions else await unaffected_partitions(table, statement, commands)
+            mutation_id = await create_mutation(table, commands, partitions, unaffected)
         else:
             mutation_id = await create_local_mutation(table, commands)
         await wait_for_mutation(table, mutation_id, sync)
@@ -37,6 +41,14 @@ async def mutate(table: TableState | PlainState, statement: Mutate) -> str:
     except (CoordinationError, OSError) as problem:
         kind = KeeperException if isinstance(problem, CoordinationError) else type(as_clickhouse_error(problem))
         raise kind(unknown_status(table.full_name, commands, str(problem))) from problem
+
+
+async def only_clears(table: TableState, statement: Mutate) -> bool:
+    """Return whether every command is a CLEAR. Raises SqlSyntaxError."""
+    if not statement.commands.lstrip("( ").upper().startswith("CLEAR"):
+        return False
+    commands = await table.environment.workers.run("parse mutation", partial(parse_commands, statement.commands))
+    return all(command.clears for command in commands)
 
 
 async def kill(table: TableState | PlainState, statement: KillMutation) -> str:

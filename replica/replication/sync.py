@@ -6,13 +6,13 @@ ClickHouse: StorageReplicatedMergeTree.cpp, `waitForProcessingQueue`; Replicated
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from contextlib import suppress
 from functools import partial
 
 from coordinator.api import NoNode
 from replica.api.commands import SyncMode
-from replica.api.errors import TimeoutExceeded
+from replica.api.errors import BadArguments, TimeoutExceeded
 from replica.protocol.log_entry import MERGE_TYPES, EntryType
 from replica.protocol.part_name import PartName
 from replica.scheduling.queue import ReplicationQueue
@@ -24,19 +24,23 @@ LIGHTWEIGHT_TYPES = frozenset(
 _NAMED_IN_ERRORS = 5
 
 
-async def sync_replica(state: TableState, mode: SyncMode, timeout: float = 0) -> None:
+async def sync_replica(
+    state: TableState, mode: SyncMode, timeout: float = 0, source_replicas: Collection[str] = ()
+) -> None:
     """Wait as the mode specifies, for at most `timeout` or else `receive_timeout`.
 
-    Raises TableIsReadOnly, TimeoutExceeded with what is still waited for, and what the pull raises.
+    Raises TableIsReadOnly, BadArguments for an unknown source replica, TimeoutExceeded with what is still waited
+    for, and what the pull raises.
     """
     await state.writable_session().sync(state.znodes.table.log)
+    ignored = await _other_replicas(state, source_replicas) if source_replicas else frozenset()
     is_shared = mode is SyncMode.LIGHTWEIGHT and state.server.configured.is_cloud
     await state.puller().pull()
     if mode is SyncMode.PULL:
         return
     await state.reach_wait()
     queue, seconds = state.queue, timeout or state.server.settings.receive_timeout
-    remaining = everything(queue) if mode is SyncMode.STRICT else those_of_now(queue, mode)
+    remaining = everything(queue) if mode is SyncMode.STRICT else those_of_now(queue, mode, ignored)
     if is_shared:
         remaining = await _with_finished_merges(state, remaining())
     try:
@@ -50,6 +54,17 @@ async def sync_replica(state: TableState, mode: SyncMode, timeout: float = 0) ->
             f"SYNC REPLICA {state.full_name}: {shown} not done after {seconds:g} s (receive_timeout); see "
             "system.replication_queue"
         ) from None
+
+
+async def _other_replicas(state: TableState, names: Collection[str]) -> frozenset[str]:
+    """Return the replicas that FROM leaves out. An entry of a dropped replica, or of none, is still waited for."""
+    replicas = frozenset(await state.writable_session().children(state.znodes.table.replicas))
+    if unknown := set(names) - replicas:
+        raise BadArguments(
+            f"SYNC REPLICA FROM {min(unknown)!r}: {state.full_name} has no such replica. "
+            f"Its replicas are {', '.join(sorted(replicas))}"
+        )
+    return replicas.difference(names)
 
 
 async def _with_finished_merges(state: TableState, names: list[str]) -> Callable[[], list[str]]:
@@ -78,8 +93,15 @@ def everything(queue: ReplicationQueue) -> Callable[[], list[str]]:
     return lambda: [queued.znode_name for queued in queue]
 
 
-def those_of_now(queue: ReplicationQueue, mode: SyncMode) -> Callable[[], list[str]]:
+def those_of_now(
+    queue: ReplicationQueue, mode: SyncMode, ignored_sources: Collection[str] = ()
+) -> Callable[[], list[str]]:
     """What to wait for of the entries that are in the queue at this call; later ones do not count."""
     light = mode is SyncMode.LIGHTWEIGHT
-    names = [queued.znode_name for queued in queue if not light or queued.entry.type in LIGHTWEIGHT_TYPES]
+    names = [
+        queued.znode_name
+        for queued in queue
+        if (not light or queued.entry.type in LIGHTWEIGHT_TYPES)
+        and queued.entry.source_replica not in ignored_sources
+    ]
     return lambda: [name for name in names if name in queue]

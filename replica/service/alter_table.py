@@ -20,6 +20,7 @@ from replica.api.commands import (
     CreateView,
     Definition,
     ModifyQuery,
+    Mutate,
 )
 from replica.api.errors import Aborted, NotImplementedInModel, TableIsBeingRestarted, Unfinished
 from replica.database.refusals import check_unlogged
@@ -28,6 +29,7 @@ from replica.engines.views import Name
 from replica.keeper.metadata_transaction import commit_metadata, current_transaction
 from replica.metadata.alter_actions import former_names, is_local
 from replica.metadata.clauses import engine_name
+from replica.mutations.validation import checked_mutation
 from replica.mutations.waiting import wait_for_mutation
 from replica.partition_commands.logged import check_alter_sync
 from replica.runtime.cancellation import to_the_end
@@ -56,11 +58,22 @@ class Alters:
         async with self._lock:
             remaining = await to_the_end(self._change(command))
         if remaining is not None:
-            table, wait = remaining
-            try:
-                await table.requests.wait_for(wait())
-            except (Aborted, TableIsBeingRestarted) as problem:
-                raise Unfinished(f"The ALTER is recorded, but waiting for it failed. {problem.message}") from None
+            await _wait(*remaining)
+
+    async def clear(self, table: TableState, statement: Mutate) -> str:
+        """Run CLEAR COLUMN or the like as an ALTER that keeps the definition, and return the id of its mutation.
+
+        It is ordered with the other ALTERs, and refused like them on a replica that lags (AlterCommands.cpp).
+        """
+        table.check_alterable()
+        commands, partitions = await checked_mutation(table, statement)
+        async with self._lock:
+            definition = replace(table.definition, metadata_version=table.definition.metadata_version + 1)
+            plan = AlterPlan(definition, table.structure, False, (commands,), frozenset(), partitions)
+            assigned = await to_the_end(assign_alter(table, plan))
+        command = AlterTable(table.database, table.name, (), alter_sync=statement.mutations_sync)
+        await _wait(table, partial(wait_for_alter, table, assigned, command))
+        return assigned.mutation
 
     async def wait_for_table_log(self, command: AlterTable | AlterSettings) -> None:
         """In a Replicated database, order a change of settings or comments after the ALTERs in the table's log.
@@ -142,6 +155,13 @@ class Alters:
         await self._store(definition)
         self._views.add(definition, schema)
         self._views.links.reset(definition.uuid)
+
+
+async def _wait(table: StoredTable, wait: Callable[[], Coroutine[Any, Any, None]]) -> None:
+    try:
+        await table.requests.wait_for(wait())
+    except (Aborted, TableIsBeingRestarted) as problem:
+        raise Unfinished(f"The ALTER is recorded, but waiting for it failed. {problem.message}") from None
 
 
 async def _keep_local_changes(table: TableState, plan: AlterPlan) -> None:

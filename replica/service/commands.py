@@ -67,7 +67,7 @@ from replica.engines.views import Table
 from replica.metadata.create_statement import laid_out
 from replica.metadata.releases import with_release_defaults
 from replica.mutations.memory import mutate_memory
-from replica.mutations.statements import kill, mutate
+from replica.mutations.statements import kill, mutate, only_clears
 from replica.partition_commands.check_table import check_table
 from replica.partition_commands.replace_partition import check_source
 from replica.protocol.macros import expanded
@@ -134,7 +134,7 @@ async def execute_command(server: Components, command: Command) -> list[dict[str
             return []
         case SyncReplica():
             await server.registry.replicated_table(command.database, command.table).sync(
-                command.mode, command.timeout
+                command.mode, command.timeout, command.source_replicas
             )
             return []
         case DropReplica(table=""):
@@ -235,7 +235,10 @@ async def execute_command(server: Components, command: Command) -> list[dict[str
 async def _mutate(server: Components, command: Mutate) -> str:
     memory = server.registry.memory.get(server.registry.owned(command.database, command.table))
     if memory is None:
-        return await mutate(server.registry.table(command.database, command.table).state, command)
+        table = server.registry.table(command.database, command.table).state
+        if isinstance(table, TableState) and await only_clears(table, command):
+            return await server.alters.clear(table, command)
+        return await mutate(table, command)
     assert server.share is not None
     if isinstance(memory, SpecialTable):
         await memory.mutate(command)

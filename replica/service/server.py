@@ -25,7 +25,6 @@ from replica.api.commands import (
     Question,
     RestartReplica,
     RestoreReplica,
-    RowSource,
 )
 from replica.api.errors import Aborted, NoSuchDataPart, reporting_full_disk
 from replica.api.fault_points import Point
@@ -255,8 +254,8 @@ class Server:
     ) -> BlockOutcome:
         """Insert one block, the `source_number`-th of its INSERT, and what materialized views make of it.
 
-        With `async_insert` rows that are not those of a SELECT, and not too many, wait for others to be inserted
-        with. After a ClickHouseError nothing is written, unless a fault point has raised it.
+        With `async_insert`, a small block waits in the queue, to be inserted together with others.
+        After a ClickHouseError nothing is written, unless a fault point has raised it.
         """
         await self._reach(Point.INSERT_RECEIVED, f"{database}.{table}")
         outcome = await self._insert_locally(database, table, options, source_number, block)
@@ -275,7 +274,7 @@ class Server:
         await self._components.need(lambda: needed_by_write([(database, table)], self.views, self._config.macros))
         await self._registry.names_are_stable.wait()
         is_first_chunk = source_number == 0 and not chunk_number(block)
-        if options.async_insert and options.row_source is RowSource.DATA and is_first_chunk and block.num_rows:
+        if is_first_chunk and block.num_rows and self._writes.may_queue((database, table), options):
             schema = self.views.schema((database, table))
             listed = conform(block, schema)
             if listed.nbytes < options.async_insert_max_data_size:

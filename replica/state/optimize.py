@@ -13,6 +13,9 @@ from replica.protocol.part_name import PartName
 from replica.state.partition_value import id_of_value
 from replica.state.stored_table import StoredTable
 
+ALREADY_MERGED = "Partition skipped due to optimize_skip_merged_partitions"
+"""The one reason for assigning no merge that is not a failure."""
+
 
 @dataclass(frozen=True, slots=True)
 class Optimize:
@@ -25,6 +28,7 @@ class Optimize:
     cleanup: bool = False
     merge_type: MergeType = MergeType.REGULAR
     receive_timeout: float = 0
+    skip_merged_partitions: bool = False
 
 
 async def asked_by(command: OptimizeTable, table: StoredTable) -> Optimize:
@@ -45,6 +49,7 @@ async def asked_by(command: OptimizeTable, table: StoredTable) -> Optimize:
         command.deduplicate_by,
         cleanup,
         receive_timeout=command.receive_timeout,
+        skip_merged_partitions=command.skip_merged_partitions,
     )
 
 

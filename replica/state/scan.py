@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import suppress
+from functools import partial
 from typing import TypeVar
 
 import pyarrow as pa
 
-from replica.api.errors import NoSuchDataPart
+from replica.api.errors import ClickHouseError, NoSuchDataPart
 from replica.expression.settings import Settings
 from replica.protocol.part_name import PartName
 from replica.runtime.environment import PartFiles
@@ -113,3 +115,24 @@ async def _files_of_active_parts(
             if store.active_parts() == parts:
                 with table.reading(*names):
                     raise
+
+
+async def partition_samples(table: StoredTable, partition_ids: Iterable[str]) -> dict[str, pa.Table]:
+    """Return one row of each partition, with the columns of its key. One without a readable row is left out.
+
+    The row may be masked, or of an outdated part: it only shows the partition's value.
+    """
+    schema, environment = table.structure.schema, table.environment
+    columns, wanted = table.structure.partition_key.columns, set(partition_ids)
+
+    def first_row(files: PartFiles) -> pa.Table:
+        return next(iter(batches_as_current(files, schema, environment.codec, columns, BATCH_ROWS))).take([0])
+
+    samples: dict[str, pa.Table] = {}
+    for part in sorted(table.store.parts(), key=lambda part: part.rows):
+        partition = part.name.partition_id
+        if part.rows and partition in wanted and partition not in samples:
+            with suppress(ClickHouseError, OSError), table.requests.using_files():
+                job = partial(first_row, await table.store.files(part.name))
+                samples[partition] = await environment.workers.run("scan", job)
+    return samples

@@ -52,6 +52,8 @@ def draw_mutation(chance: Chance, number: int) -> MutationStatement:
     scope = "" if partitions == PARTITIONS else f" IN PARTITION {partitions[0]}"
     rest = chance.choose("rows to mutate", range(5))
     update_sql = f"(UPDATE x = (x * 3) + {number + 1}{scope} WHERE (k % 5) != {rest})"
+    if scope and rest % 2:  # the replica must find the partition from the condition
+        update_sql = f"(UPDATE x = (x * 3) + {number + 1} WHERE ((k % 5) != {rest}) AND ((k % 2) = {partitions[0]}))"
     delete_sql = f"{scope} WHERE (x % 5) = {rest})"
 
     def update(row: Row) -> Row:

@@ -76,6 +76,7 @@ class InsertOptions:
     # Joins the blocks of a foreground insert through a Distributed table into one INSERT. An empty block ends it.
     statement_id: str = field(default="", repr=False)
     query_id: str = field(default="", repr=False, compare=False)  # shown for an asynchronous insert
+    async_insert_select_as_async_insert: bool = field(default=False, repr=False, kw_only=True)
     # The token is in the statement's text. Asynchronous inserts share a batch only if their texts are equal.
     is_token_in_text: bool = field(default=False, repr=False)
 

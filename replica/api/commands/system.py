@@ -55,12 +55,16 @@ class SyncMode(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class SyncReplica:
-    """SYSTEM SYNC REPLICA. A `timeout` of 0 means the server's `receive_timeout`."""
+    """SYSTEM SYNC REPLICA. A `timeout` of 0 means the server's `receive_timeout`.
+
+    With `source_replicas`, the FROM of LIGHTWEIGHT, it does not wait for the entries that other replicas wrote.
+    """
 
     database: str
     table: str
     mode: SyncMode = SyncMode.DEFAULT
     timeout: float = 0.0
+    source_replicas: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

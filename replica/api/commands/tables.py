@@ -372,6 +372,7 @@ class OptimizeTable:
     alter_sync: int = 1  # 0 does not wait, 2 waits for all replicas, and 3 for the active ones
     receive_timeout: float = 0  # limits the waits for the queue before a merge is assigned; 0 means the server's
     inactive_timeout: float | None = field(default=None, repr=False)
+    skip_merged_partitions: bool = False  # FINAL leaves a partition that is one merged part already
 
 
 @dataclass(frozen=True, slots=True)

@@ -66,7 +66,6 @@ def test_several_in_one_text() -> None:
         ("SYSTEM START THREAD FUZZER", NotImplementedInModel, "SYSTEM START THREAD FUZZER"),
         ("SYSTEM STOP MERGES t u", SqlSyntaxError, "failed at position"),
         ("SYSTEM SYNC REPLICA", SqlSyntaxError, "failed at position"),
-        ("SYSTEM SYNC REPLICA t LIGHTWEIGHT FROM 'r1'", NotImplementedInModel, "LIGHTWEIGHT FROM"),
         ("SYSTEM DROP REPLICA r2 FROM TABLE t", SqlSyntaxError, "failed at position"),
         ("SYSTEM DROP REPLICA 'r2' FROM ZKPATH 'other:/t'", NotImplementedInModel, "Auxiliary"),
     ],

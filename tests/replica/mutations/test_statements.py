@@ -5,6 +5,7 @@ import pytest
 from clickhouse_sim.endpoints.servers import LocalReplica
 from replica.api.commands import Mutate
 from replica.api.errors import ClickHouseError, NetworkError
+from tests.support.cluster import let_run
 
 TABLE = """
     CREATE TABLE t (k UInt8, v UInt8 DEFAULT 9, m UInt8 MATERIALIZED k, INDEX i k TYPE minmax)
@@ -36,7 +37,7 @@ async def cluster(cluster):
     ],
 )
 async def test_the_other_replica_gets_the_result(cluster, statement, rows):
-    await cluster.sql(f"SET mutations_sync = 2; {statement}", "r1")
+    await cluster.sql(f"SET mutations_sync = 2, alter_sync = 2; {statement}", "r1")
     assert await cluster.sql(ROWS, "r2") == rows
 
 
@@ -132,3 +133,36 @@ async def test_the_session_time_zone_applies_to_strings_next_to_a_time_column(cl
         ALTER TABLE z {actions}, UPDATE fine = '2024-05-01 09:00:00.5' WHERE 1"""
     )
     assert await cluster.sql("SELECT s, toString(fine, 'UTC') FROM z", "r2") == [("abc", "2024-05-01 00:00:00.500")]
+
+
+async def test_clear_column_is_an_alter_that_mutations_sync_does_not_wait_for(cluster):
+    await cluster.sql("SYSTEM STOP REPLICATION QUEUES t", "r2")
+    await cluster.sql("ALTER TABLE t CLEAR COLUMN v IN PARTITION 2 SETTINGS mutations_sync = 2", "r1")
+    assert await cluster.sql(ROWS, "r1") == [(1, 1), (2, 9)]
+    assert await cluster.sql("SELECT metadata_version FROM system.tables WHERE name = 't'", "r1") == [(1,)]
+    with pytest.raises(ClickHouseError) as raised:
+        await cluster.sql("ALTER TABLE t CLEAR COLUMN v", "r2")
+    assert raised.value.name == "CANNOT_ASSIGN_ALTER"
+
+
+async def test_the_initiator_computes_constants_for_all_replicas(cluster):
+    await cluster.sql(
+        """SET mutations_execute_nondeterministic_on_initiator = 1, mutations_execute_subqueries_on_initiator = 1;
+        ALTER TABLE t UPDATE v = (SELECT sum(k) FROM t) WHERE now() > 0 SETTINGS mutations_sync = 2""",
+        "r1",
+    )
+    assert await cluster.sql(ROWS, "r2") == [(1, 3), (2, 3)]
+    for action in ("UPDATE v = rand() WHERE 1", "DELETE WHERE k IN (SELECT 1)"):
+        settings = (
+            "mutations_execute_nondeterministic_on_initiator = 1, mutations_execute_subqueries_on_initiator = 1"
+        )
+        with pytest.raises(ClickHouseError, match="deterministic"):
+            await cluster.sql(f"ALTER TABLE t {action} SETTINGS {settings}")
+
+
+async def test_a_drop_wakes_the_cleanup_which_forgets_the_block_of_an_emptied_part(cluster):
+    await cluster.sql("ALTER TABLE t DELETE WHERE k = 1 SETTINGS mutations_sync = 2", "r1")
+    await cluster.sql("ALTER TABLE t DROP PARTITION 2", "r1")
+    await let_run(3)
+    await cluster.sql("INSERT INTO t VALUES (1, 1), (2, 2)", "r1")
+    assert await cluster.sql(ROWS, "r1") == [(1, 1), (2, 2)]

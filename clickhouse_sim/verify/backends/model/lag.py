@@ -83,7 +83,9 @@ class Lag:
         if (statement, copy) in self._refreshing and self._changes_shared_parts(copy, entry):
             return True
         match statement.last_command:
-            case SyncReplica(mode=mode):
+            case SyncReplica(mode=mode, source_replicas=sources):
+                if sources and entry.source_replica and entry.source_replica not in sources:
+                    return False
                 return mode is not SyncMode.LIGHTWEIGHT or entry.type in LIGHTWEIGHT_TYPES
             case OptimizeTable():
                 return entry.type in MERGE_TYPES
