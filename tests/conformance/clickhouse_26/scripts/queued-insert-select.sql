@@ -1,0 +1,15 @@
+CREATE TABLE t (id UInt32) ENGINE = ReplicatedMergeTree('/t/DB/t', '{replica}') ORDER BY id SETTINGS max_bytes_to_merge_at_max_space_in_pool = 1;
+CREATE TABLE copy ENGINE = MergeTree ORDER BY id AS SELECT 5 AS id SETTINGS wait_for_async_insert = 0, async_insert_use_adaptive_busy_timeout = 0, async_insert_busy_timeout_ms = 600000;
+CREATE MATERIALIZED VIEW onward TO t AS SELECT id FROM copy;
+INSERT INTO t SETTINGS wait_for_async_insert = 0, async_insert_use_adaptive_busy_timeout = 0, async_insert_busy_timeout_ms = 600000 SELECT 1;
+INSERT INTO t SETTINGS wait_for_async_insert = 0, async_insert_use_adaptive_busy_timeout = 0, async_insert_busy_timeout_ms = 600000 SELECT 2 FROM numbers(70000);
+INSERT INTO t SETTINGS wait_for_async_insert = 0, async_insert_use_adaptive_busy_timeout = 0, async_insert_busy_timeout_ms = 600000, async_insert_select_as_async_insert = 0 SELECT 3;
+INSERT INTO t SETTINGS wait_for_async_insert = 0, async_insert_use_adaptive_busy_timeout = 0, async_insert_busy_timeout_ms = 600000, insert_quorum = 2, insert_quorum_parallel = 0 SELECT 4;
+INSERT INTO copy SETTINGS wait_for_async_insert = 0, async_insert_use_adaptive_busy_timeout = 0, async_insert_busy_timeout_ms = 600000 SELECT 6;
+SELECT id FROM copy ORDER BY id;
+SELECT DISTINCT id FROM t ORDER BY id;
+SYSTEM FLUSH ASYNC INSERT QUEUE DB.t;
+SELECT DISTINCT id FROM t ORDER BY id;
+INSERT INTO t SETTINGS insert_deduplication_token = 'a' SELECT 7;
+INSERT INTO t SETTINGS insert_deduplication_token = 'a' SELECT 8;
+SELECT max(id) FROM t;
