@@ -16,7 +16,7 @@ _VERIFY = ["clickhouse_sim/verify", "verdicts"]
 
 # The tests of a path, besides the folder of the same name under tests/.
 ALSO_TESTED_BY = {
-    "benchmarks": ["project"],
+    "benchmarks": ["project", "conformance/clickhouse_26"],
     "clickhouse_sim/access": ["e2e"],
     "clickhouse_sim/cli": ["e2e", "project"],
     "clickhouse_sim/client": ["e2e", "clickhouse_sim/cli"],
@@ -27,7 +27,7 @@ ALSO_TESTED_BY = {
     "clickhouse_sim/formats": ["conformance/chdb", "e2e/http"],
     "clickhouse_sim/inspector": ["e2e/test_inspector.py", "e2e/test_inspected_database.py", "e2e/pages", "remedies"],
     "clickhouse_sim/simulation": ["mutants", "remedies"],
-    "clickhouse_sim/sql": ["conformance/chdb", "e2e", *_VERIFY],
+    "clickhouse_sim/sql": ["conformance/chdb", "conformance/clickhouse_26", "e2e", *_VERIFY],
     "clickhouse_sim/testing": ["clickhouse_sim/verify"],
     "clickhouse_sim/timeline": ["e2e/pages", "clickhouse_sim/simulation/reports"],
     "clickhouse_sim/verify": ["verdicts"],

@@ -87,7 +87,7 @@ def comparable(entries: Iterable[LogEntry]) -> list[LogEntry]:
 
 
 def _comparable(entry: LogEntry) -> LogEntry:
-    """Without times, ids (but whether there is one) and the version of the format.
+    """Without times, ids (but whether there is one), the version of the format and the type of the part.
 
     In the newer release the replica that is asked writes merges and drops, not the leader for everybody; a range to
     drop has a mutation number; what is attached has a type of its own, a checksum, and an id (18.16 takes the same
@@ -99,6 +99,7 @@ def _comparable(entry: LogEntry) -> LogEntry:
         block_id="some" if entry.block_id else "",
         format_version=0,
         log_entry_id="",
+        part_type="",
         source_replica="" if entry.type in _WRITTEN_BY_THE_LEADER else entry.source_replica,
     )
     if entry.type is EntryType.DROP_RANGE and entry.new_part is not None:
