@@ -53,7 +53,7 @@ class MergeSearch:
             stale |= self._with_merge_near((each for each in freeing if each.partition_id not in stale), predicate)
         for partition_id in stale:
             self._best.pop(partition_id, None)
-            if len(names := active.in_partition(partition_id)) > 1:
+            if self._may_merge(names := active.in_partition(partition_id)):
                 score, parts = self._select(names, predicate)
                 if parts:
                     self._best[partition_id] = score, parts
@@ -62,14 +62,18 @@ class MergeSearch:
     def _with_merge_near(self, changed: Iterable[PartName], predicate: MergePredicate) -> set[str]:
         """Only the surroundings count: a range longer than `PARTS_OF_LOWEST_BASE` permits no less balance."""
         store, settings = self._table.store, self._table.structure.settings
-        max_bytes = settings.max_bytes_to_merge_at_max_space_in_pool
         distance = max(PARTS_OF_LOWEST_BASE, settings.min_parts_to_merge_at_once)
         near: dict[str, set[PartName]] = {}
         for part in set(changed):
             names = store.active.around(part, distance)
-            if len(names) > 1 and min(store[name].bytes_on_disk for name in names) * 2 <= max_bytes:
+            if self._may_merge(names):
                 near.setdefault(part.partition_id, set()).update(names)
         return {partition_id for partition_id, names in near.items() if self._select(names, predicate)[1]}
+
+    def _may_merge(self, names: Sequence[PartName]) -> bool:
+        """Return False if there are no two parts, or if even the smallest is too large to merge with its like."""
+        store, max_bytes = self._table.store, self._table.structure.settings.max_bytes_to_merge_at_max_space_in_pool
+        return len(names) > 1 and any(store[name].bytes_on_disk * 2 <= max_bytes for name in names)
 
     def _select(self, names: Iterable[PartName], predicate: MergePredicate) -> tuple[float, list[PartToMerge] | None]:
         settings = self._table.structure.settings

@@ -59,7 +59,9 @@ class ParquetCodec:
             store_schema=True,
         ) as writer:
             for rows in batches:
-                writer.write_table(_canonical(rows, schema), _ROWS_PER_GROUP)
+                # Parquet stores values and not buffers, so a column in one piece needs no copy.
+                columns = [each if _is_one_piece(each) else _canonical_column(each) for each in rows.columns]
+                writer.write_table(pa.Table.from_arrays(columns, schema=schema), _ROWS_PER_GROUP)
 
     def decode(self, data: bytes) -> pa.Table:
         try:
@@ -136,6 +138,10 @@ def _without_metadata(schema: pa.Schema) -> pa.Schema:
 
 def _canonical(rows: pa.Table, schema: pa.Schema) -> pa.Table:
     return pa.Table.from_arrays([_canonical_column(column) for column in rows.columns], schema=schema)
+
+
+def _is_one_piece(column: pa.ChunkedArray) -> bool:
+    return column.num_chunks == 1 and not column.type.num_fields
 
 
 def _canonical_column(column: pa.ChunkedArray) -> pa.Array:
