@@ -37,6 +37,7 @@ from replica.database.metadata import digest_of, metadata_text
 from replica.database.worker import DatabaseWorker
 from replica.database.znodes import DATABASE_MARK
 from replica.ddl_queue.entry import DdlEntry
+from replica.metadata.settings import ServerSettings
 from replica.service.catalog import Catalog
 from replica.service.server import ServerConfig
 from replica.storage.file_names import table_folder
@@ -103,7 +104,9 @@ class DatabaseStage(SimulatedCluster):
 
     def config(self, name: str) -> ServerConfig:
         definition = self.machines[name].definition
-        return _Config(name, definition.shard_name, replica=definition.replica_name)
+        return _Config(
+            name, definition.shard_name, settings=ServerSettings(strict=True), replica=definition.replica_name
+        )
 
     async def replay(self, machine: Machine) -> dict[str, str]:
         """Return the tables that the log gives a replica up to its log_ptr."""

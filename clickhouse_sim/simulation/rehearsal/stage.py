@@ -26,6 +26,7 @@ from coordinator.api import Session as CoordinatorSession
 from coordinator.core.tree import Tree
 from replica.api import commands
 from replica.api.errors import ClickHouseError
+from replica.metadata.settings import ServerSettings
 from replica.protocol.part_name import PartName
 from replica.runtime.environment import Disk, Environment
 from replica.scheduling.queue import QueuedEntry
@@ -60,7 +61,14 @@ class Stage(SimulatedCluster):
         names = [each.name for each in incident.table.replicas]
         database, table = incident.name
         super().__init__(
-            tape, names, table, incident.paths, recording=recording, query_engine=ViewEngine(), database=database
+            tape,
+            names,
+            table,
+            incident.paths,
+            recording=recording,
+            settings=ServerSettings(strict=True),
+            query_engine=ViewEngine(),
+            database=database,
         )
 
     def boot(self) -> None:

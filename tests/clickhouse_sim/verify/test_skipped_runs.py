@@ -88,7 +88,8 @@ def test_lag_and_failover_are_not_varied_for_a_table_on_one_server(
 ):
     program = f"""
 try: sql("SELECT * FROM events")
-except OSError: sql("CREATE TABLE events {on_cluster} (id UInt64) ENGINE = ReplicatedMergeTree ORDER BY id")
+except OSError:
+    sql("CREATE TABLE events {on_cluster} (id UInt64) ENGINE = ReplicatedMergeTree('/e', '{{replica}}') ORDER BY id")
 for batch in BATCHES: retry(batch)
 sql("SELECT * FROM events")
 """

@@ -65,6 +65,7 @@ class ModelBackend:
             deployment=options.deployment,
             keep_alive_timeout=_KEEP_ALIVE_SECONDS,
             tls=authority.tls,
+            strict=True,
         )
 
     def close(self) -> None:
