@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import dataclass
 from functools import lru_cache
 
@@ -51,6 +52,12 @@ class MutationCommand:
     @property
     def clears(self) -> bool:
         return self.kind.startswith("CLEAR_")
+
+    def cleared_among(self, names: Iterable[str]) -> list[str]:
+        """Return the columns that CLEAR COLUMN removes from a part: the named one, or those of a Nested."""
+        if self.kind != "CLEAR_COLUMN":
+            return []
+        return [name for name in names if self.column in (name, name.partition(".")[0])]
 
     def partition_ids(self, key: PartitionKey) -> list[str]:
         """Return the ids of IN PARTITION, or none for the whole table. Raises InvalidPartitionValue."""

@@ -102,6 +102,7 @@ async def _rewrite(
                 is_affected |= rows is not before
                 schema = schema_of(rows, structure.schema)
                 absent -= _columns_written(command, before, rows)
+                absent |= set(command.cleared_among(rows.column_names))
                 if absent and rows is not before:  # their defaults may read a changed column
                     rows = converted(rows.drop_columns(list(absent)), schema, schema, rows.column_names)
                 recalculates |= command.kind == "MATERIALIZE_TTL" or (

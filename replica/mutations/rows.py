@@ -48,8 +48,7 @@ class RowMutator:
             case "UPDATE":
                 return self._update(command, rows)
             case "CLEAR_COLUMN":
-                cleared = [name for name in rows.column_names if command.column in (name, name.partition(".")[0])]
-                return self._clear(rows, cleared)
+                return self._clear(rows, command.cleared_among(rows.column_names))
             case "MATERIALIZE_COLUMN" if self.schema.column(command.column).default_kind == "MATERIALIZED":
                 return self._complete(rows.drop_columns([command.column]))
         # Indices and projections are not stored, and reading a part has converted it to the current columns.

@@ -29,7 +29,8 @@ class Row(NamedTuple):
 
 
 def model_rows(table: pa.Table) -> list[Row]:
-    return [Row(**each) for each in table.select(Row._fields).to_pylist()]
+    """A part lacks a column after CLEAR COLUMN."""
+    return [Row(*map(row.get, Row._fields)) for row in table.to_pylist()]
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,9 +8,11 @@ import re
 from itertools import groupby
 
 _ROWS = "SELECT _part, * FROM {table} ORDER BY ALL"
+# Whether DELETE empties a part whose rows are all masked depends on what its indexes can prove.
 _PARTS = """
 SELECT * FROM (
-    SELECT name, toString(rows) FROM system.parts WHERE database = 'DB' AND table = '{table}' AND active
+    SELECT name, if(name IN (SELECT _part FROM {table}), toString(rows), 'no visible row') FROM system.parts
+    WHERE database = 'DB' AND table = '{table}' AND active
     UNION ALL
     SELECT {detached}, 'detached' FROM system.detached_parts WHERE database = 'DB' AND table = '{table}'
 ) ORDER BY ALL"""

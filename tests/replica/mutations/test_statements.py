@@ -145,6 +145,11 @@ async def test_clear_column_is_an_alter_that_mutations_sync_does_not_wait_for(cl
     assert raised.value.name == "CANNOT_ASSIGN_ALTER"
 
 
+async def test_a_cleared_column_follows_a_later_default(cluster):
+    await cluster.sql("ALTER TABLE t CLEAR COLUMN v IN PARTITION 2; ALTER TABLE t MODIFY COLUMN v DEFAULT 7", "r1")
+    assert await cluster.sql(ROWS, "r1") == [(1, 1), (2, 7)]
+
+
 async def test_the_initiator_computes_constants_for_all_replicas(cluster):
     await cluster.sql(
         """SET mutations_execute_nondeterministic_on_initiator = 1, mutations_execute_subqueries_on_initiator = 1;
