@@ -47,8 +47,6 @@ async def move_partition(state: TableState, command: MovePartition) -> None:
     async with AsyncExitStack() as ending:
         delimiter = await state.block_numbers.allocate_delimiter(session, partition_id)
         ending.push_async_callback(delimiter.release)
-        if delimiter.number == 0:
-            return
         drop_range = PartName.drop_range(partition_id, delimiter.number)
         await ending.enter_async_context(drop_replace_intent(state, drop_range))
         await _announce(state, session, alter_stat.version)

@@ -126,7 +126,8 @@ async def partition_samples(table: StoredTable, partition_ids: Iterable[str]) ->
     columns, wanted = table.structure.partition_key.columns, set(partition_ids)
 
     def first_row(files: PartFiles) -> pa.Table:
-        return next(iter(batches_as_current(files, schema, environment.codec, columns, BATCH_ROWS))).take([0])
+        batches = batches_as_current(files, schema, environment.codec, [*columns, ROW_EXISTS], BATCH_ROWS)
+        return next(batches).select(columns).take([0])
 
     samples: dict[str, pa.Table] = {}
     for part in sorted(table.store.parts(), key=lambda part: part.rows):

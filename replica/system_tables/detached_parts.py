@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import re
+
+from replica.protocol.part_name import PartName
 from replica.state.stored_table import StoredTable
 from replica.storage.detached import DetachedName
 from replica.storage.file_names import DETACHED, table_folder
@@ -37,13 +40,15 @@ async def _row(state: StoredTable, each: DetachedName) -> Row:
         "disk": "default",
         "path": f"{table_folder(state.database, state.name)}/{DETACHED}/{each.folder}",
     }
-    if each.part is not None:
+    # A second directory for one name shows its part too, although no statement accepts it.
+    part = each.part or PartName.try_parse(re.sub(r"_try[0-9]+$", "", each.folder))
+    if part is not None:
         row |= {
-            "partition_id": each.part.partition_id,
+            "partition_id": part.partition_id,
             "reason": each.reason,
-            "min_block_number": each.part.min_block,
-            "max_block_number": each.part.max_block,
-            "level": each.part.level,
+            "min_block_number": part.min_block,
+            "max_block_number": part.max_block,
+            "level": part.level,
         }
     return row
 

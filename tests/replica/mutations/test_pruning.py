@@ -54,3 +54,10 @@ async def test_two_remainders_that_share_a_partition(cluster):
     assert await cluster.sql("SELECT uniqExact(_partition_id) FROM t", "r1") == [(1,)]
     await cluster.sql("ALTER TABLE t DELETE WHERE k = 150 SETTINGS mutations_sync = 1", "r1")
     assert await cluster.sql("SELECT k FROM t", "r1") == [(-106,)]
+
+
+async def test_a_masked_row_still_shows_the_value_of_its_partition(cluster):
+    await cluster.sql(TABLE)
+    await cluster.sql("DELETE FROM t WHERE v = 0; SYSTEM RESTART REPLICA t", "r1")
+    await cluster.writable()
+    assert await mutated_partitions(cluster, "ALTER TABLE t DELETE WHERE p = 1") == ["1-202001"]
