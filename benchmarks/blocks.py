@@ -40,6 +40,11 @@ class Block:
         return rows.tobytes()
 
     @cached_property
+    def tab_separated(self) -> bytes:
+        day = str(np.datetime64(_DAY, "D")).encode()
+        return b"".join(b"%b\t%d\t%b\n" % (day, *row) for row in zip(self.keys.tolist(), self.texts, strict=True))
+
+    @cached_property
     def arrow(self) -> pa.RecordBatch:
         days = pa.array(np.full(self.rows, _DAY, np.int32)).cast(pa.date32())
         texts = pa.array(self.texts.tolist(), pa.large_binary())

@@ -81,8 +81,15 @@ class ClickHousePair:
 class InsertConnection(HttpConnection):
     """A connection for synchronous inserts. An asynchronous one would mostly measure the queue's timeout."""
 
+    def __init__(self, port: int, format: str = "RowBinary") -> None:
+        super().__init__(port)
+        self._format = format
+
     def prepare(self, block: Block) -> None:
-        assert block.row_binary
+        assert self._body(block)
 
     def insert(self, block: Block) -> None:
-        self.query("INSERT INTO default.t FORMAT RowBinary", block.row_binary, {"async_insert": 0})
+        self.query(f"INSERT INTO default.t FORMAT {self._format}", self._body(block), {"async_insert": 0})
+
+    def _body(self, block: Block) -> bytes:
+        return block.row_binary if self._format == "RowBinary" else block.tab_separated

@@ -36,6 +36,7 @@ class Load:
     clients: int
     blocks: int
     target: float | None = None  # our rate over ClickHouse's, both over HTTP and without fsync
+    format: str = "RowBinary"  # over HTTP
 
     @property
     def title(self) -> str:
@@ -57,13 +58,16 @@ class Figures:
 
 @dataclass(frozen=True, slots=True)
 class Route:
-    """A pair and the way to it. Unless `over_http`, that is Flight for ours."""
+    """A pair and the way to it: HTTP, or Flight, which only ours has."""
 
     pair: Pair
-    over_http: bool = False
+    over_http: bool = True
 
-    def connect(self) -> Connection:
-        return InsertConnection(self.pair.http_port(0)) if self.over_http else self.pair.connect(0)
+    def connect(self, format: str) -> Connection:
+        return InsertConnection(self.pair.http_port(0), format) if self.over_http else self.pair.connect(0)
+
+    def carries(self, load: Load) -> bool:
+        return self.over_http or load.format == "RowBinary"
 
 
 def insert(one_row_blocks: int, *, on_zookeeper: bool) -> list[Row]:
@@ -71,11 +75,12 @@ def insert(one_row_blocks: int, *, on_zookeeper: bool) -> list[Row]:
     loads = (
         Load(1, 1, one_row_blocks, 1.0),
         Load(1, 4, max(1, one_row_blocks // 2)),
-        Load(100_000, 1, 8, 0.7),
+        Load(100_000, 1, 16, 0.7),
+        Load(100_000, 1, 8, 0.7, "TabSeparated"),
     )
     with pairs(on_zookeeper=on_zookeeper) as running:
         equal, durable = running.ours
-        ours = [Route(equal, over_http=True), Route(equal), Route(durable, over_http=True)]
+        ours = [Route(equal), Route(equal, over_http=False), Route(durable)]
         figures = _measure([*ours, Route(running.real)] if running.real else ours, loads)
         return [*(row for load in loads for row in _rows_of(load, ours, running, figures)), *running.missing()]
 
@@ -84,14 +89,15 @@ def _measure(routes: Sequence[Route], loads: Sequence[Load]) -> dict[tuple[Route
     """Return the medians over the rounds, after a warm-up. Within a round the routes take turns."""
     keys = _Keys()
     for route in routes:
-        for load in (Load(100_000, 1, 1), Load(1, 1, 30)):
+        for load in (Load(100_000, 1, 1), Load(100_000, 1, 1, format="TabSeparated"), Load(1, 1, 30)):
             _run(route, load, keys, idle_rate=0.0)
     idle = _idle_rates([route.pair for route in routes])
     found: dict[tuple[Route, Load], list[Figures]] = defaultdict(list)
     for _ in range(_ROUNDS):
         for load in loads:
             for route in routes:
-                found[route, load].append(_run(route, load, keys, idle[route.pair.name]))
+                if route.carries(load):
+                    found[route, load].append(_run(route, load, keys, idle[route.pair.name]))
     return {
         which: Figures(statistics.median(f.rate for f in runs), statistics.median(f.requests for f in runs))
         for which, runs in found.items()
@@ -125,7 +131,7 @@ def _run(route: Route, load: Load, keys: _Keys, idle_rate: float) -> Figures:
     with ExitStack() as stack:
         work: list[tuple[Connection, list[Block]]] = []
         for _ in range(load.clients):
-            connection = stack.enter_context(closing(route.connect()))
+            connection = stack.enter_context(closing(route.connect(load.format)))
             blocks = list(keys.blocks(load.blocks, load.rows))
             for block in blocks:
                 connection.prepare(block)
@@ -171,7 +177,9 @@ def _rows_of(
     real = None if running.real is None else figures[Route(running.real), load]
     baseline = "" if running.real is None else running.real.name
     for route in ours:
-        title = f"{load.title}, {'HTTP' if route.over_http else 'Flight'}, on {route.pair.name}"
+        if not route.carries(load):
+            continue
+        title = f"{load.title}, {load.format if route.over_http else 'Flight'}, on {route.pair.name}"
         target = load.target if route is ours[0] else None
         yield compared(
             title, figures[route, load].rate, baseline, real.rate if real else None, "{:,.1f} /s", True, target

@@ -21,7 +21,7 @@ from benchmarks.stages import stages
 from benchmarks.zookeeper import ZooKeeper
 
 
-def test_both_forms_of_a_block_hold_the_same_rows() -> None:
+def test_all_forms_of_a_block_hold_the_same_rows() -> None:
     block = Block(254, 3)
     days, keys, texts = (column.to_pylist() for column in block.arrow.columns)
     expected = b""
@@ -30,6 +30,8 @@ def test_both_forms_of_a_block_hold_the_same_rows() -> None:
         expected += days_since_1970.to_bytes(2, "little") + key.to_bytes(8, "little") + bytes([len(text)]) + text
     assert keys == [254, 255, 256]
     assert block.row_binary == expected
+    lines = [f"{day}\t{key}\t{text.decode()}" for day, key, text in zip(days, keys, texts, strict=True)]
+    assert block.tab_separated.decode().splitlines() == lines
 
 
 def test_a_row_has_a_ratio_only_beside_something() -> None:
