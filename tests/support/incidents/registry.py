@@ -22,7 +22,6 @@ IN_THE_LOOP = {
     *(("disk-full", ""), ("send-queue-stopped", ""), ("mutation-failing", ""), ("mutation-failing", "If SELECT")),
     *(("table-definition-missing", ""), ("table-definition-missing", "If its disk is gone")),
     *(("parts-were-lost", "If the lost rows"), ("server-unreachable", "If it is down")),
-    ("rows-detached", "For each part whose rows the table has"),
 }
 """The kinds and conditions of the remedies that the pinned seeds of tests/remedies execute instead."""
 

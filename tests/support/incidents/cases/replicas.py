@@ -269,6 +269,12 @@ def emptiest_replica_restored_first(site):
         site.sql(name, "SYSTEM RESTART REPLICA t; SYSTEM RESTORE REPLICA t")
 
 
+@incident("rows-detached", [1, 2, 3], when="For each part whose rows the table has", not_on_18=NO_RESTORE)
+def rows_left_by_a_restore_were_inserted_again(site):
+    emptiest_replica_restored_first(site)
+    site.insert("r2", 3)
+
+
 @incident("table-missing", [1, 2, 3], when="If {probe} succeeds", then="znodes-missing", not_on_18=NO_RESTORE)
 def detached_and_dropped(site):
     detached_table(site)
