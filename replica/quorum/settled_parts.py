@@ -35,7 +35,8 @@ async def settled_parts(state: TableState) -> Readable:
     except (TableIsReadOnly, Aborted) as problem:
         raise ReplicaIsNotInQuorum(f"Replica may lack parts: {problem.message}. {_WHAT_TO_DO}") from problem
     active, to_fetch = [part.name for part in state.store.active_parts()], _to_fetch(state)
-    parts = settled(active, await sequential_quorum_part(session, table), last, to_fetch)
+    waiting = await sequential_quorum_part(session, table)
+    parts = settled(active, waiting, last, to_fetch, strict=state.server.settings.strict)
     return lambda later: sorted(set(filter(None, map(PartSet(later).containing, parts))))
 
 
@@ -46,17 +47,25 @@ def _to_fetch(state: TableState) -> list[PartName]:
 
 
 def settled(
-    active: Sequence[PartName], waiting: PartName | None, last: LastParts, to_fetch: Iterable[PartName] = ()
+    active: Sequence[PartName],
+    waiting: PartName | None,
+    last: LastParts,
+    to_fetch: Iterable[PartName] = (),
+    *,
+    strict: bool = False,
 ) -> list[PartName]:
     """Of the active parts those up to the last one, in each partition, that has its quorum.
 
     `waiting` is the part that waits for its quorum, `last` those that reached it last. Raises ReplicaIsNotInQuorum
-    when such a part is not here yet, or one of `to_fetch` that stands before it.
+    when such a part is not here yet, or one of `to_fetch` before it.
+
+    With `strict`, a last part that was merged with later ones is left out with them, as in ClickHouse.
     """
     here = PartSet(active)
     limits = {} if waiting is None else {waiting.partition_id: waiting.max_block - 1}
     for partition_id, part in sorted(last.by_partition.items()):
-        limits[partition_id] = _holder(here, part).max_block
+        holder = _holder(here, part)
+        limits[partition_id] = part.max_block if strict else holder.max_block
     for part in to_fetch:
         if part != waiting and last.is_past(part):
             _holder(here, part)
