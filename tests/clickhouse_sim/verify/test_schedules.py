@@ -346,3 +346,10 @@ def test_a_refused_statement_is_named_with_its_error(verify):
 def test_usage_errors(verify, options, message):
     result = verify(options, PIPELINE + "put('events', 1)", STAGING)
     assert (result.exit_code, message in result.stderr) == (2, True)
+
+
+@pytest.mark.parametrize(("quorum", "expected"), [(0, ("inconclusive", "safer-model")), (3, PASSED)])
+def test_a_token_does_not_protect_a_select_that_reads_other_parts(verify, quorum, expected):
+    program = f"{PIPELINE}for n in 1, 2: put('stage', n, insert_quorum={quorum})\n"
+    program += "run('INSERT INTO events SELECT * FROM stage', insert_deduplication_token='copy')"
+    assert finding(verify("--faults lost-response --position 3", program, STAGING)) == expected
