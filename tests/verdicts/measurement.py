@@ -64,8 +64,7 @@ def measure(case: Case | SourceCase, schemas: Path) -> Result:
         if isinstance(case, SourceCase):
             with deployment.running_source(case) as environment:
                 return _verify(case.name, deployment.verify_command(case, *options), environment)
-        schemas.mkdir(parents=True, exist_ok=True)
-        _schema_path(case, schemas).write_text(_schema(case))
+        write_schema(case, schemas)
         return _verify(case.name, verify_command(case, schemas, *options))
     except NotMeasured as problem:  # the source did not start
         raise NoVerdict(str(problem)) from None
@@ -120,6 +119,12 @@ def verify_command(case: Case, schemas: Path, *options: str) -> list[str]:
     if case.parts["restart"] == "yes":
         words.append("--restart")
     return [*words, "--", sys.executable, *program]
+
+
+def write_schema(case: Case, schemas: Path) -> None:
+    """Write the file that `verify_command` names."""
+    schemas.mkdir(parents=True, exist_ok=True)
+    _schema_path(case, schemas).write_text(_schema(case))
 
 
 def _schema_path(case: Case, schemas: Path) -> Path:
