@@ -12,6 +12,7 @@ BLOCK_DEFAULTS = {
     "async_insert": 1,
     "async_insert_max_data_size": 10_485_760,
     "insert_allow_materialized_columns": 0,
+    "max_block_size": 65_409,
     "max_insert_block_size": MAX_INSERT_BLOCK_SIZE,
     "min_insert_block_size_bytes": 268_402_944,
     "min_insert_block_size_rows": MAX_INSERT_BLOCK_SIZE,

@@ -18,6 +18,7 @@ from replica.schema.types.strings import EnumType
 from replica.sql_engine.engine import connect
 from replica.sql_engine.port import Connection
 from replica.sql_engine.rows import assignments, create_table, select_rows, stream_rows
+from replica.sql_engine.syntax import children, parse, settings_of, to_sql
 
 TABLE = "_inserted"
 
@@ -88,14 +89,18 @@ class Staging:
         with _advising():
             self.connection.load(f"INSERT INTO {TABLE} ({_names(listed)}) SETTINGS {changed}", format, data)
 
-    def select(self, select: str, listed: TableSchema, table: TableSchema | None = None) -> None:
-        """Replace `TABLE` with the result of a SELECT, cast by position as an INSERT casts it."""
+    def select(self, select: str, listed: TableSchema, table: TableSchema | None = None, block_rows: int = 0) -> None:
+        """Replace `TABLE` with the result of a SELECT, cast by position as an INSERT casts it.
+
+        With `block_rows`, the session's max_block_size, `chunks` are those of the SELECT, however small.
+        """
+        settings = "max_insert_threads = 1, async_insert = 0"
+        if block_rows:
+            settings, select = f"{settings}, max_block_size = 1", f"({_with_block_size(select, block_rows)})"
         # A DateTime column keeps the time zone that was in effect at its creation, and casts use that zone.
         self._create(listed, table, ", session_timezone = ''")
         with _advising():
-            self.connection.query(
-                f"INSERT INTO {TABLE} ({_names(listed)}) SETTINGS max_insert_threads = 1, async_insert = 0 {select}"
-            )
+            self.connection.query(f"INSERT INTO {TABLE} ({_names(listed)}) SETTINGS {settings} {select}")
 
     def _create(self, listed: TableSchema, table: TableSchema | None, settings: str = "") -> None:
         """Omitted values get their defaults, which may read other columns of `table`."""
@@ -139,6 +144,18 @@ def _advising() -> Iterator[None]:
     except MemoryLimitExceeded as error:
         remedy = advice("settings max_insert_memory_mib and sql_engine_max_memory_mib")
         raise MemoryLimitExceeded(f"{error.message}. {remedy}") from None
+
+
+def _with_block_size(select: str, rows: int) -> str:
+    """Keep the INSERT's own max_block_size from each branch of a query. Subqueries inherit that of their branch."""
+    tree = parse(select)
+    branches = [tree]
+    for branch in branches:  # grows with nested unions
+        branches += children(branch, "list_of_selects")
+        if branch["type"] == "SelectQuery" and "max_block_size" not in settings_of(branch.get("settings")):
+            changes = branch.setdefault("settings", {"type": "SetQuery"}).setdefault("changes", [])
+            changes.append({"name": "max_block_size", "value": {"field_type": "UInt64", "value": rows}})
+    return to_sql(tree)
 
 
 def _select(listed: TableSchema) -> str:

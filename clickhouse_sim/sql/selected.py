@@ -11,7 +11,7 @@ import pyarrow.compute as pc
 from clickhouse_sim.formats.blocks import MAX_INSERT_BLOCK_SIZE, cut
 from clickhouse_sim.formats.insert_data import listed_columns
 from clickhouse_sim.formats.ranges import is_random
-from clickhouse_sim.formats.settings import engine_memory
+from clickhouse_sim.formats.settings import engine_memory, numeric_setting
 from clickhouse_sim.formats.squashing import clickhouse_blocks
 from clickhouse_sim.formats.staging import Staging
 from replica.api.errors import NumberOfColumnsDoesntMatch
@@ -59,7 +59,8 @@ def selected_blocks(
     connection.set(engine_memory(settings, memory))
     if strict:
         _refuse_wrapping(staging, select, listed, types)
-    staging.select(select, listed, schema)
+    # A block's id has the number of its last chunk, so it depends on the parts that the SELECT reads.
+    staging.select(select, listed, schema, 0 if strict else numeric_setting(settings, "max_block_size"))
     chunks = staging.chunks(listed)
     return cut(chunks, MAX_INSERT_BLOCK_SIZE) if strict else clickhouse_blocks(chunks, listed, settings, memory)
 

@@ -1,0 +1,11 @@
+CREATE TABLE e (id UInt64) ENGINE = ReplicatedMergeTree('/t/DB/e', '{replica}') ORDER BY id SETTINGS max_bytes_to_merge_at_max_space_in_pool = 1;
+INSERT INTO e SETTINGS insert_deduplication_token = 'a' SELECT 1 UNION ALL SELECT 2;
+INSERT INTO e SETTINGS insert_deduplication_token = 'b' WITH x AS (SELECT number FROM numbers(200000)) SELECT * FROM x WHERE number % 50000 = 0;
+INSERT INTO e SETTINGS insert_deduplication_token = 'c' SELECT number FROM numbers(10) SETTINGS max_block_size = 3;
+INSERT INTO e SETTINGS insert_deduplication_token = 'd', max_block_size = 4 SELECT number FROM numbers(10);
+INSERT INTO e SETTINGS insert_deduplication_token = 'e' SELECT number FROM numbers(100) INTERSECT SELECT number FROM numbers(50);
+INSERT INTO e SETTINGS insert_deduplication_token = 'f' SELECT a.number FROM numbers(100) a JOIN numbers(50) b USING number;
+INSERT INTO e SETTINGS insert_deduplication_token = 'g' SELECT number % 10 AS k FROM numbers(100) GROUP BY k ORDER BY k LIMIT 5;
+INSERT INTO e SETTINGS insert_deduplication_token = 'h' SELECT (SELECT count() FROM numbers(300000)) SETTINGS limit = 1;
+SELECT name, value FROM system.zookeeper WHERE path = '/t/DB/e/deduplication_hashes' ORDER BY value;
+SELECT count(), sum(id) FROM e;
