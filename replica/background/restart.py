@@ -130,6 +130,7 @@ async def _activate(state: TableState, session: ServerSession, host: Host, ident
     puller = LogPuller(state, session)
     await puller.pull()
     await load_metadata_version(state, session)
+    await state.list_ids(session)
     return puller
 
 

@@ -232,13 +232,18 @@ class PartCommit(PieceCommit):
 
         As in ClickHouse, only asynchronous inserts do this: a batch has many ids, and a multi reports one conflict.
         """
-        if self.piece.is_async and self._state.recent_ids.known(self._paths(self.piece.hashes)):
+        if not self.piece.is_async:
+            return {}
+        hashes, paths = self.piece.hashes, self._paths(self.piece.hashes)
+        if listed := [each for each, path in zip(hashes, paths, strict=True) if path in self._state.listed_ids]:
+            return dict.fromkeys(listed, Known("")) | await self._look(session, is_duplicate=True)
+        if self._state.recent_ids.known(paths):
             # A lagging follower may still show the ids of dropped rows, and the block would pass for a duplicate.
             await session.sync(self._state.znodes.table.root)
             return await self._look(session)
         return {}
 
-    async def _look(self, session: ServerSession) -> dict[DeduplicationHash, Known]:
+    async def _look(self, session: ServerSession, *, is_duplicate: bool = False) -> dict[DeduplicationHash, Known]:
         """Return the part's ids that exist now, in one round trip."""
         hashes = self.piece.hashes
         paths = self._paths(hashes)
@@ -250,6 +255,8 @@ class PartCommit(PieceCommit):
                 value, stat = answer
                 known[each] = Known(value.decode("utf-8", "replace"), stat.ctime)
                 self._state.recent_ids.saw(path)
+        if known or is_duplicate:
+            await self._state.list_ids(session)
         return known
 
     async def _resolve(self, session: ServerSession) -> PartOutcome | None:

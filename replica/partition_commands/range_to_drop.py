@@ -36,6 +36,7 @@ async def clear_range(state: TableState, session: ServerSession, *ranges: PartNa
                 if not isinstance(failure.error, NoNode):
                     raise failure.error from failure
                 break  # a cleaner was quicker: look again
+    state.listed_ids = frozenset()  # on this replica only, as in ClickHouse
 
 
 async def cancel_inserts(

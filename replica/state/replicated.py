@@ -24,7 +24,7 @@ from replica.api.errors import (
 )
 from replica.api.fault_points import Point
 from replica.dedup.block_id import attached_part_id
-from replica.dedup.hashes import DeduplicationVersion
+from replica.dedup.hashes import DeduplicationVersion, HashKind
 from replica.dedup.mode import Deduplication, deduplication_of
 from replica.dedup.recent_ids import RecentIds
 from replica.keeper.block_number import BlockNumbers
@@ -62,6 +62,7 @@ class TableState(StoredTable):
         self.block_numbers = BlockNumbers(znodes)
         self.replicas = ReplicaList(znodes.table)
         self.recent_ids = RecentIds()
+        self.listed_ids: frozenset[str] = frozenset()  # see `list_ids`
         # As in ClickHouse, a change of these limits applies when the table is next loaded.
         settings, pools = self.structure.settings, server.pools
         self.fetch_throttler = Throttler(settings.max_replicated_fetches_network_bandwidth, pools.fetch_throttler)
@@ -179,6 +180,20 @@ class TableState(StoredTable):
     @property
     def readonly_reason(self) -> str:
         return self._readonly_reason if self.is_readonly else ""
+
+    async def list_ids(self, session: ServerSession) -> None:
+        """Under `strict`, fill ClickHouse's cache of ids, which asynchronous inserts trust (AsyncBlockIDsCache.cpp).
+
+        It is filled only at activation and after a duplicate, so it can have ids that were removed since.
+        """
+        uses_cache = self.definition.settings.get("use_async_block_ids_cache", "1").lower() not in ("0", "false")
+        if not (self.server.settings.strict and uses_cache):
+            self.listed_ids = frozenset()
+            return
+        folders = map(self.znodes.table.deduplication_directory, (HashKind.UNIFIED, HashKind.ASYNC))
+        self.listed_ids = frozenset(
+            [f"{folder}/{name}" for folder in folders for name in await session.children(folder)]
+        )
 
     def become_active(self, session: ServerSession, optimizer: Optimizer, puller: Puller) -> None:
         self._session = session

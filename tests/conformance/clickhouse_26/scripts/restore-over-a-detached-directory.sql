@@ -1,0 +1,30 @@
+-- settled, 2 replicas
+CREATE TABLE t (id UInt32) ENGINE = ReplicatedMergeTree('/t/DB/t', '{replica}') ORDER BY id SETTINGS max_bytes_to_merge_at_max_space_in_pool = 1;
+INSERT INTO t VALUES (1);
+INSERT INTO t VALUES (2);
+-- r2
+DETACH TABLE t;
+SYSTEM DROP REPLICA 'r2' FROM TABLE t;
+OPTIMIZE TABLE t FINAL;
+-- r2
+ATTACH TABLE t;
+-- r2
+SYSTEM RESTORE REPLICA t;
+-- both
+DETACH TABLE t;
+SYSTEM DROP REPLICA 'r1' FROM ZKPATH '/t/DB/t';
+SYSTEM DROP REPLICA 'r2' FROM ZKPATH '/t/DB/t';
+-- both
+ATTACH TABLE t;
+-- r2 r1
+SYSTEM RESTORE REPLICA t;
+SELECT _part, id FROM t ORDER BY id;
+-- both
+DETACH TABLE t;
+SYSTEM DROP REPLICA 'r1' FROM ZKPATH '/t/DB/t';
+SYSTEM DROP REPLICA 'r2' FROM ZKPATH '/t/DB/t';
+-- both
+ATTACH TABLE t;
+-- r2 r1
+SYSTEM RESTORE REPLICA t;
+SELECT _part, id FROM t ORDER BY id;
