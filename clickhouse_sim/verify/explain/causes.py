@@ -15,7 +15,7 @@ from clickhouse_sim.verify.history.statements import Hit
 from clickhouse_sim.verify.oracle.deduplication import is_replicated
 from clickhouse_sim.verify.oracle.retries import repeated_inserts, retry_of
 from clickhouse_sim.verify.report import Cause
-from replica.api.commands import InsertStatus
+from replica.api.commands import InsertStatus, RowSource
 from replica.api.fault_points import Point
 from replica.dedup.chunk_number import chunk_number
 from replica.protocol.plurals import counted
@@ -261,7 +261,16 @@ def _changed_retry(target: Attempt, retry: Attempt) -> Cause | None:
     is_same_size = retry.block.num_rows == target.block.num_rows
     if retry.token != target.token and is_same_size:  # to keep the token for other rows would lose them
         return Cause("changed-token", f"{because} its token is {retry.token!r} instead of {target.token!r}.", "")
-    if (chunk_number(retry.block) or 0) != (chunk_number(target.block) or 0) and retry.rows == target.rows:
+    has_other_chunks = (chunk_number(retry.block) or 0) != (chunk_number(target.block) or 0)
+    is_select = retry.options.row_source is not RowSource.DATA
+    if has_other_chunks and is_select and (retry.token or retry.rows == target.rows):
+        return Cause(
+            "rebuilt-batch",
+            f"{because} its SELECT returned another number of blocks, as it does if its source has other parts.",
+            "Run SYSTEM SYNC REPLICA on the source before the copy. Since a merge has the same effect, prefer "
+            "REPLACE PARTITION or a ReplacingMergeTree target.",
+        )
+    if has_other_chunks and retry.rows == target.rows:
         return Cause(
             "rebuilt-batch",
             f"{because} its rows arrived in a different number of blocks.",

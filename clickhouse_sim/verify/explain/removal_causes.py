@@ -36,6 +36,21 @@ def deleted_before_retry(seen: Observation, tables: Set[str] | None = None) -> C
                         f"{seen.tables.shown(table)}. DELETE removes rows, but keeps their deduplication ids.",
                         TOKEN_AFTER_DELETE,
                     )
+    return _dropped_by_cache(seen, tables)
+
+
+def _dropped_by_cache(seen: Observation, tables: Set[str] | None) -> Cause | None:
+    """Find an asynchronous insert that was the duplicate of an id without a znode, which names no part."""
+    for attempt in seen.attempts:
+        for table, part in attempt.parts():
+            shown = seen.tables.shown(table)
+            if attempt.options.async_insert and "" in part.known_ids.values() and (tables is None or shown in tables):
+                return Cause(
+                    "deleted-before-retry",
+                    f"Insert {attempt.number} was deduplicated although its rows had been removed from {shown}. "
+                    f"{attempt.replica} still had their id in its cache for asynchronous inserts.",
+                    f"Set use_async_block_ids_cache = 0 for {shown}, or insert with async_insert = 0.",
+                )
     return None
 
 

@@ -15,7 +15,7 @@ from clickhouse_sim.verify.oracle.comparison import Keys
 from clickhouse_sim.verify.oracle.shards import scattered_versions, skipping_read, untested_key
 from clickhouse_sim.verify.plan.table import kills_program
 from clickhouse_sim.verify.report import Cause
-from replica.api.commands import Mutate
+from replica.api.commands import Mutate, RowSource
 from replica.api.fault_points import Point
 from replica.protocol.plurals import counted
 
@@ -183,6 +183,9 @@ def _for_author(clean: Observation, options: Options) -> Iterator[str]:
     elif not kills_program(options, clean):
         yield "the program is started again after an error, but never killed (--restart also tests kills)"
     yield "a retry comes in the same minute, while ClickHouse remembers the insert (see --faults late-retry)"
+    copies = (attempt for attempt in clean.attempts if attempt.options.row_source is not RowSource.DATA)
+    if any(clean.history.statement_of(attempt).reads for attempt in copies):
+        yield "if a retried INSERT … SELECT must be deduplicated, its source does not merge before the retry"
     limit = f"{counted(options.outage_attempts, 'attempt')} or {options.outage_seconds:g} s"
     yield f"no outage or lag lasts longer than {limit} (--outage-attempts, --outage-seconds)"
 

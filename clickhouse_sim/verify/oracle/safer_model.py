@@ -20,7 +20,6 @@ from replica.api.commands import (
     InsertStatus,
     MovePartition,
     ReplacePartition,
-    RowSource,
 )
 from replica.api.fault_points import Point
 
@@ -77,7 +76,7 @@ def reliance(history: History, hit: Hit) -> Cause | None:
             "removes the deduplication ids of a lost part. ClickHouse keeps them and would drop the repeated insert",
             "Repeat lost rows with a new insert_deduplication_token.",
         )
-    if cause := _duplicate_with_other_quorum(target, later) or _select_of_other_parts(history, target, later):
+    if cause := _duplicate_with_other_quorum(target, later):
         return cause
     if (fault.effect, fault.point) == (Effect.LOSE_SESSION, Point.BEFORE_COMMIT):
         return _read_of_uncertain_part(history, hit)
@@ -103,23 +102,6 @@ def _duplicate_with_other_quorum(target: Attempt, later: Sequence[Attempt]) -> C
             "makes a duplicate wait for its own quorum. ClickHouse waits only for that of the original insert",
             "Set insert_quorum on the first attempt too.",
         )
-    return None
-
-
-def _select_of_other_parts(history: History, target: Attempt, later: Sequence[Attempt]) -> Cause | None:
-    """Find a retried INSERT … SELECT that read other rows, and that only its token made a duplicate.
-
-    ClickHouse adds the number of the SELECT's last chunk to the token, and reads a chunk from each part.
-    """
-    for retry in later:
-        is_select = retry.options.row_source is not RowSource.DATA and bool(history.statement_of(retry).reads)
-        is_retry = bool(retry.token) and (retry.table, retry.token) == (target.table, target.token)
-        if is_select and is_retry and retry.deduplicated() and not retry.has_rows_of(target):
-            return _cause(
-                f"deduplicates insert {retry.number}, whose SELECT read other rows than insert {target.number}. "
-                "ClickHouse stores it again if the source has another number of parts",
-                "Do not rely on a token for INSERT … SELECT. Use REPLACE PARTITION, or a ReplacingMergeTree target.",
-            )
     return None
 
 

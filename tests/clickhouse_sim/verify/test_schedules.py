@@ -348,8 +348,27 @@ def test_usage_errors(verify, options, message):
     assert (result.exit_code, message in result.stderr) == (2, True)
 
 
-@pytest.mark.parametrize(("quorum", "expected"), [(0, ("inconclusive", "safer-model")), (3, PASSED)])
+@pytest.mark.parametrize(("quorum", "expected"), [(0, ("duplicated", "stale-read")), (3, PASSED)])
 def test_a_token_does_not_protect_a_select_that_reads_other_parts(verify, quorum, expected):
     program = f"{PIPELINE}for n in 1, 2: put('stage', n, insert_quorum={quorum})\n"
     program += "run('INSERT INTO events SELECT * FROM stage', insert_deduplication_token='copy')"
     assert finding(verify("--faults lost-response --position 3", program, STAGING)) == expected
+
+
+@pytest.mark.parametrize(("uses_cache", "expected"), [(1, ("lost", "deleted-before-retry")), (0, PASSED)])
+def test_a_reload_after_a_retry_meets_the_stale_cache_of_ids(verify, uses_cache, expected):
+    load = "put('events', 1, async_insert=1)"
+    program = f"{PIPELINE}{load}; run('TRUNCATE TABLE events', alter_sync=2); {load}"
+    schema = f"""CREATE TABLE events (id UInt64, name String) ENGINE = ReplicatedMergeTree ORDER BY id
+        SETTINGS use_async_block_ids_cache = {uses_cache}"""
+    options = "--faults lost-response --position 1 --routing round-robin --replicas 2"
+    assert finding(verify(options, program, schema)) == expected
+
+
+def test_a_copy_that_is_retried_after_a_merge_of_its_source_is_stored_again(verify):
+    program = f"""{PIPELINE}put('stage', 1); put('stage', 2)
+try: once(COPY)
+except OSError: run('OPTIMIZE TABLE stage FINAL'); run(COPY)"""
+    result = verify("--faults lost-response --position 3 --replicas 1", program, STAGING)
+    assert finding(result) == ("duplicated", "rebuilt-batch")
+    assert "as it does if its source has other parts" in result.stdout
