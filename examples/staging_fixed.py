@@ -1,4 +1,7 @@
-"""Exactly once: every replica has all of `stage` before the copy, which may run on any of them. Use staging.sql."""
+"""Exactly once: every replica has all of `stage` before the copy, which may run on any of them. Use staging.sql.
+
+The token holds only while `stage` keeps its parts. If it may merge before a retry, use REPLACE PARTITION instead.
+"""
 
 from common import BATCHES, insert, sql
 
