@@ -1,5 +1,6 @@
 """`scripts/differential`: run generated or written scripts on ClickHouse 26.11 and on the model."""
 
+import re
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -11,7 +12,7 @@ from benchmarks.processes import NotMeasured
 from tests.conformance.clickhouse_26.generator import generated
 from tests.conformance.clickhouse_26.script import Script
 from tests.conformance.clickhouse_26.shrinking import shrunk
-from tests.conformance.clickhouse_26.systems import started
+from tests.conformance.clickhouse_26.systems import difference_between, started
 
 _SCRIPTS_PER_START = 100  # ClickHouse's memory and the coordinator's journal grow with each script
 
@@ -28,31 +29,42 @@ _SCRIPTS_PER_START = 100  # ClickHouse's memory and the coordinator's journal gr
 def main(files, first, seeds, jobs, shrink, verbose):
     """Compare the model with ClickHouse 26.11 on the scripts in FILES, or else on generated ones.
 
-    The exit code is 1 if a script differs.
+    ClickHouse's errors in FILES are printed, even if the model has the same. The exit code is 1 if a script differs.
     """
     if files:
-        scripts = [(str(path), Script.parse(path.read_text())) for path in files]
+        scripts = [(str(path), _read(path)) for path in files]
     else:
         scripts = [(f"seed {seed}", generated(seed)) for seed in range(first, first + seeds)]
-    differing = 0
+    differing, size = 0, 1 if files else _SCRIPTS_PER_START  # a file may leave databases of its own
     try:
-        for start in range(0, len(scripts), _SCRIPTS_PER_START):
-            batch = scripts[start : start + _SCRIPTS_PER_START]
-            differing += _compare(batch, jobs, shrink and not files, verbose)
+        for start in range(0, len(scripts), size):
+            batch = scripts[start : start + size]
+            differing += _compare(batch, jobs, shrink=shrink and not files, verbose=verbose, shows_errors=bool(files))
     except NotMeasured as problem:
         raise click.ClickException(str(problem)) from None
     click.echo(f"{len(scripts) - differing} of {len(scripts)} scripts agree")
     sys.exit(bool(differing))
 
 
-def _compare(scripts, jobs, shrink, verbose):
+def _read(path):
+    try:
+        script = Script.parse(path.read_text("utf-8-sig"))
+    except (OSError, UnicodeDecodeError) as problem:
+        raise click.UsageError(f"Cannot read {path} as UTF-8 text: {problem}") from None
+    if any(re.search(r"\bON\s+CLUSTER\b", statement.sql, re.IGNORECASE) for statement in script.statements):
+        raise click.UsageError(f"{path} has ON CLUSTER, which the reference lacks. Write `-- all` before it instead.")
+    return script
+
+
+def _compare(scripts, jobs, *, shrink, verbose, shows_errors):
     """Print each difference, and return their number."""
 
     def differs(name, script):
-        if verbose:
-            for seen in systems.observe(script)[0]:
+        real, model = systems.observe(script)
+        for seen in real:
+            if verbose or (shows_errors and seen.message):  # an error on both systems is no difference
                 click.echo("\n".join(filter(None, [f"> {seen.subject}", seen.value.rstrip(), seen.message.rstrip()])))
-        difference = systems.first_difference(script)
+        difference = difference_between(real, model)
         if difference is None:
             return False
         shown = ""

@@ -1,12 +1,4 @@
-"""SQL scripts that run on the replicas of two systems.
-
-A statement ends with `;` at the end of a line. It runs on r1, or on every replica if it starts with CREATE or DROP.
-A line such as `-- r2` or `-- r1 r3` before it names other replicas, and `-- both` or `-- all` all of them. DB stands
-for the script's own database.
-
-A script has two replicas, and only its answers are compared. If its first line is `-- settled, 3 replicas`, the
-replicas catch up around each statement except inserts, and their state is compared at the end.
-"""
+"""SQL scripts that run on the replicas of two systems. docs/internals/reference-server.md describes the format."""
 
 import re
 from dataclasses import dataclass
@@ -14,7 +6,9 @@ from dataclasses import dataclass
 REPLICAS = ("r1", "r2", "r3")
 
 _HEADER = re.compile(r"-- settled, ([123]) replicas?\n")
-_PLACE = re.compile(r"-- (both|all|r[123](?: r[123])*)\n")
+_END = re.compile(r";[ \t]*(?:--.*)?$", re.MULTILINE)
+_COMMENTS = re.compile(r"\s*(?:--.*(?:\n\s*|$))*")
+_PLACE = re.compile(r"^\s*-- (both|all|r[123](?: r[123])*) *$", re.MULTILINE)
 
 
 @dataclass(frozen=True)
@@ -36,10 +30,10 @@ class Script:
         header = _HEADER.match(text)
         replicas = REPLICAS[: int(header[1]) if header else 2]
         statements = []
-        for sql in re.split(r";\s*$", text[header.end() :] if header else text, flags=re.MULTILINE):
-            sql, on = sql.strip(), ()
-            if place := _PLACE.match(sql):
-                sql = sql[place.end() :]
+        for piece in _END.split(text):
+            comments = _COMMENTS.match(piece)[0]
+            sql, on = piece.removeprefix(comments).strip(), ()
+            if place := _PLACE.search(comments):
                 on = replicas if place[1] in ("both", "all") else tuple(place[1].split())
             if sql:
                 statements.append(Statement(sql, on))
@@ -48,7 +42,7 @@ class Script:
     def replicas_of(self, statement):
         if statement.on:
             return statement.on
-        return self.replicas if statement.sql.startswith(("CREATE", "DROP")) else self.replicas[:1]
+        return self.replicas if statement.sql.upper().startswith(("CREATE", "DROP")) else self.replicas[:1]
 
     def __str__(self):
         lines = [f"-- settled, {len(self.replicas)} replicas"] if self.settles else []

@@ -61,8 +61,12 @@ class Systems:
             return list(threads.map(lambda ports: _observe(script, ports, database), self._ports))
 
     def first_difference(self, script):
-        pairs = itertools.zip_longest(*self.observe(script), fillvalue=Observation("the end", ""))
-        return next((Difference(real, model) for real, model in pairs if real != model), None)
+        return difference_between(*self.observe(script))
+
+
+def difference_between(real_observations, model_observations):
+    pairs = itertools.zip_longest(real_observations, model_observations, fillvalue=Observation("the end", ""))
+    return next((Difference(real, model) for real, model in pairs if real != model), None)
 
 
 @contextmanager

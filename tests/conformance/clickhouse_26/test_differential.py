@@ -52,6 +52,15 @@ def test_a_printed_script_runs_the_same_statements_on_the_same_replicas():
         assert steps(Script.parse(str(script))) == steps(script)
 
 
+def test_comments_do_not_change_where_a_statement_runs():
+    script = Script.parse("-- orders\ncreate TABLE t; -- a; b\n\n-- why\n-- r2\nSELECT 'a;b';\nSELECT 2;\n-- the end")
+    assert [(statement.sql, script.replicas_of(statement)) for statement in script.statements] == [
+        ("create TABLE t", ("r1", "r2")),
+        ("SELECT 'a;b'", ("r2",)),
+        ("SELECT 2", ("r1",)),
+    ]
+
+
 def test_shrinking_keeps_only_what_the_same_difference_needs():
     def first_difference(script):
         statements = {statement.sql for statement in script.statements}
