@@ -1,4 +1,4 @@
-"""Loses or duplicates rows: after a failover, the copy reads a replica that lacks some of `stage`. Use staging.sql."""
+"""Loses or duplicates rows: after a failover, the copy reads a replica that lacks rows. Use staging.sql."""
 
 from common import BATCHES, insert, sql
 

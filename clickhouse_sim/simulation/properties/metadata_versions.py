@@ -42,7 +42,9 @@ class MetadataVersions:
                 case ["replicas", replica, "is_active"], NodeCreated() if replica in self.stale:
                     self._sent_before_stale_start.setdefault(replica, set(self._sent))
                 case ["log", _], NodeCreated(data=text) if (entry := entry_of(text)) and entry.alter_metadata:
-                    self._assigned(entry.source_replica, re.findall(r"alter_\d+", entry.alter_metadata.metadata)[-1])
+                    # CLEAR COLUMN repeats the definition, which has no marker before the first ALTER.
+                    if markers := re.findall(r"alter_\d+", entry.alter_metadata.metadata):
+                        self._assigned(entry.source_replica, markers[-1])
 
     def _written(self, replica: str, version: int, *, is_alone: bool) -> None:
         if (own := self._version_on(replica)) is not None and version > own:

@@ -12,7 +12,7 @@ from click.testing import CliRunner
 
 from clickhouse_sim.cli.main import main
 from clickhouse_sim.formats import lines
-from clickhouse_sim.sql.query_settings import insert_options
+from clickhouse_sim.sql.query_settings import INSERT_SETTINGS, insert_options
 from clickhouse_sim.sql.statements import parse_statements
 from replica.api.commands import InsertOptions
 from replica.api.errors import BadArguments, CannotParseText, ClickHouseError
@@ -138,7 +138,7 @@ def test_every_numeric_option_rejects_non_finite_values(text):
 @pytest.mark.parametrize("text", ["nan", "inf", "1e999", "9" * 400])
 def test_every_numeric_setting_rejects_non_finite_values(text):
     for parse, settings in (
-        (insert_options, [each for each in fields(InsertOptions) if each.name != "distributed_depth"]),  # no setting
+        (insert_options, [each for each in fields(InsertOptions) if each.name in INSERT_SETTINGS]),
         (ServerSettings.from_text, fields(ServerSettings)),
         (MergeTreeSettings.from_text, SETTINGS.values()),
     ):

@@ -38,9 +38,10 @@ def test_a_generated_script(systems, seed):
 
 @pytest.mark.slow
 def test_the_sample_detects_a_model_that_ignores_tokens(systems, monkeypatch):
-    monkeypatch.setattr(
-        "replica.engines.writes.SourceToken", lambda rows, token, number: SourceToken(rows, "", number)
-    )
+    def without_token(rows, token, number, **others):
+        return SourceToken(rows, "", number, **others)
+
+    monkeypatch.setattr("replica.insert.sink.SourceToken", without_token)
     assert any(systems.first_difference(generated(seed)) for seed in SAMPLE)
 
 

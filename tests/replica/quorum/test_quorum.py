@@ -67,7 +67,7 @@ async def test_success_when_both_have_the_part(cluster: Cluster, parallel: bool)
     assert await r2.count() == 1
     session = await cluster.session()
     entry, _ = await session.get(f"{ROOT}/log/log-0000000000")
-    assert b"\nall_0_0_0\nquorum: 2\n" in entry
+    assert b"\nall_0_0_0\npart_type: Compact\nquorum: 2\n" in entry
     assert await session.exists(STATUS) is None
     assert await session.children(PARALLEL) == []
     told = b"" if parallel else b"version: 2\nparts count: 1\nall\tall_0_0_0\n"
