@@ -24,8 +24,8 @@ class SchemaModel:
         self.sent: dict[str, AlterStatement] = {}
         self.acknowledged: set[str] = set()
 
-    def check_definitions(self, definitions: Mapping[str, CreateTable]) -> dict[str, AddedColumn]:
-        """Return the added columns that all replicas have."""
+    def check_definitions(self, definitions: Mapping[str, CreateTable], clears: int = 0) -> dict[str, AddedColumn]:
+        """Return the added columns that all replicas have. Each of `clears` has raised the version too."""
         shapes = {
             name: (d.metadata_version, d.column_ids, d.columns, d.constraints) for name, d in definitions.items()
         }
@@ -34,7 +34,7 @@ class SchemaModel:
             raise PropertyBroken(ONE_SCHEMA, f"the definitions differ; their metadata versions are {versions}")
         table = next(iter(definitions.values()))
         applied = [each.name for each in table.constraints]
-        if not self.acknowledged <= set(applied) or len(applied) != table.metadata_version:
+        if not self.acknowledged <= set(applied) or len(applied) + clears != table.metadata_version:
             raise PropertyBroken(
                 ALTER_IS_KEPT,
                 f"version {table.metadata_version} has {applied}; acknowledged: {sorted(self.acknowledged)}",

@@ -267,7 +267,8 @@ class _Run:
     async def _check_schema(self) -> None:
         servers = {name: self._cluster.server(name) for name in self._names}
         definitions = {name: each.table(DEFAULT_DATABASE, "t").definition for name, each in servers.items()}
-        columns = self._alters.model.check_definitions(definitions)
+        clears = sum(mutation.statement.sql.startswith("(CLEAR") for mutation in self._model.recorded.values())
+        columns = self._alters.model.check_definitions(definitions, clears if self._plan.replicated else 0)
         for name, server in servers.items():
             check_values(name, await server.scan(DEFAULT_DATABASE, "t"), columns)
             if self._plan.replicated:
