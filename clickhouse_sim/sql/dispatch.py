@@ -67,6 +67,7 @@ from replica.api.commands import (
     ShowCreateTable,
     TableDefinition,
 )
+from replica.api.commands.tables import ALREADY_MERGED
 from replica.api.errors import (
     CannotAssignOptimize,
     NetworkError,
@@ -79,7 +80,6 @@ from replica.mutations.commands import unknown_status
 from replica.runtime.insert_memory import INSERT_MEMORY, Reservation
 from replica.schema import TableSchema
 from replica.sql_engine.syntax import parse
-from replica.state.optimize import ALREADY_MERGED
 
 Kill = KillMutations | KillQueries
 

@@ -26,6 +26,7 @@ from coordinator.api import (
     Set,
 )
 from replica.api.commands import Action, SyncMode
+from replica.api.commands.tables import ALREADY_MERGED
 from replica.api.errors import ClickHouseError, LogicalError, TimeoutExceeded
 from replica.api.fault_points import Point
 from replica.keeper.entry_znode import entry_bytes
@@ -44,7 +45,7 @@ from replica.replication.log_puller import LogPuller
 from replica.replication.sync import sync_replica
 from replica.runtime.environment import drawn_factor
 from replica.scheduling.merge_limits import max_bytes_to_merge
-from replica.state.optimize import ALREADY_MERGED, Assigned, Optimize
+from replica.state.optimize import Assigned, Optimize
 from replica.state.replicated import TableState
 
 log = logging.getLogger(__name__)

@@ -6,11 +6,12 @@ import asyncio
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 
+from replica.api.commands.tables import ALREADY_MERGED
 from replica.merges.predicate import KeeperMergePredicate, MergePredicate, ranges, whole_partition
 from replica.merges.selector import PartToMerge, select_merge
 from replica.protocol.part_name import PartName
 from replica.state.mutations import Mutation
-from replica.state.optimize import ALREADY_MERGED, Optimize
+from replica.state.optimize import Optimize
 from replica.state.stored_table import StoredTable
 
 Choice = Callable[[MergePredicate], "Sequence[PartToMerge] | str"]

@@ -13,9 +13,6 @@ from replica.protocol.part_name import PartName
 from replica.state.partition_value import id_of_value
 from replica.state.stored_table import StoredTable
 
-ALREADY_MERGED = "Partition skipped due to optimize_skip_merged_partitions"
-"""The one reason for assigning no merge that is not a failure."""
-
 
 @dataclass(frozen=True, slots=True)
 class Optimize:

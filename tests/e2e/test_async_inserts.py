@@ -116,8 +116,9 @@ def chsim(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Chsim]:
 
 def test_each_token_of_a_batch_is_registered_where_its_rows_landed_and_known_there_again(chsim: Chsim) -> None:
     batch = {"'even'": "(2), (4)", "'odd'": "(3)", "'both'": "(6), (7)"}
+    # A token in the statement's own text would give it a batch of its own.
     inserts = [
-        insert("split", values, insert_deduplication_token=token.strip("'")) for token, values in batch.items()
+        f"SET insert_deduplication_token = {token}; {insert('split', values)}" for token, values in batch.items()
     ]
     queued = chsim.sql("".join(inserts))
     assert [(block["status"], block["rows"]) for block in queued] == [("queued", 2), ("queued", 1), ("queued", 2)]

@@ -353,6 +353,10 @@ class ProbeTable:
 Question = DescribeTable | ProbeTable | DescribeStorage | ShowCreateTable | ListTables | ListParts | ClientCommand
 
 
+ALREADY_MERGED = "Partition skipped due to optimize_skip_merged_partitions"
+"""The one reason for assigning no merge that is not a failure."""
+
+
 @dataclass(frozen=True, slots=True)
 class OptimizeTable:
     """OPTIMIZE TABLE. Returns one row per examined partition: `{partition_id, new_part, reason}`.

@@ -37,8 +37,9 @@ def table_state(table, clients):
     znodes = _children(clients[0], table, ("log", "mutations", *_ID_DIRECTORIES))
     entries = [value for _, value in znodes["log"]]
     # Of two detached parts with equal rows, a replica attaches the one that its directory lists first.
+    # Only the reason and the partition in its name are compared then.
     has_attached = any("\nattach\n" in entry for entry in entries)
-    detached = "concat(ifNull(reason, ''), ' ', ifNull(partition_id, ''))" if has_attached else "name"
+    detached = "extract(name, '^(?:[a-z]{4,}_)?[^_]+')" if has_attached else "name"
     for client in clients:
         yield f"rows of {table} on {client.name}", client.ask(_ROWS.format(table=table)).value
         yield f"parts of {table} on {client.name}", client.ask(_PARTS.format(table=table, detached=detached)).value
