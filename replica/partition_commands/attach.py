@@ -28,7 +28,15 @@ from replica.runtime.cancellation import to_the_end
 from replica.state.replicated import TableState
 from replica.state.stored_table import StoredTable
 from replica.storage.current_rows import is_masked, read_as_current
-from replica.storage.part_files import COLUMNS_FILE, PartImage, part_columns_text, part_schema, verified_part
+from replica.storage.part_files import (
+    CHECKSUMS_FILE,
+    COLUMNS_FILE,
+    PartImage,
+    content_hash,
+    part_columns_text,
+    part_schema,
+    verified_part,
+)
 from replica.storage.part_store import TemporaryPart
 from replica.storage.row_mask import with_mask
 
@@ -82,7 +90,7 @@ async def _attach(table: StoredTable, name: PartName) -> None:
     except (ClickHouseError, CoordinationError, OSError):
         await detached.take_in(folder, str(name))
         raise
-    known = table.attached_part_id(name.partition_id, image.header.hash_of_all_files)
+    known = table.attached_part_id(name.partition_id, content_hash(dict(image.files.files)[CHECKSUMS_FILE]))
     piece = Piece.of_part(name.partition_id, image, known, detached_folder=str(name))
     if table.structure.merging.mode and name.level:
         piece = replace(piece, level=1)  # its rows are already merged

@@ -6,7 +6,7 @@ ClickHouse: StorageReplicatedMergeTree.cpp, `replacePartitionFrom`, `movePartiti
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from coordinator.api import (
     BadVersion,
@@ -31,6 +31,7 @@ from replica.runtime.cancellation import to_the_end
 from replica.state.adoption import adopted_copy
 from replica.state.replicated import TableState
 from replica.state.stored_table import StoredTable
+from replica.storage.part_files import content_hash
 from replica.storage.part_store import StoredPart, TemporaryPart
 from replica.telemetry.part_log import PartEventType
 
@@ -115,7 +116,8 @@ class CopiedParts:
     def _id_path(self, part: StoredPart) -> str:
         """The znode of the id; "" for a content that is among these parts already."""
         table = self.state.znodes.table
-        path = table.attached_from_another_table(part.name.partition_id, part.header.total)
+        header = replace(part.header, hash_of_all_files=content_hash(part.checksums))
+        path = table.attached_from_another_table(part.name.partition_id, header.total)
         return "" if path in self._id_paths else path
 
     async def _lock(self, partition_id: str, id_path: str) -> BlockNumberLock | None:

@@ -25,7 +25,7 @@ from replica.protocol.plurals import counted
 from replica.protocol.quoting import backquote
 from replica.runtime.environment import Disk, PartCodec, PartFiles
 from replica.schema import Column, TableSchema
-from replica.storage.checksums import FileChecksum, PartChecksums, PartHeader
+from replica.storage.checksums import FileChecksum, PartChecksums, PartHeader, hash_of_files
 from replica.storage.file_names import escape_for_file_name
 from replica.storage.part_codec import ArrowCodec, ParquetCodec, batched
 from replica.storage.ttl_file import TTL_FILE, TtlRange, ttl_files
@@ -214,6 +214,12 @@ def checked_header(part: PartFiles, codec: PartCodec) -> PartHeader:
     """
     _check_files(part, codec)
     return part_header(part)
+
+
+def content_hash(checksums: bytes) -> bytes:
+    """Return the hash by which attached parts are deduplicated. As in ClickHouse, it ignores the metadata version."""
+    parsed = PartChecksums.parse(checksums.decode())
+    return hash_of_files(parsed.columns + tuple(file for file in parsed.files if file.name not in VERSION_FILES))
 
 
 def _check_files(part: PartFiles, codec: PartCodec) -> None:

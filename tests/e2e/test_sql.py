@@ -188,7 +188,8 @@ def test_every_system_table_can_be_read(send, folder):
         assert asked_native(name, Cluster(ClusterFolder(folder)).member(name).endpoint) == f"{host}:{port}"
     for name in send("SHOW TABLES FROM system").split():
         where = " WHERE path = '/' || ''" if name == "zookeeper" else ""
-        header = send(f"SELECT * FROM system.{name}{where} LIMIT 9 FORMAT TSVWithNames").splitlines()[0]
+        everything = "SETTINGS asterisk_include_alias_columns = 1, asterisk_include_materialized_columns = 1"
+        header = send(f"SELECT * FROM system.{name}{where} LIMIT 9 {everything} FORMAT TSVWithNames").splitlines()[0]
         assert header.split("\t") == [row.split("\t")[0] for row in send(f"DESC system.{name}").splitlines()]
 
 

@@ -83,6 +83,7 @@ class _Generator:
         self._prunes = True
         self._has_dropped_parts = False
         self._has_altered = False
+        self._may_have_empty_parts = False
         self._behind = None  # the replica that does not fetch the parts of t, or has detached it
 
     def script(self):
@@ -201,8 +202,10 @@ class _Generator:
             f"DELETE FROM {table}{scope} WHERE {condition} SETTINGS lightweight_deletes_sync = 1",
         )
         pruning = "" if self._prunes else ", optimize_mutations_with_partition_pruning = 0"
-        self._add(self._random.choice(choices) + pruning)
+        mutation = self._random.choice(choices)
+        self._add(mutation + pruning)
         self._has_removed_rows = True
+        self._may_have_empty_parts |= mutation == choices[0]
         self._look(table)
 
     def _alter(self):
@@ -253,6 +256,8 @@ class _Generator:
 
     def _restore(self):
         if self._has_dropped_parts:  # ClickHouse would also restore those that its cleanup has not yet removed
+            return
+        if self._may_have_empty_parts:  # in ClickHouse, their checksums depend on what made them
             return
         if self._has_altered or self._chance(0.5):  # a restored table numbers its ALTERs differently
             self._restore_one()
