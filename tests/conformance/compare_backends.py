@@ -24,6 +24,7 @@ from clickhouse_sim.cli.commands.verify import options_of, verify
 from clickhouse_sim.faults.catalog import FAULTS
 from clickhouse_sim.verify.coverage import BEHIND_FINDING, NO_BASELINE, NOT_RUN, NOT_SELECTED
 from clickhouse_sim.verify.options import Options
+from replica.api.fault_points import Point
 from tests.support import clickhouse_18, clickhouse_26
 from tests.verdicts import loader, measurement
 from tests.verdicts.case import Case
@@ -53,6 +54,8 @@ OPTIONS = {
 CASES = sorted({path.stem for path in FOLDER.glob("*.py")} - {"ch"} | SCHEMAS.keys())
 CANNOT_RUN = ("program-failed", "failed-insert")
 SHARED_FAULTS = [name for name, fault in FAULTS.items() if not fault.needs_model]
+MIDWAY = (Point.BETWEEN_PARTITIONS, Point.BETWEEN_TABLE_AND_VIEW)
+MIDWAY_FAULTS = [name for name, fault in FAULTS.items() if fault.point in MIDWAY]
 ATTEMPTS = 3
 NO_FAULT = "no fault"
 # These settings change no result, and save the reference some time on verify's many small queries.
@@ -121,20 +124,24 @@ def cause_without_faults(report):
     return next((run.cause for run in report.runs if run.cause and not run.fault), None)
 
 
-def needs_model(cell):
-    return cell[0] in FAULTS and FAULTS[cell[0]].needs_model
+def needs_model(cell, model):
+    """The proxy injects a fault after a commit only when all of the insert's partitions and views are written."""
+    fault, statement = FAULTS.get(cell[0]), cell[1]
+    if fault and fault.point is Point.AFTER_COMMIT and any((name, statement) in model for name in MIDWAY_FAULTS):
+        return True
+    return bool(fault and fault.needs_model)
 
 
 def differing(model, real):
     cells = model.keys() | real.keys()
-    return {cell for cell in cells if not needs_model(cell) and model.get(cell) != real.get(cell)}
+    return {cell for cell in cells if not needs_model(cell, model) and model.get(cell) != real.get(cell)}
 
 
 def compared(name, model, real):
     """Return a result as the results file stores it."""
     counts, notes, different = Counter(["loaders compared"]), [], differing(model, real)
     for cell in sorted(model.keys() | real.keys()):
-        if needs_model(cell):
+        if needs_model(cell, model):
             counts["cells not available"] += 1
         elif cell in different and model.get(cell) == "safer-model":  # it has declared that it cannot decide
             counts["cells that only the servers decide"] += 1
