@@ -235,7 +235,10 @@ class PartCommit(PieceCommit):
         if not self.piece.is_async:
             return {}
         hashes, paths = self.piece.hashes, self._paths(self.piece.hashes)
-        if listed := [each for each, path in zip(hashes, paths, strict=True) if path in self._state.listed_ids]:
+        listed = [
+            block_hash for block_hash, path in zip(hashes, paths, strict=True) if path in self._state.listed_ids
+        ]
+        if listed and self._state.trusts_listed_ids:
             return dict.fromkeys(listed, Known("")) | await self._look(session, is_duplicate=True)
         if self._state.recent_ids.known(paths):
             # A lagging follower may still show the ids of dropped rows, and the block would pass for a duplicate.

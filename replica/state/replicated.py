@@ -31,6 +31,7 @@ from replica.keeper.block_number import BlockNumbers
 from replica.keeper.part_moves import read_pins
 from replica.keeper.replica_list import ReplicaList
 from replica.keeper.session import ServerSession
+from replica.metadata.releases import CURRENT
 from replica.protocol.part_name import PartName
 from replica.protocol.part_set import PartFilter
 from replica.protocol.znodes import ReplicaZnodes
@@ -181,14 +182,20 @@ class TableState(StoredTable):
     def readonly_reason(self) -> str:
         return self._readonly_reason if self.is_readonly else ""
 
+    @property
+    def trusts_listed_ids(self) -> bool:
+        """Whether the cache of `list_ids` is used. The current release ignores the setting that switched it off."""
+        is_off = self.definition.settings.get("use_async_block_ids_cache", "1").lower() in ("0", "false")
+        if is_off and self.server.settings.clickhouse_version != CURRENT:
+            return False
+        return self.server.settings.strict
+
     async def list_ids(self, session: ServerSession) -> None:
         """Under `strict`, fill ClickHouse's cache of ids, which asynchronous inserts trust (AsyncBlockIDsCache.cpp).
 
         It is filled only at activation and after a duplicate, so it can have ids that were removed since.
         """
-        uses_cache = self.definition.settings.get("use_async_block_ids_cache", "1").lower() not in ("0", "false")
-        if not (self.server.settings.strict and uses_cache):
-            self.listed_ids = frozenset()
+        if not self.trusts_listed_ids:
             return
         folders = map(self.znodes.table.deduplication_directory, (HashKind.UNIFIED, HashKind.ASYNC))
         self.listed_ids = frozenset(

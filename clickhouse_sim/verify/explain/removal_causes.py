@@ -49,7 +49,7 @@ def _dropped_by_cache(seen: Observation, tables: Set[str] | None) -> Cause | Non
                     "deleted-before-retry",
                     f"Insert {attempt.number} was deduplicated although its rows had been removed from {shown}. "
                     f"{attempt.replica} still had their id in its cache for asynchronous inserts.",
-                    f"Set use_async_block_ids_cache = 0 for {shown}, or insert with async_insert = 0.",
+                    "Insert removed rows again with async_insert = 0, or with a new insert_deduplication_token.",
                 )
     return None
 

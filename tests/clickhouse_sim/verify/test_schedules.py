@@ -355,12 +355,19 @@ def test_a_token_does_not_protect_a_select_that_reads_other_parts(verify, quorum
     assert finding(verify("--faults lost-response --position 3", program, STAGING)) == expected
 
 
-@pytest.mark.parametrize(("uses_cache", "expected"), [(1, ("lost", "deleted-before-retry")), (0, PASSED)])
-def test_a_reload_after_a_retry_meets_the_stale_cache_of_ids(verify, uses_cache, expected):
-    load = "put('events', 1, async_insert=1)"
-    program = f"{PIPELINE}{load}; run('TRUNCATE TABLE events', alter_sync=2); {load}"
-    schema = f"""CREATE TABLE events (id UInt64, name String) ENGINE = ReplicatedMergeTree ORDER BY id
-        SETTINGS use_async_block_ids_cache = {uses_cache}"""
+@pytest.mark.parametrize(
+    ("reload", "table_settings", "expected"),
+    [
+        ("async_insert=1", "", ("lost", "deleted-before-retry")),
+        ("async_insert=1", "SETTINGS use_async_block_ids_cache = 0", ("lost", "deleted-before-retry")),
+        ("async_insert=0", "", PASSED),
+        ("async_insert=1, insert_deduplication_token='second'", "", PASSED),
+    ],
+)
+def test_a_reload_after_a_retry_meets_the_stale_cache_of_ids(verify, reload, table_settings, expected):
+    program = f"""{PIPELINE}put('events', 1, async_insert=1)
+run('TRUNCATE TABLE events', alter_sync=2); put('events', 1, {reload})"""
+    schema = f"CREATE TABLE events (id UInt64, name String) ENGINE = ReplicatedMergeTree ORDER BY id {table_settings}"
     options = "--faults lost-response --position 1 --routing round-robin --replicas 2"
     assert finding(verify(options, program, schema)) == expected
 
