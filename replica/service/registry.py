@@ -99,9 +99,10 @@ class TableRegistry:
 
     def replicated_table(self, database: str, name: str) -> ReplicatedTable:
         """Raises UnknownTable, and BadArguments for a table of another engine."""
-        table = self.table(database, name)
+        found = self.views.definition(self.owned(database, name))
+        table = self.tables.get((found.database, found.table))
         if not isinstance(table, ReplicatedTable):
-            raise BadArguments(f"Table {table.state.full_name} ({table.definition.uuid}) is not replicated")
+            raise BadArguments(f"Table {found.database}.{found.table} ({found.uuid}) is not replicated")
         return table
 
     def check_no_dependents(self, names: list[Name]) -> None:
