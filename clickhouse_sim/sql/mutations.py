@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from clickhouse_sim.sql import run
-from clickhouse_sim.sql.alter_partition import alter_sync
+from clickhouse_sim.sql.alter_partition import alter_sync, inactive_timeout
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.query.server_functions import refuse_server_calls
 from clickhouse_sim.sql.references import qualify, references
@@ -72,7 +72,7 @@ def parse_mutation(actions: Sequence[Node], name: tuple[str, str], context: Cont
         raise error_with_code(
             _ALTER_OF_COLUMN_IS_FORBIDDEN, "This ALTER rewrites data: set allow_non_metadata_alters = 1"
         )
-    return _mutation(actions, name, context, sync)
+    return replace(_mutation(actions, name, context, sync), inactive_timeout=inactive_timeout(context))
 
 
 def parse_delete(tree: Node, context: Context) -> Mutate:

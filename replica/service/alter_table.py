@@ -71,7 +71,13 @@ class Alters:
             definition = replace(table.definition, metadata_version=table.definition.metadata_version + 1)
             plan = AlterPlan(definition, table.structure, False, (commands,), frozenset(), partitions)
             assigned = await to_the_end(assign_alter(table, plan))
-        command = AlterTable(table.database, table.name, (), alter_sync=statement.mutations_sync)
+        command = AlterTable(
+            table.database,
+            table.name,
+            (),
+            alter_sync=statement.mutations_sync,
+            inactive_timeout=statement.inactive_timeout,
+        )
         await _wait(table, partial(wait_for_alter, table, assigned, command))
         return assigned.mutation
 

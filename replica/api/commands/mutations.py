@@ -11,6 +11,7 @@ class Mutate:
 
     `mutations_sync`: 0 returns when the mutation is recorded, 1 when this replica has finished it, 2 when all have,
     3 when all active ones have. `settings` are the query settings that affect its validation.
+    CLEAR COLUMN waits like an ALTER, for which `inactive_timeout` is as in DropPartition.
     """
 
     database: str
@@ -18,6 +19,7 @@ class Mutate:
     commands: str
     mutations_sync: int = 0
     settings: dict[str, str] = field(default_factory=dict)
+    inactive_timeout: float | None = field(default=None, repr=False)
 
 
 @dataclass(frozen=True, slots=True)
