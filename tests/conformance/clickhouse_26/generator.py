@@ -31,6 +31,8 @@ _PARTITION_KEYS = {
 }
 # Timers start background merges, remove empty parts and trim the log. Here only statements change a table.
 _NO_TIMERS = "max_bytes_to_merge_at_max_space_in_pool = 1, remove_empty_parts = 0, min_replicated_logs_to_keep = 1000"
+# With sparse columns, ClickHouse's checksum of a merged part depends on its sources, and not only on its rows.
+_NO_SPARSE_COLUMNS = "ratio_of_defaults_for_sparse_serialization = 1"
 _VIEW_SELECTS = (
     "SELECT id, v FROM t",
     "SELECT id, v FROM t WHERE v > 1",
@@ -83,6 +85,7 @@ class _Generator:
         self._prunes = True
         self._has_dropped_parts = False
         self._has_altered = False
+        self._has_attached = False
         self._may_have_empty_parts = False
         self._behind = None  # the replica that does not fetch the parts of t, or has detached it
 
@@ -141,8 +144,8 @@ class _Generator:
 
     def _create_table(self, table, columns, engine, arguments, keys, settings=""):
         engine = f"Replicated{engine}('/t/DB/{table}', '{{replica}}'{arguments})"
-        sql = f"CREATE TABLE {table} ({columns}) ENGINE = {engine}{keys} SETTINGS {_NO_TIMERS}{settings}"
-        self._add(sql, *self._replicas)
+        settings = f"{_NO_TIMERS}, {_NO_SPARSE_COLUMNS}{settings}"
+        self._add(f"CREATE TABLE {table} ({columns}) ENGINE = {engine}{keys} SETTINGS {settings}", *self._replicas)
 
     def _create_view(self, target, select):
         engine = self._random.choice(("MergeTree", "MergeTree", "SummingMergeTree"))
@@ -229,7 +232,10 @@ class _Generator:
 
     def _detach_and_attach(self):
         table, self._has_dropped_parts = self._table(), True
-        scope = self._random.choice((self._partition(), self._partition(), self._part()))
+        scopes = (self._partition(), self._partition(), self._part())
+        # Of two parts with equal rows, an earlier ATTACH leaves either one in detached/, so its name is not known.
+        scope = self._random.choice(scopes[:2] if self._has_attached else scopes)
+        self._has_attached = True
         self._add(f"ALTER TABLE {table} DETACH {scope}")
         if self._chance(0.4):
             self._random.choice((self._insert, self._mutate))()
