@@ -275,8 +275,10 @@ class _Generator:
         lost = self._behind = self._random.choice(self._replicas)
         self._add("DETACH TABLE t", lost)
         self._add(f"SYSTEM DROP REPLICA '{lost}' FROM TABLE t")
+        # The model's checksums cover the metadata version, so a part from before an ALTER never equals a merged one.
+        kinds = (self._insert,) if self._has_altered else (self._insert, self._optimize)
         for _ in range(self._random.randint(0, 2)):
-            self._random.choice((self._insert, self._optimize))()
+            self._random.choice(kinds)()
         self._add("ATTACH TABLE t", lost)
         self._add("SYSTEM RESTORE REPLICA t", lost)
         self._behind = None
