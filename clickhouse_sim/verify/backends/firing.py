@@ -107,6 +107,8 @@ class Firing(ABC):
         self._shapes[statement.shape] += 1
         place = (0, statement.shape, self._shapes[statement.shape])
         self._arm_by_count(statement, lambda due: (due.position, due.shape, due.occurrence) == place)
+        if (due := self._conditions.late_reads.get(statement.number)) and due.shape == statement.shape:
+            self._armed.setdefault(statement, due)
 
     async def before(self, statement: Statement) -> None:
         if not statement.is_insert:

@@ -153,6 +153,8 @@ class Conditions:
     ends_after: Mapping[Place, int] = field(default_factory=dict)
     kills_requests: bool = False  # KILL QUERY comes too late for one, and only ends its wait for its change
     drops_requests: bool = False  # they end without effect
+    # The INSERT … SELECT with each of these numbers gets its fault before it reads, and not at its first block.
+    late_reads: Mapping[int, Injection] = field(default_factory=dict)
 
     # --- the clock ---
     next_second: bool = False  # a fault waits for the clock to advance, so that a timestamp in a retry has changed

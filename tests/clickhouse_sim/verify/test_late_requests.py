@@ -30,6 +30,22 @@ except OSError:
     assert finding(verify(f"--faults late-request --routing {routing}", program, STAGING)) == expected
 
 
+@pytest.mark.parametrize(
+    ("recovery", "expected"),
+    [
+        ("pass", ("lost", "still-running")),  # only if it reads late
+        ("run('TRUNCATE stage'); put('events', 1, deduplicate_insert='disable')", STILL_RUNNING),  # only if not
+        ("run(COPY)", PASSED),
+    ],
+)
+def test_a_late_copy_reads_its_source_at_once_or_late(verify, recovery, expected):
+    program = f"""{PIPELINE}put('stage', 1, deduplicate_insert='disable')
+try: once(COPY)
+except OSError: {recovery}
+run('TRUNCATE stage')"""
+    assert finding(verify("--faults proxy-504-late --position 2 --replicas 1", program, STAGING)) == expected
+
+
 KILL = "run(\"KILL QUERY ON CLUSTER default WHERE query_id = 'first' {}\")"
 LOOK = "run(\"SELECT 1 FROM clusterAllReplicas(default, system.processes) WHERE query_id = 'first'\")"
 RESEND = "if not is_stored(1): send(1)"

@@ -5,11 +5,13 @@ from dataclasses import fields, is_dataclass, replace
 from enum import Enum
 from types import ModuleType, NoneType
 
+import pyarrow as pa
 import pytest
 
 from clickhouse_sim.faults.catalog import FAULTS, Kind
 from clickhouse_sim.verify.backends.description import facts_of
 from clickhouse_sim.verify.coverage import Verdict
+from clickhouse_sim.verify.history.attempts import Attempt
 from clickhouse_sim.verify.history.observation import Exit, Observation
 from clickhouse_sim.verify.history.schedule import Conditions, Injection, Reversal, Staleness
 from clickhouse_sim.verify.history.statements import NO_RESPONSE, History, Hit
@@ -22,7 +24,7 @@ from clickhouse_sim.verify.run.search.experiment import Experiment, Superseded
 from clickhouse_sim.verify.run.search.knowledge import Knowledge, Patience
 from clickhouse_sim.verify.run.search.triggers import redelivery
 from clickhouse_sim.verify.run.search.variants import VARIANTS
-from replica.api.commands import KillMutation
+from replica.api.commands import InsertOptions, KillMutation, RowSource
 from tests.clickhouse_sim.verify.constructed import TOPOLOGY, verified
 
 SENT = [("TRUNCATE stage", Kind.CHANGE), ("SELECT id FROM stage", Kind.READ), ("TRUNCATE events", Kind.CHANGE)]
@@ -92,6 +94,13 @@ def remote_change(history, conditions):
 
 def overtaken(history, conditions):
     history.hits[0].statement.overtakers = ["read", "change", "read"]
+
+
+def overtaken_copy(history, conditions):
+    hit = history.hits[0]
+    hit.attempt = Attempt(1, "r1", "default.events", InsertOptions(row_source=RowSource.STABLE_SELECT), pa.table({}))
+    hit.statement.attempts, hit.statement.reads = [hit.attempt], {"default.stage"}
+    hit.statement.overtakers = ["change"]
 
 
 def abandoned(history, conditions):
@@ -308,6 +317,7 @@ CALLS = {
     "one-late-write": ("lag", two_late_writes),
     "failover": ("proxy-504-late", abandoned),
     "earlier-end": ("proxy-504-late", overtaken),
+    "late-read": ("proxy-504-late", overtaken_copy),
     "late-kill": ("proxy-504-late", kills_query),
     "failed-request": ("proxy-504-late", noticed),
     "reversed-order": ("proxy-502", resumed),

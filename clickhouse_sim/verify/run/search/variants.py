@@ -138,6 +138,7 @@ VARIANTS = (
     Variant("one-late-write", "With one write missing on other replicas", lag.one_late_write, LAG),
     Variant("failover", "With a failover while a request still runs", late_requests.failover, LAG),
     Variant("earlier-end", "With a late request that ends before its retry", late_requests.earlier_end, LAG),
+    Variant("late-read", "With a late INSERT … SELECT that also reads late", late_requests.late_read, LAG),
     Variant("late-kill", "With a late request that commits despite KILL QUERY", late_requests.late_kill, LAG),
     Variant("failed-request", "With a late request that fails", late_requests.failed_request, LAG),
     Variant(

@@ -6,8 +6,9 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from clickhouse_sim.verify.history.schedule import Conditions
-from clickhouse_sim.verify.history.statements import Statement
+from clickhouse_sim.verify.history.statements import Hit, Statement
 from clickhouse_sim.verify.run.search.knowledge import Search
+from replica.api.commands import RowSource
 
 
 def failover(search: Search) -> Iterator[Conditions]:
@@ -34,6 +35,27 @@ def earlier_end(search: Search) -> Iterator[Conditions]:
         yield replace(conditions, ends_after=last)
         if first_round != last:
             yield replace(conditions, ends_after=first_round)
+
+
+def late_read(search: Search) -> Iterator[Conditions]:
+    """Hold an overtaken INSERT … SELECT before it reads its source, as when it waits in a proxy.
+
+    In the first run it has read its rows already, like a slow query.
+    """
+    late_reads = {
+        hit.statement.number: hit.injection
+        for hit in search.seen.hits
+        if hit.attempt and hit.attempt.options.row_source is not RowSource.DATA and _may_read_later(hit)
+    }
+    if late_reads:
+        yield replace(search.basis, late_reads=late_reads)
+
+
+def _may_read_later(hit: Hit) -> bool:
+    """The rows of a query that has ended are already in the asynchronous insert queue."""
+    fault, statement = hit.injection.fault, hit.statement
+    is_overtaken = bool(statement.overtakers) or fault.waits_for_exit
+    return is_overtaken and not fault.ends_query and bool(statement.reads) and hit.attempt is statement.attempts[0]
 
 
 def late_kill(search: Search) -> Iterator[Conditions]:
