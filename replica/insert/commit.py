@@ -69,6 +69,8 @@ class PartCommit(PieceCommit):
         super().__init__(state, piece, temporary)
         self._state = state
         self._quorum = quorum
+        # ClickHouse refreshes this cache in the background, too late for the other partitions of the same block.
+        self._listed_ids = state.listed_ids if state.trusts_listed_ids else frozenset()
         self._terms: QuorumTerms | None = None
         self._retries = KeeperRetries(state.server.settings, retries)
         # A part from detached/ may be the only copy, so it never gets a temporary name, which startup would delete.
@@ -235,10 +237,7 @@ class PartCommit(PieceCommit):
         if not self.piece.is_async:
             return {}
         hashes, paths = self.piece.hashes, self._paths(self.piece.hashes)
-        listed = [
-            block_hash for block_hash, path in zip(hashes, paths, strict=True) if path in self._state.listed_ids
-        ]
-        if listed and self._state.trusts_listed_ids:
+        if listed := [block_hash for block_hash, path in zip(hashes, paths, strict=True) if path in self._listed_ids]:
             return dict.fromkeys(listed, Known("")) | await self._look(session, is_duplicate=True)
         if self._state.recent_ids.known(paths):
             # A lagging follower may still show the ids of dropped rows, and the block would pass for a duplicate.

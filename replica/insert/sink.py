@@ -329,7 +329,9 @@ async def _store(
         error = f"the block could not be written: {problem}"
         return tuple(_not_stored(piece, error, error_code(problem)) for piece in pieces)
     outcomes: list[PartOutcome] = []
-    for piece, temporary in written:
+    retries = options.insert_keeper_max_retries
+    commits = [commit_of(table, piece, temporary, quorum, retries) for piece, temporary in written]
+    for (piece, temporary), commit in zip(written, commits, strict=True):
         if _may_be_missing(outcomes):
             await table.store.discard(temporary)
             code = outcomes[-1].error_code or UnknownStatusOfInsert.code
@@ -347,7 +349,6 @@ async def _store(
                     for _, uncommitted in written[len(outcomes) :]:
                         await table.store.discard(uncommitted)
                     raise
-            commit = commit_of(table, piece, temporary, quorum, options.insert_keeper_max_retries)
             outcomes.append(await commit.run())
             record_in_part_log(table, commit, outcomes[-1], started)
     return tuple(outcomes)
