@@ -124,9 +124,12 @@ def cause_without_faults(report):
     return next((run.cause for run in report.runs if run.cause and not run.fault), None)
 
 
-def needs_model(cell, model):
-    """The proxy injects a fault after a commit only when all of the insert's partitions and views are written."""
+def needs_one_backend(cell, model):
     fault, statement = FAULTS.get(cell[0]), cell[1]
+    # The proxy cannot see that a SELECT has too many blocks for the queue of asynchronous inserts.
+    if cell[0] == "timeout-exceeded-late" and cell not in model:
+        return True
+    # It injects a fault after a commit only when all of the insert's partitions and views are written.
     if fault and fault.point is Point.AFTER_COMMIT and any((name, statement) in model for name in MIDWAY_FAULTS):
         return True
     return bool(fault and fault.needs_model)
@@ -134,14 +137,14 @@ def needs_model(cell, model):
 
 def differing(model, real):
     cells = model.keys() | real.keys()
-    return {cell for cell in cells if not needs_model(cell, model) and model.get(cell) != real.get(cell)}
+    return {cell for cell in cells if not needs_one_backend(cell, model) and model.get(cell) != real.get(cell)}
 
 
 def compared(name, model, real):
     """Return a result as the results file stores it."""
     counts, notes, different = Counter(["loaders compared"]), [], differing(model, real)
     for cell in sorted(model.keys() | real.keys()):
-        if needs_model(cell, model):
+        if needs_one_backend(cell, model):
             counts["cells not available"] += 1
         elif cell in different and model.get(cell) == "safer-model":  # it has declared that it cannot decide
             counts["cells that only the servers decide"] += 1
