@@ -372,6 +372,16 @@ run('TRUNCATE TABLE events', alter_sync=2); put('events', 1, {reload})"""
     assert finding(verify(options, program, schema)) == expected
 
 
+@pytest.mark.parametrize("fault", ["outage", "read-only-outage"])
+def test_an_outage_also_fails_a_copy_that_finds_no_rows(verify, fault):
+    program = f"""{PIPELINE}put('stage', 1)
+try: once(COPY)
+except OSError:
+    try: once(COPY.replace('ORDER', 'WHERE id = 0 ORDER'))
+    except OSError: run(COPY)"""
+    assert finding(verify(f"--faults {fault} --position 2 --replicas 1", program, STAGING)) == PASSED
+
+
 def test_a_copy_that_is_retried_after_a_merge_of_its_source_is_stored_again(verify):
     program = f"""{PIPELINE}put('stage', 1); put('stage', 2)
 try: once(COPY)

@@ -16,6 +16,7 @@ from clickhouse_sim.verify.history.statements import History, Statement
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.plan.places import Places
 from replica.api.errors import TimeoutExceeded
+from replica.api.fault_points import Point
 
 
 class Faults(Firing):
@@ -74,6 +75,14 @@ class Faults(Firing):
             return self._conditions.kills_requests
         armed = self._armed.get(statement)
         return armed is not None and armed.fault.ends_query
+
+    def may_fail_empty_insert(self, statement: Statement) -> bool:
+        """Faults fire at the blocks of an insert, but an outage also fails one that has no rows."""
+        return bool(self._outages or self._hang) and not (statement.attempts or statement.error)
+
+    async def inserted_nothing(self, statement: Statement, table: str) -> None:
+        for point in (Point.INSERT_RECEIVED, Point.BEFORE_WRITE):
+            await self._continue_outage(statement, point, table, statement.replica)
 
     async def executed_in(self, statement: Statement, context: Context) -> None:
         if statement in self.late and _reports_timeout(context):

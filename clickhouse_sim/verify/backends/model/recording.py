@@ -16,7 +16,7 @@ from clickhouse_sim.faults.statements import kind_of
 from clickhouse_sim.sql.database.routing import logging_database
 from clickhouse_sim.sql.ddl.create import DerivedCreate
 from clickhouse_sim.sql.dispatch import is_read_only
-from clickhouse_sim.sql.insert import InsertSelect
+from clickhouse_sim.sql.insert import InsertSelect, InsertStatement
 from clickhouse_sim.sql.request import StatementObserver
 from clickhouse_sim.sql.select import Query
 from clickhouse_sim.sql.servers import Servers
@@ -173,6 +173,11 @@ class _Observer(StatementObserver):
         return self._trial.results.altered(self.statement, statement, self._host.server.views)
 
     def executed(self) -> None:
+        faults = self._trial.faults
+        for step in self._parsed.steps:
+            if isinstance(step, InsertStatement) and faults.may_fail_empty_insert(self.statement):
+                table = f"{step.database}.{step.table}"
+                self._host.on_loop(faults.inserted_nothing(self.statement, table), _HOOK_SECONDS)
         # Without a fault, the response leaves even if the replica has ended.
         self._if_armed(partial(self._trial.faults.executed_in, context=self._parsed.context))
 
