@@ -135,6 +135,12 @@ def needs_one_backend(cell, model):
     return bool(fault and fault.needs_model)
 
 
+def is_before_quorum(cell, model):
+    """The proxy injects these faults when the quorum is reached, so no replica lacks the rows."""
+    fault, statement = cell
+    return fault in ("quorum-timeout", "session-lost-after-commit") and ("quorum-timeout", statement) in model
+
+
 def differing(model, real):
     cells = model.keys() | real.keys()
     return {cell for cell in cells if not needs_one_backend(cell, model) and model.get(cell) != real.get(cell)}
@@ -148,6 +154,8 @@ def compared(name, model, real):
             counts["cells not available"] += 1
         elif cell in different and model.get(cell) == "safer-model":  # it has declared that it cannot decide
             counts["cells that only the servers decide"] += 1
+        elif cell in different and is_before_quorum(cell, model) and real.get(cell) == "exactly once":
+            counts["cells that only the model runs before the quorum"] += 1
         elif cell in different:
             counts[DIFFERENT] += 1
             notes.append(f"{cell[0]} at statement {cell[1]}: model {model.get(cell)}, servers {real.get(cell)}")

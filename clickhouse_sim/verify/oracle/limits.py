@@ -250,6 +250,8 @@ def proxy_warnings(clean: Observation) -> Iterator[str]:
     midway = (Point.BETWEEN_PARTITIONS, Point.BETWEEN_TABLE_AND_VIEW)
     if divided := next((attempt for attempt in clean.attempts if attempt.times_at(*midway)), None):
         yield f"Insert {divided.number} can fail after a part of its effect. To test that, verify without --against."
+    if awaited := next((attempt for attempt in clean.attempts if attempt.has_quorum), None):
+        yield f"Insert {awaited.number} can fail before it has its quorum. To test that, verify without --against."
 
 
 def is_sequential(clean: Observation) -> bool:

@@ -7,10 +7,11 @@ from collections.abc import Sequence
 from clickhouse_sim.faults.catalog import Kind
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.schedule import Schedule
-from clickhouse_sim.verify.history.statements import Statement, is_detach
+from clickhouse_sim.verify.history.statements import Hit, Statement, is_detach
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.oracle.judgement import Judgement
 from replica.api.commands import Mutate, OptimizeTable, SyncReplica
+from replica.api.fault_points import Point
 
 _PORTS = (8123, 8124, 8125)
 
@@ -43,11 +44,25 @@ def _can_inject(cells: Schedule, judgement: Judgement, seen: Observation) -> boo
         return False
     if any(hit.attempt and not hit.statement.is_insert for hit in seen.hits):
         return False  # a CREATE failed between its two steps
+    if any(_is_inside_insert(hit, judgement) for hit in seen.hits):
+        return False
     if any(attempt.is_flushed_as_one and len(attempt.flushed_with) > 1 for attempt in seen.attempts):
         return False  # the proxy does not control which inserts share a flush
     if judgement.is_due_to_order or seen.conditions.mutated_part:
         return False
     return not (judgement.is_due_to_lag and _needs_fine_lag(seen.history.statements))
+
+
+def _is_inside_insert(hit: Hit, judgement: Judgement) -> bool:
+    """Return True if the fault came between two steps of an insert. A proxy can act only before or after all."""
+    fault, attempt = hit.injection.fault, hit.attempt
+    if attempt is None:
+        return False
+    if fault.is_late:  # after its SELECT
+        return bool(hit.statement.reads and hit.statement.overtakers)
+    if fault.point is Point.AFTER_COMMIT and len(attempt.parts()) > 1:
+        return True
+    return fault.point in (Point.AFTER_COMMIT, Point.BEFORE_QUORUM) and attempt.has_quorum and judgement.is_due_to_lag
 
 
 def _needs_move(statements: Sequence[Statement], judgement: Judgement) -> bool:

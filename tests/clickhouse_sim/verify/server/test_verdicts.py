@@ -95,6 +95,44 @@ def test_only_lag_that_servers_can_repeat_has_a_command(verify, between, address
     assert run["confirm"].count("--against") == addresses
 
 
+UNMET_QUORUM = """
+try: once("INSERT INTO events (id) VALUES (1)", insert_quorum=2)
+except OSError:
+    if run('SELECT count() FROM events') == ['0']:
+        run("INSERT INTO events (id) VALUES (1)", deduplicate_insert='disable')
+"""
+SLOW_COPY = f"""
+put('stage', 1, 2)
+try: once({COPY})
+except OSError: run('TRUNCATE stage'); put('events', 1, 2, deduplicate_insert='disable')
+run('TRUNCATE stage')
+"""
+TWO_PARTITIONS = """
+try: once("INSERT INTO events (id) VALUES (1), (2)")
+except OSError: pass
+"""
+
+
+@pytest.mark.parametrize(
+    ("options", "program", "verdict"),
+    [
+        ("--faults quorum-timeout", UNMET_QUORUM, "duplicated"),
+        ("--faults proxy-504-late --statement 2", SLOW_COPY, "duplicated"),
+        ("--faults session-lost-after-commit", TWO_PARTITIONS, "lost"),
+    ],
+)
+def test_a_fault_between_the_steps_of_an_insert_cannot_be_confirmed(verify, options, program, verdict):
+    schema = STAGING.replace("ORDER BY id", "PARTITION BY id ORDER BY id")
+    runs = failures(verify(f"{options} --replicas 2", HTTP + program, schema))
+    assert {(run["verdict"], run["confirm"]) for run in runs} == {(verdict, "")}
+
+
+def test_the_report_warns_that_a_quorum_was_always_reached(verify, reference):
+    result = verify(f"{reference.both} --faults quorum-timeout", HTTP + UNMET_QUORUM, STAGING)
+    assert finding(result) == PASSED
+    assert "Insert 1 can fail before it has its quorum" in json.loads(result.stdout)["warnings"][0]
+
+
 @pytest.mark.parametrize(("sync", "expected"), [(0, ("duplicated", "unfinished-mutation")), (1, PASSED)])
 def test_a_mutation_lags_on_one_server(verify, current, sync, expected):
     program = f"put('stage', 1, 2); run('ALTER TABLE stage DELETE WHERE id = 1', mutations_sync={sync}); run({COPY})"
