@@ -46,6 +46,13 @@ run('TRUNCATE stage')"""
     assert finding(verify("--faults proxy-504-late --position 2 --replicas 1", program, STAGING)) == expected
 
 
+def test_a_mutation_that_arrives_after_the_exit_is_executed(verify):
+    program = f"""{PIPELINE}put('events', 1, 2)
+try: once('ALTER TABLE events DELETE WHERE id = 1')
+except OSError: pass"""
+    assert finding(verify("--faults proxy-504-late --statement 2", program, STAGING)) == PASSED
+
+
 KILL = "run(\"KILL QUERY ON CLUSTER default WHERE query_id = 'first' {}\")"
 LOOK = "run(\"SELECT 1 FROM clusterAllReplicas(default, system.processes) WHERE query_id = 'first'\")"
 RESEND = "if not is_stored(1): send(1)"

@@ -167,6 +167,7 @@ class ModelBackend:
         await self._trial.end()
         while self._cluster.running_queries or self._trial.faults.clients:  # those that the program abandoned
             await asyncio.sleep(0.005)
+        await self._trial.lag.end()  # they may have left a mutation, which would be held too
         writes, replicas = self._writes(), self._cluster.replicas
         await replicas.flush()
         await replicas.heal()
