@@ -332,7 +332,7 @@ async def test_names_are_taken_once_and_dropped_by_what_they_are(cluster: Cluste
     await run(r1, "CREATE MATERIALIZED VIEW IF NOT EXISTS mv TO big AS SELECT k FROM t")
     with pytest.raises(IncorrectQuery):
         await run(r1, "DROP VIEW big")
-    with pytest.raises(NotImplementedInModel, match=r"default\.mv is a MaterializedView"):
+    with pytest.raises(BadArguments, match=r"default\.mv .* is not replicated"):
         await run(r1, "SYSTEM SYNC REPLICA mv")
     await run(r1, "DROP VIEW IF EXISTS none; DROP TABLE mv")
     with pytest.raises(UnknownTable):
