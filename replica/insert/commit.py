@@ -69,7 +69,7 @@ class PartCommit(PieceCommit):
         super().__init__(state, piece, temporary)
         self._state = state
         self._quorum = quorum
-        # ClickHouse refreshes this cache in the background, too late for the other partitions of the same block.
+        # ClickHouse refreshes this cache in the background, usually too late for the block's other partitions.
         self._listed_ids = state.listed_ids if state.trusts_listed_ids else frozenset()
         self._terms: QuorumTerms | None = None
         self._retries = KeeperRetries(state.server.settings, retries)

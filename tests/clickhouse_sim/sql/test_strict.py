@@ -181,3 +181,17 @@ async def test_a_majority_of_one_replica_times_out(cluster, strict, code):
     await cluster.sql(f"CREATE TABLE r (x UInt32) ENGINE = {REPLICATED} ORDER BY x")
     assert await code_of(cluster, "INSERT INTO r SETTINGS insert_quorum = 'auto' VALUES (1)") == code
     assert await cluster.sql("SELECT x FROM r") == [(1,)]
+
+
+@pytest.mark.parametrize(("strict", "keys"), [(True, [(2,)]), (False, [(2,), (3,)])])
+async def test_a_duplicate_refreshes_the_cache_of_ids_too_late_for_its_own_block(cluster, strict, keys):
+    """In ClickHouse 26.11 this is a race, which the refresh usually loses."""
+    await start(cluster, "r1", "r2", strict=strict)
+    engine = "ReplicatedMergeTree('/t', '{replica}') PARTITION BY p ORDER BY k"
+    await cluster.sql(f"CREATE TABLE t (k UInt8, p UInt8) ENGINE = {engine}")
+    insert = "INSERT INTO t SETTINGS async_insert = 1, insert_deduplication_token = 'a' VALUES"
+    await cluster.sql(f"{insert} (1, 0)", "r2")
+    await cluster.sql(f"{insert} (2, 1), (3, 0)", "r1")
+    await cluster.sql("ALTER TABLE t DROP PARTITION 0 SETTINGS alter_sync = 2", "r2")
+    await cluster.sql(f"{insert} (2, 1), (3, 0)", "r1")
+    assert await cluster.sql("SELECT k FROM t ORDER BY k", "r1") == keys

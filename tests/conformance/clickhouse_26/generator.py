@@ -177,6 +177,10 @@ class _Generator:
             rows = self._selected_rows() if self._chance(0.15) else self._rows()
             self._inserts.append((own_settings, rows))
         all_settings = ", ".join([*own_settings, *settings])
+        # A duplicate in one partition refreshes the cache of ids, in a race with the next partition's stale id.
+        has_several_rows = rows.startswith("SELECT") or "), (" in rows
+        if self._has_dropped_parts and self._partition_key and has_several_rows:
+            all_settings = all_settings.replace("async_insert = 1", "async_insert = 0")
         self._add(f"INSERT INTO {table or self._table()} ({_INSERTED}) SETTINGS {all_settings} {rows}", *replicas)
 
     def _quorum_insert(self):
