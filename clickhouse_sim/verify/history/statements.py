@@ -285,6 +285,11 @@ class Hit:
     next_server: str = ""  # the one behind the load balancer afterwards
 
     @property
+    def is_overtaken(self) -> bool:
+        """True if the request was late, and more than its own retry could run before it."""
+        return bool(self.statement.overtakers) or self.injection.fault.waits_for_exit
+
+    @property
     def place(self) -> str:
         return f"insert {self.attempt.number}" if self.attempt else self.statement.label
 

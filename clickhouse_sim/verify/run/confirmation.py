@@ -59,7 +59,7 @@ def _is_inside_insert(hit: Hit, judgement: Judgement) -> bool:
     if attempt is None:
         return False
     if fault.is_late:  # after its SELECT
-        return bool(hit.statement.reads and hit.statement.overtakers)
+        return bool(hit.statement.reads) and hit.is_overtaken
     if fault.point is Point.AFTER_COMMIT and len(attempt.parts()) > 1:
         return True
     return fault.point in (Point.AFTER_COMMIT, Point.BEFORE_QUORUM) and attempt.has_quorum and judgement.is_due_to_lag

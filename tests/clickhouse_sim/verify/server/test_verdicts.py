@@ -118,6 +118,7 @@ except OSError: pass
     [
         ("--faults quorum-timeout", UNMET_QUORUM, "duplicated"),
         ("--faults proxy-504-late --statement 2", SLOW_COPY, "duplicated"),
+        ("--faults overtaken-request --statement 2", SLOW_COPY, "duplicated"),
         ("--faults session-lost-after-commit", TWO_PARTITIONS, "lost"),
     ],
 )

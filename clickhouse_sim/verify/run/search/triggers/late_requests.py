@@ -54,8 +54,8 @@ def late_read(search: Search) -> Iterator[Conditions]:
 def _may_read_later(hit: Hit) -> bool:
     """The rows of a query that has ended are already in the asynchronous insert queue."""
     fault, statement = hit.injection.fault, hit.statement
-    is_overtaken = bool(statement.overtakers) or fault.waits_for_exit
-    return is_overtaken and not fault.ends_query and bool(statement.reads) and hit.attempt is statement.attempts[0]
+    is_first_block = hit.attempt is statement.attempts[0]
+    return hit.is_overtaken and not fault.ends_query and bool(statement.reads) and is_first_block
 
 
 def late_kill(search: Search) -> Iterator[Conditions]:
