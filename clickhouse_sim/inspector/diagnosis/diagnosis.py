@@ -138,7 +138,7 @@ class Diagnosis:
         found += (each for rebuild in self.rebuilds for each in rebuild.findings())
         found += gaps(self.snapshot, self.tables)
         found += disk_checks.non_replicated(self.snapshot)
-        found += disk_checks.free_space(self.snapshot)
+        found += topology_checks.free_space(self.snapshot)
         has_others = self.has_ddl or self.send_queues or self.comparison.has_plain_tables
         found += (each for each in source_findings(self.snapshot) if each.kind != "no-tables" or not has_others)
         lasting = (each for each in found if not self._is_passing(each))

@@ -1,4 +1,4 @@
-"""Checks of system.parts, system.detached_parts and system.disks."""
+"""Checks of system.parts and system.detached_parts."""
 
 from __future__ import annotations
 
@@ -23,13 +23,10 @@ from clickhouse_sim.inspector.diagnosis.rollbacks import find_rollback, rollback
 from clickhouse_sim.inspector.diagnosis.waits import Waits
 from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.model.entries import decode_detached, decode_part
-from clickhouse_sim.inspector.model.hosts import replica_name
 from clickhouse_sim.inspector.model.table import Replica
 from clickhouse_sim.inspector.sources.discovery import TableName, is_named
 from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport, Snapshot
 from replica.protocol.part_name import PartName
-
-_LEAST_FREE_BYTES = 16 * 2**20  # a part reserves at least 1 MiB
 
 
 def registration(waits: Waits) -> Iterator[Finding]:
@@ -148,19 +145,6 @@ def _broken_for_good(report: ServerReport, table: TableName, detached: list[Row]
         if "broken" in reason and blocks_in(sources) < part.blocks_count:
             broken.append(folder)
     return broken
-
-
-def free_space(snapshot: Snapshot) -> Iterator[Finding]:
-    """A server whose disk is full refuses inserts, which leave no trace in its queue."""
-    for report in snapshot.servers:
-        for row in report.rows.get("disks", ()):
-            if row["free_space"] < _LEAST_FREE_BYTES < row["total_space"]:
-                name = replica_name(report)
-                evidence = (
-                    f"The disk {row['name']} of {report.name} has {row['free_space']:,} bytes free, so inserts, "
-                    "merges and fetches that write to it fail."
-                )
-                yield Finding(Severity.ERROR, "disk-full", "", "", name, evidence, *advice("disk-full", replica=name))
 
 
 def _table(row: Row) -> TableName:

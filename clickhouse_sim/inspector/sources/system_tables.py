@@ -44,7 +44,11 @@ COLUMNS: dict[str, dict[str, type]] = {
         **dict.fromkeys(("name", "modification_time", "delete_ttl_info_min", PART_HASH), str),
         **dict.fromkeys(("active", "rows", "bytes_on_disk", "has_lightweight_delete"), int),
     },
-    "detached_parts": {**_NAME, **dict.fromkeys(("name", "partition_id", "reason", "modification_time"), str)},
+    "detached_parts": {
+        **_NAME,
+        **dict.fromkeys(("name", "partition_id", "reason", "modification_time", "disk"), str),
+        "bytes_on_disk": int,
+    },
     "detached_tables": {**_NAME, "is_permanently": int},
     "distribution_queue": {
         **_NAME,
@@ -63,7 +67,7 @@ COLUMNS: dict[str, dict[str, type]] = {
         **dict.fromkeys(("dependencies_database", "dependencies_table"), list),
         "total_rows": int,
     },
-    "disks": {"name": str, "free_space": int, "total_space": int},
+    "disks": {"name": str, "free_space": int, "total_space": int, "is_broken": int},
     "macros": {"macro": str, "substitution": str},
     "replicated_merge_tree_settings": _SETTING,
     "metrics": {"metric": str, "value": int},
@@ -71,7 +75,10 @@ COLUMNS: dict[str, dict[str, type]] = {
 CLICKHOUSE_COLUMNS: dict[str, dict[str, type]] = {
     **COLUMNS,
     "dropped_tables": dict(_NAME),  # the model drops tables at once
-    "clusters": {"cluster": str, "shard_num": int, "host_name": str, "port": int, "is_local": int},
+    "clusters": {
+        **dict.fromkeys(("cluster", "host_name"), str),
+        **dict.fromkeys(("shard_num", "replica_num", "port", "is_local", "internal_replication"), int),
+    },
     "merge_tree_settings": _SETTING,  # for releases without replicated_merge_tree_settings
     "parts_columns": {**_NAME, "column": str, "type": str},  # only of tables with a failing mutation
 }
@@ -92,6 +99,13 @@ SET_ASIDE = ("_broken_tables", "_broken_replicated_tables")
 _PASSWORD = re.compile(r":[^:@/\s]*@")  # in the old names of send queues: user:password@host:port
 _SHARED_ENGINES = ("Replicated", "Distributed", "MaterializedView")  # every replica of a shard normally has these
 _DEFAULTS = {"is_leader": 1}  # a snapshot without the column must not look leaderless
+_MAY_BE_UNKNOWN = {
+    "tables": ("total_rows",),
+    "detached_parts": ("bytes_on_disk",),
+    "disks": ("is_broken",),
+    "clusters": ("replica_num", "internal_replication"),
+}
+"""These are -1 if the value is NULL, or if the release or the snapshot lacks the column."""
 
 
 def server_report(name: str, tables: Mapping[str, Iterable[Mapping[str, Any]]]) -> ServerReport:
@@ -100,7 +114,7 @@ def server_report(name: str, tables: Mapping[str, Iterable[Mapping[str, Any]]]) 
     A table that was not read stays absent, so that it is not taken for an empty one. Definitions, macros and
     settings are kept only if the diagnosis uses them.
     """
-    read = {table: columns for table, columns in CLICKHOUSE_COLUMNS.items() if table in tables}
+    read = [table for table in CLICKHOUSE_COLUMNS if table in tables]
     whole = database_names(tables.get("database_replicas", ()))
 
     def is_needed(table: str, row: Mapping[str, Any]) -> bool:
@@ -121,7 +135,7 @@ def server_report(name: str, tables: Mapping[str, Iterable[Mapping[str, Any]]]) 
                 return any(row["metric"] in names for names in POOL_METRICS.values())
         return True
 
-    rows = {table: [_typed(row, read[table]) for row in tables[table] if is_needed(table, row)] for table in read}
+    rows = {table: [_typed(row, table) for row in tables[table] if is_needed(table, row)] for table in read}
     return ServerReport(name, rows)
 
 
@@ -130,7 +144,8 @@ def database_names(replicas: Iterable[Mapping[str, Any]]) -> set[str]:
     return {row["database"] + suffix for row in replicas for suffix in ("", *SET_ASIDE)}
 
 
-def _typed(row: Mapping[str, Any], columns: dict[str, type]) -> Row:
+def _typed(row: Mapping[str, Any], table: str) -> Row:
+    columns = CLICKHOUSE_COLUMNS[table]
     typed = {name: kind(row.get(name, _DEFAULTS.get(name)) or kind()) for name, kind in columns.items()}
     if "data_path" in typed:
         for name in ("data_path", "last_exception"):
@@ -141,6 +156,7 @@ def _typed(row: Mapping[str, Any], columns: dict[str, type]) -> Row:
         typed["zookeeper_exception"] = redacted(without_strings(typed["zookeeper_exception"]))
     if "comment" in typed:
         typed["comment"] = PER_SERVER if PER_SERVER in typed["comment"] else ""
-    if "total_rows" in typed and row.get("total_rows") is None:
-        typed["total_rows"] = -1  # unknown is not empty
+    for name in _MAY_BE_UNKNOWN.get(table, ()):
+        if row.get(name) is None:
+            typed[name] = -1
     return typed
