@@ -54,6 +54,7 @@ class Explanation:
     risk: str
     steps: tuple[Step, ...] = ()
     alternatives: tuple[Alternative, ...] = ()
+    rows: str = ""
 
 
 _Wait = tuple[DecodedEntry | Mutation | None, Cause]

@@ -60,6 +60,7 @@ class Finding:
     alternatives: tuple[Alternative, ...] = ()
     also: tuple[Symptom, ...] = ()
     cause: tuple[str, str] | None = None
+    rows: str = ""
 
 
 READ_ONLY_SHARD = ("", "")

@@ -29,7 +29,12 @@ class Step:
 
 @dataclass(frozen=True, slots=True)
 class Alternative:
-    """The steps to take instead if `condition` holds, which the snapshot cannot show."""
+    """The steps to take instead if `condition` holds, which the snapshot cannot show.
+
+    The gate writes `risk`, what the steps may give up, and `rows`, the counts before and after them.
+    """
 
     condition: str
     steps: tuple[Step, ...]
+    risk: str = ""
+    rows: str = ""
