@@ -116,7 +116,12 @@ class HttpServer:
             else:
                 connection.request("POST", target.rstrip("&"), statement.encode(), self._authorization())
             response = connection.getresponse()
-            body = response.read()
+            try:
+                body = response.read()
+            except http.client.IncompleteRead as error:
+                if b"Code: " not in error.partial:
+                    raise
+                return response.status, error.partial.decode(errors="replace")  # an error omits the last chunk
             on_failure.pop_all()
         self._idle.append(connection)
         if responder := response.getheader("X-ClickHouse-Server-Display-Name"):

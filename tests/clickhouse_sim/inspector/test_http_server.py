@@ -1,5 +1,6 @@
 """What is read from a server over HTTP, and what happens if it refuses."""
 
+import http.client
 import json
 import re
 from dataclasses import replace
@@ -11,6 +12,7 @@ from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.sources import http_server
 from clickhouse_sim.inspector.sources.snapshot_file import load, save
 from clickhouse_sim.inspector.sources.sql import reports
+from clickhouse_sim.inspector.sources.sql.queries import NoResponse, QueryFailed
 from clickhouse_sim.inspector.sources.system_tables import COLUMNS
 from clickhouse_sim.inspector.ui.views import overview
 from tests.support.inspected import Tree, chsim
@@ -70,6 +72,21 @@ class Connection:
         report = server.report()
         assert report.error == ""
         return report
+
+
+@pytest.mark.parametrize(
+    ("partial", "code"), [(b"Code: 279. All connection tries failed", 279), (b'{"data": [', None)]
+)
+def test_an_error_is_read_from_a_response_without_its_last_chunk(partial, code):
+    class Interrupted(Connection):
+        def read(self):
+            raise http.client.IncompleteRead(partial)
+
+    server = http_server.HttpServer("127.0.0.1:1")
+    server._connect = Interrupted
+    with pytest.raises(QueryFailed) as raised:
+        server.query("SELECT 1 FROM system.one")
+    assert (raised.value.code, isinstance(raised.value, NoResponse)) == (code, code is None)
 
 
 def test_parts_are_read_cheaply():
