@@ -95,6 +95,7 @@ _DATABASE_ENGINE = re.compile(r"\bDATABASE\s[^;(]*ENGINE\W*$", re.IGNORECASE)
 _WHOLE_TABLE = re.compile(r"(?!current_?database)[^.(]*[.(]", re.IGNORECASE)  # db.table, or a table function
 _HARMLESS_AFTER = ("cluster", "uuid", "partition", "part", "id")
 _HARMLESS_CALL = re.compile(r"replicated|(replicated|shared)\w*mergetree|enum(8|16)?|datetime(64)?|distributed")
+_HARMLESS_SETTING = re.compile(r"\w+_compression_codec|auto_statistics_types|storage_policy")
 _TABLE = re.compile(r"""\b(?:FROM|INTO|JOIN|TABLE|VIEW|EXISTS)\s+(?:TABLE\s+)?([\w.`"]+)""", re.IGNORECASE)
 
 _KNOWN: set[str] = set()
@@ -195,14 +196,16 @@ def without_strings(sql: str, found: set[str] | None = None) -> str:
 
     This is for the statements of real servers, which have more engines than `without_passwords` knows.
     """
-    secrets, calls, previous = list(_secrets(sql)), [""], ""
+    secrets, calls, previous, setting = list(_secrets(sql)), [""], "", ""
     for token in _tokens(sql):
         if token[0] == "(":
             calls.append(previous)
         elif token[0] == ")" and len(calls) > 1:
             calls.pop()
         elif token["string"] and previous not in _HARMLESS_AFTER and not _HARMLESS_CALL.fullmatch(calls[-1]):
-            secrets.append(_Secret(*token.span()))
+            if not _HARMLESS_SETTING.fullmatch(setting):
+                secrets.append(_Secret(*token.span()))
+        setting = previous if token[0] == "=" else ""
         previous = token[0].lower()
     if found is not None:
         found.update(_value(sql[each.start : each.end]) for each in secrets)

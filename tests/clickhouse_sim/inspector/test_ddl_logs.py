@@ -243,6 +243,11 @@ def test_harmless_strings_stay():
     assert without_strings(statement) == statement
 
 
+def test_only_the_strings_of_known_settings_stay():
+    settings = "SETTINGS auto_statistics_types = '', default_compression_codec = 'LZ4', storage_policy = 'hot'"
+    assert without_strings(f"{settings}, other = 'x'") == f"{settings}, other = '[HIDDEN]'"
+
+
 def everything():
     others = Log("/more")
     for path in ("s3/processing", "s3/failed", "s3/metadata", "map/data/k", "map/metadata/tables", "kafka/brokers"):
