@@ -2,13 +2,31 @@
 
 import os
 import platform
+import re
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 
 import pytest
 
-from benchmarks.our_services import OurService
+from benchmarks.our_services import ROOT, OurService
 from benchmarks.reference_server import PYTHON, ReferenceServer
+
+
+def guide_grants():
+    return re.findall(r"^(GRANT .*) TO chsim;", (ROOT / "docs/guides/inspector.md").read_text(), re.MULTILINE)
+
+
+def inspector_user(name="chsim", grants=None):
+    """Return the XML of a read-only user, by default the guide's. The reference has no CREATE USER."""
+    queries = "".join(f"<query>{grant}</query>" for grant in (guide_grants() if grants is None else grants))
+    return (
+        f"<profiles><{name}><readonly>2</readonly></{name}></profiles><users><{name}><password>secret</password>"
+        f"<networks><ip>127.0.0.1</ip></networks><profile>{name}</profile><grants>{queries}</grants></{name}></users>"
+    )
+
+
+def inspector_url(server):
+    return f"http://chsim:secret@127.0.0.1:{server.http_port}"
 
 
 def require_reference():

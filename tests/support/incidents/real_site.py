@@ -7,6 +7,7 @@ import shutil
 import socket
 import time
 from collections.abc import Awaitable, Callable
+from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -21,23 +22,28 @@ T = TypeVar("T")
 
 
 class RealSite(Site):
-    """Has new servers and an empty /clickhouse. Closing `stack` kills the servers."""
+    """Has new servers and an empty /clickhouse. Closing `stack` kills the servers, and then ends `service`."""
 
-    is_real = True
+    is_real = is_old = True
     stuck_after = 0.25
     patience = 60.0
     retry_seconds = 1.0
 
-    def __init__(self, zookeeper: str, folder: Path) -> None:
+    def __init__(self, zookeeper: str, folder: Path, service: AbstractContextManager[object] | None = None) -> None:
         super().__init__()
+        if service:
+            self.stack.enter_context(service)
         self.servers: dict[str, ClickHouseServer] = {}
         self.paused: set[str] = set()
         self._zookeeper, self._folder, self._running = zookeeper, folder, set()
         self._runner = self.stack.enter_context(asyncio.Runner())
-        self._session = self._runner.run(KazooCoordinator(zookeeper).connect())
-        self.stack.callback(lambda: self._runner.run(self._session.close()))
+        self.connect()
         if "clickhouse" in self.children("/"):
             self.delete_znode("/clickhouse")
+
+    def connect(self) -> None:
+        self._session = session = self._runner.run(KazooCoordinator(self._zookeeper).connect())
+        self.stack.callback(lambda: self._runner.run(session.close()))
 
     @property
     def running(self) -> list[str]:

@@ -91,13 +91,15 @@ class Incident:
     def assert_cured(self, site: Site) -> None:
         def is_clean() -> bool:
             diagnosis = site.diagnosis()
-            kinds = {each.kind for each in diagnosis.findings()}
+            if self.kind in site.restored_in_two_rounds:
+                site.execute(next((each.steps for each in diagnosis.findings() if each.kind == "znodes-missing"), ()))
+            kinds = {each.kind for each in diagnosis.findings()} - site.lasting_kinds
             causes = {each.cause for each in diagnosis.explanations(Question())}
             return kinds == set(self.remains) and causes <= {"send-queue-broken"} & kinds
 
         site.sleep(site.retry_seconds)  # a part that is missing is reported only when it is overdue
-        site.until(is_clean, lambda: _state(site))
-        found = {name: site.keys(name) for name in site.running if site.has_table(name)}
+        site.until(is_clean, lambda: f"{_state(site)}\nExpected {list(self.rows)}, found {_keys(site)}")
+        found = _keys(site)
         assert found == {name: list(self.rows) for name in found}, f"expected {self.rows}, found {found}"
         assert found or not self.rows
 
@@ -158,6 +160,10 @@ def _report(site: Site, kind: str, replica: str | None, may_wait: bool) -> Findi
         if each.cause == kind and (may_wait or each.verdict != "waiting")
     ]
     return next((each for each in found if replica in (None, each.replica)), None)
+
+
+def _keys(site: Site) -> dict[str, list[int]]:
+    return {name: site.keys(name) for name in site.running if site.has_table(name)}
 
 
 def _state(site: Site) -> str:

@@ -5,7 +5,8 @@ from __future__ import annotations
 import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Iterable
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
+from copy import deepcopy
 from typing import Any, TypeVar
 
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
@@ -19,9 +20,10 @@ from clickhouse_sim.simulation.model.standard_table import FOLDER
 from clickhouse_sim.simulation.scenarios.sql import wait
 from clickhouse_sim.simulation.world.clock import EPOCH
 from clickhouse_sim.simulation.world.disk_image import DiskImage
-from coordinator.api import Session
+from coordinator.api import NoNode, Session
 from replica.api.commands import InsertStatus, ListTables
 from replica.api.errors import ClickHouseError
+from replica.protocol.topology import Topology
 from tests.support.cluster import ROOT, Cluster, definition, rows
 
 T = TypeVar("T")
@@ -35,6 +37,8 @@ class Site(ABC):
     """
 
     is_real: bool
+    is_old = False  # ClickHouse 18.16
+    restored_in_two_rounds: tuple[str, ...] = ()  # the kinds whose remedy may continue as znodes-missing
     stuck_after: float
     patience: float
     retry_seconds: float
@@ -148,7 +152,24 @@ class Site(ABC):
         """Return a port that refuses connections."""
         return 1
 
+    def use_shards(self) -> None:
+        """Make r1 and r2 two shards of the cluster `default`. Call it before they start."""
+        raise NotImplementedError
+
+    def keeper_backup(self) -> Callable[[], None]:
+        """Return a function that ends all sessions and brings back the present znodes, without the ephemeral ones."""
+        raise NotImplementedError
+
+    def await_tables(self) -> None:
+        """Give the tables of the running servers time to start, which they may fail to do."""
+        self.sleep(20)
+
     # --- observing and curing --------------------------------------------------------------------------------
+
+    @property
+    def lasting_kinds(self) -> set[str]:
+        """Return the findings that come from the site itself, so that no remedy ends them."""
+        return set()
 
     def until(self, holds: Callable[[], T], what: str | Callable[[], str]) -> T:
         started = self.now()
@@ -272,6 +293,25 @@ class ModelSite(Site):
 
     def settle(self, *replicas: str) -> None:
         wait(self.cluster.settled(*replicas))
+
+    def use_shards(self) -> None:
+        self.cluster.topology = Topology.uniform(2, 1)
+
+    def keeper_backup(self) -> Callable[[], None]:
+        service = self.cluster.world.service
+        tree, sessions = deepcopy(service.processor.tree), set(service.session_ids())
+
+        def restore() -> None:
+            service.processor.tree = tree
+            for session in service.session_ids():
+                service.expire(session)
+            self.sleep(1)
+            nodes = self.snapshot().nodes
+            for path in [path for path, node in nodes.items() if node.stat.ephemeral_owner in sessions]:
+                with suppress(NoNode):
+                    self.delete_znode(path)
+
+        return restore
 
     # The next two bypass the SQL parser, which would take a third of the tests' time.
 

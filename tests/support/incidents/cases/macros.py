@@ -102,6 +102,6 @@ def server_exits(site):
     """ClickHouse 18.16 exits if it finds no znodes. The model is only stopped."""
     with_macros(site, "r1", "r2")
     misconfigured(site, shard="02")
-    if site.is_real:
+    if site.is_old:
         with pytest.raises(NotMeasured):
             site.start("r2")

@@ -58,7 +58,7 @@ def stopped_sends(site):
 @incident("source-unreachable", [1, 2, 3], when="If sends are stopped")
 def stopped_sends_without_a_message(site):
     stopped_sends(site)
-    if not site.is_real:
+    if not site.is_old:
         reworded(site, last_exception="Connection reset by peer", postpone_reason="")
 
 

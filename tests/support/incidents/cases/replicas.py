@@ -79,7 +79,7 @@ def many_broken_parts(site):
     for key in range(12):
         site.remove_part("r2", f"{key}_0_0_0")
         (site.folder("r2") / f"{key}_0_0_1" / "checksums.txt").write_bytes(b"damaged")
-    if site.is_real:
+    if site.is_old:
         with pytest.raises(NotMeasured):
             site.start("r2")
 

@@ -22,14 +22,14 @@ def same_host_name(site):
 def dropped_before_its_quorum(site):
     site.filled()
     site.sql("r2", "SYSTEM STOP FETCHES default.t")
-    sequential = {} if site.is_real else {"insert_quorum_parallel": 0}
+    sequential = {} if site.is_old else {"insert_quorum_parallel": 0}
     with suppress(ClickHouseError, NotMeasured):
         site.insert("r1", 3, insert_quorum=2, insert_quorum_timeout=100, **sequential)
     status = site.get_znode("quorum/status")
     site.sql("r1", "ALTER TABLE t DROP PARTITION tuple()")
     site.sql("r2", "SYSTEM START FETCHES default.t")
     site.settle()
-    if not site.is_real:
+    if not site.is_old:
         site.set_znode("quorum/status", status)
     site.insert("r1", 4)
 
@@ -59,7 +59,7 @@ def middle_source_lost(site):
         site.set_znode(f"replicas/{name}/flags/force_restore_data")
     for name in names:
         site.start(name)
-        if not site.is_real:
+        if not site.is_old:
             site.sql(name, "SYSTEM STOP FETCHES default.t")
     site.repairs["wait"] = lambda: [site.sql(name, "SYSTEM START FETCHES default.t") for name in names]
 
@@ -69,6 +69,6 @@ def newer_format_version(site):
     """18.16 reads up to version 4. An entry in the known format stands in for the upgrade."""
     site.filled()
     known = site.get_znode("log/log-0000000001")
-    path = append_entry(site, b"format version: %d\n" % (5 if site.is_real else 99) + known.partition(b"\n")[2])
+    path = append_entry(site, b"format version: %d\n" % (5 if site.is_old else 99) + known.partition(b"\n")[2])
     site.repairs["old-release"] = lambda: site.set_znode(path, known)
     site.insert("r1", 3)

@@ -1,10 +1,6 @@
 """ZooKeeper is restored from a backup, and so knows less than the disks."""
 
-from contextlib import suppress
-from copy import deepcopy
-
 from clickhouse_sim.inspector.sources.recheck import changed_znodes
-from coordinator.api import NoNode
 from tests.support.cluster import ROOT
 from tests.support.incidents.cases.replicas import NO_RESTORE
 from tests.support.incidents.registry import incident, lacks
@@ -18,29 +14,21 @@ def outdated(rows, **options):
 
 
 def backup(site):
-    """Return a function that brings the model's coordinator back to this moment. With `restart`, servers restart."""
-    service = site.cluster.world.service
-    tree = deepcopy(service.processor.tree)
+    """Return a function that brings the coordinator back to this moment. With `restart`, servers restart."""
+    restore_keeper = site.keeper_backup()
 
     def restore(*, restart=True):
         names = site.running if restart else []
         for name in names:
             site.stop(name)
-        service.processor.tree = tree
-        for session in service.session_ids():
-            service.expire(session)
-        site.sleep(1)
-        for path in [path for path, node in site.snapshot().nodes.items() if node.stat.ephemeral_owner in sessions]:
-            with suppress(NoNode):
-                site.delete_znode(path)
+        restore_keeper()
         for name in names:
             site.start(name)
-        site.sleep(20)
+        site.await_tables()
 
     def recheck(snapshot):
         snapshot.changed = site.with_session(lambda session: changed_znodes(session, snapshot))
 
-    sessions = set(service.session_ids())
     site.edits.append(recheck)
     return restore
 
@@ -105,7 +93,8 @@ def only_a_merge_since(site):
     site.filled(old_parts_lifetime=1)
     restore = backup(site)
     site.optimize()
-    site.sleep(400)
+    for name in site.running:
+        site.until(lambda name=name: not any(site.folder(name).glob("all_*_0")), "the sources are removed")
     restore()
 
 

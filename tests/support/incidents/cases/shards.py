@@ -1,6 +1,7 @@
 """Send queues and part moves that make no progress. The rows are those of each running replica's table."""
 
-from replica.protocol.topology import Topology
+from pathlib import Path
+
 from tests.support.cluster import ROOT
 from tests.support.incidents.registry import incident, lacks
 
@@ -9,7 +10,7 @@ OTHER = "/clickhouse/tables/02/t"
 
 
 def two_shards(site, settings=""):
-    site.cluster.topology = Topology.uniform(2, 1)
+    site.use_shards()
     for name, path in (("r1", ROOT), ("r2", OTHER)):
         site.start(name)
         engine = f"ReplicatedMergeTree('{path}', '{name}')"
@@ -68,7 +69,7 @@ def renamed_column(site):
         "r1", "ALTER TABLE e RENAME COLUMN v TO w; INSERT INTO e VALUES (1, 'fits'); SYSTEM START DISTRIBUTED SENDS e"
     )
     ((path,),) = site.sql("r1", "SELECT data_path FROM system.distribution_queue")
-    folder = site.cluster.folder / "r1" / path.rstrip("/")
+    folder = Path(path) if site.is_real else site.cluster.folder / "r1" / path.rstrip("/")
 
     def set_aside():
         first = min(folder.glob("*.bin"), key=lambda each: each.name)

@@ -4,6 +4,7 @@ import re
 
 from benchmarks.zookeeper import ZooKeeper
 from tests.support.cluster import ROOT
+from tests.support.incidents.reference_site import Keeper
 from tests.support.incidents.registry import incident
 
 NOT_REPLICATED, OTHER_PATHS = "table-not-replicated", "replicas-on-different-paths"
@@ -75,7 +76,7 @@ def use_second_zookeeper(site):
     site.start("r2")
     site.stop("r2")
     config = site.folder("r2").parents[3] / "config.xml"
-    second = site.stack.enter_context(ZooKeeper(config.parent / "zookeeper"))
+    second = site.stack.enter_context((ZooKeeper if site.is_old else Keeper)(config.parent / "zookeeper"))
     right = config.read_text()
     config.write_text(re.sub(r"</host><port>\d+", f"</host><port>{second.address.partition(':')[2]}", right))
     return lambda: config.write_text(right)
