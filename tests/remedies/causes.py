@@ -86,6 +86,11 @@ def misnamed(findings: Sequence[Finding], faults: Sequence[Injected]) -> str:
     return ""
 
 
+def asks_about_lost_rows(found: Finding) -> bool:
+    """Whether the finding may stay after a fault has destroyed rows. It must say what to collect about them."""
+    return found.kind == "rows-detached" and "Collect" in found.remedy
+
+
 def _names(found: Finding, fault: Injected) -> bool:
     is_placed = fault.name not in _OF_ONE_SERVER or fault.server in f"{found.replica} {found.evidence}"
     return is_placed and _fits(found, fault, NAMES)

@@ -13,6 +13,7 @@ from clickhouse_sim.inspector.diagnosis.steps import Action, Step
 from clickhouse_sim.inspector.sources.capture import RESTORED_PARTS, Detail
 from clickhouse_sim.inspector.sources.snapshot import ServerReport, Snapshot
 from clickhouse_sim.inspector.sources.source import LiveSource, OnlyServersRespond
+from clickhouse_sim.inspector.sources.sql.source import SqlSource
 from clickhouse_sim.inspector.sources.system_tables import COLUMNS, server_report
 from clickhouse_sim.simulation.rehearsal.operations import operate
 from clickhouse_sim.simulation.scenarios.sql import in_greenlet, wait
@@ -21,7 +22,7 @@ from coordinator.api import CoordinationError
 from replica.api.errors import ClickHouseError
 from replica.storage.file_names import DETACHED, table_folder
 from tests.remedies.deployment import Deployment, TableName, server_of
-from tests.support.one_url import one_url_source
+from tests.remedies.shortcuts import QuickRoutes
 
 SOURCES = ("local", "remote", "like ClickHouse 25", "like ClickHouse 23", "one URL")
 """A remote server that is down only refuses connections. ClickHouse does not record which parts it restored, and
@@ -54,9 +55,11 @@ class Console:
     def __init__(self, cluster: Deployment, source: str) -> None:
         self.log: list[str] = []
         self._cluster, self._source = cluster, source
+        self._dates: dict[tuple[str, ...], datetime] = {}
         self._live = _Source("simulator", 0, self._reports, cluster=cluster)
         if source == "one URL":
-            self._live = one_url_source(lambda: cluster.link(min(cluster.world.running)))
+            connection = QuickRoutes(lambda: cluster.link(min(cluster.world.running)))
+            self._live = SqlSource([connection], rate=5000, run=wait)
 
     async def snapshot(self, detail: Detail = Detail.DIAGNOSIS) -> Snapshot:
         def read() -> Snapshot:
@@ -79,9 +82,26 @@ class Console:
         """Return the findings that make the exit code other than 0."""
         return [found for found in Diagnosis(await self.snapshot()).root_causes() if found.severity != "info"]
 
+    @property
+    def is_slow(self) -> bool:
+        return self._source == "one URL"
+
     async def has_findings(self) -> bool:
-        """Check between two steps. One URL is several times as slow, so it is replaced by direct reads."""
-        return bool(await Console(self._cluster, "local" if self._source == "one URL" else self._source).check())
+        """Check without a verdict. One URL is several times as slow, so it is replaced by direct reads."""
+        return bool(await (Console(self._cluster, "local") if self.is_slow else self).check())
+
+    async def keep_dates(self) -> None:
+        """Let the directories that are now in detached/ keep their dates through the next incident."""
+        for name in self._cluster.world.running:
+            for row in (await self._cluster.server(name).scan("system", "detached_parts")).to_pylist():
+                self._dates[name, row["database"], row["table"], row["name"]] = self._date(name, row)
+
+    def _date(self, server: str, row: dict) -> datetime:
+        """ClickHouse dates a directory when it detaches it, which a restore does before it creates the znodes."""
+        if date := self._dates.get((server, row["database"], row["table"], row["name"])):
+            return date
+        lost_at = self._cluster.keeper_lost_at
+        return datetime.fromtimestamp(lost_at - 1, UTC) if lost_at else row["modification_time"]
 
     def _reports(self) -> list[ServerReport]:
         return [self._report(name) for name in self._cluster.replicas]
@@ -95,9 +115,9 @@ class Console:
         server = cluster.server(name)
         wait(server.started.wait())
         rows = {table: wait(server.scan("system", table)).to_pylist() for table in COLUMNS}
-        if "ClickHouse" in self._source and cluster.keeper_lost_at:
-            written = datetime.fromtimestamp(cluster.keeper_lost_at - 1, UTC)
-            rows["detached_parts"] = [row | {"modification_time": written} for row in rows["detached_parts"]]
+        if "ClickHouse" in self._source:
+            for row in rows["detached_parts"]:
+                row["modification_time"] = self._date(name, row)
         if self._source == "like ClickHouse 23":
             del rows["detached_tables"]
         return server_report(label, rows)
@@ -108,7 +128,7 @@ class Console:
         self.log.append(f"  {step.action} {step.replica} {step.target} {step.value}")
         try:
             await self._execute(step)
-        except (ClickHouseError, CoordinationError) as error:
+        except (ClickHouseError, CoordinationError, OSError) as error:
             self.log.append(f"    failed: {error}")
             return False
         return True
@@ -151,12 +171,11 @@ class Console:
                     self._rename(step.replica, f"{folder}/{old}", f"{folder}/{new}")
             case Action.REPAIR, _:
                 pass  # the cause is one that another finding names
+            case Action.REMOVE_PART, _:
+                cluster.move_away(step.replica, tuple(step.value.replace("`", "").split(".", 1)), step.target)
             case _:
-                folder = (
-                    table_folder(*step.value.replace("`", "").split(".", 1))
-                    if step.action is Action.REMOVE_PART
-                    else ""
-                )
                 session = await cluster.observer()
-                await operate(cluster, session, step, folder)
-                await session.close()
+                try:
+                    await operate(cluster, session, step)
+                finally:
+                    await session.close()

@@ -5,35 +5,44 @@ from __future__ import annotations
 import asyncio
 import errno
 import re
-from collections import defaultdict
+from collections import Counter, defaultdict
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from itertools import count
 
 from clickhouse_sim.simulation.harness.sharded import ShardedCluster
-from clickhouse_sim.simulation.model.client_history import InsertHistory, block_of, keys_of
+from clickhouse_sim.simulation.model.client_history import InsertHistory, keys_of, rows_of
 from clickhouse_sim.simulation.rehearsal.statements import Identifiers
 from clickhouse_sim.simulation.scenarios.sql import Link
 from clickhouse_sim.simulation.workloads.inserts import NO_QUORUM, insert_blocks
 from clickhouse_sim.simulation.workloads.operator import optimize_now_and_again
 from clickhouse_sim.simulation.world.tape import Tape
+from clickhouse_sim.sql.context import CLICKHOUSE
 from clickhouse_sim.sql.session import Session
-from clickhouse_sim.sql.view_select import ViewEngine
 from coordinator.clients.local_service import LocalService
-from replica.api.commands import InsertOptions
+from replica.api.commands import DeduplicateInsert, InsertOptions
 from replica.api.errors import ClickHouseError
+from replica.metadata.settings import ServerSettings
 from replica.protocol.topology import Topology
 from replica.runtime.environment import Environment
 from replica.service.server import ServerConfig
-from replica.storage.file_names import FETCH_PREFIX
+from replica.storage.file_names import FETCH_PREFIX, table_folder
+from tests.remedies.shortcuts import RememberingViews
 
 TableName = tuple[str, str]
+Keys = Counter[int]
+"""A multiset of rows. The other columns follow from the key."""
 
 TABLE, IN_DATABASE, DISTRIBUTED = ("default", "t"), ("app", "t"), ("default", "everywhere")
 VIEW, TARGET, STORING_VIEW = ("default", "to_keys"), ("default", "keys"), ("default", "storing")
+SMALL = ("default", "small")
 
 COLUMNS = "(k UInt64, v String, x Nullable(Int64))"
 KEYS = "PARTITION BY k % 2 ORDER BY k"
+
+_STRICT = replace(CLICKHOUSE, strict=True)
+_FIRST_EXTRA_BLOCK = 100_000
 
 
 def replicated(name: str) -> str:
@@ -48,13 +57,34 @@ def server_of(name: str) -> str:
 
 @dataclass
 class Rows:
-    """The keys of one shard of a table. Those that are `optional` may be there or not."""
+    """The truth about one shard of a table. A key counts once for each event, so equal rows count several times."""
 
-    acknowledged: set[int] = field(default_factory=set)
+    sent: Keys = field(default_factory=Counter)  # acknowledged or not
+    acknowledged: Keys = field(default_factory=Counter)
+    destroyed: Keys = field(default_factory=Counter)  # with their last copy, by a fault or before `check` was asked
+    doubled: Keys = field(default_factory=Counter)  # the copies that the operator added before asking
     deleted: set[int] = field(default_factory=set)
-    optional: set[int] = field(default_factory=set)
-    destroyed: set[int] = field(default_factory=set)  # by a fault, with their last copy
+    optional: set[int] = field(default_factory=set)  # their DELETE may or may not apply
     undeleted: set[int] = field(default_factory=set)  # their DELETE was lost with Keeper, and no disk shows it
+    detached: set[int] = field(default_factory=set)  # on purpose
+    apart: set[int] = field(default_factory=set)  # each of their events went to another unshared copy of the table
+
+    def written(self) -> Keys:
+        """Return the rows that the application expects in the table."""
+        found = self.undeleted_among(self.acknowledged)
+        return Counter({key: number for key, number in found.items() if key not in self.detached})
+
+    def needed(self) -> Keys:
+        return self.written() - self.destroyed
+
+    def undeleted_among(self, keys: Keys) -> Keys:
+        """Return those that are events of this shard, and that no DELETE names."""
+        named = self.deleted | self.optional
+        return Counter({key: number for key, number in (keys & self.sent).items() if key not in named})
+
+    def surplus_in(self, keys: Keys) -> Keys:
+        """Return the copies that no event explains."""
+        return keys - self.sent - self.doubled
 
 
 class _Misnamed:
@@ -89,19 +119,26 @@ class Deployment(ShardedCluster):
     """One shard or two, with a table, and maybe a view and a Replicated database.
 
     The scenario has its own `tape`, so that a seed keeps its layout and faults when the protocol's timing changes.
+    The equal rows are drawn from `extra`, and have their own keys.
     """
 
-    def __init__(self, timing: Tape, tape: Tape, with_database: bool | None = None) -> None:
-        self.tape, self.timing = tape, timing
+    def __init__(self, timing: Tape, tape: Tape, extra: Tape, with_database: bool | None = None) -> None:
+        self.tape, self.timing, self.extra = tape, timing, extra
+        self.has_equal_rows = False
+        self.must_lag = False  # when Keeper is lost, one replica lacks rows
         self.misnamed: set[str] = set()
         self.denied: set[str] = set()
         self.wrong_shards: dict[str, str] = {}
         self.other_keepers: dict[str, LocalService] = {}
         shards, replicas = tape.choose("layout", ((1, 2), (1, 3), (2, 2)))
-        super().__init__(timing, Topology.uniform(shards, replicas), query_engine=ViewEngine())
+        topology = Topology.uniform(shards, replicas)
+        super().__init__(timing, topology, query_engine=RememberingViews(), settings=ServerSettings(strict=True))
         drawn = tape.choose("database", (False, True))
         self.with_rows = [TABLE, IN_DATABASE] if with_database or (with_database is None and drawn) else [TABLE]
         self.unshared: set[TableName] = set()  # their copies do not receive each other's mutations
+        self.with_copied_inserts: set[TableName] = set()  # unshared, but an insert has reached several copies
+        self.rarely_written: list[TableName] = []  # the workload, the faults and the probes leave them alone
+        self.moved_away: dict[str, list[tuple[tuple[str, bytes], ...]]] = defaultdict(list)  # the files of parts
         self.is_keeper_restored = False
         self.others = list(tape.choose("view", ([], [STORING_VIEW], [TARGET, VIEW])))
         if shards > 1:
@@ -111,6 +148,12 @@ class Deployment(ShardedCluster):
         self.failing_mutations: list[str] = []
         self.keeper_lost_at: float | None = None
         self._blocks, self._identifiers = count(), Identifiers()
+        self._extra_blocks, self._tokens = count(_FIRST_EXTRA_BLOCK), count()
+
+    @property
+    def judged(self) -> list[TableName]:
+        """The tables whose rows the judge follows."""
+        return [*self.with_rows, *self.rarely_written]
 
     def ports(self, name: str, environment: Environment) -> Environment:
         if name in self.other_keepers:
@@ -132,7 +175,7 @@ class Deployment(ShardedCluster):
         return Link(self, self.client("operator"), server, self._identifiers)
 
     async def sql(self, server: str, text: str):
-        return await self.link(server).run(text, Session())
+        return await self.link(server).run(text, Session(_STRICT))
 
     async def succeeds(self, server: str, text: str) -> bool:
         try:
@@ -146,6 +189,12 @@ class Deployment(ShardedCluster):
             await self.world.stop(server)
         self.start(server)
         await self.server(server).started.wait()
+
+    def move_away(self, server: str, table: TableName, directory: str) -> None:
+        """Take a directory out of a table's, and keep its files. Raises OSError."""
+        image, path = self.world.images[server], f"{table_folder(*table)}/{directory}"
+        self.moved_away[server].append(tuple(image.read_folder(path).items()))
+        image.remove(path)
 
     async def create(self) -> None:
         statements = [f"CREATE TABLE t {COLUMNS} {replicated('t')} {KEYS}"]
@@ -185,7 +234,9 @@ class Deployment(ShardedCluster):
         blocks = range(numbers[0], numbers[-1] + 1)
         client = self.client(f"client-{replicas[0]}")
         await insert_blocks(client, self.timing, replicas, blocks, 2, history, rows_twice=False, quorums=NO_QUORUM)
-        self.rows_of(TABLE, replicas[0]).acknowledged.update(key for number in blocks for key in keys_of(number))
+        rows, keys = self.rows_of(TABLE, replicas[0]), [key for number in blocks for key in keys_of(number)]
+        rows.sent.update(keys)
+        rows.acknowledged.update(keys)
 
     async def _create_and_drop(self) -> None:
         for number in range(3):
@@ -200,21 +251,45 @@ class Deployment(ShardedCluster):
 
     async def insert(self, server: str, table: TableName) -> str:
         """Send a new block once. Return the error, or "" if it was acknowledged."""
-        number, error = next(self._blocks), ""
+        return await self._send(server, table, keys_of(next(self._blocks)), InsertOptions())
+
+    def extra_block(self) -> Sequence[int]:
+        """Return new keys, which the workload neither inserts nor deletes."""
+        return keys_of(next(self._extra_blocks))
+
+    async def insert_event(self, server: str, table: TableName, keys: Sequence[int]) -> None:
+        """Send rows that must be stored even if the table has equal ones."""
+        with_token = InsertOptions(insert_deduplication_token=f"event-{next(self._tokens)}")
+        without = InsertOptions(insert_deduplicate=False, deduplicate_insert=DeduplicateInsert.DISABLE)
+        await self._send(server, table, keys, self.extra.choose("deduplication", (without, with_token)))
+
+    async def insert_copies(self, servers: Sequence[str], table: TableName) -> None:
+        """Send one event to each of these unshared copies of a table."""
+        keys, rows = self.extra_block(), self.rows_of(table, servers[0])
+        for server in servers:
+            await self._send(server, table, keys, InsertOptions())
+        for key in keys:
+            rows.sent[key] = rows.acknowledged[key] = 1
+        self.with_copied_inserts.add(table)
+
+    async def insert_row(self, server: str, table: TableName, partition: int) -> None:
+        await self._send(server, table, [self.extra_block()[partition]], InsertOptions())
+
+    async def _send(self, server: str, table: TableName, keys: Sequence[int], options: InsertOptions) -> str:
         try:
-            outcome = await self.client("client").insert(
-                server, table[1], InsertOptions(), block_of(number), database=table[0]
-            )
+            outcome = await self.client("client").insert(server, table[1], options, rows_of(keys), database=table[0])
             error = str(outcome.failure() or "")
         except ClickHouseError as refusal:
             error = str(refusal)
-        for key in keys_of(number):
+        for key in keys:
             if table == DISTRIBUTED:
                 rows = self.rows_of(TABLE, self.topology.shards[key % 2].replicas[0])
                 self.queued_on[server].add(key)
             else:
                 rows = self.rows_of(table, server)
-            (rows.optional if error else rows.acknowledged).add(key)
+            rows.sent[key] += 1
+            if not error:
+                rows.acknowledged[key] += 1
         return error
 
     async def insert_everywhere(self) -> dict[tuple[str, TableName], str]:
@@ -229,7 +304,8 @@ class Deployment(ShardedCluster):
         """Submit a valid mutation. It leaves the other row of each block and partition, which shows that it ran."""
         rows = self.rows_of(table, server)
         queued = set().union(*self.queued_on.values())
-        candidates = sorted(key for key in rows.acknowledged - rows.deleted - queued if key % 4 < 2)
+        present = rows.acknowledged.keys() - rows.deleted - rows.detached - queued
+        candidates = sorted(key for key in present if key % 4 < 2 and key < keys_of(_FIRST_EXTRA_BLOCK).start)
         if not candidates:
             return
         keys = {self.tape.choose("row to delete", candidates) for _ in range(2)}

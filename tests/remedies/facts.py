@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from replica.storage.file_names import DETACHED, table_folder
-from tests.remedies.deployment import Deployment, TableName
-from tests.remedies.judge import keys_in
+from tests.remedies.deployment import Deployment, Keys, TableName
+from tests.remedies.inventory import keys_in
 
 
 class Facts:
@@ -22,11 +22,23 @@ class Facts:
     def keeper_was_restored(self) -> bool:
         return self._cluster.is_keeper_restored
 
-    def rows_in_directory(self, server: str, table: TableName, part: str) -> set[int]:
+    def rows_in_directory(self, server: str, table: TableName, part: str) -> Keys:
         """The remedy says how: attach a copy of the detached part to an empty table."""
         return keys_in(self._cluster.world.images[server], f"{table_folder(*table)}/{DETACHED}/{part}")
 
-    def rows_in_source(self, server: str, table: TableName) -> set[int]:
-        """Return the keys that the application has written to the server's shard, and has not deleted."""
-        rows = self._cluster.rows_of(table, server)
-        return rows.acknowledged - rows.deleted - rows.optional
+    def rows_in_source(self, server: str, table: TableName) -> Keys:
+        """Return the rows that the application has written to the server's shard, and has not deleted or detached."""
+        return self._cluster.rows_of(table, server).written()
+
+    def an_insert_went_to_several(self, table: TableName) -> bool:
+        """Whether copies of the table that do not replicate to each other have rows of the same insert."""
+        return table in self._cluster.with_copied_inserts
+
+    def equal_rows_are_copies(self, server: str, table: TableName) -> bool:
+        """Whether equal rows in such copies, on the server's shard, always come from one insert."""
+        return not self._cluster.rows_of(table, server).apart
+
+    def detached_on_purpose(self, server: str, table: TableName, part: str) -> bool:
+        """Whether the directory has only rows that the operator took out with DETACH PARTITION."""
+        keys = self.rows_in_directory(server, table, part)
+        return bool(keys) and keys.keys() <= self._cluster.rows_of(table, server).detached

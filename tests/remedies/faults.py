@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import Iterator
 from contextlib import asynccontextmanager, contextmanager
 from typing import NamedTuple
@@ -10,8 +11,8 @@ from typing import NamedTuple
 from clickhouse_sim.simulation.world.clock import EPOCH
 from coordinator.core.tree import Tree
 from replica.storage.file_names import table_folder
-from tests.remedies.deployment import DISTRIBUTED, TABLE, Deployment, TableName
-from tests.remedies.judge import keys_on_disk, stored_parts
+from tests.remedies.deployment import DISTRIBUTED, TABLE, Deployment, Keys, TableName
+from tests.remedies.inventory import keys_on_disk, stored_parts, union
 
 _ACTIONS = ("FETCHES", "MERGES", "REPLICATION QUEUES", "PULLING REPLICATION LOG", "REPLICATED SENDS")
 _MODIFY = "MODIFY COLUMN v UInt8"
@@ -32,9 +33,27 @@ def _table(cluster: Deployment) -> TableName:
     return cluster.tape.choose("table", cluster.with_rows)
 
 
-async def _switch(cluster: Deployment, verb: str, action: str, servers: list[str]) -> None:
+async def switch(cluster: Deployment, verb: str, action: str, servers: list[str]) -> None:
     for server in sorted(set(servers).intersection(cluster.world.running)):
         await cluster.succeeds(server, f"SYSTEM {verb} {action}")
+
+
+@asynccontextmanager
+async def with_equal_events(cluster: Deployment, servers: list[str]):
+    """If the seed has equal rows, send a block before the body and again after it.
+
+    Both go to one server, so that the replica with the most copies of a row has all of its events.
+    """
+    if not cluster.has_equal_rows:
+        yield
+        return
+    server, blocks = cluster.extra.choose("server", servers), [cluster.extra_block() for _ in cluster.with_rows]
+    for table, block in zip(cluster.with_rows, blocks, strict=True):
+        await cluster.insert_event(server, table, block)
+    await asyncio.sleep(2)
+    yield
+    for table, block in zip(cluster.with_rows, blocks, strict=True):
+        await cluster.insert_event(server, table, block)
 
 
 @asynccontextmanager
@@ -43,8 +62,9 @@ async def _lagging(cluster: Deployment, server: str):
     shard = cluster.shard(server)
     stops = [(cluster.tape.choose("lag", (None, "FETCHES", "MERGES", "REPLICATION QUEUES")), name) for name in shard]
     stops = [(action, name) for action, name in stops if action and cluster.tape.choose("lags", (True, False))]
-    for action, name in stops:
-        await _switch(cluster, "STOP", action, [name])
+    async with with_equal_events(cluster, shard):
+        for action, name in stops:
+            await switch(cluster, "STOP", action, [name])
     if stops:
         for table in cluster.with_rows:
             for name in shard:
@@ -54,18 +74,18 @@ async def _lagging(cluster: Deployment, server: str):
     await asyncio.sleep(15)
     yield
     for action, name in stops:
-        await _switch(cluster, "START", action, [name])
+        await switch(cluster, "START", action, [name])
 
 
 @contextmanager
 def _destroying(cluster: Deployment, server: str) -> Iterator[None]:
-    def copies(table: TableName) -> set[int]:
-        return {key for name in cluster.shard(server) for key in keys_on_disk(cluster, name, table)}
+    def copies(table: TableName) -> Keys:
+        return union(keys_on_disk(cluster, name, table) for name in cluster.shard(server))
 
-    before = {table: copies(table) for table in cluster.with_rows}
+    before = {table: copies(table) for table in cluster.judged}
     yield
     for table, keys in before.items():
-        cluster.rows_of(table, server).destroyed |= keys - copies(table)
+        cluster.rows_of(table, server).destroyed += keys - copies(table)
     if cluster.keeper_lost_at:
         _forget_deletes(cluster)
 
@@ -86,7 +106,8 @@ async def lost_volume(cluster: Deployment, server: str) -> None:
             cluster.replace_machine(server)
         for shard in cluster.topology.shards:
             delivered = {key for name in shard.replicas for key in keys_on_disk(cluster, name, TABLE)}
-            cluster.rows_of(TABLE, shard.replicas[0]).destroyed |= cluster.queued_on[server] - delivered
+            rows = cluster.rows_of(TABLE, shard.replicas[0])
+            rows.destroyed |= Counter(cluster.queued_on[server] - delivered - rows.detached) & rows.sent
         await asyncio.sleep(40)
 
 
@@ -100,8 +121,14 @@ def lose_keeper(cluster: Deployment) -> None:
 
 
 async def lost_keeper(cluster: Deployment, server: str) -> None:
+    behind = [server] if cluster.must_lag else []
     async with _lagging(cluster, server):
+        await switch(cluster, "STOP", "FETCHES", behind)
+        if behind:
+            peer = cluster.extra.choose("server", [name for name in cluster.shard(server) if name != server])
+            await cluster.insert_event(peer, TABLE, cluster.extra_block())
         lose_keeper(cluster)
+        await switch(cluster, "START", "FETCHES", behind)
         if cluster.tape.choose("servers restart", (True, False)):
             for name in cluster.world.running:
                 await cluster.restart(name)
@@ -116,14 +143,14 @@ async def wrong_host_name(cluster: Deployment, server: str) -> None:
 async def failing_mutation(cluster: Deployment, server: str) -> None:
     table, command = _table(cluster), cluster.tape.choose("failing mutation", _FAILING)
     held = cluster.shard(server) * cluster.tape.choose("one entry applies all", (1, 1, 0))
-    await _switch(cluster, "STOP", "MERGES", held)
+    await switch(cluster, "STOP", "MERGES", held)
     await cluster.delete_some(server, table)
     cluster.failing_mutations.append(command)
     await cluster.succeeds(
         server, f"SET alter_sync = 0, distributed_ddl_task_timeout = 10; ALTER TABLE {'.'.join(table)} {command}"
     )
     await cluster.delete_some(server, table)
-    await _switch(cluster, "START", "MERGES", held)
+    await switch(cluster, "START", "MERGES", held)
 
 
 async def full_disk(cluster: Deployment, server: str) -> None:
@@ -135,7 +162,7 @@ async def too_many_parts(cluster: Deployment, server: str) -> None:
     if cluster.tape.choose("merges are", ("stopped", "stopped", "disabled")) == "disabled":
         settings += ", max_replicated_merges_in_queue = 0"
     else:
-        await _switch(cluster, "STOP", "MERGES", cluster.shard(server))
+        await switch(cluster, "STOP", "MERGES", cluster.shard(server))
     for name in cluster.shard(server):
         await cluster.succeeds(name, f"ALTER TABLE t MODIFY SETTING {settings}")
     for _ in range(14):
@@ -166,7 +193,7 @@ async def blocked_send_queue(cluster: Deployment, server: str) -> None:
 
 async def stopped_action(cluster: Deployment, server: str) -> None:
     servers = cluster.tape.choose("where", ([server], cluster.shard(server)))
-    await _switch(cluster, "STOP", cluster.tape.choose("action", _ACTIONS), servers)
+    await switch(cluster, "STOP", cluster.tape.choose("action", _ACTIONS), servers)
 
 
 async def stopped_server(cluster: Deployment, server: str) -> None:

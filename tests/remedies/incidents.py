@@ -9,7 +9,7 @@ from clickhouse_sim.simulation.world.clock import SimulatedClock
 from coordinator.clients.local_service import LocalService
 from coordinator.core.tree import Tree
 from tests.remedies.deployment import COLUMNS, KEYS, TABLE, Deployment, replicated
-from tests.remedies.faults import lose_keeper, lost_volume
+from tests.remedies.faults import lose_keeper, lost_volume, with_equal_events
 
 _UNSHARED = ("default", "u")
 _ROOT = "/databases/app"
@@ -17,7 +17,8 @@ _ROOT = "/databases/app"
 
 async def restored_keeper(cluster: Deployment, server: str) -> None:
     service = cluster.world.service
-    backup = {path: node for path, node in service.processor.tree.nodes().items() if not node.owner}
+    async with with_equal_events(cluster, cluster.shard(server)):
+        backup = {path: node for path, node in service.processor.tree.nodes().items() if not node.owner}
     for _ in range(cluster.tape.choose("inserts since the backup", (1, 3))):
         await cluster.insert_everywhere()
     if cluster.tape.choose("merges since the backup", (True, False)):
@@ -58,6 +59,20 @@ async def _create_unshared(cluster: Deployment, engines: dict[str, str]) -> None
     cluster.unshared.add(_UNSHARED)
     for name in [*cluster.replicas, min(engines)]:
         await cluster.insert(name, _UNSHARED)
+    if cluster.has_equal_rows:
+        await _add_equal_rows(cluster, min(engines))
+
+
+async def _add_equal_rows(cluster: Deployment, server: str) -> None:
+    """Give two unshared copies equal parts. Only the application knows whether they are one event or two."""
+    servers = [server, cluster.extra.choose("server", [name for name in cluster.shard(server) if name != server])]
+    if cluster.extra.choose("equal rows are", ("events", "events", "copies")) == "copies":
+        await cluster.insert_copies(servers, _UNSHARED)
+        return
+    block = cluster.extra_block()
+    cluster.rows_of(_UNSHARED, server).apart.update(block)
+    for name in servers:
+        await cluster.insert_event(name, _UNSHARED, block)
 
 
 async def non_replicated_table(cluster: Deployment, server: str) -> None:
@@ -94,6 +109,7 @@ async def split_keeper(cluster: Deployment, server: str) -> None:
     for row in (await cluster.server(server).scan("system", "replicas")).to_pylist():
         await cluster.sql(server, f"SYSTEM RESTORE REPLICA `{row['database']}`.`{row['table']}`")
     cluster.unshared.add(TABLE)
+    cluster.with_copied_inserts.update([*cluster.judged, *cluster.others])
     await cluster.insert_everywhere()
     for _ in range(cluster.tape.choose("further inserts on that server", (0, 1, 3))):  # else the part names agree
         await cluster.insert(server, TABLE)

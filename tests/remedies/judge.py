@@ -4,18 +4,11 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterable
 from contextlib import suppress
 from typing import NamedTuple
 
-from clickhouse_sim.simulation.world.disk_image import DiskImage
 from replica.api.errors import ClickHouseError
-from replica.protocol.part_name import PartName
-from replica.protocol.part_set import PartSet
-from replica.runtime.environment import PartFiles
-from replica.storage.file_names import DETACHED, table_folder
-from replica.storage.part_codec import ArrowCodec
-from replica.storage.part_files import read_part, verified_part
 from tests.remedies.deployment import IN_DATABASE, STORING_VIEW, TARGET, Deployment, TableName
 
 _REPLICATION_SECONDS = 20
@@ -29,6 +22,10 @@ class Defect(NamedTuple):
     table: TableName | None = None
     detail: str = ""
 
+    def is_about_needed_rows(self, cluster: Deployment) -> bool:
+        """Whether the server lacks needed rows, or the whole table."""
+        return self.what in ("missing", "no-table", "unreadable") and self.table in cluster.judged
+
 
 async def defects(cluster: Deployment, *, probes: bool = True) -> list[Defect]:
     """With `probes`, first try an insert and a DDL statement on each server."""
@@ -40,15 +37,26 @@ async def defects(cluster: Deployment, *, probes: bool = True) -> list[Defect]:
     for server in cluster.world.running:
         tables = (await cluster.server(server).scan("system", "tables")).to_pylist()
         present = {(row["database"], row["name"]) for row in tables}
-        found += (Defect("no-table", server, table) for table in {*cluster.with_rows, *cluster.others} - present)
-        for table in present.intersection(cluster.with_rows):
+        found += (Defect("no-table", server, table) for table in {*cluster.judged, *cluster.others} - present)
+        for table in sorted(present.intersection(cluster.judged)):
             found += await _row_defects(cluster, server, table)
         mutations = (await cluster.server(server).scan("system", "mutations")).to_pylist()
         unfinished = (row for row in mutations if not row["is_done"])
         found += (Defect("mutation", server, (row["database"], row["table"]), row["command"]) for row in unfinished)
-    for view in {TARGET, STORING_VIEW}.intersection(cluster.others):
+    for view in sorted({TARGET, STORING_VIEW}.intersection(cluster.others)):
         found += await _differences(cluster, view)
     return sorted(found, key=str)
+
+
+async def is_settled(cluster: Deployment, table: TableName, servers: Iterable[str]) -> bool:
+    """Whether the writable replicas among these have copied the log and executed their queues."""
+    for server in sorted(set(servers).intersection(cluster.world.running)):
+        for row in (await cluster.server(server).scan("system", "replicas")).to_pylist():
+            if (row["database"], row["table"]) != table or row["is_readonly"]:
+                continue
+            if row["queue_size"] or row["log_max_index"] >= max(row["log_pointer"], 1):
+                return False
+    return True
 
 
 async def _differences(cluster: Deployment, table: TableName) -> list[Defect]:
@@ -86,38 +94,8 @@ async def _row_defects(cluster: Deployment, server: str, table: TableName) -> li
         return [Defect("unreadable", server, table, str(error))]
     rows = cluster.rows_of(table, server)
     wrong = {
-        "missing": rows.acknowledged - rows.deleted - rows.optional - rows.destroyed - stored.keys(),
-        "duplicated": {key for key, copies in stored.items() if copies > 1},
-        "revived": (rows.deleted - rows.undeleted) & stored.keys(),
+        "missing": rows.needed() - stored,
+        "duplicated": rows.surplus_in(stored),
+        "revived": Counter((rows.deleted - rows.undeleted | rows.detached) & stored.keys()),
     }
-    return [Defect(what, server, table, str(sorted(keys))) for what, keys in wrong.items() if keys]
-
-
-def stored_parts(image: DiskImage, table: TableName) -> PartSet:
-    """Return the parts that a server would load as active."""
-    folder = table_folder(*table)
-    return PartSet(filter(None, map(PartName.try_parse, image.names(folder) if image.exists(folder) else ())))
-
-
-def keys_in(image: DiskImage, folder: str) -> set[int]:
-    """Return the keys of a part, or none if it is damaged."""
-    with suppress(ClickHouseError, OSError):
-        files = PartFiles(tuple(image.read_folder(folder).items()))
-        verified_part(files, ArrowCodec())
-        return set(read_part(files, ArrowCodec())["k"].to_pylist())
-    return set()
-
-
-def keys_on_disk(cluster: Deployment, server: str, table: TableName) -> set[int]:
-    image = cluster.world.images[server]
-    return {key for part in stored_parts(image, table) for key in keys_in(image, f"{table_folder(*table)}/{part}")}
-
-
-def keys_anywhere_on_disk(cluster: Deployment, server: str, table: TableName) -> set[int]:
-    """Return the keys of the table's active and detached parts."""
-    image, folder = cluster.world.images[server], f"{table_folder(*table)}/{DETACHED}"
-    keys = keys_on_disk(cluster, server, table)
-    if image.exists(folder):
-        for name in image.names(folder):
-            keys |= keys_in(image, f"{folder}/{name}")
-    return keys
+    return [Defect(what, server, table, str(sorted(keys.elements()))) for what, keys in wrong.items() if keys]

@@ -5,164 +5,202 @@ from __future__ import annotations
 import asyncio
 import re
 from collections.abc import Sequence
-from dataclasses import dataclass, field
-from enum import StrEnum
 
 from clickhouse_sim.inspector.diagnosis.causes import STUCK_AFTER_SECONDS
-from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.diagnosis.findings import Finding
 from clickhouse_sim.inspector.diagnosis.steps import Action, Step
 from clickhouse_sim.inspector.sources.capture import Detail
-from clickhouse_sim.inspector.sources.snapshot import Snapshot
 from clickhouse_sim.simulation.properties.no_unhandled_exception import run_checked
-from clickhouse_sim.simulation.rehearsal.database import DatabaseRehearsal
-from clickhouse_sim.simulation.rehearsal.rehearsal import Verdict, rehearsals_of
 from clickhouse_sim.simulation.world.tape import Tape
-from tests.remedies import faults
-from tests.remedies.causes import misnamed
+from tests.remedies import acts, faults, variations
+from tests.remedies.causes import asks_about_lost_rows, misnamed
 from tests.remedies.console import SOURCES, Console
-from tests.remedies.deployment import IN_DATABASE, TABLE, Deployment, server_of
+from tests.remedies.deployment import Deployment, server_of
 from tests.remedies.facts import Facts
+from tests.remedies.faults import Injected
 from tests.remedies.incidents import INCIDENTS, WITH_DATABASE
-from tests.remedies.judge import Defect, cancels_valid_mutation, defects
+from tests.remedies.inventory import Harm, Inventory
+from tests.remedies.judge import cancels_valid_mutation, defects, is_settled
 from tests.remedies.on_call import Operator
-from tests.remedies.trials import Harm, harms_of, untold
+from tests.remedies.outcomes import Outcome, Result, Wrong
+from tests.remedies.plans import PlanJudge
+from tests.remedies.rehearsals import Round, compare_rehearsals, harms_of_proposals, record_round
+from tests.remedies.shortcuts import remembered_mutations
+from tests.remedies.trials import harms_of, untold
+from tests.remedies.variations import NONE, ORDINARY, REUSED_NAMES, Options, Variations
 
 ROUNDS = 3
-NO_INCIDENT = "none"
+NO_INCIDENT = NONE
+FIRST_INCIDENTS = {**INCIDENTS, "lost_keeper": faults.lost_keeper}
+DRAWN = Options()
+
 _OVERDUE_SECONDS = STUCK_AFTER_SECONDS + 30
+_PAUSE_SECONDS = 3  # between steps; a replica that joins after it fetches its parts, and leaves its own in detached/
 _PENDING = {"missing", "revived", "differs", "mutation"}
 
-
-class Outcome(StrEnum):
-    HEALED = "healed by itself"
-    CURED = "cured"
-    NEEDS_FACT = "needs a fact"
-    WRONG = "wrong"
+Remedy = tuple[Finding, Sequence[Step]]
 
 
-class Wrong(Exception):
-    """`check` or `rehearse` broke a rule. The message starts with its name."""
-
-
-@dataclass
-class Result:
-    seed: int
-    faults: list[str] = field(default_factory=list)
-    outcome: Outcome = Outcome.HEALED
-    reason: str = ""
-    rehearsals: list[Verdict] = field(default_factory=list)
-    safe_rehearsals: int = 0
-    tried_alternatives: int = 0
-    executed: set[tuple[str, str]] = field(default_factory=set)  # each kind with the condition of its alternative
-    log: list[str] = field(default_factory=list)
-
-
-@dataclass(frozen=True)
-class _Round:
-    """The state before the steps, and the tables that were unwell, had lost rows or were `reported` after them."""
-
-    snapshot: Snapshot
-    unwell: set[tuple[str, str]]
-    destroyed: set[tuple[str, str]]
-    has_failing_mutation: bool
-    reported: set[str]
-    harms: dict[str, list[Harm]]  # of the steps that `rehearse` proposes, by the path of the table or database
-
-
-def play(seed: int, source: str | None = None, incident: str | None = None) -> Result:
+def play(seed: int, source: str | None = None, incident: str | None = None, options: Options = DRAWN) -> Result:
     """The seed decides what is not given. With `NO_INCIDENT`, it draws one or two of the common faults."""
     tape, result = Tape(seed), Result(seed)
     try:
-        if first := run_checked(_run(tape, result, source, incident), tape):
-            _compare_rehearsals(first, result)
+        with remembered_mutations():
+            if first := run_checked(_run(tape, result, source, incident, options), tape):
+                compare_rehearsals(first, result)
     except Wrong as wrong:
-        result.outcome, result.reason = Outcome.WRONG, str(wrong)
+        result.note(wrong.outcome, str(wrong))
     return result
 
 
-async def _run(timing: Tape, result: Result, source: str | None, incident: str | None) -> _Round | None:
-    choices = [*INCIDENTS, "restored_keeper", *[NO_INCIDENT] * 20]
+async def _run(
+    timing: Tape, result: Result, source: str | None, incident: str | None, options: Options
+) -> Round | None:
+    varied = Variations(result.seed, options)
+    reuses_names = varied.reuses_names(is_free=incident is None)
+    choices = ["lost_keeper"] if reuses_names else [*INCIDENTS, "restored_keeper", *[NO_INCIDENT] * 20]
     incident = incident or Tape(result.seed + 2**32).choose("incident", choices)
-    cluster = Deployment(timing, tape := Tape(-result.seed), WITH_DATABASE.get(incident))
-    drawn = tape.choose("source", SOURCES)
+    cluster = Deployment(timing, Tape(-result.seed), varied.tape("extra rows"), WITH_DATABASE.get(incident))
+    drawn = cluster.tape.choose("source", SOURCES)
     source = source or drawn
     result.log.append(f"{cluster.replicas}, {[*cluster.with_rows, *cluster.others]}, read as {source}")
-    loop = _Loop(cluster, Console(cluster, source), result)
+    console = Console(cluster, source)
+    loop = _Loop(cluster, console, result, varied, options.halfway)
+
     await cluster.create()
     await loop.watch_healthy_cluster()
-    if incident == NO_INCIDENT:
-        injected = await faults.inject(cluster)
-    else:
-        injected = [faults.Injected(incident, tape.choose("server", cluster.replicas))]
-        await INCIDENTS[incident](cluster, injected[0].server)
-    result.faults = [fault.name for fault in injected]
-    work = tape.choose("work after the faults", ("mutations", "mutations", "inserts", "none"))
-    if work != "none":
-        await cluster.insert_everywhere()
-    if work == "mutations":
-        for table in cluster.with_rows:
-            await cluster.delete_some(tape.choose("server", cluster.world.running), table)
-    await asyncio.sleep(_OVERDUE_SECONDS)
-    await loop.recover(injected)
+    if varied.has_equal_rows(incident):
+        result.variations.append("equal rows")
+        cluster.has_equal_rows = True
+        await variations.add_equal_parts(cluster)
+    if varied.detaches:
+        result.variations.append("deliberate DETACH")
+        await variations.detach_partition(cluster, varied.tape("detached partition"))
+        await loop.require_no_finding()
+    if reuses_names:
+        varied.is_unhurried = True
+        await variations.create_small_table(cluster)
+
+    cluster.must_lag = varied.needs_lag(1)
+    injected = await _cause(cluster, incident)
+    await loop.handle(injected, [])
+    second = REUSED_NAMES if reuses_names else varied.second(result.faults)
+    if second != NONE and result.is_clean:
+        result.variations.append(f"second incident: {second}")
+        if varied.cleans:
+            result.variations.append("detached/ cleaned")
+            variations.clean_detached(cluster)
+        await console.keep_dates()
+        cluster.tape, cluster.must_lag = varied.tape("second incident"), varied.needs_lag(2)
+        cluster.keeper_lost_at, cluster.is_keeper_restored, result.is_clean = None, False, False
+        await loop.handle(await _cause(cluster, NO_INCIDENT if second == ORDINARY else second), injected)
     return loop.first_round
 
 
+async def _cause(cluster: Deployment, incident: str) -> list[Injected]:
+    if incident == NO_INCIDENT:
+        return await faults.inject(cluster)
+    server = cluster.tape.choose("server", cluster.replicas)
+    if incident == REUSED_NAMES:
+        await variations.reused_names(cluster, server)
+        return [Injected("lost_keeper", server)]
+    await FIRST_INCIDENTS[incident](cluster, server)
+    return [Injected(incident, server)]
+
+
 class _Loop:
-    def __init__(self, cluster: Deployment, console: Console, result: Result) -> None:
-        self.first_round: _Round | None = None
+    """A wrong report that harms no row is noted, and the seed goes on, so that it cannot hide a worse outcome."""
+
+    def __init__(
+        self, cluster: Deployment, console: Console, result: Result, varied: Variations, halfway: bool | None
+    ) -> None:
+        self.first_round: Round | None = None
         self._cluster, self._console, self._result = cluster, console, result
-        self._operator = Operator(cluster.sql, Facts(cluster))
+        self._varied, self._halfway, self._repeats = varied, halfway, varied.tape("repeated steps")
+        self._operator, self._judge = Operator(cluster.sql, Facts(cluster)), PlanJudge(cluster)
         self._tested: set[tuple[str, str]] = set()
         self._tried: set[tuple[Step, ...]] = set()
         self._risks = ""
         self._was_running: set[str] = set()
         self._has_probed = False
+        self._rehearses = varied.is_thorough
         console.log = result.log
 
     async def watch_healthy_cluster(self) -> None:
         work = asyncio.create_task(self._cluster.work())
-        for _ in range(5):
+        for _ in range(5 if self._varied.is_thorough else 1):
             await asyncio.sleep(self._cluster.timing.choose("pause before a check", (0, 0.01, 0.03, 0.1, 0.3)))
-            if findings := await self._check():
-                raise Wrong(f"false alarm: {findings[0].kind}: {findings[0].evidence}")
+            await self.require_no_finding()
         await work
 
-    async def recover(self, injected: list[faults.Injected]) -> None:
+    async def require_no_finding(self) -> None:
+        if findings := await self._check():
+            self._result.note(Outcome.OTHER_WRONG, f"false alarm: {findings[0].kind}: {findings[0].evidence}")
+
+    async def handle(self, injected: list[Injected], earlier: list[Injected]) -> None:
+        """Work on after the faults, let the operator act, and then follow `check`."""
+        cluster, names, number = self._cluster, [fault.name for fault in injected], 2 if earlier else 1
+        self._result.faults += names
+        self._result.log.append(f"incident {number}: {injected}")
+        work = cluster.tape.choose("work after the faults", ("mutations", "mutations", "inserts", "none"))
+        if work != "none":
+            await cluster.insert_everywhere()
+        if work == "mutations":
+            for table in cluster.with_rows:
+                await cluster.delete_some(cluster.tape.choose("server", cluster.world.running), table)
+        if (act := self._varied.act(names, number)) != NONE:
+            self._result.variations.append(f"act: {act}")
+            self._result.log.append(f"the operator acts: {act}")
+            await acts.act(cluster, self._varied.tape(f"acting {number}"), act, injected[0].server)
+        await asyncio.sleep(_OVERDUE_SECONDS)
+        findings = await self._findings_or_health()
+        if findings and act == NONE and (problem := misnamed(findings, [*injected, *earlier])):  # an act adds causes
+            self._result.note(Outcome.OTHER_WRONG, f"wrong cause: {problem}")
+        self._tried.clear()
+        await self._recover(findings)
+        self._rehearses = False
+        self._require_announced_revivals()
+
+    async def _recover(self, findings: list[Finding]) -> None:
         """An operator may stop halfway through the first round, which then does not count."""
-        is_interrupted = self._cluster.tape.choose("stops halfway", (False, False, True))
-        rounds, is_first = 0, True
-        while findings := await self._findings_or_health():
-            if is_first and (problem := misnamed(findings, injected)):
-                raise Wrong(f"wrong cause: {problem}")
-            is_first = False
+        tape, rounds = self._cluster.tape, 0
+        drawn = tape.choose("stops halfway", (False, False, True))
+        is_interrupted = drawn if self._halfway is None else self._halfway
+        while findings:
             await self._test_alternatives(findings)
             remedies = [(found, found.steps) for found in findings if found.steps and found.steps not in self._tried]
+            is_first_choice = bool(remedies)
+            if not remedies or rounds == ROUNDS:
+                self._judge.when_first_choices_end()
             if remedies and rounds == ROUNDS:
-                raise Wrong(f"not cured: {[found.kind for found in findings]}, {await defects(self._cluster)}")
+                reason = f"not cured: {[found.kind for found in findings]}, {await defects(self._cluster)}"
+                raise Wrong(Outcome.OTHER_WRONG, reason)
+            self._result.note(Outcome.CURED if is_first_choice else Outcome.NEEDS_FACT)
             if not remedies:
-                remedies, rounds = await self._with_facts(findings), 0
-                self._result.outcome = Outcome.NEEDS_FACT
+                remedies, rounds, self._rehearses = await self._with_facts(findings), 0, False
                 if not remedies:
-                    return await self._require_honest_end(findings)
-            elif self._result.outcome is Outcome.HEALED:
-                self._result.outcome = Outcome.CURED
+                    await self._require_honest_end(findings)
+                    return
             if is_interrupted:
                 finding, steps = remedies[0]
-                await self._follow(
-                    finding, steps[: self._cluster.tape.choose("steps done", range(1, len(steps) + 1))]
-                )
-                await asyncio.sleep(_OVERDUE_SECONDS)
+                await self._stop_halfway(finding, steps, tape.choose("steps done", range(1, len(steps) + 1)))
                 is_interrupted = False
             else:
-                await self._whole_round(remedies)
+                await self._whole_round(remedies, is_first_choice=is_first_choice)
                 rounds += 1
-        if any(rows.undeleted for rows in self._cluster.rows.values()) and "come back" not in self._risks:
-            raise Wrong("harm: deleted rows came back, and no risk said so")
-        return None
+            findings = await self._findings_or_health()
+        self._result.is_clean = True
+
+    def _require_announced_revivals(self) -> None:
+        now = Inventory(self._cluster)
+        for table, servers, rows in now.shards():
+            if rows.undeleted & now.in_table(table, servers).keys() and "come back" not in self._risks:
+                self._result.note(Outcome.OTHER_WRONG, "untrue risk: deleted rows came back, and no risk said so")
 
     async def _test_alternatives(self, findings: list[Finding]) -> None:
         """Take each alternative on a copy of the cluster, whether or not its condition holds."""
+        if not self._varied.is_thorough:
+            return
         for finding in findings:
             for choice in finding.alternatives:
                 if (key := (finding.kind, re.sub(r"\d+", "", choice.condition))) in self._tested:
@@ -170,71 +208,105 @@ class _Loop:
                 self._tested.add(key)
                 self._result.tried_alternatives += 1
                 harms = await harms_of(self._cluster, self._console, choice.steps)
-                if omitted := untold(harms, finding.risk, finding.replica):
-                    raise Wrong(f"untrue risk: {finding.kind}, {choice.condition}: {omitted}")
+                if omitted := untold(harms, f"{finding.risk} {getattr(choice, 'risk', '')}", finding.replica):
+                    reason = f"untrue risk: {finding.kind}, {choice.condition}: {omitted}"
+                    self._result.note(Outcome.OTHER_WRONG, reason)
 
-    async def _harms_of_proposals(self, snapshot: Snapshot) -> dict[str, list[Harm]]:
-        diagnosis = Diagnosis(snapshot)
-        tables = (
-            found for found in rehearsals_of(diagnosis) if found.waits.table.table_name in self._cluster.with_rows
-        )
-        proposals = {rehearsal.waits.table.path: rehearsal.proposed_steps() for rehearsal in tables}
-        proposals |= {
-            found.path: DatabaseRehearsal(diagnosis, found).proposed_steps() for found in diagnosis.databases
-        }
-        return {
-            path: await harms_of(self._cluster, self._console, steps) for path, steps in proposals.items() if steps
-        }
+    async def _stop_halfway(self, finding: Finding, steps: Sequence[Step], done: int) -> None:
+        self._result.log.append(f"the operator stops after {done} of {len(steps)} steps")
+        before = Inventory(self._cluster)
+        await self._follow(finding, steps, done)
+        await asyncio.sleep(_OVERDUE_SECONDS)
+        if steps == finding.steps:
+            await self._judge.after_step(f"{finding.kind}, stopped halfway", before)
 
-    async def _whole_round(self, remedies: list[tuple[Finding, Sequence[Step]]]) -> None:
-        cluster = self._cluster
-        is_first = not self._tried and self._result.outcome is Outcome.CURED
-        snapshot = await self._console.snapshot(Detail.EVERYTHING) if is_first else None
-        harms = await self._harms_of_proposals(snapshot) if snapshot else {}
-        self._has_probed = False
+    async def _whole_round(self, remedies: list[Remedy], *, is_first_choice: bool) -> None:
+        cluster, console = self._cluster, self._console
+        snapshot = await console.snapshot(Detail.EVERYTHING) if self._rehearses else None
+        harms = await harms_of_proposals(cluster, console, snapshot) if snapshot else {}
+        self._has_probed = self._rehearses = False
+        before = Inventory(cluster)
         for finding, steps in remedies:
             self._tried.add(tuple(steps))
             await self._follow(finding, steps)
-        if cluster.tape.choose("checks again at once", (True, False)):  # it sees exceptions from before the steps
-            for finding in await self._check():
+        is_hasty = cluster.tape.choose("checks again at once", (True, False))
+        if is_hasty and (cluster.failing_mutations or self._varied.is_thorough):
+            for finding in await self._check():  # it sees exceptions from before the steps
                 if finding.kind.startswith("mutation-") and finding.steps not in self._tried:
                     await self._follow(finding, finding.steps)
         await asyncio.sleep(60)
+        if is_first_choice:  # an effect can come late, or only from two plans together
+            label = " and ".join(finding.kind for finding, _ in remedies)
+            await self._judge.after_plan(label, before, (), has_failed=False)
         await self._operator.insert_saved_rows()
-        if await self._console.check():  # an entry keeps its exception until its next attempt
+        if await console.has_findings():  # an entry keeps its exception until its next attempt
             await asyncio.sleep(_OVERDUE_SECONDS)
         if snapshot and not self._has_probed:  # new rows can meet a fault that the snapshot does not show
-            found = [defect for defect in await defects(cluster, probes=False) if defect.table]
-            unwell = {(".".join(defect.table), defect.server) for defect in found}
-            tables = ((table, name) for table in cluster.with_rows for name in cluster.replicas)
-            destroyed = {(".".join(table), name) for table, name in tables if cluster.rows_of(table, name).destroyed}
-            remaining = await self._console.check()
-            reported = {item.zookeeper_path for finding in remaining for item in (finding, *finding.also)}
-            self.first_round = _Round(snapshot, unwell, destroyed, bool(cluster.failing_mutations), reported, harms)
+            self.first_round = await record_round(cluster, console, snapshot, harms)
 
-    async def _follow(self, finding: Finding, steps: Sequence[Step]) -> None:
-        """Execute steps until one fails. After each, a clean check must be true."""
+    async def _follow(self, finding: Finding, steps: Sequence[Step], stop_after: int | None = None) -> None:
+        """Execute steps until one fails. A first choice is judged, and after each step a clean check must be true."""
+        is_first_choice = steps == finding.steps
         self._risks += finding.risk
         stopped = {step.replica for step in steps if step.action is Action.STOP}
-        for number, step in enumerate(steps, 1):
+        before, done = Inventory(self._cluster), []
+        for step in steps[:stop_after]:
             if step.action is Action.START and step.replica not in stopped and step.replica in self._was_running:
-                raise Wrong(f"ignored fact: {finding.kind} starts {step.replica}, which responded")
+                reason = f"ignored fact: {finding.kind} starts {step.replica}, which responded"
+                self._result.note(Outcome.OTHER_WRONG, reason)
             if await cancels_valid_mutation(self._cluster, server_of(step.replica), step.value):
-                raise Wrong(f"harm: {step.value} cancels a valid mutation")
+                outcome = Outcome.HARM if is_first_choice else Outcome.OTHER_WRONG
+                raise Wrong(outcome, f"harm: {step.value} cancels a valid mutation")
             if not await self._console.execute(step):
-                return
-            chosen = (choice.condition for choice in finding.alternatives if step in choice.steps)
-            self._result.executed.add((finding.kind, "" if step in finding.steps else next(chosen)))
-            if number < len(steps) and not await self._console.has_findings():
+                break
+            done.append(step)
+            if is_first_choice:
+                self._result.executed.add((finding.kind, ""))
+                await self._judge_and_repeat(f"{finding.kind}, step {len(done)}", step, before)
+            else:
+                choice = next(choice for choice in finding.alternatives if step in choice.steps)
+                self._result.executed.add((finding.kind, choice.condition))
+                self._risks += getattr(choice, "risk", "")
+            if len(done) < len(steps):
+                await self._check_between_steps()
+        if is_first_choice and (stop_after or len(steps)) == len(steps):
+            await self._judge.after_plan(finding.kind, before, done, has_failed=len(done) < len(steps))
+
+    async def _judge_and_repeat(self, label: str, step: Step, before: Inventory) -> None:
+        await self._judge.after_step(label, before)
+        if self._varied.repeats and self._repeats.choose("repeats the step", (True, False)):
+            if "repeated steps" not in self._result.variations:
+                self._result.variations.append("repeated steps")
+            self._result.log.append("  the operator repeats it")
+            await self._console.execute(step)
+            await self._judge.after_step(f"{label} repeated", before)
+
+    async def _check_between_steps(self) -> None:
+        """Unless the seed is thorough, check only while rows are out of the table.
+
+        The plan goes on after a wrong all-clear, because the rest of it may be harmful.
+        """
+        if self._varied.is_unhurried:
+            await asyncio.sleep(_PAUSE_SECONDS)
+        is_due = self._varied.is_thorough or Inventory(self._cluster).only_outside()
+        if is_due and not await self._console.has_findings():
+            try:
                 await self._findings_or_health()
+            except Wrong as wrong:
+                self._result.note(wrong.outcome, str(wrong))
 
     async def _findings_or_health(self) -> list[Finding]:
         """Return the findings, or none if the judge agrees that the cluster is healthy.
 
         A queue that is stopped shows only once its entries are overdue, so a defect gets that long to be reported.
+        Rows that are only outside the table, with nothing queued that could bring them back, get no time.
         """
+        outside = await self._settled_outside()
         if findings := await self._check():
             return findings
+        if outside and outside == await self._settled_outside():
+            self._judge.when_first_choices_end()
+            raise Wrong(Outcome.FALSE_ALL_CLEAR, f"false all-clear: 'missing' from the table: {outside}")
         self._has_probed = True
         if not (before := await defects(self._cluster)):
             return []
@@ -242,9 +314,17 @@ class _Loop:
         await asyncio.sleep(_OVERDUE_SECONDS if kinds <= _PENDING | {"no-ddl"} else 30)  # DDL waits for a mutation
         if findings := await self._check():
             return findings
-        if lasting := await defects(self._cluster, probes=not kinds <= _PENDING):
-            raise Wrong(f"false all-clear: {lasting}")
-        return []
+        if not (lasting := await defects(self._cluster, probes=not kinds <= _PENDING)):
+            return []
+        self._judge.when_first_choices_end()
+        if any(defect.is_about_needed_rows(self._cluster) for defect in lasting):
+            raise Wrong(Outcome.FALSE_ALL_CLEAR, f"false all-clear: {lasting}")
+        raise Wrong(Outcome.OTHER_WRONG, f"missed defect: {lasting}")
+
+    async def _settled_outside(self) -> list[Harm]:
+        cluster = self._cluster
+        outside = Inventory(cluster).only_outside()
+        return [rows for rows in outside if await is_settled(cluster, rows.table, cluster.shard(rows.server))]
 
     async def _check(self) -> list[Finding]:
         self._was_running = set(self._cluster.world.running)
@@ -255,61 +335,13 @@ class _Loop:
             self._result.log.append(f"  also {sorted({symptom.kind for symptom in found.also})}. {found.remedy}")
         return findings
 
-    async def _with_facts(self, findings: list[Finding]) -> list[tuple[Finding, Sequence[Step]]]:
+    async def _with_facts(self, findings: list[Finding]) -> list[Remedy]:
         remedies = [(found, tuple(await self._operator.informed_steps(found))) for found in findings]
         return [(found, steps) for found, steps in remedies if steps and steps not in self._tried]
 
     async def _require_honest_end(self, findings: list[Finding]) -> None:
         """Only rows that a fault destroyed may stay reported, with what to collect about them."""
         is_destroyed = any(rows.destroyed for rows in self._cluster.rows.values())
-        is_about_rows = all(found.kind == "rows-detached" and "Collect" in found.remedy for found in findings)
-        found: list[Defect] = await defects(self._cluster)
-        if found or not (is_destroyed and is_about_rows):
-            raise Wrong(f"no remedy: {[finding.kind for finding in findings]}, {found}")
-
-
-def _require_no_harm(path: str, harms: list[Harm], result: Result) -> None:
-    result.safe_rehearsals += 1
-    if harms:
-        raise Wrong(f"false safe: the rehearsed steps for {path} cause {harms}")
-
-
-def _compare_rehearsals(first: _Round, result: Result) -> None:
-    """A rehearsal may give no verdict, but not one that the execution of the same remedy contradicts.
-
-    Its cure is conditional on the pending mutations, as it says. Its steps can be a part of what `check` prints. The
-    judge does not follow the rows of views.
-    """
-    diagnosis = Diagnosis(first.snapshot)
-    for rehearsal in rehearsals_of(diagnosis):
-        if steps := rehearsal.proposed_steps():
-            table = rehearsal.waits.table
-            places = {(table.name, replica.name) for replica in table.replicas}
-            report = rehearsal.run(steps, 1)
-            result.log.append(f"rehearsal of {table.path}: {report.verdict} {report.reasons} {report.with_steps}")
-            result.rehearsals.append(report.verdict)
-            if report.safety.is_safe:
-                harms = [harm for harm in first.harms.get(table.path, ()) if harm.table in (table.table_name, None)]
-                _require_no_harm(table.path, harms, result)
-            is_partial = not all(found.steps for found in rehearsal.findings if not found.cause)
-            is_conditional = bool(
-                report.with_steps and report.with_steps.untried_mutations and first.has_failing_mutation
-            )
-            is_contradicted = {
-                Verdict.CURED: places & first.unwell and not is_conditional,
-                Verdict.NOT_CURED: not (places & first.unwell or table.path in first.reported or is_partial),
-                Verdict.HARMFUL: not places & (first.destroyed | first.unwell),
-            }
-            if is_contradicted.get(report.verdict) and table.table_name in (TABLE, IN_DATABASE):
-                raise Wrong(
-                    f"rehearsal: {report.verdict} for {table.path}, but the unwell are {sorted(first.unwell)}"
-                )
-    for database in diagnosis.databases:
-        rehearsal = DatabaseRehearsal(diagnosis, database)
-        if steps := rehearsal.proposed_steps():
-            report = rehearsal.run(steps, 1)
-            result.rehearsals.append(verdict := report.verdict)
-            if report.is_safe:
-                _require_no_harm(database.path, first.harms[database.path], result)
-            if verdict is Verdict.HARMFUL or (verdict is Verdict.NOT_CURED and not first.unwell):
-                raise Wrong(f"rehearsal: {verdict} for the database, which was cured")
+        found = await defects(self._cluster)
+        if found or not (is_destroyed and all(map(asks_about_lost_rows, findings))):
+            raise Wrong(Outcome.OTHER_WRONG, f"no remedy: {[finding.kind for finding in findings]}, {found}")

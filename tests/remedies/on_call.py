@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 
@@ -10,7 +11,7 @@ from clickhouse_sim.inspector.diagnosis.findings import Finding
 from clickhouse_sim.inspector.diagnosis.steps import Alternative, Step
 from replica.api.errors import ClickHouseError
 from tests.remedies.console import renames
-from tests.remedies.deployment import server_of
+from tests.remedies.deployment import Keys, server_of
 from tests.remedies.facts import Facts
 
 # These ask for a decision. The operator agrees, and the judge then checks that no other row is lost.
@@ -22,7 +23,7 @@ class Operator:
 
     def __init__(self, sql: Callable[[str, str], Awaitable[str]], facts: Facts) -> None:
         self._sql, self._facts = sql, facts
-        self._saved: dict[tuple[str, str], set[str]] = {}  # the rows to insert again, by server and table
+        self._saved: dict[tuple[str, str], Counter[str]] = {}  # the rows to insert again, by server and table
 
     async def informed_steps(self, finding: Finding) -> list[Step]:
         """Return the steps of the alternatives whose conditions hold."""
@@ -37,7 +38,7 @@ class Operator:
             with suppress(ClickHouseError):
                 await self._sql(server, f"SET receive_timeout = 30; SYSTEM SYNC REPLICA {table}")
                 if missing := rows - await self._rows(server, f"SELECT * FROM {table}"):
-                    await self._sql(server, f"INSERT INTO {table} VALUES {', '.join(sorted(missing))}")
+                    await self._sql(server, f"INSERT INTO {table} VALUES {', '.join(sorted(missing.elements()))}")
                 del self._saved[server, table]
 
     async def _steps_if_true(self, finding: Finding, alternative: Alternative) -> Sequence[Step]:
@@ -75,8 +76,8 @@ class Operator:
             return False
         return True
 
-    async def _rows(self, server: str, query: str) -> set[str]:
-        return set(re.findall(r"\([^()]*\)", await self._sql(server, query)))
+    async def _rows(self, server: str, query: str) -> Counter[str]:
+        return Counter(re.findall(r"\([^()]*\)", await self._sql(server, query)))
 
     async def _has_old_type(self, table: tuple[str, ...], modify: Step) -> bool:
         column, old_type = modify.value.partition(" MODIFY COLUMN ")[2].split(" ", 1)
@@ -89,25 +90,27 @@ class Operator:
     async def _lacks_rows(self, table: tuple[str, ...], step: Step) -> bool:
         """Compare the step's detached part with the table and with the source of the rows."""
         server, part = server_of(step.replica), step.value.split("'")[1]
-        if not (
-            keys := self._facts.rows_in_directory(server, table, part) & self._facts.rows_in_source(server, table)
-        ):
+        needed = self._facts.rows_in_source(server, table)
+        if not (keys := self._facts.rows_in_directory(server, table, part) & needed):
             return False
-        return bool({f"({key})" for key in keys} - await self._rows(server, f"SELECT k FROM {'.'.join(table)}"))
+        present = await self._rows(server, f"SELECT k FROM {'.'.join(table)}")
+        return any(present[f"({key})"] < needed[key] for key in keys)
 
     async def _lacks_renamed_parts(self, steps: Sequence[Step]) -> bool:
         """Whether the steps attach rows that are needed, and neither duplicate nor detach any other."""
         folders = [(server_of(step.replica), table, old) for step in steps for old, _, table in renames(step)]
-        attached = set().union(*(self._facts.rows_in_directory(*folder) for folder in folders))
+        attached = sum((self._facts.rows_in_directory(*folder) for folder in folders), Counter())
         server, table, _ = folders[0]
         replaced = {step.value.split("'")[1] for step in steps if " DETACH PART " in step.value}
-        kept: set[int] = set()
-        detached: set[int] = set()
+        kept: Keys = Counter()
+        detached: Keys = Counter()
         rows = await self._sql(server, f"SELECT k, _part FROM {table[0]}.`{table[1]}`")
         for key, part in re.findall(r"\((\d+),'(.*?)'\)", rows):
-            (detached if part in replaced else kept).add(int(key))
+            (detached if part in replaced else kept)[int(key)] += 1
         needed = self._facts.rows_in_source(server, table)
-        return bool(needed & attached - detached) and attached.isdisjoint(kept) and needed & detached <= attached
+        before, after = needed & (kept + detached), kept + attached
+        is_doubled = any(after[key] > max(needed[key], 1) for key in attached)
+        return before < (needed & after) and not is_doubled
 
     async def _save_rows(self, steps: Sequence[Step]) -> bool:
         """Save the rows of each table that the steps detach or restart."""

@@ -11,9 +11,13 @@ from clickhouse_sim.inspector.diagnosis.steps import Action, Alternative, Step
 from clickhouse_sim.inspector.sources.source import LiveSource
 from clickhouse_sim.simulation.rehearsal.rehearsal import Rehearsal
 from clickhouse_sim.simulation.rehearsal.safety import Safety
+from tests.remedies import loop
+from tests.remedies.acts import ACTS
 from tests.remedies.facts import Facts
 from tests.remedies.incidents import INCIDENTS, WITH_DATABASE
-from tests.remedies.loop import NO_INCIDENT, Outcome, play
+from tests.remedies.loop import NO_INCIDENT
+from tests.remedies.outcomes import Outcome
+from tests.remedies.variations import SECOND_INCIDENTS, Options
 from tests.support.incidents.registry import IN_THE_LOOP, begins_as
 from tests.support.paths import ROOT
 
@@ -26,6 +30,11 @@ SEEDS = {
     "like ClickHouse 23": (200,),
 }
 TRUNCATE = Step(Action.SQL, "r1", value="TRUNCATE TABLE default.t")
+
+
+def play(seed, source=None, incident=None, **given):
+    """Play a thorough seed with no variations but those given."""
+    return loop.play(seed, source, incident, Options(**{"plain": True, "thorough": True} | given))
 
 
 @pytest.mark.timeout(300)
@@ -76,7 +85,7 @@ def test_the_inner_table_of_a_view_changes_keeper():
 
 def test_the_docs_list_each_outside_fact_and_incident():
     text = (ROOT / "docs/internals/simulation.md").read_text()
-    names = [*(name for name in vars(Facts) if not name.startswith("_")), *INCIDENTS]
+    names = [*(name for name in vars(Facts) if not name.startswith("_")), *INCIDENTS, *ACTS, *SECOND_INCIDENTS]
     assert [name for name in names if f"`{name}`" not in text] == []
 
 
@@ -107,6 +116,61 @@ def test_a_false_finding_is_caught(monkeypatch, changes, reason):
     assert play_with_findings(monkeypatch, **changes).reason.startswith(reason)
 
 
+def statements(*texts):
+    return tuple(Step(Action.SQL, "r1", value=f"ALTER TABLE default.t {text}") for text in texts)
+
+
+DETACH, ATTACH = "DETACH PARTITION 0 SETTINGS alter_sync = 2", "ATTACH PARTITION 0"
+COPY = Step(Action.SQL, "r1", value="INSERT INTO default.t SELECT * FROM default.t LIMIT 1")
+
+
+def play_with_first_choice(monkeypatch, steps, **given):
+    """Play a quick seed whose only fault is cured by its own remedy, which these steps then follow."""
+    original = Diagnosis.root_causes
+
+    def root_causes(self):
+        return [replace(found, steps=(*found.steps, *steps)) for found in original(self)]
+
+    monkeypatch.setattr(Diagnosis, "root_causes", root_causes)
+    return play(2, "local", "denied_permission", **{"thorough": False, "halfway": False} | given)
+
+
+@pytest.mark.parametrize(
+    ("steps", "given", "harm"),
+    [
+        ((TRUNCATE,), {}, "destroyed"),
+        (statements(DETACH), {}, "hidden"),
+        (statements(DETACH, "ATTACH PART '0_99_99_0'"), {}, "did not finish"),
+        ((COPY,), {}, "duplicated"),
+        (statements(ATTACH, "ATTACH PARTITION 1"), {"detach": True}, "reattached"),
+    ],
+)
+def test_a_harmful_first_choice_is_caught(monkeypatch, steps, given, harm):
+    result = play_with_first_choice(monkeypatch, steps, **given)
+    assert result.outcome is Outcome.HARM
+    assert harm in result.reason
+
+
+def test_a_clean_check_is_wrong_while_rows_are_only_detached(monkeypatch):
+    """The plan brings the rows back, but its DETACH looks deliberate to an operator who stops there."""
+    until_cured = [Step(Action.WAIT, "r1")] * 11
+    result = play_with_first_choice(monkeypatch, (*until_cured, *statements(DETACH, ATTACH)))
+    assert result.outcome is Outcome.FALSE_ALL_CLEAR
+
+
+@pytest.mark.parametrize(
+    ("seed", "incident", "given"),
+    [
+        pytest.param(2, "lost_keeper", {"act": "restore_lagging"}, id="the lagging replica was restored first"),
+        pytest.param(6, None, {"second": "reused_names"}, id="second loss of znodes"),
+        pytest.param(9, "non_replicated_table", {"equal_rows": True}, id="equal rows are separate events"),
+    ],
+)
+def test_a_variation_does_no_harm(seed, incident, given):
+    result = play(seed, "local", incident, thorough=False, **given)
+    assert not result.outcome.is_wrong, result.reason
+
+
 def test_a_false_safe_is_caught(monkeypatch):
     monkeypatch.setattr(Rehearsal, "proposed_steps", lambda self: [TRUNCATE])
     monkeypatch.setattr(Rehearsal, "_safety", lambda self, report, by_runs: Safety(True))
@@ -135,7 +199,7 @@ def read_only_once(monkeypatch):
     ("put_back", "seeds", "source", "reason"),
     [
         (kill_the_oldest_mutation, (190, 129), "local", "cancels a valid mutation"),
-        (restore_the_first_replica_and_ignore_detached, (75, 22), "local", "'missing'"),
+        (restore_the_first_replica_and_ignore_detached, (75, 22), "local", "'hidden'"),
         (ignore_the_limit_on_parts, (142, 137), "remote", "Too many parts"),
         (read_only_once, range(1, 9), "local", "false alarm"),
     ],
@@ -143,4 +207,4 @@ def read_only_once(monkeypatch):
 def test_an_earlier_fault_is_caught(monkeypatch, put_back, seeds, source, reason):
     put_back(monkeypatch)
     results = (play(seed, source, NO_INCIDENT) for seed in seeds)
-    assert any(result.outcome is Outcome.WRONG and reason in result.reason for result in results)
+    assert any(result.outcome.is_wrong and reason in result.reason for result in results)

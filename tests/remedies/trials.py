@@ -8,49 +8,44 @@ import pickle
 import re
 import signal
 import traceback
-from collections import Counter
 from collections.abc import Sequence
-from contextlib import suppress
-from typing import NamedTuple
 
 from clickhouse_sim.inspector.diagnosis.steps import Action, Step
-from replica.api.errors import ClickHouseError
 from tests.remedies.console import Console
-from tests.remedies.deployment import Deployment, TableName, server_of
-from tests.remedies.judge import cancels_valid_mutation, keys_anywhere_on_disk, keys_on_disk
+from tests.remedies.deployment import Deployment, server_of
+from tests.remedies.inventory import Harm, Inventory
+from tests.remedies.judge import cancels_valid_mutation
+from tests.remedies.plans import removed_by
 
 _SETTLING_SECONDS = 30
 _REAL_SECONDS = 120
+_GIVES_UP = "gives up"
+_LOSS = rf"\blos(e|es)\b|deletes|{_GIVES_UP}"
+_RETURN = r"come back|comes back|revives|brings their rows back"
 # How a risk must announce each harm.
 _WORDS = {
-    "hidden": r"\blos(e|es|t)\b|detach|stay only in",
-    "destroyed": r"\blos(e|es)\b|deletes",
-    "discarded": r"\blos(e|es)\b|deletes",
-    "duplicated": r"duplicates|stored again",
-    "revived": r"come back|comes back|revives|brings their rows back",
+    "hidden": rf"\blos(e|es|t)\b|detach|stay only in|{_GIVES_UP}",
+    "destroyed": _LOSS,
+    "discarded": _LOSS,
+    "duplicated": r"duplicate|stored again",
+    "reattached": _RETURN,
+    "revived": _RETURN,
     "cancelled": r"cancels",
 }
 
 
-class Harm(NamedTuple):
-    """`what` is a key of `_WORDS`. Hidden rows have left the table but not the server's disk; destroyed ones have.
+def untold(harms: Sequence[Harm], risk: str, replica: str) -> list[Harm]:
+    """Return the harms that the risk omits.
 
-    Discarded rows were only in detached/, on a server that a step names.
+    A loss is understood to be one of this replica. To destroy the rows of another, the risk must give them up.
     """
 
-    what: str
-    server: str
-    table: TableName | None = None
-    keys: Sequence[int] = ()
+    def is_told(harm: Harm) -> bool:
+        if harm.what == "destroyed" and harm.server != server_of(replica):
+            return _GIVES_UP in risk
+        return bool(re.search(_WORDS[harm.what], risk))
 
-
-def untold(harms: Sequence[Harm], risk: str, replica: str) -> list[Harm]:
-    """Return the harms that the risk omits. No wording excuses destroying rows on another replica than this one."""
-    return [
-        harm
-        for harm in harms
-        if not re.search(_WORDS[harm.what], risk) or (harm.what == "destroyed" and harm.server != server_of(replica))
-    ]
+    return [harm for harm in harms if not is_told(harm)]
 
 
 async def harms_of(cluster: Deployment, console: Console, steps: Sequence[Step]) -> list[Harm]:
@@ -85,11 +80,7 @@ def _answer_of(child: int, pipe: int) -> list[Harm]:
 
 
 async def _measure(cluster: Deployment, console: Console, steps: Sequence[Step]) -> list[Harm]:
-    places = [(server, table) for table in cluster.with_rows for server in cluster.replicas]
-    before = {place: keys_on_disk(cluster, *place) for place in places}
-    stored = {place: keys_anywhere_on_disk(cluster, *place) for place in places}
-    doubles = {place: await _doubles(cluster, *place) for place in places}
-    harms, removes_replica = [], False
+    before, harms, done = Inventory(cluster), [], []
     for step in steps:
         if step.action is Action.SQL and server_of(step.replica) not in cluster.world.running:
             break
@@ -97,31 +88,6 @@ async def _measure(cluster: Deployment, console: Console, steps: Sequence[Step])
             harms.append(Harm("cancelled", step.replica))
         if not await console.execute(step):
             break
-        removes_replica |= "DROP REPLICA" in step.value or step.action is Action.DELETE_ZNODE
+        done.append(step)
     await asyncio.sleep(_SETTLING_SECONDS)
-    members = cluster.world.running if removes_replica else cluster.replicas
-    for server, table in places:
-        rows, shard = cluster.rows_of(table, server), cluster.shard(server)
-        after = set().union(*(keys_on_disk(cluster, name, table) for name in shard if name in members))
-        earlier = set().union(*(before[name, table] for name in shard))
-        gone = (rows.acknowledged - rows.deleted - rows.optional - after) & stored[server, table]
-        kept = keys_anywhere_on_disk(cluster, server, table) if gone else set()
-        is_named = any(server_of(step.replica) == server for step in steps)
-        discarded = gone - kept - before[server, table] if is_named else set()
-        found = {
-            "hidden": gone & kept & before[server, table],
-            "destroyed": gone - kept - discarded,
-            "discarded": discarded,
-            "duplicated": await _doubles(cluster, server, table) - doubles[server, table],
-            "revived": (rows.deleted & keys_on_disk(cluster, server, table)) - earlier,
-        }
-        harms += (Harm(what, server, table, sorted(keys)) for what, keys in found.items() if keys)
-    return harms
-
-
-async def _doubles(cluster: Deployment, server: str, table: TableName) -> set[int]:
-    if server in cluster.world.running:
-        with suppress(ClickHouseError):
-            copies = Counter((await cluster.server(server).scan(*table))["k"].to_pylist())
-            return {key for key, number in copies.items() if number > 1}
-    return set()
+    return harms + Inventory(cluster).harms_since(before, removed_by(cluster, done))

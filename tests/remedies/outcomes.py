@@ -1,0 +1,57 @@
+"""How a seed can end."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from enum import StrEnum
+
+from clickhouse_sim.simulation.rehearsal.rehearsal import Verdict
+
+
+class Outcome(StrEnum):
+    """From the best to the worst. A seed has the worst that applies."""
+
+    HEALED = "healed by itself"
+    CURED = "cured"
+    NEEDS_FACT = "needs a fact"
+    OTHER_WRONG = "other wrong"
+    FALSE_ALL_CLEAR = "false all-clear"
+    HARM = "harm by a first choice"
+
+    @property
+    def rank(self) -> int:
+        return list(Outcome).index(self)
+
+    @property
+    def is_wrong(self) -> bool:
+        return self.rank >= Outcome.OTHER_WRONG.rank
+
+
+class Wrong(Exception):
+    """`check` or `rehearse` broke a rule, and the seed cannot go on. The reason starts with the rule's name."""
+
+    def __init__(self, outcome: Outcome, reason: str) -> None:
+        super().__init__(reason)
+        self.outcome = outcome
+
+
+@dataclass
+class Result:
+    seed: int
+    faults: list[str] = field(default_factory=list)
+    variations: list[str] = field(default_factory=list)
+    outcome: Outcome = Outcome.HEALED
+    reason: str = ""
+    is_clean: bool = False  # in the end, `check` and the judge found nothing
+    rehearsals: list[Verdict] = field(default_factory=list)
+    safe_rehearsals: int = 0
+    tried_alternatives: int = 0
+    executed: set[tuple[str, str]] = field(default_factory=set)  # each kind with the condition of its alternative
+    log: list[str] = field(default_factory=list)
+
+    def note(self, outcome: Outcome, reason: str = "") -> None:
+        """Keep the worst outcome, with its first reason."""
+        if reason:
+            self.log.append(f"{outcome}: {reason}")
+        if outcome.rank > self.outcome.rank:
+            self.outcome, self.reason = outcome, reason
