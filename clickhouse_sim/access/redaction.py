@@ -202,8 +202,9 @@ def without_strings(sql: str, found: set[str] | None = None) -> str:
             calls.append(previous)
         elif token[0] == ")" and len(calls) > 1:
             calls.pop()
-        elif token["string"] and previous not in _HARMLESS_AFTER and not _HARMLESS_CALL.fullmatch(calls[-1]):
-            if not _HARMLESS_SETTING.fullmatch(setting):
+        elif token["string"]:
+            is_harmless = _HARMLESS_CALL.fullmatch(calls[-1]) or _HARMLESS_SETTING.fullmatch(setting)
+            if not (is_harmless or previous in _HARMLESS_AFTER):
                 secrets.append(_Secret(*token.span()))
         setting = previous if token[0] == "=" else ""
         previous = token[0].lower()
