@@ -132,7 +132,7 @@ def test_a_send_queue_that_does_not_keep_up(files, limit, expected):
 
 
 @pytest.mark.parametrize(
-    ("free", "total", "expected"), [(4096, 2**40, ["disk-full"]), (2**30, 2**40, []), (0, 0, [])]
+    ("free", "total", "expected"), [(4096, 2**40, ["disk-full"]), (2**30, 2**40, []), (0, 0, ["disk-broken"])]
 )
 def test_a_full_disk_is_reported_with_an_empty_queue(free, total, expected):
     tree = Tree().report("r1", "disks", name="default", free_space=free, total_space=total)
