@@ -22,6 +22,7 @@ from clickhouse_sim.inspector.diagnosis.part_sources import DATA_IS_MISSING, Par
 from clickhouse_sim.inspector.diagnosis.read_only import why_unavailable
 from clickhouse_sim.inspector.diagnosis.rebuilt_queue import RebuiltQueue
 from clickhouse_sim.inspector.diagnosis.server_reasons import (
+    is_postponed_silently,
     lacks_source,
     reported_cause,
     running_cause,
@@ -268,14 +269,21 @@ class Waits:
 
     def _unexplained(self, replica: Replica, decoded: DecodedEntry, entry: LogEntry) -> Cause:
         is_overdue, row = self._is_late(decoded), replica.reported(decoded)
+        is_idle = not self.queues[replica].queue.future_parts
         if entry.type in INSERT_TYPES and (stopped := self._stop_of(replica, decoded)):
             return stopped
+        if row and entry.type in MERGE_TYPES and is_postponed_silently(row):
+            root = (
+                f"{replica.name} keeps postponing it and gives no reason, as after SYSTEM STOP MERGES. Otherwise it "
+                "lacks free disk space or pool slots."
+            )
+            is_stuck = self.is_overdue(decoded.time) if self._has_free_pool(replica) else is_overdue and is_idle
+            return Cause("merges-stopped", stuck_if(is_stuck), replica.name, root)
         if row is not None:
             kind, state = ("postponed", "finished") if row["num_tries"] else ("not-started", "started")
             root = (
                 f"{replica.name} has not {state} it in {duration(self.table.age(decoded.time))} and gives no reason."
             )
-            is_idle = not self.queues[replica].queue.future_parts
             if not row["num_tries"] and self._has_free_pool(replica):  # then a merge needs no more patience
                 is_overdue = self.is_overdue(decoded.time)
             return Cause(kind, stuck_if(is_overdue and is_idle), replica.name, root)

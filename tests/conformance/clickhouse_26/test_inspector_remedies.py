@@ -3,6 +3,7 @@
 import pytest
 
 from tests.support.clickhouse_26 import require_reference
+from tests.support.incidents import stopped_merges
 from tests.support.incidents.reference_site import ReferenceSite
 from tests.support.incidents.registry import incidents
 
@@ -35,3 +36,9 @@ def test_remedy(tmp_path, name):
 
 def test_each_excluded_builder_exists():
     assert set(NOT_EXPRESSED) <= {each.build.__name__ for each in incidents().values()}
+
+
+@pytest.mark.parametrize("build", [*stopped_merges.BUILDERS, stopped_merges.interrupted_mutation])
+def test_the_first_statement_starts_stopped_merges(tmp_path, build):
+    require_reference()
+    stopped_merges.assert_the_first_statement_cures(ReferenceSite(tmp_path), build)
