@@ -1,5 +1,6 @@
 """Reading znodes through system.zookeeper, as current and old releases provide it."""
 
+import asyncio
 import re
 from collections import Counter
 
@@ -12,6 +13,7 @@ from clickhouse_sim.inspector.sources.snapshot_file import load, save
 from clickhouse_sim.inspector.sources.source import RecordedSource
 from clickhouse_sim.inspector.sources.sql.queries import QueryFailed
 from clickhouse_sim.inspector.sources.sql.znodes import SqlZnodes
+from clickhouse_sim.simulation.scenarios.sql import in_greenlet, wait
 from coordinator.api import CoordinatorUnreachable, NoNode
 from tests.support.inspected import NOW, Tree, get
 
@@ -88,6 +90,18 @@ def test_every_znode_is_read_with_its_bytes(is_old):
     assert {path: node.data for path, node in nodes.items() if path in tree.nodes} == {
         path: node.data for path, node in tree.nodes.items()
     }
+
+
+async def test_the_pause_for_a_large_directory_comes_before_its_query():
+    tree = Tree()
+    for number in range(1000):
+        tree.put(f"log/log-{number:010}", "")
+    server, times = SystemZookeeper(tree), {}
+    clock = asyncio.get_running_loop().time
+    server.before = lambda paths: times.update(dict.fromkeys(paths, clock()))
+    znodes = SqlZnodes(server, rate=100, run=wait)
+    await in_greenlet(lambda: znodes.read(lambda reader: reader.children(f"{tree.path}/log")))
+    assert times[f"{tree.path}/log"] - times[tree.path] >= 9
 
 
 def test_the_number_of_queries_does_not_grow_with_the_tables():

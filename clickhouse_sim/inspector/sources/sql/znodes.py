@@ -8,6 +8,7 @@ one would be too long. ClickHouse: StorageSystemZooKeeper.cpp.
 from __future__ import annotations
 
 import asyncio
+import math
 import re
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
@@ -44,6 +45,7 @@ _QUERIES_AT_ONCE = 6  # old releases wait for Keeper twice for each path
 _MOST_QUERY_BYTES = 200_000  # max_query_size is 262,144 by default
 _BYTES_PER_SELECT = 450  # more than its text, because a union of thousands takes too long
 _MOST_ROWS = 50_000  # in one query, unless a single directory has more
+_MOST_SECONDS = 20  # of the rate in one directory. By default that is 100,000 znodes, like max_parts_in_total.
 _MOST_RETRIES = 64  # in one round, to isolate the paths that fail
 _BURST_SECONDS = 1.0
 _QUIET_ITERATIONS = 30  # a result takes a few iterations of the loop to pass each level of nested tasks
@@ -65,11 +67,14 @@ class _Refused(RequestRefused):
 class SqlZnodes:
     """The znodes as one server sees them. `rate` limits how many it reads in a second.
 
+    The server reads a directory at once, on the session of its own tables. So the pause for a query comes before it,
+    and a directory that is too large for the rate is not read.
+
     With `run`, as in the simulator, it uses that event loop and no threads.
     """
 
     def __init__(self, connection: Connection, rate: float, run: Run | None = None) -> None:
-        self._directories = _Directories(connection)
+        self._directories = _Directories(connection, min(rate * _BURST_SECONDS, _MOST_ROWS))
         self._connection = connection
         self._rate = rate
         self._run = run
@@ -86,7 +91,7 @@ class SqlZnodes:
 
     def _drive(self, work: Callable[[Reader], Awaitable[T]], run: Run, map_queries: _Map) -> T:
         """Alternate between the tasks and the queries that they wait for."""
-        reader = _BatchedReader(self._directories.sizes)
+        reader = _BatchedReader(self._directories.sizes, self._rate)
         task: asyncio.Future[T] = run(_started(work(reader)))
         pace = _Pace(self._rate)
 
@@ -116,13 +121,12 @@ async def _started(work: Awaitable[T]) -> asyncio.Future[T]:
 class _Pace:
     def __init__(self, rate: float) -> None:
         self._rate = rate
-        self._busy_until = 0.0
+        self._busy_until = -math.inf
 
     async def wait(self, znodes: int) -> None:
         now = asyncio.get_running_loop().time()
-        start = max(self._busy_until, now - _BURST_SECONDS)
-        self._busy_until = start + znodes / self._rate
-        await asyncio.sleep(max(0, start - now))
+        self._busy_until = max(self._busy_until, now - _BURST_SECONDS) + znodes / self._rate
+        await asyncio.sleep(max(0, self._busy_until - now))
 
 
 class _BatchedReader:
@@ -131,8 +135,9 @@ class _BatchedReader:
     It is also a `ListingReader`, and has no watches. `sizes` has the last known number of children of each znode.
     """
 
-    def __init__(self, sizes: dict[str, int]) -> None:
+    def __init__(self, sizes: dict[str, int], rate: float) -> None:
         self._sizes = sizes
+        self._rate = rate
         self._listed: dict[str, _Listing] = {}
         self._last_round: dict[str, _Result] = {}
         self._pending: dict[str, list[asyncio.Future[_Result]]] = defaultdict(list)
@@ -197,8 +202,14 @@ class _BatchedReader:
                 await self.get(path)
             except _Refused:
                 return  # a protected sibling fails the parent's listing
-        if self._sizes.get(path, 0) > MAX_CHILDREN:
-            raise _Refused(too_many(self._sizes[path]), path)
+        size = self._sizes.get(path, 0)
+        if size > MAX_CHILDREN:
+            raise _Refused(too_many(size), path)
+        if size > self._rate * _MOST_SECONDS:
+            rate = math.ceil(size / _MOST_SECONDS)
+            raise _Refused(
+                f"the server would read {size:,} children at once; give --zookeeper, or --rate {rate}", path
+            )
 
     async def next_round(self, task: asyncio.Future[Any]) -> list[str]:
         """Run the tasks until all wait, and return the paths that they wait for. Return none if `task` is done."""
@@ -225,8 +236,9 @@ class _BatchedReader:
 class _Directories:
     """The queries of system.zookeeper, in the form that the server's release understands."""
 
-    def __init__(self, connection: Connection) -> None:
+    def __init__(self, connection: Connection, most_rows: float) -> None:
         self.sizes: dict[str, int] = {}
+        self._most_rows = most_rows
         self._connection = connection
         self._has_path_lists = True  # old releases understand only `path = '...'`
         self.retries = 0
@@ -240,7 +252,7 @@ class _Directories:
         length = rows = 0
         for path in sorted(paths):
             added = len(string_literal(path).encode()) + (2 if self._has_path_lists else _BYTES_PER_SELECT)
-            is_full = length + added > _MOST_QUERY_BYTES or rows + self.size(path) > _MOST_ROWS
+            is_full = length + added > _MOST_QUERY_BYTES or rows + self.size(path) > self._most_rows
             if batch and (is_full or split_keeper(path)[0] != split_keeper(batch[0])[0]):
                 yield batch
                 batch, length, rows = [], 0, 0
