@@ -6,6 +6,7 @@ import base64
 import http.client
 import json
 import os
+import re
 import ssl
 from contextlib import ExitStack, closing, suppress
 from urllib.parse import quote, unquote, urlencode, urlsplit
@@ -25,6 +26,7 @@ from clickhouse_sim.inspector.sources.sql.routes import SingleRoute
 
 _TIMEOUT_SECONDS = 20
 _LIMITS = {"readonly": 2, "max_execution_time": _TIMEOUT_SECONDS}
+_TRAILER = re.compile(r"\d+ \w+\s+__exception__\s*$")  # the length and tag of an error within a body
 _LONGEST_GET = 4000  # proxies refuse longer request lines
 
 
@@ -136,4 +138,4 @@ class HttpServer:
 
 
 def _shortened(text: str) -> str:
-    return redacted(" ".join(text.split())[:300])
+    return redacted(" ".join(_TRAILER.sub("", text).split())[:300])

@@ -71,7 +71,7 @@ def load(path: Path) -> Snapshot:
         reason = "it does not have the structure of a snapshot"
     raise InvalidSource(
         f"cannot load {path}: {reason}. Write a new one with `chsim snapshot -o FILE`, or export all columns of "
-        "system.zookeeper in the format JSONEachRow."
+        "system.zookeeper in the format JSONEachRow, with asterisk_include_materialized_columns = 1."
     )
 
 

@@ -89,6 +89,21 @@ def test_an_error_is_read_from_a_response_without_its_last_chunk(partial, code):
     assert (raised.value.code, isinstance(raised.value, NoResponse)) == (code, code is None)
 
 
+@pytest.mark.parametrize("databases", [[], [{"database": "db"}]])
+def test_rows_are_counted_only_in_local_tables_of_replicated_databases(databases):
+    def tables():
+        query, rows = server.queries[-1], [{"database": "db", "name": "t", "engine": "MergeTree"}]
+        if "total_rows" not in query:
+            return [*rows, {"database": "db", "name": "lake", "engine": "IcebergS3"}]
+        assert "database IN ('db', " in query
+        assert "engine LIKE '%MergeTree'" in query
+        return [rows[0] | {"total_rows": 0}]
+
+    server = Connection(replicas=[replica()], database_replicas=databases, tables=tables)
+    counts = {row["name"]: row["total_rows"] for row in server.rows()["tables"]}
+    assert counts == ({"t": 0, "lake": -1} if databases else {"t": -1})
+
+
 def test_parts_are_read_cheaply():
     connection = Connection(replicas=[replica()], parts=[PART], detached_parts=[PART, PART | {"table": "query_log"}])
     rows = connection.rows()

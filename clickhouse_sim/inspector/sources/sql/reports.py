@@ -7,7 +7,13 @@ from dataclasses import dataclass, field, replace
 
 from clickhouse_sim.inspector.sources.discovery import TableName
 from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport
-from clickhouse_sim.inspector.sources.sql.queries import UNKNOWN_TABLE, NoResponse, QueryFailed, among
+from clickhouse_sim.inspector.sources.sql.queries import (
+    UNKNOWN_IDENTIFIER,
+    UNKNOWN_TABLE,
+    NoResponse,
+    QueryFailed,
+    among,
+)
 from clickhouse_sim.inspector.sources.sql.routes import Route
 from clickhouse_sim.inspector.sources.system_tables import (
     CLICKHOUSE_COLUMNS,
@@ -21,8 +27,9 @@ MOST_ROWS = 500_000
 
 _MOST_ROWS_IN_ALL = 2_000_000
 _MOST_READONLY = 50
-# In system.replicas, this column makes ClickHouse query ZooKeeper, so it is read only for read-only tables.
-_EXPENSIVE = "zookeeper_exception"
+# These are read only for the rows that need them. The first queries ZooKeeper, and the second an object storage.
+_EXPENSIVE = {"replicas": "zookeeper_exception", "tables": "total_rows"}
+_COUNTED_LOCALLY = "(engine LIKE '%MergeTree' OR engine IN ('Memory', 'Log', 'StripeLog', 'TinyLog', 'Set', 'Join'))"
 _TIMES = ("last_attempt_time", "last_postpone_time", "modification_time", "delete_ttl_info_min")
 # A table that fails to attach only logs the reason (ReplicatedMergeTreeAttachThread.cpp), but it is counted here.
 _LOAD_ERRORS = ("TOO_MANY_UNEXPECTED_DATA_PARTS", "INCOMPATIBLE_COLUMNS", "METADATA_MISMATCH")
@@ -78,6 +85,7 @@ class _Reading:
         if "parts" in self._request.system_tables:
             self._drop_parts_of_renamed_tables()
             self._add_reasons()
+            self._add_row_counts()
         for tables in self._servers.values():
             _drop_unrelated_detached_parts(tables)
         return [
@@ -128,13 +136,25 @@ class _Reading:
                 return None
             case "parts_columns":
                 failing = {row["table"] for row in self._all_rows("mutations") if row.get("latest_fail_reason")}
+                failing |= {  # the entries of a killed mutation continue to fail
+                    row["table"]
+                    for row in self._all_rows("replication_queue")
+                    if row.get("type") == "MUTATE_PART" and row.get("last_exception")
+                }
                 return [among("`table`", failing), "active"] if failing else None
         return conditions
 
     def _rows(self, table: str, conditions: list[str]) -> _RowsByServer:
         limit = min(MOST_ROWS * len(self._servers), _MOST_ROWS_IN_ALL)
         where = f" WHERE {' AND '.join(conditions)}" if conditions else ""
-        found = self._route.select(self._select_list(table), table, f"{where} LIMIT {limit + 1}")
+        clauses = f"{where} LIMIT {limit + 1}"
+        try:
+            found = self._route.select(self._select_list(table), table, clauses)
+        except QueryFailed as error:
+            if error.code != UNKNOWN_IDENTIFIER:
+                raise
+            self._keep_common_columns(table)
+            found = self._route.select(self._select_list(table), table, clauses)
         if sum(map(len, found.values())) > limit:
             raise QueryFailed(f"system.{table} has more than {limit:,} rows; name a table to read fewer")
         for row in (row for rows in found.values() for row in rows):
@@ -142,14 +162,20 @@ class _Reading:
                 row["zookeeper_path"] = f"{row['zookeeper_name']}:{row['zookeeper_path']}"
         return found
 
+    def _keep_common_columns(self, table: str) -> None:
+        """During an upgrade, another server may be older than the one that described the table."""
+        clauses = f" WHERE database = 'system' AND `table` = '{table}'"
+        found = self._route.select("name", "columns", clauses).values()
+        if names := [{row["name"] for row in rows} for rows in found if rows]:
+            self._request.columns[table] = set.intersection(*names)
+
     def _select_list(self, table: str) -> str:
         """Return the columns that are both needed and present in this release."""
         if not (present := self._request.columns.get(table)):
             described = self._route.connection.query(f"DESCRIBE TABLE system.{table}")
             present = self._request.columns[table] = {row["name"] for row in described}
         names = [name for name in (*CLICKHOUSE_COLUMNS[table], *_FURTHER_COLUMNS.get(table, ())) if name in present]
-        if table == "replicas" and _EXPENSIVE in names:
-            names.remove(_EXPENSIVE)
+        names = [name for name in names if name != _EXPENSIVE.get(table)]
         columns = ", ".join(f"toString({name}, 'UTC') AS {name}" if name in _TIMES else f"`{name}`" for name in names)
         return f"DISTINCT {columns}" if table == "parts_columns" else columns
 
@@ -172,18 +198,28 @@ class _Reading:
         if not readonly:
             return
         names = list(dict.fromkeys(table for _, (_, table) in readonly))[:_MOST_READONLY]
-        columns = f"database, `table`, {_EXPENSIVE}, toUInt32(last_queue_update) AS pulled"
+        columns = "database, `table`, zookeeper_exception, toUInt32(last_queue_update) AS pulled"
         never_attached: dict[str, dict[TableName, Row]] = {name: {} for name in self._servers}
         for name, rows in self._optional(columns, "replicas", f" WHERE {among('`table`', names)}").items():
             for row in rows:
                 if status := readonly.get((name, _name(row))):
-                    status[_EXPENSIVE] = row[_EXPENSIVE]
+                    status["zookeeper_exception"] = row["zookeeper_exception"]
                     if not row["pulled"]:  # a table that has ever copied the log did not fail to attach
                         never_attached[name][_name(row)] = status
         if any(never_attached.values()):
             clauses = f" WHERE NOT remote AND {among('name', _LOAD_ERRORS)} ORDER BY last_error_time DESC"
             for name, errors in self._optional("name, last_error_message", "errors", clauses).items():
                 _add_load_errors(never_attached[name], errors)
+
+    def _add_row_counts(self) -> None:
+        """Only the recovery of a Replicated database needs them. A table without a count is taken to have rows."""
+        if not (databases := database_names(self._all_rows("database_replicas"))):
+            return
+        clauses = f" WHERE {among('database', databases)} AND {_COUNTED_LOCALLY}"
+        for name, rows in self._optional("database, name, total_rows", "tables", clauses).items():
+            counts = {(row["database"], row["name"]): row["total_rows"] for row in rows}
+            for row in self._servers[name].get("tables", ()):
+                row["total_rows"] = counts.get((row["database"], row["name"]))
 
     def _optional(self, columns: str, table: str, clauses: str) -> _RowsByServer:
         """Return nothing if the table or a column is absent, forbidden or too slow."""

@@ -14,7 +14,7 @@ from clickhouse_sim.inspector.sources.discovery import is_named
 from clickhouse_sim.inspector.sources.readers import Reader
 from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport, Snapshot, is_path, is_root, parent_of
 from clickhouse_sim.inspector.sources.source import LiveSource
-from clickhouse_sim.inspector.sources.sql.queries import Connection, NoResponse, QueryFailed
+from clickhouse_sim.inspector.sources.sql.queries import ACCESS_DENIED, Connection, NoResponse, QueryFailed
 from clickhouse_sim.inspector.sources.sql.reports import Request, read_reports
 from clickhouse_sim.inspector.sources.sql.routes import Route, SingleRoute, find_routes
 from clickhouse_sim.inspector.sources.sql.znodes import Run, SqlZnodes
@@ -111,7 +111,13 @@ class SqlSource:
 def _failure(name: str, error: QueryFailed) -> Exception:
     if isinstance(error, NoResponse) or error.code is None:
         return NetworkError(f"cannot query {name}: {error}. Check the URL; it must lead to ClickHouse's HTTP port")
-    return InvalidSource(f"cannot query {name}: {str(error).rstrip('.')}. Check the user, password and grants.")
+    hint = "Check the user, password and grants."
+    if error.code == ACCESS_DENIED and "Received from" in str(error):
+        hint = (
+            "The other servers are read as their user in remote_servers. Grant it SELECT ON system.* and "
+            "SHOW ON *.*, or give --clickhouse for each server."
+        )
+    return InvalidSource(f"cannot query {name}: {str(error).rstrip('.')}. {hint}")
 
 
 def _possible_table_names(scope: str) -> set[str]:
