@@ -6,7 +6,6 @@ ClickHouse: DatabaseReplicatedWorker.cpp.
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Iterator
 from dataclasses import replace
 from typing import NamedTuple
@@ -46,8 +45,6 @@ def database_problems(database: Database, snapshot: Snapshot, stuck_after: float
             yield from _unregistered(database, replica, server)
             yield from _set_aside(database, server)
             yield from _failing_mutations(database, replica, server)
-    if snapshot.time - database.moved >= stuck_after:
-        yield from _different_shards(database)
     for task in database.tasks:
         if task.problem and not any(task in database.pending(replica) for replica in database.replicas):
             evidence = f"{task.name} in {database.path} cannot be decoded: {task.problem}. No replica waits for it."
@@ -91,26 +88,6 @@ def _problem(
         evidence += f" It reports: {abbreviated(replica.server.error, 400).rstrip('.')}."
     values, pending = remedy_values(database, replica), database.pending(replica)
     return Problem(severity, kind, database.path, replica.name, evidence, pending, values, replica.names)
-
-
-def _different_shards(database: Database) -> Iterator[Problem]:
-    """Recovery keeps a replicated table as it is, so a shard whose replicas all recover can miss an ALTER."""
-    columns: dict[str, dict[str, set[str]]] = defaultdict(lambda: defaultdict(set))
-    for server in filter(None, (replica.server for replica in database.replicas)):
-        if server.status["log_ptr"] != database.max_log_ptr:
-            continue
-        for row in server.rows("tables"):
-            if (table := server.writable.get(row["name"])) and not table.queue:
-                text = row["create_table_query"].partition(" (")[2].partition(" ENGINE = ")[0]
-                columns[row["name"]][server.status["shard_name"]].add(text)
-    for name, shards in sorted(columns.items()):
-        first = min(shards)
-        if others := [shard for shard in sorted(shards) if shards[shard].isdisjoint(shards[first])]:
-            evidence = (
-                f"The structure of {database.name}.{name} differs between shard {first} and {listed(others)}, "
-                "although no entry is pending. A recovery may have skipped an ALTER."
-            )
-            yield Problem(Severity.WARNING, "database-shards-differ", database.path, "", evidence)
 
 
 def _failing_mutations(database: Database, replica: DatabaseReplica, server: DatabaseServer) -> Iterator[Problem]:

@@ -100,7 +100,8 @@ class Diagnosis:
             for found in self._unregistered
             if found.kind == "replica-not-found"
         }
-        self.comparison = Comparison(snapshot, self.tables, not_found, self.ddl_queues, stuck_after)
+        logs = (*self.ddl_queues, *self.databases)
+        self.comparison = Comparison(snapshot, self.tables, not_found, logs, stuck_after)
         self.send_queues = send_queues(snapshot)
         moves = list(map(unfinished_moves, self.tables))
         self.moves = [each for own in moves for each in own]

@@ -25,7 +25,7 @@ from clickhouse_sim.inspector.sources.system_tables import PART_HASH
 
 _ONE_ROW_PER_KEY = ("ReplacingMergeTree", "SummingMergeTree", "AggregatingMergeTree", "CoalescingMergeTree")
 _PARTIAL_TTL = re.compile(r" TTL .* (WHERE|GROUP BY) ")  # delete_ttl_info_min does not cover these
-_READ_SECONDS = 600  # the servers are read after the snapshot's time
+READ_SECONDS = 600  # the servers are read after the snapshot's time
 
 
 def partitions(parts: Iterable[Row]) -> dict[str, list[Row]]:
@@ -86,7 +86,7 @@ def _has_ttl(copy: Copy) -> bool:
 def _is_lasting(row: Row, definition: Definition, now: float) -> bool:
     """Whether no merge could have deleted rows of the part, by TTL or after a lightweight DELETE."""
     expires = unix_time(row["delete_ttl_info_min"])
-    is_expiring = 0 < expires < now + _READ_SECONDS
+    is_expiring = 0 < expires < now + READ_SECONDS
     return not (is_expiring or row["has_lightweight_delete"] or _PARTIAL_TTL.search(definition.keys))
 
 

@@ -1,8 +1,11 @@
-"""Check that the servers of a shard have the same rows of each table.
+"""Compare the servers with each other. Those of a shard must have the same rows of each table.
 
 Copies that share their znodes are compared part by part elsewhere. All other copies do not receive each other's
 inserts. That is a finding if one of them is replicated, since the others were then meant to be, or if their rows
 differ and no pending work explains it. What separates the copies gives the kind.
+
+Names are compared first, because tables that were exchanged on one server look like copies that do not replicate.
+Definitions and clusters are compared last.
 """
 
 from __future__ import annotations
@@ -13,19 +16,23 @@ from dataclasses import dataclass, field, replace
 from itertools import permutations
 
 from clickhouse_sim.inspector.diagnosis.advice import advice, steps_text
+from clickhouse_sim.inspector.diagnosis.cluster_checks import REPLICATION_ON, cluster_problems
 from clickhouse_sim.inspector.diagnosis.conversions import Conversion, Group
+from clickhouse_sim.inspector.diagnosis.definition_checks import Changes, different_definitions
 from clickhouse_sim.inspector.diagnosis.findings import Disaster, Finding, Severity
+from clickhouse_sim.inspector.diagnosis.misnamed_tables import NAMES_DIFFER, misnamed, misnamed_finding
 from clickhouse_sim.inspector.diagnosis.row_counts import has_parts_of, lacking_partitions
 from clickhouse_sim.inspector.diagnosis.steps import Action, Step
 from clickhouse_sim.inspector.diagnosis.unshared_evidence import Split, listed_tables
 from clickhouse_sim.inspector.model.copies import Catalog, Copy, ShardTable, converted_from, plain_tables
-from clickhouse_sim.inspector.model.ddl import DdlQueue
+from clickhouse_sim.inspector.model.ddl import Database, DdlLog
 from clickhouse_sim.inspector.model.entries import decode_part
-from clickhouse_sim.inspector.model.hosts import labels, replica_name, table_names
+from clickhouse_sim.inspector.model.hosts import table_names
 from clickhouse_sim.inspector.model.table import Table
 from clickhouse_sim.inspector.sources.discovery import TableName, sql_name
 from clickhouse_sim.inspector.sources.snapshot import Snapshot
-from clickhouse_sim.inspector.sources.system_tables import PART_HASH
+from clickhouse_sim.inspector.sources.system_tables import PART_HASH, is_checked
+from clickhouse_sim.inspector.sources.targets import distributed_target
 
 SPLIT_KEEPER = "replicas-on-different-keepers"
 
@@ -53,13 +60,12 @@ class Comparison:
         snapshot: Snapshot,
         tables: list[Table],
         not_found: Collection[tuple[str, str]],
-        queues: Sequence[DdlQueue],
+        logs: Sequence[DdlLog],
         stuck_after: float,
     ) -> None:
-        self._snapshot, self._catalog, self._hosts = snapshot, Catalog(snapshot, tables), labels(snapshot)
+        self._snapshot, self._catalog = snapshot, Catalog(snapshot, tables)
         self._not_found, self._stuck_after = not_found, stuck_after
-        tasks = (task for queue in queues for task in queue.tasks if set(task.hosts) - task.finished.keys())
-        self._pending = {task.target[2] if task.target else task.changed_table for task in tasks}
+        self._changes = Changes(self._catalog, logs, stuck_after)
         # The Keeper that was read may be the wrong one, so the servers should agree on that of their majority.
         replicas = (replica for table in tables for replica in table.replicas if replica.is_active)
         here = {replica.server.server for replica in replicas if replica.server}
@@ -67,7 +73,13 @@ class Comparison:
         self._has_most_servers = len(here) >= len(replicating - here)
         self._compared: set[tuple[str, TableName]] = set()
         self._doubts: dict[str, set[TableName]] = defaultdict(set)
-        self.disasters = [found for shard in self._catalog.shard_tables() for found in self._compare(shard)]
+        self._skipped: dict[str, set[TableName]] = defaultdict(set)  # by a phrase with a place for the names
+        self._misnamed: set[TableName] = set()
+        self.disasters = [Disaster(found, set()) for found in self._compare_names()]
+        shards = (shard for shard in self._catalog.shard_tables() if shard.name not in self._misnamed)
+        self.disasters += (found for shard in shards for found in self._compare(shard))
+        databases = [log for log in logs if isinstance(log, Database)]
+        self.disasters += [Disaster(found, set()) for found in self._compare_definitions(databases)]
 
     @property
     def has_plain_tables(self) -> bool:
@@ -81,11 +93,79 @@ class Comparison:
             yield f"the parts of the non-replicated {listed_tables(names)}"
         for reason, names in self._doubts.items():
             yield f"the rows of the non-replicated {listed_tables(names)}, {reason}"
+        for phrase, names in self._skipped.items():
+            yield phrase.format(listed_tables(names))
+
+    def _compare_names(self) -> Iterator[Finding]:
+        for names, renames in misnamed(self._catalog):
+            self._misnamed |= names
+            if not any(map(self._catalog.is_selected, names)):
+                continue
+            # The parts of a server are left out if one of its tables was renamed during the read.
+            reports = (report for report in self._snapshot.servers if report.name in renames)
+            if any(map(self._changes.is_pending, names)) or any("parts" not in report.rows for report in reports):
+                self._skipped["the names of {}, which differ while a statement may be under way"] |= names
+            else:
+                yield misnamed_finding(self._catalog, names, renames)
+
+    def _compare_definitions(self, databases: list[Database]) -> Iterator[Finding]:
+        catalog = self._catalog
+        names = set(filter(catalog.is_selected, catalog.definitions)) | catalog.selected_names()
+        for name in sorted(names - self._misnamed):
+            copies = catalog.comparable(name)
+            if found := different_definitions(catalog, name, databases):
+                yield from self._unless_changing([found], name)
+            for copy in copies:
+                if not is_checked(copy.engine):
+                    self._skipped[f"the {copy.engine} engine of {{}}"].add(name)
+            # One finding of each kind stands for all servers and shards.
+            first: dict[str, Finding] = {}
+            for found in self._compare_clusters(name, copies):
+                first.setdefault(found.kind, found)
+            yield from first.values()
+
+    def _compare_clusters(self, name: TableName, copies: list[Copy]) -> Iterator[Finding]:
+        """Check a Distributed table once for each definition of it and of its cluster."""
+        catalog, seen = self._catalog, set()
+        for copy in copies:
+            if not (copy.row and (distributed := distributed_target(copy.row))):
+                continue
+            cluster, target = catalog.layout.expanded(copy.report, distributed[0]), distributed[1]
+            members = catalog.members(copy.report, cluster)
+            view = copy.query, *((each.shard, each.report.name, each.internal_replication) for each in members)
+            if view in seen:
+                continue
+            seen.add(view)
+            is_absent = not (self._snapshot.scope or catalog.definitions.get(target)) and target[0] == name[0]
+            is_known = (is_absent or catalog.copies.get(target)) and target not in self._misnamed
+            # With an empty database argument, each replica of the cluster can have another database.
+            if not is_known or ", '', " in copy.query:
+                self._skipped["the cluster and the local tables of {}"].add(name)
+                continue
+            if not members:
+                self._skipped["the cluster of {}"].add(name)
+            elif any(member.internal_replication < 0 for member in members):
+                self._skipped["internal_replication for {}"].add(name)
+            problems = list(cluster_problems(catalog, name, copy, cluster, target))
+            is_split = any(disaster.finding.table == ".".join(target) for disaster in self.disasters)
+            if is_split or not catalog.comparable(target):  # that is reported, or intended
+                problems = [found for found in problems if found.kind != REPLICATION_ON]
+            yield from self._unless_changing(problems, name, target)
+
+    def _unless_changing(self, findings: list[Finding], *names: TableName) -> list[Finding]:
+        if findings and any(map(self._changes.may_alter, names)):
+            self._skipped["the definitions of {}, which differ while a statement may be under way"].update(names)
+            return []
+        return findings
 
     def _compare(self, shard: ShardTable) -> Iterator[Disaster]:
         """Yield a finding if the copies of the table do not share their znodes, and that is a problem."""
         kept, *others = self._groups(shard)
         self._compared |= {(copy.report.name, shard.name) for copy in shard.copies if not copy.status}
+        if others and (doubt := self._doubt_about_names(shard)):
+            split = Split(shard, kept, others, [], self._catalog.hosts)
+            yield Disaster(self._finding(split, _Problem(Severity.WARNING, NAMES_DIFFER, doubt=doubt)), set())
+            return
         if not others or self._is_changing(shard):
             return
         leaving = [
@@ -93,7 +173,7 @@ class Comparison:
             for group in others
             if self._is_on_other_keeper(group[0], kept[0]) or self._is_still_leaving(shard.name, group[0], kept[0])
         ]
-        split = Split(shard, kept, others, leaving, self._hosts)
+        split = Split(shard, kept, others, leaving, self._catalog.hosts)
         if problem := self._problem(split):
             yield Disaster(self._finding(split, problem), self._places(split))
 
@@ -125,14 +205,14 @@ class Comparison:
         path = first.table.path if first.table else first.path or split.kept[0].path
         evidence = split.evidence(problem.partitions) + problem.doubt
         help_ = advice(problem.kind, name, path, self._host(first), "", **values)
-        return Finding(problem.severity, problem.kind, ".".join(name), path, _replica(first), evidence, *help_)
+        return Finding(problem.severity, problem.kind, ".".join(name), path, first.replica, evidence, *help_)
 
     def _places(self, split: Split) -> set[tuple[str, str]]:
         """Return the path and name of each replica whose other findings the split can explain."""
         kept = split.kept
         shared = kept[0].table.path if kept[0].table else kept[0].path
         affected = [copy for copy in split.shard.copies if copy not in kept or not copy.table]
-        places = {(path, _replica(copy)) for copy in affected for path in (shared, copy.path) if path}
+        places = {(path, copy.replica) for copy in affected for path in (shared, copy.path) if path}
         if split.leaving and not self._has_most_servers:  # the other shards have their znodes where they should be
             places.update(self._not_found)
         return places
@@ -168,8 +248,8 @@ class Comparison:
         A replica also stays writable for a while after its session or its znodes are deleted, but cannot add parts.
         """
         if copy.table:
-            return any(replica.has_other_keeper for replica in copy.table.replicas if replica.name == _replica(copy))
-        if (copy.path, _replica(copy)) not in self._not_found:
+            return any(replica.has_other_keeper for replica in copy.table.replicas if replica.name == copy.replica)
+        if (copy.path, copy.replica) not in self._not_found:
             return False
         if table is None:
             return True
@@ -200,12 +280,11 @@ class Comparison:
             return False
         if kept.table is None:  # the server that read the znodes has yet to change Keeper
             return self._snapshot.is_from_sql and self._has_other_znodes(kept, None)
-        return any(replica.name == _replica(copy) and not replica.is_active for replica in kept.table.replicas)
+        return any(replica.name == copy.replica and not replica.is_active for replica in kept.table.replicas)
 
     def _is_changing(self, shard: ShardTable) -> bool:
-        is_unsettled = any(self._snapshot.is_unsettled(copy.path, _replica(copy)) for copy in shard.copies)
-        is_pending = shard.name[1] in self._pending or ".".join(shard.name) in self._pending
-        if is_pending and not any(copy.status for copy in shard.copies):
+        is_unsettled = any(self._snapshot.is_unsettled(copy.path, copy.replica) for copy in shard.copies)
+        if self._changes.is_pending(shard.name) and not any(copy.status for copy in shard.copies):
             self._doubts["which a pending DDL statement changes"].add(shard.name)
             return True
         return is_unsettled
@@ -230,6 +309,16 @@ class Comparison:
         self._doubts["which differ while inserts, sends or mutations are under way"].add(shard.name)
         return set()
 
+    def _doubt_about_names(self, shard: ShardTable) -> str:
+        """Return a sentence, after a space, if a server has another copy's path in a table that is not selected."""
+        for copy, other in permutations(shard.copies, 2):
+            replicas = other.table.replicas if other.table and self._snapshot.scope else []
+            is_active = any(each.name == copy.replica and each.is_active and not each.server for each in replicas)
+            if is_active and copy.status and copy.path != other.path:
+                hint = "Check again without a table name."
+                return f" {copy.replica} is also an active replica at {other.path}, under another name. {hint}"
+        return ""
+
     def _doubt_about_checksums(self, shard: ShardTable) -> str:
         """Return sentences, after a space, if nothing is known to copy the inserts and the parts differ.
 
@@ -252,7 +341,7 @@ class Comparison:
         )
 
     def _host(self, copy: Copy) -> str:
-        return self._hosts[copy.report.name]
+        return self._catalog.hosts[copy.report.name]
 
 
 def with_keepers_joined(disasters: Sequence[Disaster]) -> list[Disaster]:
@@ -283,7 +372,3 @@ def _around_one_change(plans: Sequence[Sequence[Step]]) -> list[Step]:
             else:
                 phase.append(step)
     return [*before, *changes.values(), *after]
-
-
-def _replica(copy: Copy) -> str:
-    return str(copy.status["replica_name"]) if copy.status else replica_name(copy.report)

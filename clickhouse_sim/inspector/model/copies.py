@@ -1,4 +1,4 @@
-"""Each server's copy of a MergeTree table, grouped by the shard whose servers should have the same rows."""
+"""Each server's copy of a table, grouped by the shard whose servers should have the same rows."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from typing import NamedTuple
 
-from clickhouse_sim.inspector.model.hosts import Layout, responding
+from clickhouse_sim.inspector.model.hosts import Layout, labels, replica_name, responding
 from clickhouse_sim.inspector.model.table import Table
 from clickhouse_sim.inspector.sources.discovery import TableName, is_below, is_named
 from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport, Snapshot, is_path
@@ -66,10 +66,25 @@ class Copy:
     def path(self) -> str:
         """The path as the server knows it, after the name of any auxiliary Keeper; "" for a non-replicated table."""
         path = str(self.status["zookeeper_path"]).rstrip("/") if self.status else ""
-        keeper = (
-            _AUXILIARY_KEEPER.match(self.row["create_table_query"].partition(" ENGINE = ")[2]) if self.row else None
-        )
+        keeper = _AUXILIARY_KEEPER.match(self.query.partition(" ENGINE = ")[2])
         return keeper[1] + path if keeper and path.startswith("/") else path
+
+    @property
+    def replica(self) -> str:
+        return str(self.status["replica_name"]) if self.status else replica_name(self.report)
+
+    @property
+    def engine(self) -> str:
+        return str(self.row["engine"]) if self.row else ""
+
+    @property
+    def query(self) -> str:
+        return str(self.row["create_table_query"]) if self.row else ""
+
+    @property
+    def uuid(self) -> str:
+        """It is "" in a database that is not Atomic, whose tables have a UUID of zeros."""
+        return str(self.row["uuid"]) if self.row and self.row["uuid"].strip("0-") else ""
 
     @property
     def rows(self) -> int:
@@ -77,7 +92,7 @@ class Copy:
 
     @cached_property
     def definition(self) -> Definition | None:
-        found = _DEFINITION.fullmatch(self.row["create_table_query"]) if self.row else None
+        found = _DEFINITION.fullmatch(self.query)
         return Definition(**found.groupdict("")) if found else None
 
 
@@ -86,6 +101,14 @@ class Reader(NamedTuple):
 
     name: TableName
     cluster: str
+
+
+class Member(NamedTuple):
+    """A server in a cluster. `internal_replication` is -1 if it is unknown."""
+
+    shard: int
+    report: ServerReport
+    internal_replication: int
 
 
 @dataclass
@@ -99,12 +122,18 @@ class ShardTable:
 
 
 class Catalog:
-    """The tables of the servers that responded. `copies` is keyed by table, and then by server."""
+    """The tables of the servers that responded.
+
+    `copies` has the MergeTree tables, and `definitions` those of all engines, by table and then by server. `hosts`
+    says what to call each server.
+    """
 
     def __init__(self, snapshot: Snapshot, tables: list[Table]) -> None:
-        self.snapshot = snapshot
+        self.snapshot, self.tables = snapshot, tables
         self.layout = Layout(snapshot)
         self.copies: dict[TableName, dict[str, Copy]] = defaultdict(dict)
+        self.definitions: dict[TableName, dict[str, Copy]] = defaultdict(dict)
+        self.hosts = labels(snapshot)
         self._readers: dict[TableName, set[Reader]] = defaultdict(set)
         self._sources: dict[TableName, set[TableName]] = defaultdict(set)  # a view's, and its target's view
         self._local: set[TableName] = set()
@@ -138,10 +167,11 @@ class Catalog:
             name = database, row["name"]
             for view in zip(row["dependencies_database"], row["dependencies_table"], strict=False):
                 self._sources[view].add(name)
+            copy = self.definitions[name][report.name] = Copy(report, row)
+            if row["comment"] == PER_SERVER:
+                self._local.add(name)
             if row["engine"].endswith("MergeTree") and not row["engine"].startswith("Shared"):
-                self._copy(name, report).row = row
-                if row["comment"] == PER_SERVER:
-                    self._local.add(name)
+                self.copies[name][report.name] = copy
             elif distributed := distributed_target(row):
                 cluster, target = distributed
                 self._readers[target].add(Reader(name, self.layout.expanded(report, cluster)))
@@ -156,6 +186,38 @@ class Catalog:
     def paths(self) -> set[str]:
         """The paths that are in use, in ZooKeeper or on a server."""
         return {copy.path for copies in self.copies.values() for copy in copies.values()}.union(self.snapshot.tables)
+
+    @cached_property
+    def _by_address(self) -> dict[tuple[str, int], list[ServerReport]]:
+        found = defaultdict(list)
+        for report in responding(self.snapshot):
+            for address in self.layout.addresses((report.name, self._ports.get(report.name, 0))):
+                found[address].append(report)
+        return found
+
+    def members(self, report: ServerReport, cluster: str) -> list[Member]:
+        """Return the servers that were read, as `report` lists them. Each server means itself by "localhost"."""
+        found = []
+        for row in report.rows.get("clusters", ()):
+            if row["cluster"] == cluster:
+                servers = self._by_address.get((row["host_name"], row["port"]), [])
+                servers = [server for server in servers if server is report] or servers
+                if len(servers) == 1:
+                    found.append(Member(row["shard_num"], servers[0], row["internal_replication"]))
+        return found
+
+    def are_peers(self, name: TableName, one: Copy, other: Copy) -> bool:
+        """Whether two servers should have the same definition of a table, even if they are in different shards."""
+        used = {reader.cluster for reader in self._readers.get(name, ())}
+        for copy in (one, other):
+            if copy.row and (distributed := distributed_target(copy.row)):
+                used.add(self.layout.expanded(copy.report, distributed[0]))
+        return self.layout.are_peers(one.report, other.report, used)
+
+    def comparable(self, name: TableName) -> list[Copy]:
+        """Return the table's definition on each server, unless it is read-only there or differs on purpose."""
+        copies = [copy for copy in self.definitions[name].values() if _is_loaded(copy)]
+        return [] if name in self._local or self._is_local(name, copies) else copies
 
     def senders(self, name: TableName) -> set[TableName]:
         """Return the Distributed tables whose inserts reach the table, also through materialized views."""
@@ -185,7 +247,7 @@ class Catalog:
         """A Distributed table selects the table that it reads."""
         scope = self.snapshot.scope
         if is_path(scope):
-            paths = (copy.table.path if copy.table else copy.path for copy in self.copies[name].values())
+            paths = (copy.table.path if copy.table else copy.path for copy in self.copies.get(name, {}).values())
             return scope == "/" or any(path and is_below(path, scope) for path in paths)
         names = [name, *(reader.name for reader in self._readers.get(name, ()))]
         return not scope or is_named(names, scope) or name[0] == self.snapshot.named_database
@@ -207,7 +269,7 @@ def _is_loaded(copy: Copy) -> bool:
     """A read-only table has its own finding. One that was created during the read has no status."""
     if copy.status:
         return bool(copy.path) and not copy.status["is_readonly"]
-    return not (copy.row and copy.row["engine"].startswith("Replicated"))
+    return not copy.engine.startswith("Replicated")
 
 
 def is_inner(name: TableName) -> bool:

@@ -92,6 +92,19 @@ class Layout:
             return self._have_one_shard_macro(one.name, other.name)
         return bool(self._why_one_shard((one.name, 0), (other.name, 0)))
 
+    def are_peers(self, one: ServerReport, other: ServerReport, used: Collection[str]) -> bool:
+        """Whether two servers should have the same definition of a table, whose Distributed tables use `used`."""
+        shared = self._by_cluster((one.name, 0), (other.name, 0)).keys()
+        if any(row["cluster"] in used for row in self._local[one.name] + self._local[other.name]):
+            return self.are_replicas(one, other) or not shared.isdisjoint(used)
+        own, theirs = self._macros[one.name], self._macros[other.name]
+        is_one_installation = all(own.get(name) == theirs.get(name) for name in SHARD_MACROS if name != "shard")
+        return bool(shared) or ("shard" in own and "shard" in theirs and is_one_installation)
+
+    def addresses(self, place: Place) -> set[tuple[str, int]]:
+        """Return the hosts and ports under which a server finds itself in its clusters."""
+        return {(host, port) for own in self._own(place).values() for _, host, port in own}
+
     def shards(self, places: tuple[Place, ...], used: frozenset[str]) -> list[tuple[list[Place], str]]:
         """Return the shards that have several of the servers, each with the result of `_why_one_shard`."""
         if (places, used) not in self._groups:

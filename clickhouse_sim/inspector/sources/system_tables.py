@@ -66,6 +66,7 @@ COLUMNS: dict[str, dict[str, type]] = {
         **dict.fromkeys(("database", "name", "uuid", "engine", "create_table_query", "comment"), str),
         **dict.fromkeys(("dependencies_database", "dependencies_table"), list),
         "total_rows": int,
+        "metadata_modification_time": str,
     },
     "disks": {"name": str, "free_space": int, "total_space": int, "is_broken": int},
     "macros": {"macro": str, "substitution": str},
@@ -97,7 +98,7 @@ SET_ASIDE = ("_broken_tables", "_broken_replicated_tables")
 """Recovery moves tables to the databases with these suffixes."""
 
 _PASSWORD = re.compile(r":[^:@/\s]*@")  # in the old names of send queues: user:password@host:port
-_SHARED_ENGINES = ("Replicated", "Distributed", "MaterializedView")  # every replica of a shard normally has these
+_SYSTEM_DATABASES = ("system", "information_schema", "INFORMATION_SCHEMA")
 _DEFAULTS = {"is_leader": 1}  # a snapshot without the column must not look leaderless
 _MAY_BE_UNKNOWN = {
     "tables": ("total_rows",),
@@ -122,11 +123,8 @@ def server_report(name: str, tables: Mapping[str, Iterable[Mapping[str, Any]]]) 
             case "databases":
                 return row["name"] in whole or row.get("engine_full", "").startswith("Replicated")
             case "tables":
-                is_compared = row["engine"].endswith("MergeTree") and row["database"] != "system"
-                is_source = bool(row.get("dependencies_table")) and row["engine"] == "Null"
-                return (
-                    row["database"] in whole or row["engine"].startswith(_SHARED_ENGINES) or is_compared or is_source
-                )
+                is_of_user = row["database"] not in _SYSTEM_DATABASES
+                return is_of_user or row["engine"].startswith(("Replicated", "Distributed", "MaterializedView"))
             case "macros":
                 return row["macro"] in (*SHARD_MACROS, "replica")
             case "merge_tree_settings" | "replicated_merge_tree_settings":
@@ -136,7 +134,15 @@ def server_report(name: str, tables: Mapping[str, Iterable[Mapping[str, Any]]]) 
         return True
 
     rows = {table: [_typed(row, table) for row in tables[table] if is_needed(table, row)] for table in read}
+    for row in rows.get("tables", ()):
+        if not (is_checked(row["engine"]) or row["database"] in whole):
+            row["create_table_query"] = ""
     return ServerReport(name, rows)
+
+
+def is_checked(engine: str) -> bool:
+    """Whether the diagnosis uses the definitions of such tables."""
+    return engine.endswith("MergeTree") or engine in ("Distributed", "MaterializedView", "Null")
 
 
 def database_names(replicas: Iterable[Mapping[str, Any]]) -> set[str]:

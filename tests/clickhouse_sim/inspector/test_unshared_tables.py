@@ -185,7 +185,8 @@ def test_what_the_comparison_needs_is_never_an_all_clear(name):
 def test_there_are_no_steps_for_tables_that_cannot_be_replicas():
     snapshot = compared().snapshot
     snapshot.servers[1].rows["tables"][0]["create_table_query"] += " TTL d"
-    (found,) = Diagnosis(snapshot).findings()
+    found, definitions = Diagnosis(snapshot).findings()
+    assert "TTL is d" in definitions.evidence
     assert (found.steps, found.alternatives, "definitions differ" in found.remedy) == ((), (), True)
 
 
