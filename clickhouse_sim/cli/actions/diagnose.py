@@ -15,6 +15,7 @@ from clickhouse_sim.cli.output.diagnoses import print_explanations, print_findin
 from clickhouse_sim.cli.output.messages import counted, narrate
 from clickhouse_sim.cli.output.render import Renderer
 from clickhouse_sim.cli.output.screen import write
+from clickhouse_sim.inspector.diagnosis.cautions import caution
 from clickhouse_sim.inspector.diagnosis.coverage import gaps
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.diagnosis.explanations import Explanation, Question
@@ -121,7 +122,7 @@ def _explain(diagnosis: Diagnosis, question: Question, renderer: Renderer) -> No
     if counts := _ddl_counts(diagnosis.snapshot):
         notes.append(f"Checked {listed([*counts, counted(len(diagnosis.tables), 'table')])}.")
     for note in [*notes, *_shard_notes(diagnosis), *_unchecked_notes(diagnosis)]:
-        narrate(note)
+        narrate(f"{caution(note)} {note}".lstrip())
 
 
 def _hosts(diagnosis: Diagnosis) -> list[str]:

@@ -13,6 +13,7 @@ from dataclasses import asdict
 from clickhouse_sim.cli.output.output_formats import JSONL
 from clickhouse_sim.cli.output.render import Renderer
 from clickhouse_sim.cli.output.screen import write
+from clickhouse_sim.inspector.diagnosis.cautions import caution
 from clickhouse_sim.inspector.diagnosis.explanations import Explanation
 from clickhouse_sim.inspector.diagnosis.findings import Finding
 from clickhouse_sim.inspector.diagnosis.wording import duration, listed
@@ -111,11 +112,12 @@ def _fields(item: _Item, group: list[_Item]) -> dict[str, str]:
     if item.table and item.zookeeper_path not in ("", item.table):
         fields["Table"] += f" ({item.zookeeper_path})"
     if isinstance(item, Finding):
-        fields |= {"Evidence": item.evidence, "Explains": _symptoms(item)}
+        fields |= {"Warning": caution(item.evidence), "Evidence": item.evidence, "Explains": _symptoms(item)}
     else:
-        fields |= {"Why": item.explanation, "Entries": listed(item.entries), "Mutations": listed(item.mutations)}
+        fields |= {"Warning": caution(item.explanation), "Why": item.explanation}
+        fields |= {"Entries": listed(item.entries), "Mutations": listed(item.mutations)}
         fields["Oldest"] = duration(item.age_seconds) if item.entries or item.mutations else ""
-    fields |= {"Setting": item.setting, "Remedy": item.remedy, "Risk": item.risk}
+    fields |= {"Setting": item.setting, "Risk": item.risk, "Remedy": item.remedy}
     if len(group) > _EXAMPLES:
         rest = f"{len(group) - 1:,} more"
         if places := listed(dict.fromkeys(other.zookeeper_path for other in group[1:])):

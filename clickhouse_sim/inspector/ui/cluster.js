@@ -1,5 +1,5 @@
 // The views of the whole cluster: the overview, one cause, a DDL log and the search.
-import {badge, choice, counted, disclosure, element, grid, joined, keyed, link, note, number, pager, row, shortName, textFilter, utc, withProperties} from "./dom.js";
+import {badge, caution, choice, counted, disclosure, element, grid, joined, keyed, link, note, number, pager, row, shortName, textFilter, utc, withProperties} from "./dom.js";
 
 const UNITS = {entries: ["entry", "entries"], mutations: ["mutation"], tasks: ["DDL task"]};
 const TABLES_PER_PAGE = 25;
@@ -15,17 +15,19 @@ function placeLink({path, name}, overview) {
 // Each numbered step and each alternative starts a line, as on a terminal.
 const lines = text => text.split(/(?<=[.:]) (?=\(\d+\) |If )/).map(line => element("div", line));
 
-// Sets the statements of the steps apart, so that they can be copied.
+// Sets apart the statements of the steps, so that they can be copied, and each alternative's condition and risk.
 function remedyText({remedy, steps, alternatives}) {
-  const statements = [...steps, ...alternatives.flatMap(each => each.steps)]
-    .filter(step => step.action === "sql").map(step => step.value).sort((a, b) => b.length - a.length);
+  const marks = [
+    // The semicolon keeps a statement from matching the start of a longer one.
+    ...[...steps, ...alternatives.flatMap(each => each.steps)].filter(step => step.action === "sql").map(step => ({tag: "pre", text: step.value, end: ";"})),
+    ...alternatives.flatMap(each => [{tag: "div.condition", text: each.condition, end: ""}, {tag: "div.risk", text: each.risk, end: ""}]),
+  ].filter(mark => mark.text).sort((a, b) => b.text.length - a.text.length);
   const pieces = [];
   for (let rest = remedy; rest;) {
-    // The semicolon keeps a statement from matching the start of a longer one.
-    const [found] = statements.map(text => ({text, at: `${rest};`.indexOf(`${text};`)})).filter(({at}) => at >= 0).sort((a, b) => a.at - b.at);
+    const [found] = marks.map(mark => ({...mark, at: `${rest};`.indexOf(mark.text + mark.end)})).filter(({at}) => at >= 0).sort((a, b) => a.at - b.at);
     if (!found) return [...pieces, lines(rest)];
-    pieces.push(lines(rest.slice(0, found.at)), element("pre", found.text));
-    rest = rest.slice(found.at + found.text.length).replace(/^; ?/, "");
+    pieces.push(lines(rest.slice(0, found.at)), element(found.tag, found.text));
+    rest = rest.slice(found.at + found.text.length).replace(/^[;,:.]? ?/, "");
   }
   return pieces;
 }
@@ -33,39 +35,43 @@ function remedyText({remedy, steps, alternatives}) {
 export function advice(item) {
   const facts = {
     Setting: item.setting && element("code", item.setting),
+    Risk: item.risk && element(item.risk === "None." ? "div" : "div.risk", item.risk),
     Remedy: item.remedy && remedyText(item),
-    Risk: item.risk,
     "Try it first": item.rehearsal && withProperties(element("pre.rehearsal", item.rehearsal),
       {title: "Runs this table's remedies in the simulator. Add credentials if the cluster needs them."}),
   };
   return element("dl.advice", Object.entries(facts).map(([name, value]) => value && [element("dt", name), element("dd", value)]));
 }
 
+const subjectOf = finding => [finding.table || finding.zookeeper_path, finding.replica].filter(Boolean).join(" on ");
+
 // `here` is the path that the view is about, which need not be named again.
-function causeCard(group, overview, {key = `${group.kind} ${group.severity}`, open = false, here}) {
+function causeCard(group, overview, {key = `${group.kind} ${group.severity}`, open = true, here}) {
   const [first] = group.rows, {places} = group;
   const isPartial = group.total > group.rows.length;
   const where = places.total > places.rows.length
-    ? [link({cause: group.kind}, counted(places.total, places.tables === places.total ? "table" : "place"))]
+    ? [link(group.total > 1 ? {cause: group.kind} : {view: "overview", filter: group.kind}, counted(places.total, places.tables === places.total ? "table" : "place"))]
     : joined(places.rows.filter(place => place.path !== here).map(place => placeLink(place, overview)), ", ");
   const blocked = Object.entries(group.blocked).map(([unit, count]) => counted(count, ...UNITS[unit])).join(", ");
   const example = places.total > 1 && (first.table || first.zookeeper_path);
-  const subject = isPartial && [example, group.replicas.length > 1 && first.replica].filter(Boolean).join(" on ");
+  const explained = Object.entries(group.explains).map(([kind, count]) => `${kind} (${number(count)})`);
   const isHarmful = group.risks_rows || blocked;
   return keyed(key, element(`article.cause.is-${group.severity}${isHarmful ? ".harmful" : ""}`,
     element("div.title",
       element("h3", badge(group.severity), " ", element("b", group.kind),
         group.replicas.length > 0 && ` on ${some(group.replicas)}`, where.length > 0 && [" in ", where]),
       element("strong.harm", joined([group.risks_rows && "Rows lost or at risk", blocked && `${blocked} blocked`], " · "))),
+    caution(first),
     element("p", example && element("span.note", `${example}: `), first.evidence),
+    explained.length > 0 && note("Explains ", joined(explained, ", ")),
     (group.rows.length > 1 || first.remedy || first.setting) && disclosure(`remedy ${key}`, open,
-      `Remedy and risk${subject ? ` for ${subject}` : ""}`,
-      group.rows.map((finding, index) => [index > 0 && element("p.next", finding.replica && element("b", `On ${finding.replica}: `), finding.evidence), advice(finding)])),
+      `Risk and remedy${group.total > 1 && subjectOf(first) ? ` for ${subjectOf(first)}` : ""}`,
+      group.rows.map((finding, index) => [index > 0 && element("div.next", caution(finding), subjectOf(finding) && element("b", `${subjectOf(finding)}: `), finding.evidence), advice(finding)])),
     isPartial && element("p.more", link({cause: group.kind}, `All ${counted(group.total, "finding")}, each with its remedy`))));
 }
 
 export function causeList(groups, overview, options = {}) {
-  const cards = groups.map((group, index) => causeCard(group, overview, {...options, open: options.openFirst && !index}));
+  const cards = groups.map(group => causeCard(group, overview, options));
   return element("div#findings", cards, !groups.length && element("section", element("b", "No findings"), " in what was checked."));
 }
 
@@ -117,7 +123,7 @@ export function overviewPage(overview, route) {
     heading(groups.length ? counted(groups.length, "cause") : "Overview", " ",
       element("small", `${read.join(" and ")} checked${groups.length > 1 ? "; the most harmful cause first" : ""}`)),
     coverage(overview.unchecked, overview.limits),
-    causeList(groups, overview, {openFirst: true}),
+    causeList(groups, overview),
     ddl.length > 0 && element("section#ddl", element("h2", "DDL queues and Replicated databases"),
       grid(["Path", "Findings", "Type", "Hosts", "Unfinished tasks"], ddl.map(log => keyed(log.path,
         row(link({ddl: log.path}, log.path), kindBadges(log.kinds), log.name, number(log.hosts), `${number(log.unfinished)} of ${number(log.tasks)}`))))),
@@ -139,7 +145,7 @@ function taskStates(task) {
   const done = task.hosts.filter(host => host.state === "done").map(host => host.name);
   return [
     task.hosts.filter(host => host.state !== "done").map(host =>
-      element("div", badge(host.state), ` ${host.name}`, host.message && note(host.message))),
+      element("div", badge(host.state), ` ${host.name}`, caution(host), host.message && note(host.message))),
     done.length > 0 && withProperties(element("div", badge("done"), ` ${some(done)}`), {title: done.join(", ")}),
   ];
 }
@@ -149,7 +155,7 @@ export function ddlPage(log, route, overview) {
   return [
     heading(log.name, " ", element("small", log.path)),
     coverage(overview.unchecked, []),
-    causeList(log.groups, overview, {here: log.path, openFirst: true}),
+    causeList(log.groups, overview, {here: log.path}),
     element("section#hosts", element("h2", isDatabase ? "Replicas" : "Hosts"),
       grid(["Name", "Session", ...isDatabase ? ["log_ptr"] : [], "Running", "Pending", "Failed", "Done"], log.hosts.map(host => keyed(host.name, row(
         host.name, host.state === "unknown" ? element("span.note", "not recorded") : badge(host.state),
@@ -164,7 +170,7 @@ export function ddlPage(log, route, overview) {
 }
 
 export function searchPage({sections}, route) {
-  const hit = each => row(link(each.route, shortName(each.name)), each.place, each.detail);
+  const hit = each => row(link(each.route, shortName(each.name)), each.place, [caution(each), each.detail]);
   return [
     heading("Search ", element("small", route.q)),
     route.section && element("p.back", link({q: route.q}, "All kinds of results")),

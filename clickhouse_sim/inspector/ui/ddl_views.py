@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 
+from clickhouse_sim.inspector.diagnosis.cautions import caution
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.model.ddl import Database, DdlQueue, Task
 from clickhouse_sim.inspector.sources.snapshot import Row
@@ -103,13 +104,14 @@ def _hosts(log: Log, counts: Counter[tuple[str, str]]) -> list[Row]:
 
 
 def _task(task: Task, states: dict[str, str]) -> Row:
-    messages = {host: status.message for host, status in task.finished.items() if status.code}
+    messages = defaultdict(str, {host: status.message for host, status in task.finished.items() if status.code})
     return {
         "name": task.name,
         "time": task.time,
         "query": task.query,
         "problem": task.problem,
         "hosts": [
-            {"name": host, "state": state, "message": messages.get(host, "")} for host, state in states.items()
+            {"name": host, "state": state, "message": messages[host], "caution": caution(messages[host])}
+            for host, state in states.items()
         ],
     }

@@ -68,7 +68,7 @@ class Documents:
         cluster = self._cluster()
         for log in ddl_logs(cluster.diagnosis):
             if log.path == path:
-                groups = cause_groups(each for each in cluster.harms if each.finding.zookeeper_path == path)
+                groups = cause_groups(each for each in cluster.harms if each.is_at(path))
                 return ddl_view(log, query, state, page) | {"groups": groups}
         raise UnknownTable(f"no DDL queue or Replicated database was found at {path}")
 
@@ -110,7 +110,7 @@ class Documents:
             snapshot = source.snapshot(path, Detail.EVERYTHING)
             if snapshot.tables:
                 diagnosis = Diagnosis(snapshot, self._stuck_after)
-                document = table_view(diagnosis, self._options)
+                document = table_view(diagnosis, self._cluster().harms, self._options)
                 return _Cached(self._expiry(source, started, _TABLE_REST), document, diagnosis)
         raise UnknownTable(f"no znodes found for table {path}")
 

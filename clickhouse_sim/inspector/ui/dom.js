@@ -18,6 +18,7 @@ export const shortName = name => name.replace(/-0+(?=\d)/, "-");
 export const utc = seconds => `${new Date(seconds * 1000).toISOString().slice(0, 19).replace("T", " ")} UTC`;
 export const badge = (kind, text = kind) => element(`span.badge.${kind}`, text);
 export const note = (...text) => element("p.note", text);
+export const caution = item => item.caution && element("p.caution", item.caution);
 export const row = (...cells) => element("tr", cells.map(cell => element("td", cell)));
 export const query = route => new URLSearchParams(Object.entries(route).filter(([, value]) => value));
 export const link = (route, ...text) => withProperties(element("a", text), {href: `#${query(route)}`});

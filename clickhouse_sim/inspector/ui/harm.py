@@ -1,4 +1,4 @@
-"""Group findings by cause and order them by harm: rows first, then the amount of blocked work, then severity."""
+"""Group the findings of `chsim check` by kind, and order them by harm: rows, then blocked work, then severity."""
 
 from __future__ import annotations
 
@@ -9,8 +9,10 @@ from dataclasses import asdict
 from typing import NamedTuple
 
 from clickhouse_sim.inspector.diagnosis.causes import Cause, Verdict
+from clickhouse_sim.inspector.diagnosis.cautions import caution
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
-from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity
+from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity, Symptom
+from clickhouse_sim.inspector.diagnosis.rollbacks import OUTDATED
 from clickhouse_sim.inspector.diagnosis.waits import Waits
 from clickhouse_sim.inspector.model.entries import DecodedEntry
 from clickhouse_sim.inspector.model.table import Mutation, Replica
@@ -73,8 +75,17 @@ class Harm(NamedTuple):
     rehearsal: str
 
     @property
+    def members(self) -> tuple[Finding | Symptom, ...]:
+        """The root cause and its symptoms."""
+        return self.finding, *self.finding.also
+
+    @property
     def risks_rows(self) -> bool:
-        return self.finding.kind in ROWS_AT_RISK and self.finding.severity in (Severity.ERROR, Severity.WARNING)
+        serious = (each for each in self.members if each.severity in (Severity.ERROR, Severity.WARNING))
+        return any(each.kind in ROWS_AT_RISK for each in serious)
+
+    def is_at(self, path: str) -> bool:
+        return any(each.zookeeper_path == path for each in self.members)
 
 
 def pending(waits: Waits, replica: Replica) -> Iterator[Wait]:
@@ -85,19 +96,20 @@ def pending(waits: Waits, replica: Replica) -> Iterator[Wait]:
 
 
 def harms(diagnosis: Diagnosis, options: Sequence[str] = ()) -> list[Harm]:
-    """Return all findings, the most harmful first. `options` make `chsim rehearse` read the same source."""
+    """Return the root causes, the most harmful first. `options` make `chsim rehearse` read the same source."""
     blocked, tables = _blocked(diagnosis), {table.path for table in diagnosis.tables}
     found = []
-    for each in diagnosis.findings():
+    for each in diagnosis.root_causes():
         path = each.zookeeper_path
-        work = blocked.get((path, each.kind, each.replica), ()) if each.severity is not Severity.INFO else ()
+        members = (own for own in (Symptom.of(each), *each.also) if own.severity is not Severity.INFO)
+        work = (work for own in members for work in blocked.get((own.zookeeper_path, own.kind, own.replica), ()))
         command = shlex.join(["chsim", "rehearse", path, *options]) if each.steps and path in tables else ""
         found.append(Harm(each, frozenset(work), command))
     return sorted(found, key=lambda each: _rank([each]))
 
 
 def cause_groups(found: Iterable[Harm], shown: int | None = None) -> list[Row]:
-    """Return one group for each kind and severity, with its first `shown` findings."""
+    """Return one group for each kind and severity, with its first `shown` findings, or all if they are few."""
     groups: dict[tuple[str, Severity], list[Harm]] = defaultdict(list)
     for each in found:
         groups[each.finding.kind, each.finding.severity].append(each)
@@ -106,20 +118,26 @@ def cause_groups(found: Iterable[Harm], shown: int | None = None) -> list[Row]:
 
 def cause_group(members: Sequence[Harm], shown: int | None = None) -> Row:
     first = members[0].finding
-    places = list(dict.fromkeys((each.finding.zookeeper_path, each.finding.table) for each in members))
+    rows = members if len(members) <= _PLACES else members[:shown]
+    alike = [own for each in members for own in each.members if own.kind == first.kind]
+    places = list(dict.fromkeys((each.zookeeper_path, each.table) for each in alike))
     return {
         "kind": first.kind,
         "severity": first.severity,
-        "risks_rows": members[0].risks_rows,
+        "risks_rows": any(each.risks_rows for each in members),
         "blocked": Counter(sorted(each.unit for each in _work(members))),
-        "replicas": sorted({each.finding.replica for each in members} - {""}),
+        "replicas": sorted({each.replica for each in alike} - {""}),
         "places": {
             "total": len(places),
             "tables": sum(bool(name) for _, name in places),
             "rows": [{"path": path, "name": name} for path, name in places[:_PLACES]],
         },
         "total": len(members),
-        "rows": [asdict(each.finding) | {"rehearsal": each.rehearsal} for each in members[:shown]],
+        "explains": Counter(own.kind for each in members for own in each.members if own.kind != first.kind),
+        "rows": [
+            asdict(each.finding) | {"rehearsal": each.rehearsal, "caution": caution(each.finding.evidence)}
+            for each in rows
+        ],
     }
 
 
@@ -127,9 +145,11 @@ def _work(members: Sequence[Harm]) -> set[Work]:
     return {work for each in members for work in each.blocked}
 
 
-def _rank(members: Sequence[Harm]) -> tuple[bool, int, int, int]:
-    severity = list(Severity).index(members[0].finding.severity)
-    return not members[0].risks_rows, -len(_work(members)), severity, -len(members)
+def _rank(members: Sequence[Harm]) -> tuple[bool, bool, int, int, int]:
+    """Outdated znodes come first, because the other remedies can make a server detach its newer parts."""
+    first, risks_rows = members[0].finding, any(each.risks_rows for each in members)
+    size = sum(len(each.members) for each in members)
+    return first.kind != OUTDATED, not risks_rows, -len(_work(members)), first.severity.rank, -size
 
 
 def _blocked(diagnosis: Diagnosis) -> dict[tuple[str, str, str], set[Work]]:

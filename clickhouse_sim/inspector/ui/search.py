@@ -6,6 +6,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
+from clickhouse_sim.inspector.diagnosis.cautions import caution
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.sources.snapshot import Row
@@ -47,7 +48,13 @@ def search_view(diagnosis: Diagnosis, found: Sequence[Harm], query: str, section
 
 
 def _row(hit: _Hit) -> Row:
-    return {"name": hit.name, "place": hit.place, "detail": hit.detail, "route": hit.route}
+    return {
+        "name": hit.name,
+        "place": hit.place,
+        "detail": hit.detail,
+        "caution": caution(hit.detail),
+        "route": hit.route,
+    }
 
 
 def _places(diagnosis: Diagnosis) -> Iterator[_Hit]:
@@ -59,7 +66,7 @@ def _places(diagnosis: Diagnosis) -> Iterator[_Hit]:
 
 
 def _causes(found: Sequence[Harm]) -> Iterator[_Hit]:
-    for each in (harm.finding for harm in found):
+    for each in (member for harm in found for member in harm.members):
         route = {"cause": each.kind, "path": each.zookeeper_path}
         place = " on ".join(filter(None, [each.table or each.zookeeper_path, each.replica]))
         yield _Hit(each.kind, place, each.evidence, route)

@@ -1,6 +1,6 @@
 // The views of one table: its log, replicas, parts and znodes, and the list of its pending entries.
 import {advice, causeList, coverage, heading} from "./cluster.js";
-import {badge, choice, counted, disclosure, element, fetchDocument, grid, joined, keyed, link, note, number, pager, row, shortName, textFilter, utc, withProperties} from "./dom.js";
+import {badge, caution, choice, counted, disclosure, element, fetchDocument, grid, joined, keyed, link, note, number, pager, row, shortName, textFilter, utc, withProperties} from "./dom.js";
 
 const scrolling = (label, ...children) => withProperties(element("div.scroll", children), {tabIndex: 0, role: "group", ariaLabel: label});
 const section = (selector, title, hint, ...children) => element(`section${selector}`, element("h2", title, " ", element("small", hint)), children);
@@ -29,7 +29,7 @@ function sharedLog(log, replicas) {
 function queueGroup(group, replica, table) {
   const verdicts = Object.entries(group.verdicts).map(([verdict, count]) => badge(verdict, `${number(count)} ${verdict}`));
   const entries = group.rows.map((entry, index) => keyed(entry.name, element("div.entry",
-    entry.reason !== group.rows[index - 1]?.reason && note(entry.reason),
+    entry.reason !== group.rows[index - 1]?.reason && [caution(entry), note(entry.reason)],
     element("code", `${shortName(entry.name)} ${entry.type} ${entry.part || entry.detail}`))));
   const all = link({view: "entries", table, replica: replica.name, cause: group.cause},
     group.total > group.rows.length ? `All ${number(group.total)} entries` : "Details");
@@ -103,7 +103,7 @@ export function tablePage(table, route, overview) {
   return [
     heading(table.name, " ", element("small", table.name !== table.path && table.path)),
     coverage(overview.unchecked, table.limits),
-    causeList(table.groups, overview, {here: table.path, openFirst: table.groups.length === 1}),
+    causeList(table.groups, overview, {here: table.path}),
     others.length > 0 && element("p.back", link({view: "overview"}, `${counted(others.length, "other cause")} outside this table`)),
     element("div.panels",
       section("#log", "Shared log", "newest first; a replica has copied what is below its pointer", scrolling("Shared log", sharedLog(table.log, table.replicas))),
@@ -123,14 +123,14 @@ export function entriesPage(list, route) {
     heading(link({table: list.path}, list.name), " ", element("small", "pending entries and mutations")),
     !list.is_complete && coverage(["the znodes of this table that could not be read, so this list may be incomplete"], []),
     list.remedies.length > 0 && element("section#remedies", list.remedies.map((each, index) =>
-      disclosure(`remedy ${each.replica}`, !index, `Remedy and risk for ${each.cause} on ${each.replica}`, advice(each)))),
+      disclosure(`remedy ${each.replica}`, !index, `Risk and remedy for ${each.cause} on ${each.replica}`, advice(each)))),
     element("section#entries",
       element("div.title", element("h2", counted(entries.total, "entry", "entries")), element("div.filters",
         choice("replica", "All replicas", list.replicas, route), choice("cause", "All causes", list.causes, route), textFilter("Filter entries"))),
       pager(entries, route),
       grid(["Entry", "Replica", "Work", "Cause", "Reason"], entries.rows.map(entry => keyed(`${entry.replica} ${entry.name}`, row(
         shortName(entry.name), entry.replica, [element("code", `${entry.type} ${entry.part}`), entry.detail && note(entry.detail)],
-        [badge(entry.verdict), ` ${entry.cause}`], entry.reason)))),
+        [badge(entry.verdict), ` ${entry.cause}`], [caution(entry), entry.reason])))),
       pager(entries, route)),
   ];
 }

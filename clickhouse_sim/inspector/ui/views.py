@@ -7,9 +7,10 @@ from collections.abc import Sequence
 from dataclasses import asdict
 
 from clickhouse_sim.inspector.diagnosis.causes import Verdict
+from clickhouse_sim.inspector.diagnosis.cautions import caution
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.diagnosis.explanations import Question, explain, sentence
-from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity
+from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity, Symptom
 from clickhouse_sim.inspector.diagnosis.waits import Waits
 from clickhouse_sim.inspector.model.entries import DecodedEntry
 from clickhouse_sim.inspector.model.table import Mutation, Replica, Table
@@ -26,14 +27,15 @@ from replica.protocol.quoting import abbreviated
 _EXAMPLES = 5
 _PARTITIONS = 24
 _CHILDREN = 1000
+_ACROSS_TABLES = ("definitions-differ", "table-names-differ", "replicas-on-different-keepers")
 
 
 def overview(diagnosis: Diagnosis, found: Sequence[Harm] | None = None) -> Row:
     """List the causes and the tables, the most harmful first. `found` is the result of `harms`."""
     found = harms(diagnosis) if found is None else found
-    by_path: dict[str, list[Finding]] = defaultdict(list)
-    for each in found:
-        by_path[each.finding.zookeeper_path].append(each.finding)
+    by_path: dict[str, list[Finding | Symptom]] = defaultdict(list)
+    for member in (member for each in found for member in each.members):
+        by_path[member.zookeeper_path].append(member)
     position = {path: index for index, path in enumerate(by_path)}
     tables = sorted(diagnosis.waits, key=lambda each: (position.get(each.table.path, len(position)), each.table.name))
     paths = set(diagnosis.snapshot.tables)
@@ -50,16 +52,23 @@ def overview(diagnosis: Diagnosis, found: Sequence[Harm] | None = None) -> Row:
 
 
 def cause_view(found: Sequence[Harm], kind: str, path: str, page: int) -> Row:
-    """List the findings of one kind, each as a group of its own."""
-    kept = [each for each in found if each.finding.kind == kind and path in ("", each.finding.zookeeper_path)]
+    """List the root causes that have or explain a kind, each as a group of its own."""
+    kept = [
+        each for each in found if any(own.kind == kind and path in ("", own.zookeeper_path) for own in each.members)
+    ]
     return paged(kept, page, lambda each: cause_group([each]))
 
 
-def table_view(diagnosis: Diagnosis, options: Sequence[str] = ()) -> Row:
-    """Describe the first table. Its groups include the servers that could not be queried."""
+def table_view(diagnosis: Diagnosis, cluster: Sequence[Harm], options: Sequence[str]) -> Row:
+    """Describe the first table. Its groups include the servers that could not be queried.
+
+    `cluster` has the harms of the overview. They replace the table's own if they need other tables to be seen.
+    """
     waits, table, found = diagnosis.waits[0], diagnosis.tables[0], harms(diagnosis, options)
-    own = [each for each in found if each.finding.zookeeper_path == table.path]
-    general = [each for each in found if not (each.finding.zookeeper_path or each.finding.table)]
+    own = [each for each in cluster if each.is_at(table.path) and each.finding.kind in _ACROSS_TABLES]
+    replaced = {each.finding.kind for each in own}
+    own += (each for each in found if each.is_at(table.path) and each.finding.kind not in replaced)
+    general = [each for each in found if not (each.finding.zookeeper_path or each.finding.table or each in own)]
     return {
         "path": table.path,
         "name": table.name,
@@ -134,10 +143,10 @@ def _entry(decoded: DecodedEntry) -> Row:
 
 
 def _by_severity(found: Sequence[Harm]) -> list[Finding]:
-    return sorted((each.finding for each in found), key=lambda each: list(Severity).index(each.severity))
+    return sorted((each.finding for each in found), key=lambda each: each.severity.rank)
 
 
-def _problems(findings: list[Finding]) -> Row:
+def _problems(findings: list[Finding | Symptom]) -> Row:
     """Return the worst severity, and that of each kind."""
     order, kinds = list(Severity).index, dict[str, Severity]()
     for each in findings:
@@ -168,14 +177,14 @@ def _subject(subject: DecodedEntry | Mutation) -> Row:
 
 def _wait(wait: Wait) -> Row:
     replica, subject, cause = wait
+    reason = " Also: ".join(sentence(replica, subject, each) if each.chain else each.root for each in cause.separated)
     return {
         **_subject(subject),
         "replica": replica.name,
         "verdict": cause.verdict,
         "cause": cause.kind,
-        "reason": " Also: ".join(
-            sentence(replica, subject, single) if single.chain else single.root for single in cause.separated
-        ),
+        "reason": reason,
+        "caution": caution(reason),
     }
 
 

@@ -1,5 +1,6 @@
 """The documents behind `chsim ui`. The page itself is tested in tests/e2e/pages."""
 
+import re
 import shlex
 from pathlib import Path
 
@@ -8,6 +9,8 @@ import pytest
 from clickhouse_sim.cli.actions.origin import Origin
 from clickhouse_sim.cli.actions.ui import source_options
 from clickhouse_sim.inspector.diagnosis.advice import KINDS
+from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
+from clickhouse_sim.inspector.sources.snapshot_file import load, save
 from clickhouse_sim.inspector.sources.source import RecordedSource
 from clickhouse_sim.inspector.ui.documents import Documents
 from clickhouse_sim.inspector.ui.harm import ROWS_AT_RISK
@@ -49,11 +52,45 @@ def test_rows_come_before_blocked_work_and_that_before_the_number_of_tables(clus
         ("part-lost", True, {"entries": 1}, 1),
         ("disk-full", False, {"entries": 130}, 1),
         ("entry-failing", False, {"entries": 2}, 1),
-        ("replica-inactive", False, {}, 13),
-        ("replica-lagging", False, {}, 3),
+        ("replica-inactive", False, {}, 1),
     ]
+    assert overview["groups"][1]["explains"] == {"replica-lagging": 1}
     assert [each["name"] for each in overview["tables"][:4]] == ["db.lost", "db.full", "db.few", "db.a0"]
-    assert len({each["rows"][0]["remedy"] for each in cluster.cause("replica-inactive")["rows"]}) == 13
+    assert overview["groups"][3]["places"]["tables"] == 13
+    assert [each["kind"] for each in cluster.cause("replica-lagging", "/tables/full")["rows"]] == ["disk-full"]
+
+
+@pytest.mark.parametrize("name", ["model-rollback", "wrong-macro", "incidents/exchange", "incidents/rejoin"])
+def test_the_overview_has_the_findings_of_check(name):
+    snapshot = load(DATA / f"{name}.jsonl.gz")
+    pages = Documents(lambda: RecordedSource("file", snapshot), "", 5, 1)
+    shown = {(row["kind"], row["remedy"]) for group in pages.overview()["groups"] for row in group["rows"]}
+    assert shown == {(found.kind, found.remedy) for found in Diagnosis(snapshot, 5).root_causes()}
+
+
+def test_each_exchanged_table_has_the_remedy_for_both():
+    snapshot = load(DATA / "incidents/exchange.jsonl.gz")
+    pages = Documents(lambda: RecordedSource("file", snapshot), "", 5, 1)
+    for path in snapshot.tables:
+        (group,) = pages.table(path)["groups"]
+        assert "EXCHANGE TABLES default.live AND default.next" in group["rows"][0]["remedy"]
+
+
+@pytest.mark.parametrize("command", ["check", "why"])
+@pytest.mark.parametrize(
+    ("error", "is_harmful"),
+    [
+        ("create the znode /t/replicas/r2/flags/force_restore_data", True),
+        ("The znodes are gone: run SYSTEM RESTORE REPLICA db.t", True),
+        ("See SYSTEM DROP REPLICA and SYSTEM RESTORE REPLICA queries", True),
+        ("Cannot open the file", False),
+    ],
+)
+def test_the_terminal_has_the_warning_and_the_risk_first(tmp_path, command, error, is_harmful):
+    save(Tree().behind(num_tries=50, last_exception=error).snapshot(), tmp_path / "snapshot")
+    text = chsim(command, "--snapshot", tmp_path / "snapshot", "--format", "pretty").stdout
+    fields = re.findall(r"^  (Warning|Evidence|Why|Risk|Remedy):", text, re.MULTILINE)
+    assert fields == ["Warning"] * is_harmful + ["Why" if command == "why" else "Evidence", "Risk", "Remedy"]
 
 
 def test_the_kinds_that_risk_rows_exist():
@@ -64,7 +101,7 @@ def test_work_counts_for_the_replica_at_fault():
     tree = Tree().behind().stop("r1")
     first = documents(tree).overview()["groups"][0]
     assert (first["kind"], first["replicas"], first["blocked"]) == (
-        "part-on-inactive-replica",
+        "replica-inactive",
         ["r1"],
         {"entries": 1},
     )

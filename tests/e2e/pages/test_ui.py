@@ -109,7 +109,7 @@ def test_a_refresh_keeps_focus_scroll_position_and_open_groups(page, url):
     overview |= {"groups": overview["groups"][::-1], "source": "reordered"}
     shows(page, "#status", "reordered")
     assert summary.evaluate("node => node === document.activeElement")
-    assert page.locator(".cause:has(details[open]) h3 b").all_inner_texts() == ["ddl-task-running", "disk-full"]
+    assert page.locator(".cause:has(details:not([open])) h3 b").all_inner_texts() == ["ddl-task-running"]
 
 
 def test_choosing_a_table_shows_its_pools(page, url):
@@ -118,6 +118,26 @@ def test_choosing_a_table_shows_its_pools(page, url):
     shows(page, "#findings", "No findings")
     assert page.locator("dt:text('Fetch pool') + dd").all_inner_texts() == ["idle", "all_1_1_0"]
     assert page.locator("dt:text('Merge pool') + dd").all_inner_texts() == ["all_0_1_1 (25%)", "idle"]
+
+
+def test_a_quote_of_harmful_advice_has_a_warning_and_the_risk_precedes_the_steps(page, tmp_path):
+    error = f"To start anyway, create the znode /t/replicas/r2/flags/force_restore_data {MARKUP}"
+    tree = Tree("/t").behind(num_tries=50, last_exception=error)
+    queue = Log("/ddl").task("DROP TABLE a", {"a:9000": "0\n", "b:9000": f"231\n{error}"})
+    save(tree.snapshot(queue), tmp_path / "snapshot")
+    views = ("view=overview", "cause=entry-failing", "table=/t", "view=entries&table=/t", "ddl=/ddl", "q=anyway")
+    with ui("--snapshot", tmp_path / "snapshot") as url:
+        for view in views:
+            page.goto("about:blank")
+            page.goto(f"{url}#{view}")
+            shows(page, ".caution", "Do not act on the server's advice")
+            before_quotes = page.inner_text("main").split("flags/force_restore_data")[:-1]
+            assert before_quotes
+            assert all("Do not act on the server's advice" in text[-500:] for text in before_quotes), view
+    with ui("--snapshot", ROOT / "tests/data/inspector/model-rollback.jsonl.gz", "--stuck-after", 5) as url:
+        page.goto(f"{url}#view=overview")
+        shows(page, ".cause:first-child h3", "znodes-outdated")
+        assert page.locator(".cause:first-child dt:visible").all_inner_texts()[:2] == ["Risk", "Remedy"]
 
 
 def test_only_reads_of_the_printed_url_are_served(url):
