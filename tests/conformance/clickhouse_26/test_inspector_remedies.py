@@ -1,5 +1,7 @@
 """The remedies cure their incidents on ClickHouse 26.11, and leave exactly the expected rows."""
 
+from dataclasses import replace
+
 import pytest
 
 from tests.support.clickhouse_26 import require_reference
@@ -18,24 +20,40 @@ _REASONS = {
     ],
     "the builder renames the model's servers": ["server_is_not_recognized", "dropped_while_another_is_down"],
     "only a local cluster has the files of its stopped servers read": ["disks_of_stopped_servers_are_read"],
+    "a paused server cannot be the one URL, and current releases have no limit of fetches for a table": [
+        "limited_fetches"
+    ],
+    "all servers of the reference have one UUID, so two of them can be active as one replica": [
+        "name_of_another_replica"
+    ],
     "the reference's sender of parts is ours, and ignores SYSTEM STOP": [
         *("stopped_sends", "stopped_sends_without_a_message", "sends_that_stay_stopped"),
     ],
 }
 NOT_EXPRESSED = {builder: reason for reason, builders in _REASONS.items() for builder in builders}
-"""The builders that cannot run on the reference."""
-
-
-@pytest.mark.parametrize(
-    "name", [name for name, each in incidents().items() if each.build.__name__ not in NOT_EXPRESSED]
+NOT_EXPRESSED["too-many-parts:unmerged_parts:alternative"] = (
+    "26.11 assigns the stopped merges, so the condition is false"
 )
+"""The builders and incidents that cannot run on the reference."""
+
+OTHER_KINDS = {
+    "mutation-not-assigned:merges_stopped_everywhere": "merges-stopped",  # it assigns mutations during a stop
+    "ttl-merges-stopped:stopped_ttl_merges": "merges-stopped",  # it gives no reason for either stop
+}
+"""What the inspector reports instead on 26.11. The remedy must still cure the incident."""
+
+EXPRESSED = [name for name, each in incidents().items() if not {name, each.build.__name__} & set(NOT_EXPRESSED)]
+
+
+@pytest.mark.parametrize("name", EXPRESSED)
 def test_remedy(tmp_path, name):
     require_reference()
-    incidents()[name].verify(ReferenceSite(tmp_path))
+    incident = incidents()[name]
+    replace(incident, kind=OTHER_KINDS.get(name, incident.kind)).verify(ReferenceSite(tmp_path))
 
 
 def test_each_excluded_builder_exists():
-    assert set(NOT_EXPRESSED) <= {each.build.__name__ for each in incidents().values()}
+    assert set(NOT_EXPRESSED) <= {*incidents(), *(each.build.__name__ for each in incidents().values())}
 
 
 @pytest.mark.parametrize("build", [*stopped_merges.BUILDERS, stopped_merges.interrupted_mutation])

@@ -23,7 +23,8 @@ from tests.support.served_cluster import ServerLoop
 _NEXT_STATEMENT = re.compile(r"; (?=SYSTEM |INSERT )")
 _SETTINGS = {"cleanup_delay_period": 1, "cleanup_delay_period_random_add": 0, "max_cleanup_delay_period": 2}
 _SETTINGS |= {"merge_selecting_sleep_ms": 500, "max_merge_selecting_sleep_ms": 1000, "initialization_retry_period": 2}
-"""Shorter timers, and nothing else."""
+_SETTINGS |= {"merge_selector_base": 10}
+"""Shorter timers. The builders name their parts, so ClickHouse must not merge a few of them by itself."""
 
 
 class Keeper:
@@ -135,7 +136,8 @@ class ReferenceSite(RealSite):
         failed = "SELECT count() FROM system.errors WHERE name = 'TOO_MANY_UNEXPECTED_DATA_PARTS'"
 
         def has_tried(name: str) -> bool:
-            return self.sql(name, query) == [("0",)] or self.sql(name, failed) == [("1",)]
+            is_registered = name in self.children("replicas")
+            return not is_registered or self.sql(name, query) == [("0",)] or self.sql(name, failed) == [("1",)]
 
         self.until(lambda: all(map(has_tried, self.running)), "the tables start")
 
@@ -144,6 +146,9 @@ class ReferenceSite(RealSite):
         for statement in earlier:
             super().sql(replica, statement, **settings)
         return super().sql(replica, last, **settings)
+
+    def insert(self, replica: str, *keys: int, **settings: int) -> None:
+        super().insert(replica, *keys, async_insert=0, **settings)
 
     def execute(self, steps: Iterable[Step]) -> None:
         names = {f"tcp://127.0.0.1:{server.tcp_port}": name for name, server in self.servers.items()}

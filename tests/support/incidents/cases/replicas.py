@@ -98,12 +98,12 @@ def lost_while_running(site):
     site.insert("r2", 3)
 
 
-@incident("all-replicas-lost", [1, 2, 3])
+@incident("all-replicas-lost", [1, 2, 3, 4])
 def all_lost(site):
     """r1 comes first but has a gap in the log. If the others cloned it, row 3 would be detached."""
     site.filled()
     site.stop("r1")
-    site.insert("r2", 3)
+    site.insert("r2", 3, 4)
     site.settle()
     site.stop("r2")
     site.delete_znode("log/log-0000000002")
@@ -317,6 +317,9 @@ def no_replica_left(site):
 )
 def unused_partition(site):
     site.stack.enter_context(patch.object(table_checks, "_MOST_UNUSED_PARTITIONS", 0))
-    site.filled(clauses="PARTITION BY k")
+    site.filled(clauses="PARTITION BY k", old_parts_lifetime=1)
     site.insert("r1", 7)
     site.sql("r1", "ALTER TABLE t DROP PARTITION 7")
+    site.until(
+        lambda: not site.sql("r1", "SELECT 1 FROM system.parts WHERE partition_id = '7'"), "its parts are gone"
+    )

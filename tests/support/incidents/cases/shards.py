@@ -39,7 +39,7 @@ def shard_is_down(site):
     two_shards(site)
     site.stop("r2")
     site.sql("r1", "INSERT INTO d VALUES (1, 'first'), (1, 'second')")
-    site.repairs["send-queue-failing"] = lambda: (site.start("r2"), site.settle())
+    site.repairs["send-queue-failing"] = lambda: (site.start("r2"), site.is_real or site.settle())
 
 
 @incident("part-move-replica-inactive", [1], not_on_18=lacks("MOVE PART"))
@@ -73,7 +73,8 @@ def renamed_column(site):
 
     def set_aside():
         first = min(folder.glob("*.bin"), key=lambda each: each.name)
-        (folder / "broken").mkdir()
+        if not (folder / "broken").exists():
+            (folder / "broken").mkdir()
         first.rename(folder / "broken" / first.name)
 
     site.repairs["send-queue-file"] = set_aside
