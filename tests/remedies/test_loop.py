@@ -198,7 +198,7 @@ def read_only_once(monkeypatch):
 @pytest.mark.parametrize(
     ("put_back", "seeds", "source", "reason"),
     [
-        (kill_the_oldest_mutation, (190, 129), "local", "cancels a valid mutation"),
+        (kill_the_oldest_mutation, (5, 10, 9), "local", "cancels a valid mutation"),
         (restore_the_first_replica_and_ignore_detached, (75, 22), "local", "'hidden'"),
         (ignore_the_limit_on_parts, (142, 137), "remote", "Too many parts"),
         (read_only_once, range(1, 9), "local", "false alarm"),
