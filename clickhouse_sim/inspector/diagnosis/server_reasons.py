@@ -24,7 +24,6 @@ _PROGRESS_PATIENCE = 6
 INTERSECTS = r"Part \S+( \(state \w+\))? intersects "
 
 _FROM_SENDER = "Received error from remote server"
-_CANCELLED = re.compile("Cancelled (merging|mutating) parts")
 _TTL_SLOTS = re.compile(r"already executing, maximum ([0-9]+)")
 
 _STOPPED = {
@@ -67,8 +66,6 @@ def latest_reason(row: Row) -> tuple[str, bool]:
     is_outdated = row["is_currently_executing"] or row["last_postpone_time"] < row["last_attempt_time"]
     if reason and not is_outdated and not (exception and "recently it has failed" in reason):
         return reason, False
-    if is_postponed_silently(row) and _CANCELLED.search(exception):  # the stop has ended the last attempt
-        return "", False
     return exception, bool(exception)
 
 

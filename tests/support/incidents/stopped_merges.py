@@ -28,7 +28,7 @@ def mutation_of_the_only_replica(site):
 
 
 def interrupted_mutation(site):
-    """The stop ends an attempt, which leaves its exception in the queue."""
+    """The stop ends an attempt, so the entry has been tried."""
     site.filled()
     site.sql("r1", "SYSTEM STOP REPLICATION QUEUES t")
     site.sql("r2", "INSERT INTO t SELECT number + 10, '' FROM numbers(3)")
