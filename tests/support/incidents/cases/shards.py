@@ -65,6 +65,7 @@ def renamed_column(site):
     site.sql("r1", "INSERT INTO t VALUES (1, 'own'); INSERT INTO e VALUES (2, 'does not fit')")
     for name in ("r1", "r2"):
         site.sql(name, "ALTER TABLE t RENAME COLUMN v TO w")
+    site.sql("r1", "DROP TABLE d")  # it would still have the old column
     site.sql(
         "r1", "ALTER TABLE e RENAME COLUMN v TO w; INSERT INTO e VALUES (1, 'fits'); SYSTEM START DISTRIBUTED SENDS e"
     )
