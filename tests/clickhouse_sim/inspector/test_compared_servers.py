@@ -237,13 +237,14 @@ def executed(order, statement):
 
 
 @pytest.mark.parametrize("uuids", [True, False])
-@pytest.mark.parametrize("order", ["".join(each) for each in permutations("abcd", 3)][1:])
+@pytest.mark.parametrize("order", ["".join(each) for each in permutations("abcd", 3)][1:] + ["bcda", "dabc", "badc"])
 def test_each_side_can_give_its_names_to_the_others(order, uuids):
-    before = {"r1": "abc", "r2": order, "r3": "abc"}
-    trees = [Tree(f"/{at}", name, list(before)) for at, name in enumerate("abc")]
+    usual = "abcd"[: len(order)]
+    before = {"r1": usual, "r2": order, "r3": usual}
+    trees = [Tree(f"/{at}", name, list(before)) for at, name in enumerate(usual)]
     found = findings(diagnosed(*(named(each, uuids) for each in before.values()), shards=(1, 1, 1), trees=trees))
     assert {(each.kind, each.replica, each.steps) for each in found} == {("table-names-differ", "r2", ())}
-    for side, (right, expected) in enumerate([("r1 and r3", "abc"), ("r2", order)]):
+    for side, (right, expected) in enumerate([("r1 and r3", usual), ("r2", order)]):
         after = dict(before)
         for choice in (each.alternatives[side] for each in found):
             assert f"names on {right} are" in choice.condition
