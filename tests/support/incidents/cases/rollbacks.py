@@ -220,8 +220,7 @@ def forced(site):
     grown(site)()
     for name in site.running:
         site.set_znode(f"replicas/{name}/flags/force_restore_data")
-        site.sql(name, "DETACH TABLE t")  # in 26.11, SYSTEM RESTART REPLICA keeps the unexpected parts
-        site.sql(name, "ATTACH TABLE t")
+        site.sql(name, "SYSTEM RESTART REPLICA t")
     site.settle()
 
 
