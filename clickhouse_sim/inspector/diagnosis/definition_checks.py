@@ -48,17 +48,24 @@ class Changes:
         copies = self._catalog.definitions.get(name, {}).values()
         times = (unix_time(copy.row["metadata_modification_time"]) for copy in copies if copy.row)
         is_recent = any(self._since < time < self._catalog.snapshot.time + READ_SECONDS for time in times)
-        return is_recent or self.is_pending(name) or name[1] in self._recent or any(map(_lacks_alter, copies))
+        return is_recent or self.is_pending(name) or name[1] in self._recent or any(map(_is_in_alter, copies))
 
 
 def _words(queries: Iterator[str]) -> set[str]:
     return {word.strip("`") for query in queries for word in re.findall(r"`[^`]*`|\w+", query)}
 
 
-def _lacks_alter(copy: Copy) -> bool:
-    """An ALTER changes the table's znodes first, and each replica's own when that replica has executed it."""
+def _is_in_alter(copy: Copy) -> bool:
+    """An ALTER changes the table's znodes first, and each replica's own when that replica has executed it.
+
+    It then lasts until its mutation is done. If that fails, the remedy can be to undo the ALTER.
+    """
     if not (copy.table and copy.status):
         return False
+    alters = {mutation.id for mutation in copy.table.mutations if mutation.entry.alter_version >= 0}
+    states = (replica.server for replica in copy.table.replicas if replica.server)
+    if any(name in alters and not row["is_done"] for state in states for name, row in state.mutations.items()):
+        return True
     table, own = copy.table, f"replicas/{copy.status['replica_name']}"
     return any(table.node(name).data != table.node(f"{own}/{name}").data for name in ("columns", "metadata"))
 
