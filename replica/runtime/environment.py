@@ -64,6 +64,10 @@ class Disk(Protocol):
 
     async def exists(self, path: str) -> bool: ...
 
+    async def modified(self, folder: str) -> float:
+        """Return when a name in the folder last changed, in Unix seconds. Moving the folder keeps this time."""
+        ...
+
     async def rename(self, source: str, target: str, fsync: bool = False) -> None:
         """Move a file or folder, durably if asked.
 

@@ -68,6 +68,13 @@ class DetachedParts:
         except OSError:
             return 0
 
+    async def written(self, folder: str) -> float:
+        """Return when one of them was written, in Unix seconds; 0 when it is gone. DETACH writes a new folder."""
+        try:
+            return await self._disk.modified(self._path(folder))
+        except OSError:
+            return 0
+
     async def has(self, name: PartName, files: PartFiles) -> bool:
         """Whether a part of that name and content is there already."""
         path = f"{self._path(str(name))}/{CHECKSUMS_FILE}"

@@ -105,6 +105,9 @@ class LocalDisk:
     async def exists(self, path: str) -> bool:
         return await self._run(lambda: Path(self._locate(path)).exists())
 
+    async def modified(self, folder: str) -> float:
+        return await self._run(lambda: os.stat(self._locate(folder)).st_mtime)
+
     async def rename(self, source: str, target: str, fsync: bool = False) -> None:
         def rename() -> None:
             old = self._locate_entry(source)

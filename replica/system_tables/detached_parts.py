@@ -37,6 +37,7 @@ async def _row(state: StoredTable, each: DetachedName) -> Row:
         "table": state.name,
         "name": each.folder,
         "bytes_on_disk": await state.store.detached.size(each.folder),
+        "modification_time": int(await state.store.detached.written(each.folder)),
         "disk": "default",
         "path": f"{table_folder(state.database, state.name)}/{DETACHED}/{each.folder}",
     }

@@ -124,6 +124,10 @@ class SimulatedDisk:
     async def exists(self, path: str) -> bool:
         return await self._perform(f"exists {path}", lambda: self._image.exists(path))
 
+    async def modified(self, folder: str) -> float:
+        self._gate.check()
+        return self._image.modified(folder)
+
     async def space(self) -> tuple[int, int]:
         return 0 if self._image.full else _TOTAL_BYTES, _TOTAL_BYTES
 

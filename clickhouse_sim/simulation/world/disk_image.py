@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import errno
 import os
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
@@ -29,6 +29,7 @@ class _File:
 class _Folder:
     names: dict[str, _Node] = field(default_factory=dict)
     durable: dict[str, _Node] = field(default_factory=dict)
+    modified: float = 0
 
 
 _Node = _File | _Folder
@@ -52,12 +53,13 @@ class DiskImage:
     """Files and folders below a root, named by `/`-separated relative paths; "" is the root itself.
 
     The operations are those of the `Disk` port, with its errors. A disk may be `full`; unless it `appends`, as some
-    remote ones do not, every append is refused.
+    remote ones do not, every append is refused. `clock` dates the changes of folders.
     """
 
     def __init__(self) -> None:
         self.full = False
         self.appends = True
+        self.clock: Callable[[], float] = float
         self._root = _Folder()
         self._journal: list[_Step] = []
 
@@ -84,6 +86,9 @@ class DiskImage:
 
     def names(self, path: str) -> list[str]:
         return sorted(self._folder(path).names)
+
+    def modified(self, path: str) -> float:
+        return self._folder(path).modified
 
     def entries_below(self, path: str) -> list[str]:
         """Paths of all that removing `path` takes away, in the order of removal: contents first, itself last."""
@@ -133,7 +138,7 @@ class DiskImage:
         if name in above.names:
             self.remove(path)
         self._need_space(path)
-        folder = _Folder()
+        folder = _Folder(modified=self.clock())
         self._change(_NameChange(above, name, folder))
         for file_name, content in files:
             file = _File(content, content if fsync else b"")
@@ -215,6 +220,7 @@ class DiskImage:
     def _change(self, *step: _NameChange) -> None:
         for change in step:
             _apply(change, change.folder.names)
+            change.folder.modified = self.clock()
         self._journal.append(step)
         if len(self._journal) > _JOURNAL_LIMIT:
             half = _JOURNAL_LIMIT // 2
@@ -271,7 +277,7 @@ def _durable_copy(folder: _Folder) -> _Folder:
         name: _File(node.content, node.content) if isinstance(node, _File) else _durable_copy(node)
         for name, node in folder.names.items()
     }
-    return _Folder(names, dict(names))
+    return _Folder(names, dict(names), folder.modified)
 
 
 def _is_settled(node: _Node) -> bool:

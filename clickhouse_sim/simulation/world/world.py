@@ -126,6 +126,7 @@ class World(Generic[S]):
     def environment(self, name: str, gate: Gate) -> Environment:
         """Return the ports of a process on the replica's machine. They work until the gate closes."""
         image, moved, appended = self.images[name], partial(self._moved, name), partial(self._appended, name)
+        image.clock = self.clocks[name].now
         return Environment(
             coordinator=LocalCoordinator(self.service, self.network.link(name, COORDINATOR, gate), name),
             disk=SimulatedDisk(name, image, gate, self._tape, self.trace, moved, appended),
