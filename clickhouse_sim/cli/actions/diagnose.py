@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from pathlib import Path
 
 import click
@@ -187,10 +187,12 @@ def _pending_work(diagnosis: Diagnosis) -> str:
     return listed(filter(None, [*counts, files and f"{counted(files, 'file')} in send queues"]))
 
 
-def run_check(table: str | None, stuck_after: float, origin: Origin, renderer: Renderer) -> int:
+def run_check(
+    table: str | None, stuck_after: float, origin: Origin, renderer: Renderer, accepted: Collection[str] = ()
+) -> int:
     """Return the exit code."""
     with even_without_keeper(lambda: origin.capture(table, Detail.DIAGNOSIS)) as snapshot:
-        return _check(Diagnosis(snapshot, stuck_after), renderer)
+        return _check(Diagnosis(snapshot, stuck_after, accepted), renderer)
 
 
 def _check(diagnosis: Diagnosis, renderer: Renderer) -> int:

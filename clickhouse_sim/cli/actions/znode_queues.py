@@ -7,6 +7,8 @@ from collections.abc import Iterator
 from contextlib import suppress
 
 from clickhouse_sim.inspector.diagnosis.diagnosis import source_findings, unregistered
+from clickhouse_sim.inspector.diagnosis.gate import Gate
+from clickhouse_sim.inspector.diagnosis.inventory import Inventory
 from clickhouse_sim.inspector.diagnosis.table_checks import unreadable
 from clickhouse_sim.inspector.model.table import Replica, Table
 from clickhouse_sim.inspector.pending_quorums import PendingQuorum, pending_quorums
@@ -48,7 +50,11 @@ def unread_notes(snapshot: Snapshot, tables: list[Table]) -> list[str]:
 
 
 def unregistered_notes(snapshot: Snapshot, tables: list[Table], replica: str | None) -> list[str]:
-    return [finding.evidence for finding in unregistered(snapshot, tables) if replica in (None, finding.replica)]
+    return [
+        finding.evidence
+        for finding in unregistered(Gate(Inventory(snapshot, tables)))
+        if replica in (None, finding.replica)
+    ]
 
 
 def is_copying_log(replica: Replica) -> bool:

@@ -60,9 +60,20 @@ def why(
 @click.command()
 @table_argument
 @_stuck_after
+@click.option(
+    "--accept",
+    "accepted",
+    multiple=True,
+    metavar="TOKEN",
+    envvar="CHSIM_ACCEPT",
+    show_envvar=True,
+    help="Accept the directories in detached/ for which a finding gives this token. Repeatable.",
+)
 @source_options
 @output_format
-def check(table: str | None, stuck_after: float, origin: Origin, renderer: Renderer) -> None:
+def check(
+    table: str | None, stuck_after: float, accepted: tuple[str, ...], origin: Origin, renderer: Renderer
+) -> None:
     """Check the health of replicated tables.
 
     \b
@@ -74,7 +85,7 @@ def check(table: str | None, stuck_after: float, origin: Origin, renderer: Rende
     """
     from clickhouse_sim.cli.actions.diagnose import run_check
 
-    raise click.exceptions.Exit(run_check(table, stuck_after, origin, renderer))
+    raise click.exceptions.Exit(run_check(table, stuck_after, origin, renderer, accepted))
 
 
 @click.command()

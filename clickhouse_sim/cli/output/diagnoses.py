@@ -82,6 +82,7 @@ def _symptoms(finding: Finding) -> str:
 def _record(item: _Item, renderer: Renderer) -> dict[str, object]:
     """In a format without nested values, the steps are JSON text."""
     record = asdict(item)
+    del record["prose"]
     if isinstance(item, Finding):
         del record["cause"]
     if renderer.format not in ("json", JSONL):

@@ -4,10 +4,12 @@ A kind has these keys, all optional:
 
 - `steps`: templates of `Step`. `replica` is "{replica}" unless given. A string names a value that has the steps.
 - `before` and `note`: sentences that are printed before and after the steps.
-- `needs`: the values without which the steps are not safe, and are left out.
+- `needs`: the values without which the steps do not apply, and are left out.
 - `collect`: what to collect if there are no steps, because no remedy is safe.
 - `alternatives`: each has a condition `when` ("If its disk is gone"), and may have `needs`, `steps` and a `note`.
   With `each`, it is repeated for the further values in each element of that list.
+  `most` limits the steps in its text.
+- `unless_safe`: the condition for the steps if the gate refuses them, in place of the gate's own.
 - `risk`, and `setting`, the limit involved.
 
 `{name}` stands for a value. In the statement of an `sql` step it is quoted: {table} as a name, an int as a number,
@@ -22,13 +24,14 @@ from __future__ import annotations
 
 import re
 import tomllib
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import cache
 from importlib.resources import files
 from itertools import groupby, product
 from string import Formatter
 from typing import Any, NamedTuple
 
+from clickhouse_sim.inspector.diagnosis.gate import Review
 from clickhouse_sim.inspector.diagnosis.remedy_values import TABLE_VALUES
 from clickhouse_sim.inspector.diagnosis.steps import Action, Alternative, Step
 from clickhouse_sim.inspector.diagnosis.wording import listed
@@ -52,10 +55,7 @@ KINDS: dict[str, dict[str, Any]] = {
 _MOST_REPEATS = 5
 _MOST_STEPS = 300
 _START = {"action": "sql", "value": "SYSTEM START {started} {table}"}
-_WHY_STARTS = (
-    "One stop hides the others and no table lists them, so this starts every action that pending work needs. "
-    "START does nothing to an action that is not stopped."
-)
+_FURTHER_STARTS = "If that is not enough, one stop hides others, which no table lists. Then also"
 _RISK_OF_STARTS = "Each of the other actions may also have been stopped on purpose."
 _RISK_OF_MERGES = "Once merges run, TTL and pending mutations can delete rows."
 _REMOVES_TABLE = ("DROP TABLE", "DETACH TABLE")
@@ -87,6 +87,64 @@ class Sql(str):
     __slots__ = ()
 
 
+class Option(NamedTuple):
+    """An alternative that applies. It may have a text without steps."""
+
+    condition: str
+    text: str
+    steps: tuple[Step, ...]
+    note: str = ""
+    review: Review = Review()
+
+
+class Prose(NamedTuple):
+    """A remedy in the pieces that the gate rearranges. `text` describes `steps`, the first choice."""
+
+    before: str = ""
+    text: str = ""
+    steps: tuple[Step, ...] = ()
+    collect: str = ""
+    note: str = ""
+    options: tuple[Option, ...] = ()
+    unless_safe: str = ""
+    rows: str = ""
+
+    def reviewed(self, review: Callable[[Sequence[Step]], Review]) -> Prose:
+        """Return it with the first choice among the alternatives if `review` finds a risk in it."""
+        first, options = review(self.steps), self.options
+        prose = self._replace(rows=first.rows)
+        if first.risk:
+            demoted = Option(self.unless_safe or first.condition, self.text, self.steps)
+            options = demoted, *(option for option in options if option.steps != self.steps)
+            prose = self._replace(text="", steps=())
+        return prose._replace(options=tuple(option._replace(review=review(option.steps)) for option in options))
+
+    @property
+    def alternatives(self) -> tuple[Alternative, ...]:
+        options = (option for option in self.options if option.steps)
+        return tuple(Alternative(each.condition, each.steps, each.review.risk, each.review.rows) for each in options)
+
+    @property
+    def remedy(self) -> str:
+        """The whole text. The condition, the risk and the row counts of a plan come before its steps."""
+        text = self.text
+        if self.collect and not text:
+            limit = " without more facts" if self.options else ""
+            text = f"there is no safe remedy{limit}. Collect {self.collect}"
+        sentences = [self.before, self.rows, _capitalized(text), self.note]
+        for condition, text, _, note, (_, risk, rows) in self.options:
+            if risk or rows:
+                sentences += [f"{condition}:", risk, rows, _capitalized(text), note]
+            else:
+                separator = ":" if text.startswith("(") else ","  # a colon before numbered steps
+                sentences += [condition + separator, text, note]
+        return " ".join(filter(None, sentences)).removesuffix(";")
+
+
+def _capitalized(text: str) -> str:
+    return text[:1].upper() + text[1:]
+
+
 class Advice(NamedTuple):
     """The last fields of `Finding` and `Explanation`, in their order."""
 
@@ -95,6 +153,7 @@ class Advice(NamedTuple):
     risk: str = ""
     steps: tuple[Step, ...] = ()
     alternatives: tuple[Alternative, ...] = ()
+    prose: Prose | None = None
 
 
 def advice(
@@ -134,31 +193,23 @@ def _names_in(kind: str) -> frozenset[str]:
 
 
 def _advice(kind: str, cases: Sequence[Values], names: Mapping[str, TableName], starts: Starts = ()) -> Advice:
-    """Fill in the templates of a kind. The steps cover all `cases`, and the prose takes its values from the first.
+    """Fill in the templates of a kind. The steps cover all `cases`, and the prose takes its values from the first."""
+    keys, fill = KINDS[kind], _Filler(cases[0]).fill
+    text, steps = _plan(keys.get("steps", ()), _fitting(keys, cases), names)
+    further = [step for step in _starting(cases[0], names, starts) if step not in steps] if steps else []
+    if further:
+        text, steps = f"{text} {_FURTHER_STARTS} {' '.join(_sentences(further))}", (*steps, *further)
+    before, collect, note, condition = (
+        fill(keys.get(key, "")) for key in ("before", "collect", "note", "unless_safe")
+    )
+    prose = Prose(before, text, steps, collect, note, tuple(_options(keys, cases, names)), condition)
+    risk = _risk(keys, cases[0], starts if further else (), has_remedy=bool(prose.remedy))
+    return Advice(keys.get("setting", ""), prose.remedy, risk, steps, prose.alternatives, prose)
 
-    The remedy's text is `before`, the steps or else `collect`, `note`, and then each alternative with its condition.
-    """
-    keys, prose = KINDS[kind], _Filler(cases[0]).fill
-    text, steps = _plan(keys.get("steps", ()), _fitting(keys, cases), names, starts)
-    if not text:
-        starts = ()
-    choices = list(_choices(keys, cases, names))
-    if "collect" in keys and not text:
-        limit = " without more facts" if choices else ""
-        text = f"there is no safe remedy{limit}. Collect {prose(keys['collect'])}"
 
-    sentences = [prose(keys.get("before", "")), text[:1].upper() + text[1:]]
-    if starts:
-        sentences.append(_WHY_STARTS)
-    sentences.append(prose(keys.get("note", "")))
-    for choice in choices:
-        separator = ":" if choice.text.startswith("(") else ","  # a colon before numbered steps
-        sentences += [choice.condition + separator, choice.text, prose(choice.note)]
-    remedy = " ".join(filter(None, sentences)).removesuffix(";")
-
-    risk = _risk(keys, cases[0], starts, has_remedy=bool(remedy))
-    alternatives = tuple(Alternative(choice.condition, choice.steps) for choice in choices if choice.steps)
-    return Advice(keys.get("setting", ""), remedy, risk, steps, alternatives)
+def _starting(case: Values, names: Mapping[str, TableName], starts: Starts) -> Iterator[Step]:
+    for replica, action in starts:
+        yield from (step for step, _ in _expand(_START, {**case, "replica": replica, "started": Sql(action)}, names))
 
 
 def _fitting(remedy: Mapping[str, Any], cases: Sequence[Values]) -> list[Values]:
@@ -168,20 +219,14 @@ def _fitting(remedy: Mapping[str, Any], cases: Sequence[Values]) -> list[Values]
     return [case for case in cases if all(case.get(name) not in (None, "") for name in remedy.get("needs", ()))]
 
 
-class _Choice(NamedTuple):
-    """An alternative that applies. It may have a text without steps. `note` is still a template."""
-
-    condition: str
-    text: str
-    steps: tuple[Step, ...]
-    note: str
-
-
-def _choices(keys: Mapping[str, Any], cases: Sequence[Values], names: Mapping[str, TableName]) -> Iterator[_Choice]:
+def _options(keys: Mapping[str, Any], cases: Sequence[Values], names: Mapping[str, TableName]) -> Iterator[Option]:
     for option in keys.get("alternatives", ()):
         for variant in _variants(option.get("each"), _fitting(option, cases)):
             text, steps = _plan(option.get("steps", ()), variant, names)
-            yield _Choice(_Filler(variant[0]).fill(option["when"]), text, steps, option.get("note", ""))
+            fill = _Filler(variant[0]).fill
+            if steps and "most" in option:
+                text = steps_text(steps, option["most"])
+            yield Option(fill(option["when"]), text, steps, fill(option.get("note", "")))
 
 
 def _risk(keys: Mapping[str, Any], values: Values, starts: Starts, *, has_remedy: bool) -> str:
@@ -215,7 +260,6 @@ def _plan(
     templates: str | Sequence[Mapping[str, str]],
     cases: Sequence[Values],
     names: Mapping[str, TableName],
-    starts: Starts = (),
 ) -> tuple[str, tuple[Step, ...]]:
     """Return the text and the steps. There are no steps if a value is unknown."""
     if isinstance(templates, str):
@@ -231,17 +275,12 @@ def _plan(
         shown += list(repeats)[:_MOST_REPEATS]
         if (rest := len(repeats) - _MOST_REPEATS) > 0:
             shown.append(f"continue with {rest:,} more such steps, which --format jsonl lists.")
-    for case, (replica, action) in product(cases[:1], starts):
-        for step, _ in _expand(_START, {**case, "replica": replica, "started": Sql(action)}, names):
-            if step not in steps:
-                steps.append(step)
-                shown.append(step)
     return _numbered(shown), tuple(steps) if is_concrete else ()
 
 
-def steps_text(steps: Sequence[Step]) -> str:
-    if (rest := len(steps) - _MOST_STEPS) > 0:
-        return _numbered([*steps[:_MOST_STEPS], f"continue with {rest:,} more steps, which --format jsonl lists."])
+def steps_text(steps: Sequence[Step], most: int = _MOST_STEPS) -> str:
+    if (rest := len(steps) - most) > 0:
+        return _numbered([*steps[:most], f"continue with {rest:,} more steps, which --format jsonl lists."])
     return _numbered(steps)
 
 

@@ -7,7 +7,6 @@ conversion. A server on another Keeper first makes its table non-replicated, and
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Iterator
 from functools import cached_property
 from itertools import count
@@ -34,11 +33,8 @@ _OUTLINE = (
     "To convert it by hand, create a replicated table with one path beside it on each server, copy the rows into it "
     "once, and swap the names."
 )
-_ONLY_PREPARES = (
-    "This only prepares: the engine combines rows or a column is MATERIALIZED, so copies cannot be recognized."
-)
+_INTENT = "Only the application knows whether equal rows are copies or separate events."
 _OF_VIEW = "it belongs to a materialized view, which must be created again"
-_SORTING_KEY = re.compile(r" ORDER BY (.*?)(?: SAMPLE BY | TTL |$)")
 
 
 class Conversion:
@@ -63,48 +59,41 @@ class Conversion:
         return any(report.name in servers or name in table_names(report, "detached_tables") for report in reports)
 
     def joining_values(self) -> dict[str, object]:
-        """Return the values of the remedy. `join` is the first choice, and the alternatives need a fact."""
+        """Return the remedy's values. Parts do not show whether equal rows are copies, so a join needs a fact."""
         outcome = f"Each server that joins keeps its original as {self._old}; drop that when the rows are right."
-        values: dict[str, object] = {"outcome": outcome, "kept": self._host(self._source)}
+        values: dict[str, object] = {"outcome": outcome, "kept": self._host(self._source), "obstacle": _INTENT}
         if obstacle := self._obstacle() or self._obstacle_to_joining():
-            return {"obstacle": obstacle, "outcome": _OUTLINE}
-        donors = [group[0] for group in self._others if not has_parts_of(self._source, group[0])]
+            return _without_steps(obstacle) | {"outcome": _OUTLINE}
+        donors = [group[0] for group in self._others if group[0].parts]
 
         def plan(copy_rows: Callable[[str], str], sources: list[Copy]) -> list[Step]:
             return [*self._preparation(), *self._transfer(copy_rows, sources), *self._swaps()]
 
         if not donors:
             return values | {"join": plan(self._attach, [])}
+        values["servers"] = listed(self._host(group[0]) for group in ([self._source], *self._others))
         values["join_disjoint"] = plan(self._attach, donors)
-        if self._has_comparable_rows():
-            return values | {"join": plan(self._insert_missing, donors), "fact": self._disjoint()}
-        found = _SORTING_KEY.search(self._source.definition.keys if self._source.definition else "")
-        key = found[1] if found else "tuple(*)"
-        query = f"SELECT count() FROM {self._table} WHERE {key} IN (SELECT {key} FROM {self._new})"
-        return values | {
-            "join": self._preparation(),
-            "outcome": f"{_ONLY_PREPARES} {outcome}",
-            "join_contained": plan(self._attach, []),
-            "fact": f"{self._disjoint()}, as when {query} then returns 0 on {listed(map(self._host, donors))}",
-        }
+        if self._has_comparable_rows() and not all(has_parts_of(self._source, donor) for donor in donors):
+            return values | {"join_equal": plan(self._insert_missing, donors)}
+        return values | {"join_contained": plan(self._attach, [])}
 
     def leaving_values(self, leaving: list[Group]) -> dict[str, object]:
         """Return the values of the remedy for the groups on another Keeper."""
         if obstacle := self._obstacle():
-            return {"obstacle": obstacle}
+            return _without_steps(obstacle)
         copies = [copy for group in leaving for copy in group]
         swapped = {copy.report.name for copy in copies if not copy.status}
         if any(copy.status for server, copy in self._staged.items() if server not in swapped):
-            return {"obstacle": f"{self._new} exists and is replicated"}
+            return _without_steps(f"{self._new} exists and is replicated")
         changes = list(map(self._change_keeper, copies))
         if not is_inner(self._shard.name):
             releases = (step for copy in copies for step in self._release(copy))
-            return {"leave": [*releases, *changes, *self._stale_replica_drops()]}
+            return {"obstacle": _INTENT, "leave": [*releases, *changes, *self._stale_replica_drops()]}
         if not self._has_comparable_rows() or any(copy.path != self._source.path for copy in copies):
-            return {"obstacle": _OF_VIEW}
+            return _without_steps(_OF_VIEW)
         saving = [self._on(copy, statement) for copy in copies for statement in self._saving(copy)]
         rejoining = (step for copy in copies for step in self._rejoin(copy))
-        return {"leave": [*saving, *self._stale_replica_drops(), *changes, *rejoining]}
+        return {"obstacle": _INTENT, "leave": [*saving, *self._stale_replica_drops(), *changes, *rejoining]}
 
     # --- what rules the steps out --------------------------------------------------------------------------------
 
@@ -163,12 +152,6 @@ class Conversion:
             return False
         has_version = definition.engine == "ReplacingMergeTree" and bool(definition.arguments)
         return definition.engine == "MergeTree" or has_version
-
-    def _disjoint(self) -> str:
-        return f"no insert went to more than one of {listed(self._host(copy) for copy in self._representatives())}"
-
-    def _representatives(self) -> list[Copy]:
-        return [self._source, *(group[0] for group in self._others)]
 
     # --- the steps -----------------------------------------------------------------------------------------------
 
@@ -295,6 +278,10 @@ class Conversion:
 
     def _host(self, copy: Copy) -> str:
         return self._hosts[copy.report.name]
+
+
+def _without_steps(obstacle: str) -> dict[str, object]:
+    return {"obstacle": f"There are no steps because {obstacle}."}
 
 
 def _insert_missing(target: str, source: str, partition: str) -> str:

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from dataclasses import replace
+from typing import TypeVar
 
 from clickhouse_sim.inspector.diagnosis import (
+    detached_parts,
     disk_checks,
     part_checks,
     replica_checks,
@@ -13,7 +15,7 @@ from clickhouse_sim.inspector.diagnosis import (
     table_checks,
     topology_checks,
 )
-from clickhouse_sim.inspector.diagnosis.advice import advice
+from clickhouse_sim.inspector.diagnosis.advice import Prose, advice, steps_text
 from clickhouse_sim.inspector.diagnosis.causes import STUCK_AFTER_SECONDS
 from clickhouse_sim.inspector.diagnosis.coverage import gaps, unchecked
 from clickhouse_sim.inspector.diagnosis.database_checks import database_problems
@@ -22,7 +24,8 @@ from clickhouse_sim.inspector.diagnosis.ddl_problems import with_stalled_table
 from clickhouse_sim.inspector.diagnosis.detached_tables import detached_everywhere
 from clickhouse_sim.inspector.diagnosis.explanations import Explanation, Question, explain
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity
-from clickhouse_sim.inspector.diagnosis.leftovers import leftovers
+from clickhouse_sim.inspector.diagnosis.gate import Gate
+from clickhouse_sim.inspector.diagnosis.inventory import Inventory
 from clickhouse_sim.inspector.diagnosis.missing_tables import rebuilds
 from clickhouse_sim.inspector.diagnosis.restores import lost_znodes, table_restores, unrestorable_databases
 from clickhouse_sim.inspector.diagnosis.restores import unregistered as unregistered
@@ -53,8 +56,6 @@ _CHECKS = (
     part_checks.checksums,
     part_checks.part_counts,
     disk_checks.registration,
-    disk_checks.detached,
-    leftovers,
     table_checks.drops,
     table_checks.locks,
     table_checks.zero_copy_locks,
@@ -70,19 +71,27 @@ _PASSING = (
 )
 
 
+_Report = TypeVar("_Report", Finding, Explanation)
+
+
 class Diagnosis:
-    def __init__(self, snapshot: Snapshot, stuck_after: float = STUCK_AFTER_SECONDS) -> None:
-        self.snapshot = snapshot
+    """Every remedy leaves it through the gate. `accepted` has the tokens of accepted directories in detached/."""
+
+    def __init__(
+        self, snapshot: Snapshot, stuck_after: float = STUCK_AFTER_SECONDS, accepted: Collection[str] = ()
+    ) -> None:
+        self.snapshot, self._accepted = snapshot, accepted
         self.tables = decode_tables(snapshot)
         self.ddl_queues = decode_queues(snapshot)
         self.databases = decode_databases(snapshot)
         explain_absences(snapshot, self.tables, [*self.ddl_queues, *self.databases])
-        self.waits = [Waits(table, stuck_after) for table in self.tables]
+        self.gate = Gate(Inventory(snapshot, self.tables), self.databases)
+        self.waits = [Waits(table, stuck_after, self.gate) for table in self.tables]
         problems = [
             *(each for queue in self.ddl_queues for each in queue_problems(queue, snapshot, stuck_after)),
             *(each for database in self.databases for each in database_problems(database, snapshot, stuck_after)),
         ]
-        self.restores = list(table_restores(snapshot, self.tables).values())
+        self.restores = list(table_restores(self.gate.inventory).values())
         self.rebuilds = rebuilds(snapshot, self.tables, self.databases, self.ddl_queues, stuck_after)
         rejoins = {
             (missing.database.path, missing.replica.name): rebuild.of_database(missing).advice()
@@ -94,7 +103,7 @@ class Diagnosis:
             replace(with_stalled_table(problem, self.waits), remedy=rejoins.get((problem.path, problem.host)))
             for problem in problems
         ]
-        self._unregistered = list(unregistered(snapshot, self.tables))
+        self._unregistered = list(unregistered(self.gate))
         not_found = {
             (found.zookeeper_path.rstrip("/"), found.replica)
             for found in self._unregistered
@@ -120,10 +129,28 @@ class Diagnosis:
         found = [each for waits in self.waits for each in explain(waits, question)]
         found += filter(None, (each.explanation(question, self.snapshot.time) for each in self.ddl_problems))
         found += filter(None, (each.explanation(question) for each in self.shard_problems))
-        return sorted(found, key=lambda each: each.verdict.rank)
+        return sorted(map(self.gated, found), key=lambda each: each.verdict.rank)
 
     def findings(self) -> list[Finding]:
         """Return the findings of each table, database and replica, the worst first. See also `root_causes`."""
+        return list(map(self.gated, self._findings()))
+
+    def gated(self, report: _Report) -> _Report:
+        """Return it as it may be shown: steps that the gate refuses are an alternative, and each has its risk."""
+        if not (report.steps or report.alternatives):
+            return replace(report, prose=None)
+        prose = (report.prose or Prose(text=steps_text(report.steps)))._replace(steps=report.steps)
+        prose = prose.reviewed(lambda steps: self.gate.review(steps, report.zookeeper_path))
+        return replace(
+            report,
+            remedy=prose.remedy,
+            steps=prose.steps,
+            alternatives=prose.alternatives,
+            rows=prose.rows,
+            prose=None,
+        )
+
+    def _findings(self) -> list[Finding]:
         found = [
             each
             for waits in self.waits
@@ -138,7 +165,10 @@ class Diagnosis:
         found += unrestorable_databases(self.snapshot)
         found += (each for rebuild in self.rebuilds for each in rebuild.findings())
         found += gaps(self.snapshot, self.tables)
-        found += disk_checks.non_replicated(self.snapshot)
+        restoring = {self.gate.inventory.path(restore.path) for restore in self.restores}  # that may attach the rows
+        settled = (waits for waits in self.waits if waits.table.path not in restoring)
+        found += (each for waits in settled for each in detached_parts.of_replicas(waits, self._accepted))
+        found += detached_parts.of_plain_tables(self.snapshot, self._accepted)
         found += topology_checks.free_space(self.snapshot)
         has_others = self.has_ddl or self.send_queues or self.comparison.has_plain_tables
         found += (each for each in source_findings(self.snapshot) if each.kind != "no-tables" or not has_others)
@@ -150,13 +180,13 @@ class Diagnosis:
         unshared = with_keepers_joined(self.comparison.disasters)
         disasters = [*(rebuild.disaster() for rebuild in self.rebuilds), *unshared]
         places = {place for disaster in disasters for place in disaster.places}
-        disasters += lost_znodes(self.snapshot, self.restores, self.databases)
+        disasters += lost_znodes(self.gate, self.restores, self.databases)
         own = {disaster.finding for disaster in self.comparison.disasters}
-        others = [_as_symptom(found, places) for found in self.findings() if found not in own]
+        others = [_as_symptom(found, places) for found in self._findings() if found not in own]
         roots = folded(others, self.snapshot, self.waits, disasters)
         shown = {(found.table, found.evidence) for found in roots}  # `folded` returns only disasters with symptoms
         roots += (head for head, _ in unshared if (head.table, head.evidence) not in shown)
-        return sorted(roots, key=lambda found: found.severity.rank)
+        return sorted(map(self.gated, roots), key=lambda found: found.severity.rank)
 
     def _is_passing(self, finding: Finding) -> bool:
         return finding.kind in _PASSING and self.snapshot.is_unsettled(finding.zookeeper_path, finding.replica)

@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
+import re
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 
 from clickhouse_sim.inspector.diagnosis.causes import Cause, Verdict
 from clickhouse_sim.inspector.diagnosis.rebuilt_queue import RebuiltQueue
 from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.model.entries import decode_part
-from clickhouse_sim.inspector.model.table import Replica, Table
+from clickhouse_sim.inspector.model.table import Replica, ServerState, Table
 from clickhouse_sim.inspector.sources.snapshot import Row
 from replica.protocol.part_name import PartName
 
+UNEXPECTED_PARTS = "doesn't look like the set of parts in ZooKeeper"
+_UNEXPECTED_ROWS = re.compile(r"unexpected parts with ([0-9]{1,20}) rows")
 _COMMIT_SECONDS = 10.0  # system.parts omits a part between its registration and its local commit
 
 
@@ -111,32 +114,40 @@ def absent_cause(table: Table, disks: dict[Replica, Disk], replica: Replica, par
     return Cause("part-on-no-disk", Verdict.STUCK, replica.name, root, values={"lacking": lacking})
 
 
-def is_elsewhere(table: Table, replica: Replica, part: PartName) -> bool:
-    """Whether a working replica has registered the part or a covering one, and its disk does not contradict that."""
-
-    def has_rows(other: Replica) -> bool:
-        if not (other.server and other.server.parts is not None):
-            return True
-        own = replica.server.active_parts.get(part) if replica.server else None
-        if own and part in other.server.active_parts:  # a name can have been used twice, or for an empty part
-            return bool(own["rows"] == other.server.active_parts[part]["rows"])
-        return any(each.contains(part) for each in other.server.active_parts)
-
-    return any(other.is_working and has_rows(other) for other in table.holders(part))
+def unregistered_parts(table: Table, replica: Replica, queue: RebuiltQueue) -> set[PartName]:
+    """Return the parts with rows that the replica has on its disk and not in its znodes."""
+    server = replica.server
+    if server is None:
+        return set(filter(table.never_allocated, replica.on_disk or ()))
+    if replica.has_other_keeper or "" in table.changed(replica):
+        return set()
+    if replica.is_working:
+        return Disk(table, replica, queue, 0).unregistered
+    return {part for part, row in server.active_parts.items() if row["rows"] and not replica.has(part)}
 
 
-def unregistered_cause(table: Table, disk: Disk, replica: Replica, root: str, verdict: Verdict) -> Cause:
-    """Return the cause for parts that are on the disk without a znode. Its remedy detaches all of them."""
-    if unique := sorted(part for part in disk.unregistered if not is_elsewhere(table, replica, part)):
-        root += (
-            f" No working replica has registered {listed(unique)}, so only {replica.name} serves those rows, until "
-            "its next restart."
-        )
-        return Cause("part-unregistered", verdict, replica.name, root)
+def has_unlisted_rows(server: ServerState, registered: Container[PartName]) -> bool:
+    """Whether its error counts more unexpected rows than system.parts shows. ClickHouse does not list such parts."""
+    if not (server.status["is_readonly"] and UNEXPECTED_PARTS in server.error):
+        return False
+    found = _UNEXPECTED_ROWS.search(server.error)
+    shown = sum(row["rows"] for part, row in server.active_parts.items() if part not in registered)
+    return shown < int(found[1]) if found else not shown
+
+
+def has_unlisted_parts(replica: Replica) -> bool:
+    """As `has_unlisted_rows`, but also if that is unknown: system.errors has the error of only one table."""
+    server = replica.server
+    if server is None or server.parts is None or has_unlisted_rows(server, replica.registered):
+        return True
+    return bool(server.status["is_readonly"]) and not server.error
+
+
+def refetching_values(table: Table, disk: Disk, replica: Replica) -> dict[str, object]:
+    """Return the values of the remedy that makes the replica fetch its unexpected parts."""
     names = [row["name"] for row in disk.unexpected]
     # Old releases fail to start if a registered part lacks these children.
     paths = (path for each in table.replicas for path in each.registered.values())
     children = ("/columns", "/checksums") if any(table.snapshot.nodes[path].children for path in paths) else ()
     znodes = [name + child for name in names for child in ("", *children)]
-    values = {"znodes": znodes, "refetching": [replica.name] if names else []}
-    return Cause("part-already-on-disk", verdict, replica.name, root, values=values)
+    return {"znodes": znodes, "refetching": [replica.name] if names else []}

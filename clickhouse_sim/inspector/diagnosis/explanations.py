@@ -6,7 +6,7 @@ from collections import defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from clickhouse_sim.inspector.diagnosis.advice import Advice, table_advice
+from clickhouse_sim.inspector.diagnosis.advice import Advice, Prose, table_advice
 from clickhouse_sim.inspector.diagnosis.causes import Cause, Verdict
 from clickhouse_sim.inspector.diagnosis.steps import Alternative, Step
 from clickhouse_sim.inspector.diagnosis.stops import STOP_KINDS, needed_actions
@@ -54,6 +54,7 @@ class Explanation:
     risk: str
     steps: tuple[Step, ...] = ()
     alternatives: tuple[Alternative, ...] = ()
+    prose: Prose | None = None  # see `Finding`
     rows: str = ""
 
 
@@ -111,8 +112,9 @@ def _explanation(table: Table, replica: Replica, group: list[_Wait]) -> Explanat
     )
     subjects = [subject for subject, _ in group if subject]
     help_ = cause_advice(table, replica, cause, *(each for _, each in group if each.verdict is cause.verdict))
-    if cause.verdict is Verdict.WAITING and not help_.remedy.startswith("Wait"):
-        help_ = help_._replace(remedy=help_.remedy and f"If this persists: {help_.remedy}")
+    if cause.verdict is Verdict.WAITING and help_.prose and help_.remedy and not help_.remedy.startswith("Wait"):
+        prose = help_.prose._replace(before=f"If this persists: {help_.prose.before}".rstrip())
+        help_ = help_._replace(remedy=prose.remedy, prose=prose)
     return Explanation(
         cause.verdict,
         cause.kind,

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import NamedTuple
 
-from clickhouse_sim.inspector.diagnosis.advice import table_advice
+from clickhouse_sim.inspector.diagnosis.advice import Prose, table_advice
 from clickhouse_sim.inspector.diagnosis.steps import Alternative, Step
 from clickhouse_sim.inspector.model.table import Table
 
@@ -45,6 +45,7 @@ class Finding:
     """The field names are those of the output. `kind` is a key of remedies/*.toml.
 
     `cause` is not output. It has the kind and the replica of the root cause, where they may differ from these.
+    Nor is `prose`, from which the gate writes `remedy` and `rows`.
     """
 
     severity: Severity
@@ -58,6 +59,7 @@ class Finding:
     risk: str
     steps: tuple[Step, ...] = ()
     alternatives: tuple[Alternative, ...] = ()
+    prose: Prose | None = None
     also: tuple[Symptom, ...] = ()
     cause: tuple[str, str] | None = None
     rows: str = ""

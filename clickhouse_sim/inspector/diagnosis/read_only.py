@@ -7,22 +7,15 @@ from dataclasses import replace
 from operator import attrgetter
 
 from clickhouse_sim.inspector.diagnosis.causes import Cause, replica_cause
-from clickhouse_sim.inspector.diagnosis.disks import is_elsewhere
-from clickhouse_sim.inspector.diagnosis.missing_parts import may_be_dropped
+from clickhouse_sim.inspector.diagnosis.disks import UNEXPECTED_PARTS, has_unlisted_parts
+from clickhouse_sim.inspector.diagnosis.gate import Gate
 from clickhouse_sim.inspector.diagnosis.rebuilds import rebuild_values
 from clickhouse_sim.inspector.diagnosis.rebuilt_queue import RebuiltQueue
-from clickhouse_sim.inspector.diagnosis.rollbacks import (
-    OUTDATED,
-    UNEXPECTED_PARTS,
-    find_rollback,
-    has_unlisted_parts,
-    rollback_values,
-)
+from clickhouse_sim.inspector.diagnosis.rollbacks import OUTDATED, find_rollback, rollback_values
 from clickhouse_sim.inspector.diagnosis.server_reasons import INTERSECTS
 from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.diagnosis.wrong_macros import MISMATCH, mismatch_of
 from clickhouse_sim.inspector.model.table import Replica, ServerState, Table
-from replica.protocol.part_name import PartName
 
 _REASONS = {
     "structure-mismatch": "structure in ZooKeeper is different from local|metadata in ZooKeeper differs",
@@ -32,7 +25,7 @@ _REASONS = {
 }
 
 
-def why_unavailable(table: Table, replica: Replica, queue: RebuiltQueue) -> Cause | None:
+def why_unavailable(table: Table, replica: Replica, queue: RebuiltQueue, gate: Gate) -> Cause | None:
     """Return why a replica executes nothing. Unlike `replica_cause`, it gives the reason for a read-only table."""
     cause = replica_cause(replica)
     if cause is None:
@@ -43,11 +36,13 @@ def why_unavailable(table: Table, replica: Replica, queue: RebuiltQueue) -> Caus
     if replica.report:
         return replace(cause, values=rebuild_values(table, replica))
     if cause.kind == "replica-readonly" and replica.server:
-        return _with_reason(cause, table, replica, replica.server, queue)
+        return _with_reason(cause, table, replica, replica.server, queue, gate)
     return cause
 
 
-def _with_reason(read_only: Cause, table: Table, replica: Replica, server: ServerState, queue: RebuiltQueue) -> Cause:
+def _with_reason(
+    read_only: Cause, table: Table, replica: Replica, server: ServerState, queue: RebuiltQueue, gate: Gate
+) -> Cause:
     """Give the cause the kind of the first known reason. The server's error comes last, since it may be old."""
 
     def because(kind: str, evidence: str = "") -> Cause:
@@ -61,10 +56,10 @@ def _with_reason(read_only: Cause, table: Table, replica: Replica, server: Serve
     if server.status["is_session_expired"]:
         return because("zookeeper-unreachable", "The server has no ZooKeeper session.")
     if rollback := find_rollback(table):
-        values = rollback_values([rollback], attrgetter("replica"))
+        values = rollback_values([rollback], gate, attrgetter("replica"))
         return replace(because(OUTDATED, rollback.evidence), values=values)
     if UNEXPECTED_PARTS in server.error:
-        evidence, values = _unexpected_parts(table, replica, queue)
+        evidence, values = _unexpected_parts(replica, server, gate)
         return replace(because("too-many-unexpected-parts", evidence), values=values)
     for kind, pattern in _REASONS.items():
         if re.search(pattern, server.error):
@@ -81,24 +76,10 @@ def _missing_znodes(table: Table, replica: Replica) -> list[str]:
     return [path for path in table.missing if "/replicas/" not in path or f"{replica.path}/" in path]
 
 
-def _unexpected_parts(table: Table, replica: Replica, queue: RebuiltQueue) -> tuple[str, dict[str, object]]:
-    """Return a sentence and the remedy's values, which say whether force_restore_data takes rows out of the table."""
-    if not replica.server or has_unlisted_parts(replica):
+def _unexpected_parts(replica: Replica, server: ServerState, gate: Gate) -> tuple[str, dict[str, object]]:
+    """Return a sentence and the remedy's values."""
+    if has_unlisted_parts(replica):
         return "Its system.parts does not list the unexpected parts.", {"is_doubtful": True}
-    unexpected = (part for part, row in replica.server.active_parts.items() if row["rows"] and not replica.has(part))
-    kept = (
-        part for part in unexpected if not (queue.queue.is_going_to_be_dropped(part) or _was_dropped(table, part))
-    )
-    if unique := sorted(part for part in kept if not is_elsewhere(table, replica, part)):
-        return f"No working replica has {listed(unique)}.", {"is_doubtful": True}
-    return "Its unexpected parts are on working replicas, or were dropped.", {"is_harmless": True}
-
-
-def _was_dropped(table: Table, part: PartName) -> bool:
-    """Whether a working replica has executed a DROP PARTITION or TRUNCATE over the part, as a power loss can undo."""
-    if table.next_block(part.partition_id) is None or table.holders(part):
-        return False
-    return any(
-        other.is_working and not (other.queue or other.uncopied) and may_be_dropped(table, other, part)
-        for other in table.replicas
-    )
+    if unique := gate.inventory.only_copies(server):
+        return f"No other replica is proven to have the rows of {listed(unique)}.", {"is_doubtful": True}
+    return "Other replicas have the rows of its unexpected parts.", {}

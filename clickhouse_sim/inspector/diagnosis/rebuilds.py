@@ -14,7 +14,6 @@ from typing import NamedTuple
 from clickhouse_sim.access.redaction import HIDDEN
 from clickhouse_sim.inspector.diagnosis.advice import Advice, advice
 from clickhouse_sim.inspector.diagnosis.findings import Disaster, Finding, Severity
-from clickhouse_sim.inspector.diagnosis.rebuilt_queue import RebuiltQueue
 from clickhouse_sim.inspector.diagnosis.remedy_values import has_log_gap, is_recent_release
 from clickhouse_sim.inspector.diagnosis.steps import Action, Step
 from clickhouse_sim.inspector.diagnosis.wording import listed
@@ -26,8 +25,6 @@ from clickhouse_sim.inspector.model.table import Replica, Table
 from clickhouse_sim.inspector.sources.discovery import TableName, sql_name
 from clickhouse_sim.inspector.sources.snapshot import Node, Row, ServerReport, Snapshot, Structure
 from clickhouse_sim.inspector.sources.targets import STRING
-from replica.protocol.log_entry import INSERT_TYPES
-from replica.protocol.part_name import PartName
 from replica.protocol.quoting import backquote_if_needed, string_literal
 
 _TABLE_ENGINE = re.compile(rf"( ENGINE = Replicated\w*MergeTree\()({STRING}), ({STRING})")
@@ -105,13 +102,13 @@ class Rebuild:
         return values
 
     def _is_safe(self) -> bool:
-        """A replica is dropped only if a working one has its rows, and its server has no replicated table at all."""
+        """A replica is dropped only if another one works, and its server has no replicated table at all."""
         if self.kind != "table-definition-missing":
             return self.kind == "table-missing"
         has_sources = all(any(peer.is_working for peer in missing.peers) for missing in self.tables)
         databases = {row["database"] for row in self.report.rows["replicas"]} | replicated_databases(self.report)
         is_empty = databases <= self.recovering.keys()
-        return is_empty and has_sources and not self.only_copies()
+        return is_empty and has_sources
 
     def _probe(self) -> str:
         """Return a statement that fails only if the server has lost the definition."""
@@ -124,9 +121,6 @@ class Rebuild:
 
     def _attach(self, missing: MissingTable) -> Step:
         return _sql(self._host, f"ATTACH TABLE {sql_name(missing.name)}")
-
-    def only_copies(self) -> list[str]:
-        return [f"{part} of {'.'.join(missing.name)}" for missing in self.tables for part in _only_copies(missing)]
 
     @property
     def _host(self) -> str:
@@ -279,8 +273,6 @@ class Rebuild:
             evidence += " It has no replicated table, as after the loss of its volume."
         if blocked:
             evidence += f" The recovery of {listed(blocked)} cannot create tables whose old replicas are registered."
-        if only_copies := self.only_copies():
-            evidence += f" No other replica has {listed(only_copies)}."
         return evidence
 
     def _places(self, blocked: list[str]) -> set[tuple[str, str]]:
@@ -308,19 +300,6 @@ def has_lost_table(replica: Replica) -> bool:
     if replica.absence:
         return replica.absence.kind == "table-definition-missing"
     return "detached_tables" not in replica.report.rows
-
-
-def _only_copies(missing: MissingTable) -> list[PartName]:
-    """Return the parts that the other replicas wait for or know nothing of, and that none of them has."""
-    if missing.replica is None:
-        return []
-    peers = [peer for peer in missing.peers if not peer.is_lost]
-    queues = [RebuiltQueue(peer, missing.table.snapshot.time) for peer in peers]
-    parts = {part for part in missing.replica.parts if not any(queue.accounts_for(part) for queue in queues)}
-    for queue in queues:
-        fetched = (part for part, entry in queue.producers.items() if entry.type in INSERT_TYPES)
-        parts.update(part for part in fetched if missing.replica.has(part) and not queue.dropper(part))
-    return sorted(part for part in parts if not any(peer.has(part) for peer in peers))
 
 
 def in_replicated_database(snapshot: Snapshot, name: TableName) -> bool:

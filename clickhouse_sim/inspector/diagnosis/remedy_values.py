@@ -1,4 +1,4 @@
-"""The values that remedies take from a table. A value is None if the steps that use it would not be safe."""
+"""The values that remedies take from a table. A value is None if the steps that use it do not apply."""
 
 from __future__ import annotations
 
@@ -96,27 +96,25 @@ def _sources(table: Table, name: str) -> list[Replica]:
     """Return the replicas that `name` may pick to clone, or none unless all are sound and one works."""
     cloning = _cloning(table, name)
     sources = [each for each in table.replicas if not each.is_lost and each not in cloning]
-    is_sound = table.is_complete and not table.node("log").gap and not any(each.intersections for each in sources)
+    is_sound = table.is_complete and not table.node("log").gap and all(_is_sound(table, each) for each in sources)
     return sources if is_sound and any(each.is_working for each in sources) else []
 
 
-def _has_all_rows(table: Table, source: Replica, others: list[Replica]) -> bool:
-    """Cloning detaches the parts that the source neither has nor expects."""
-    queue = RebuiltQueue(source, table.snapshot.time)
-    return not queue.conflicts and all(queue.accounts_for(part) for each in others for part in each.parts)
-
-
-def _is_clone_lossless(table: Table, name: str) -> bool | None:
-    sources = _sources(table, name)
-    return (bool(sources) and all(_has_all_rows(table, each, _cloning(table, name)) for each in sources)) or None
+def _is_sound(table: Table, replica: Replica) -> bool:
+    return not (replica.intersections or RebuiltQueue(replica, table.snapshot.time).conflicts)
 
 
 def _best(table: Table, _: str) -> str | None:
-    """The replica that all others can clone without loss."""
+    """Return the replica that the others should clone: the one that has or expects the most block numbers."""
     if not table.is_complete or table.node("log").gap:
         return None
-    candidates = (each for each in table.replicas if _follows_the_log(table, each) and not each.intersections)
-    return next((each.name for each in candidates if _has_all_rows(table, each, table.replicas)), None)
+
+    def size(replica: Replica) -> int:
+        parts = RebuiltQueue(replica, table.snapshot.time).queue.virtual_parts
+        return blocks_in(part for part in parts if not part.is_fake_drop_range)
+
+    candidates = [each for each in table.replicas if _follows_the_log(table, each) and _is_sound(table, each)]
+    return max(candidates, key=size).name if candidates else None
 
 
 def _set_to_zero(table: Table, names: tuple[str, ...]) -> list[str]:
@@ -311,6 +309,12 @@ TABLE_VALUES: dict[str, Callable[[Table, str], object]] = {
     "stopped": lambda table, name: _stopped(table, name) or None,
     "not_running": _stopped,
     "running": lambda table, name: [each.name for each in table.replicas if each.name == name and each.is_running],
+    "if_old": lambda table, name: [
+        each.name for each in table.replicas if each.name == name and not is_recent_release(each)
+    ],
+    "if_recent": lambda table, name: [
+        each.name for each in table.replicas if each.name == name and is_recent_release(each)
+    ],
     "is_registered": lambda table, _: True,
     "fullest": _fullest,
     "merge_limits": lambda table, _: _set_to_zero(table, _MERGE_LIMITS),
@@ -323,8 +327,6 @@ TABLE_VALUES: dict[str, Callable[[Table, str], object]] = {
     "other": lambda table, name: next(iter(_peers(table, name)), None),
     "cloning": lambda table, name: [each.name for each in _cloning(table, name)],
     "sources": lambda table, name: [each.name for each in _sources(table, name)] or None,
-    "is_clone_lossless": _is_clone_lossless,
-    "is_clone_lossy": lambda table, name: bool(_sources(table, name) and not _is_clone_lossless(table, name)) or None,
     "is_metadata_older": _is_metadata_older,
     "has_whole_log": _has_whole_log,
     "has_source": lambda table, _: not all(each.is_lost for each in table.replicas) or None,

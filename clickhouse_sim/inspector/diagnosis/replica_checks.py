@@ -52,7 +52,7 @@ def availability(waits: Waits) -> Iterator[Finding]:
                 if reason.kind not in (OUTDATED, MISMATCH):  # other checks report these
                     yield finding(Severity.ERROR, reason.kind, table, replica.name, reason.root, **reason.values)
                 state = replace(state, remedy=f"See the finding {reason.kind}.", risk="", steps=(), alternatives=())
-                state = replace(state, cause=(reason.kind, replica.name))
+                state = replace(state, prose=None, cause=(reason.kind, replica.name))
             yield state
 
 
@@ -114,7 +114,7 @@ def queues(waits: Waits) -> Iterator[Finding]:
             severity = Severity.ERROR if each.verdict is Verdict.STUCK else Severity.UNKNOWN
             severity = Severity.WARNING if each.cause == "running-too-long" else severity
             evidence = f"{each.explanation} This affects {entry_count(len(each.entries))}."
-            help_ = each.setting, each.remedy, each.risk, each.steps, each.alternatives
+            help_ = each.setting, each.remedy, each.risk, each.steps, each.alternatives, each.prose
             yield Finding(
                 severity,
                 each.cause,

@@ -1,25 +1,29 @@
 """The order in which to restore the replicas of a table that has lost its znodes.
 
 The replica that creates the table's znodes attaches its parts under new names. The others clone it and keep theirs in
-detached/ (StorageReplicatedMergeTree.cpp, `restoreMetadataInZooKeeper`). So the first replica decides the rows.
+detached/ (StorageReplicatedMergeTree.cpp, `restoreMetadataInZooKeeper`). So the first replica decides the rows, and
+the parts that only another one has must be attached there.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass, replace
 from functools import cached_property
+from itertools import count
+from typing import Any
 
-from clickhouse_sim.inspector.diagnosis.missing_parts import blocks_in
-from clickhouse_sim.inspector.diagnosis.steps import Action, Step
+from clickhouse_sim.inspector.diagnosis.gate import Gate
+from clickhouse_sim.inspector.diagnosis.inventory import Inventory
+from clickhouse_sim.inspector.diagnosis.parts import Part, Rows, newest
+from clickhouse_sim.inspector.diagnosis.remedy_values import dropping_znodes
+from clickhouse_sim.inspector.diagnosis.side_tables import SideTable
+from clickhouse_sim.inspector.diagnosis.steps import Action, Step, renaming
 from clickhouse_sim.inspector.diagnosis.wording import listed
-from clickhouse_sim.inspector.model.entries import outermost
 from clickhouse_sim.inspector.model.hosts import Layout, labels, responding, table_names
 from clickhouse_sim.inspector.model.table import Replica, ServerState, Table
 from clickhouse_sim.inspector.sources.discovery import sql_name
 from clickhouse_sim.inspector.sources.snapshot import Snapshot
-from replica.protocol.part_name import PartName
-from replica.protocol.part_set import PartSet
 from replica.protocol.plurals import counted
 from replica.protocol.quoting import string_literal
 
@@ -61,70 +65,78 @@ class TableRestore:
     `unattached` names the other servers of the shard that may have the table detached.
     """
 
-    snapshot: Snapshot
+    inventory: Inventory
     path: str
     states: list[ServerState]
     exists: bool
     unattached: list[str]
 
-    @cached_property
+    @property
     def is_order_known(self) -> bool:
-        """Whether the parts of every replica were read, and their names come from one log."""
-        if self.exists:
-            return True
-        if self.unattached or any("parts" not in report.rows for report in self.snapshot.servers):
-            return False
-        return all(self._newest.containing(part) for state in self.states for part in state.active_parts)
+        """Whether the parts of every replica were read."""
+        is_read = all("parts" in report.rows for report in self.inventory.snapshot.servers)
+        return self.exists or (is_read and not self.unattached)
 
     @cached_property
     def in_order(self) -> list[ServerState]:
         """The first is the one that needs the fewest parts from the others."""
 
-        def work(state: ServerState) -> tuple[bool, int, int, int]:
-            needed = self._needed_parts(state)
-            has_dropped_rows = any(self._seems_dropped(part) for part in state.active_parts)
-            return has_dropped_rows, sum(map(len, needed.values())), len(needed), -_rows(state)
+        def work(state: ServerState) -> tuple[int, int, int]:
+            needed = self._lacking(self._parts(state))
+            return len(self._replaced(state, needed)), sum(part.rows or 0 for part in needed), -_rows(state)
 
         return sorted(self.states, key=work)
 
     def steps(self, name_of: Naming) -> list[Step]:
-        """Parts that the first replica lacks are attached on one that has them, in place of its outdated ones."""
-        first, *others = self.in_order
-        needed = {} if self.exists else self._needed_parts(first)
-        replaced = PartSet(part for part, own in needed.items() if own)
-        steps = [
-            Step(Action.REMOVE_PART, name_of(first), row["name"], sql_name(first.table_name))
-            for part, row in (first.parts or {}).items()
-            if replaced.containing(part)
-        ]
-        if steps:
+        """Parts that the table lacks are attached where they are, in place of the first replica's older ones."""
+        first, steps = self.in_order[0], []
+        if not self.exists and (replaced := self._replaced(first, list(self._needed))):
+            directories = (version.directory for part in replaced for version in (part, *part.sources))
+            steps = [
+                Step(Action.REMOVE_PART, name_of(first), name, sql_name(first.table_name)) for name in directories
+            ]
             steps = [Step(Action.STOP, name_of(first)), *steps, Step(Action.START, name_of(first))]
-        for group in ([first], others):
-            for verb in ("RESTART", "RESTORE"):
-                for state in group:
-                    statement = f"SYSTEM {verb} REPLICA {sql_name(state.table_name)}"
-                    steps.append(Step(Action.SQL, name_of(state), value=statement))
-        for part in needed:
-            holder = next(state for state in others if part in state.active_parts)
-            row = holder.active_parts[part]
-            is_name_free = all(detached["name"] != row["name"] for detached in holder.detached or ())
-            if row["rows"] and is_name_free:
-                statement = f"ALTER TABLE {sql_name(holder.table_name)} ATTACH PART {string_literal(row['name'])}"
-                steps.append(Step(Action.SQL, name_of(holder), value=statement))
+        attached = {part: state for part, state in self._needed.items() if part.rows}
+        steps += self._restoring(name_of, attached)
+        for part, state in attached.items():
+            statement = f"ALTER TABLE {sql_name(state.table_name)} ATTACH PART {string_literal(part.directory)}"
+            steps.append(Step(Action.SQL, name_of(state), value=statement))
         return steps
+
+    def fallback(self, name_of: Naming) -> tuple[list[Step], list[SideTable]]:
+        """Return the steps that attach nothing, but keep the partitions in doubt in side tables, and those tables."""
+        saving, comparing, sides = [], [], []
+        for state in self.in_order:
+            if partitions := {part.partition for part, holder in self._needed.items() if holder is state}:
+                report = next(report for report in self.inventory.snapshot.servers if report.name == state.server)
+                sides.append(side := SideTable(report, name_of(state), state.table_name))
+                saving += [*side.creation(), *map(side.saving, sorted(filter(None, partitions)))]
+                comparing += [_system("SYNC", state, name_of), side.comparison()]
+        return [*saving, *self._restoring(name_of, {}), *comparing], sides
+
+    def _restoring(self, name_of: Naming, attached: dict[Part, ServerState]) -> list[Step]:
+        first, *others = self.in_order
+        if not self.exists:
+            attached = attached | dict.fromkeys(self._parts(first), first)
+        steps = [step for part, state in attached.items() for step in self._freeing(part.directory, state, name_of)]
+        for group in ([first], others):
+            steps += (_system(verb, state, name_of) for verb in ("RESTART", "RESTORE") for state in group)
+        return steps
+
+    def _freeing(self, name: str, state: ServerState, name_of: Naming) -> Iterator[Step]:
+        """An older directory with a part's name would be attached in its place."""
+        taken = self.inventory.of(state).detached or {}
+        if name in taken:
+            names = (f"ignored_{name}_try{number}" for number in count(1))
+            free = next(candidate for candidate in names if candidate not in taken)
+            yield renaming(name_of(state), sql_name(state.table_name), name, free)
 
     def comparison(self, name_of: Naming) -> str:
         """Return what differs between the replicas, or ""."""
-        if self.exists or len(set(map(_rows, self.states))) == 1:
+        if len(set(map(_rows, self.states))) == 1:
             return ""
-        first = self.in_order[0]
         counts = (f"{counted(_rows(state), 'row')} on {name_of(state)}" for state in self.in_order)
-        text = f"{'.'.join(first.table_name)} has {listed(counts, 5)}."
-        if dropped := [part for part in self._newest if self._seems_dropped(part) and part not in first.active_parts]:
-            text += f" {name_of(first)} seems to have dropped {listed(dropped)}, which the steps leave in detached/."
-        elif _rows(first) < max(map(_rows, self.states)):
-            text += f" {name_of(first)} is further with merges or mutations."
-        return text
+        return f"{'.'.join(self.states[0].table_name)} has {listed(counts, 5)}."
 
     def as_table(self) -> Table:
         """Return a table without znodes, for a rehearsal."""
@@ -132,46 +144,63 @@ class TableRestore:
             Replica(state.replica, f"{self.path}/replicas/{state.replica}", state.table_name, False, server=state)
             for state in self.states
         ]
-        return Table(self.path, self.snapshot, replicas)
+        return Table(self.path, self.inventory.snapshot, replicas)
+
+    def _parts(self, state: ServerState) -> tuple[Part, ...]:
+        return self.inventory.of(state).active
 
     @cached_property
-    def _newest(self) -> PartSet:
-        """The active parts that no replica has merged or mutated further."""
-        return outermost(part for state in self.states for part in state.active_parts)
+    def _newest(self) -> list[Part]:
+        return newest(part for state in self.states for part in self._parts(state))
 
-    def _needed_parts(self, state: ServerState) -> dict[PartName, list[PartName]]:
-        """Return the newest parts whose rows the replica lacks, each with its own parts that they replace."""
-        own, needed = outermost(state.active_parts), {}
-        for part in self._newest:
-            pieces = own.covered_by(part)
-            rows = next(other.active_parts[part]["rows"] for other in self.states if part in other.active_parts)
-            has_all_blocks = blocks_in(pieces) == part.blocks_count
-            has_all_rows = sum(state.active_parts[piece]["rows"] for piece in pieces) == rows
-            is_mutated = all(piece.data_version >= part.mutation for piece in pieces)
-            if not (is_mutated and (has_all_blocks or has_all_rows)) and not self._seems_dropped(part):
-                needed[part] = pieces
-        return needed
+    def _lacking(self, parts: tuple[Part, ...]) -> list[Part]:
+        rows = Rows(parts)
+        return [part for part in self._newest if (part.rows or part.sources) and not rows.has(part)]
 
-    def _seems_dropped(self, part: PartName) -> bool:
-        return part.max_block < self._drops.get(part.partition_id, 0)
+    def _replaced(self, state: ServerState, needed: list[Part]) -> list[Part]:
+        return list(filter(Rows(needed).has, self._parts(state)))
 
     @cached_property
-    def _drops(self) -> dict[str, int]:
-        """By partition, the block number of a likely DROP PARTITION or TRUNCATE.
+    def _needed(self) -> dict[Part, ServerState]:
+        """The parts whose rows the table will lack after the restore, each with the replica that has it."""
+        present = self._parts(self.in_order[0])
+        if self.exists:
+            holdings = map(self.inventory.holdings.__getitem__, self.inventory.groups[self.inventory.path(self.path)])
+            present = tuple(part for holding in holdings if holding.is_member for part in holding.active)
+        holders = {part: state for state in self.states for part in self._parts(state)}
+        return {part: holders[part] for part in sorted(self._lacking(present), key=lambda part: part.directory)}
 
-        Such a statement takes a number and removes everything below it, so it is just below a replica's first part.
-        """
-        numbers: dict[str, int] = {}
-        taken = {(part.partition_id, part.mutation) for state in self.states for part in state.active_parts}
-        for own in (outermost(state.active_parts) for state in self.states):
-            for partition in own.partition_ids():
-                number = own.in_partition(partition)[0].min_block - 1
-                is_used = any(
-                    part.min_block <= number <= part.max_block for part in self._newest.in_partition(partition)
-                )
-                if not is_used and (partition, number) not in taken:
-                    numbers[partition] = max(number, numbers.get(partition, 0))
-        return numbers
+
+def restore_values(plans: Iterable[tuple[list[Step], TableRestore]], gate: Gate, name_of: Naming) -> dict[str, Any]:
+    """Return the values of one remedy for several restores, each with the steps that come before it.
+
+    `restore` has the tables for which the gate accepts a plan, and `restore_and_compare` the others.
+    """
+    proven, doubtful, sides = [], [], []
+    for before, restore in plans:
+        candidates = ([*before, *steps] for steps in _candidates(restore, name_of))
+        if safe := next((steps for steps in candidates if not gate.review(steps, restore.path).risk), None):
+            proven += safe
+        else:
+            steps, own = restore.fallback(name_of)
+            doubtful += before + steps
+            sides += own
+    insertions = " ".join(dict.fromkeys(side.insertion for side in sides))
+    return {"restore": proven or None, "restore_and_compare": doubtful or None, "insertion": insertions}
+
+
+def _candidates(restore: TableRestore, name_of: Naming) -> Iterator[list[Step]]:
+    """If a lagging replica was restored first, it can be easier to begin again with the one that has all rows."""
+    yield restore.steps(name_of)
+    table = restore.inventory.tables.get(restore.inventory.path(restore.path))
+    if restore.exists and table and table.is_complete and all(replica.server for replica in table.replicas):
+        members = [replica.server for replica in table.replicas if replica.server]
+        everywhere = replace(restore, states=[*restore.states, *members], exists=False)
+        yield [*dropping_znodes(table, name_of), *everywhere.steps(name_of)]
+
+
+def _system(verb: str, state: ServerState, name_of: Naming) -> Step:
+    return Step(Action.SQL, name_of(state), value=f"SYSTEM {verb} REPLICA {sql_name(state.table_name)}")
 
 
 def _rows(state: ServerState) -> int:

@@ -5,11 +5,14 @@ from __future__ import annotations
 import re
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
+from typing import Any
 
 from clickhouse_sim.inspector.diagnosis.advice import advice
 from clickhouse_sim.inspector.diagnosis.causes import reported_reason
 from clickhouse_sim.inspector.diagnosis.findings import READ_ONLY_SHARD, Disaster, Finding, Severity
-from clickhouse_sim.inspector.diagnosis.restore_order import Naming, TableRestore, UnattachedPeers
+from clickhouse_sim.inspector.diagnosis.gate import Gate
+from clickhouse_sim.inspector.diagnosis.inventory import Inventory
+from clickhouse_sim.inspector.diagnosis.restore_order import Naming, TableRestore, UnattachedPeers, restore_values
 from clickhouse_sim.inspector.diagnosis.rollbacks import find_rollback
 from clickhouse_sim.inspector.diagnosis.steps import Action, Step
 from clickhouse_sim.inspector.diagnosis.without_znodes import reported_problems
@@ -17,7 +20,7 @@ from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.diagnosis.wrong_macros import by_server, database_mismatches, table_mismatches
 from clickhouse_sim.inspector.model.database_servers import may_replicate_ddl
 from clickhouse_sim.inspector.model.ddl import Database, DatabaseReplica
-from clickhouse_sim.inspector.model.hosts import labels, responding
+from clickhouse_sim.inspector.model.hosts import responding
 from clickhouse_sim.inspector.model.servers import selected_states
 from clickhouse_sim.inspector.model.table import ServerState, Table
 from clickhouse_sim.inspector.sources.discovery import is_below, sql_name
@@ -55,8 +58,9 @@ def _is_hidden(snapshot: Snapshot, tables: list[Table], path: str) -> bool:
     return any(is_below(path, prefix) for prefix in hidden)
 
 
-def table_restores(snapshot: Snapshot, tables: list[Table]) -> dict[str, TableRestore]:
+def table_restores(inventory: Inventory) -> dict[str, TableRestore]:
     """Return them by path. One read-only replica shows that the others have lost their znodes too."""
+    snapshot, tables = inventory.snapshot, list(inventory.tables.values())
     by_path: dict[str, list[ServerState]] = defaultdict(list)
     for state in _unregistered_states(snapshot, tables):
         by_path[state.status["zookeeper_path"]].append(state)
@@ -64,38 +68,35 @@ def table_restores(snapshot: Snapshot, tables: list[Table]) -> dict[str, TableRe
     # Such a replica is newer than the backup. RESTORE REPLICA would replace its rows by the older ones.
     outdated = {table.path for table in tables if table.path in by_path and find_rollback(table)}
     return {
-        path: TableRestore(snapshot, path, states, path.rstrip("/") in snapshot.tables, peers.possible(states[0]))
+        path: TableRestore(inventory, path, states, path.rstrip("/") in snapshot.tables, peers.possible(states[0]))
         for path, states in by_path.items()
         if path and any(state.status["is_readonly"] for state in states) and not _is_hidden(snapshot, tables, path)
         if path not in outdated
     }
 
 
-def _table_values(restores: Sequence[TableRestore], name_of: Naming) -> dict[str, list[Step] | None]:
+def _table_values(restores: Sequence[TableRestore], gate: Gate, name_of: Naming) -> dict[str, Any]:
     """While a replica is unread, the first choice is to make it readable."""
-    known, doubtful, preparation = [], [], []
+    if known := [restore for restore in restores if restore.is_order_known]:
+        return restore_values((([], restore) for restore in known), gate, name_of)
+    preparation = [Step(Action.START, report.name) for report in gate.inventory.snapshot.servers if report.is_down]
     for restore in restores:
-        if restore.is_order_known:
-            known += restore.steps(name_of)
-        else:
-            doubtful += restore.steps(name_of)
-            preparation += [Step(Action.START, report.name) for report in restore.snapshot.servers if report.is_down]
-            attach = f"ATTACH TABLE {sql_name(restore.states[0].table_name)}"
-            preparation += [Step(Action.SQL, name, value=attach) for name in restore.unattached]
-    if known:
-        return {"restore": known}
+        attach = f"ATTACH TABLE {sql_name(restore.states[0].table_name)}"
+        preparation += [Step(Action.SQL, name, value=attach) for name in restore.unattached]
+    doubtful = [step for restore in restores for step in restore.steps(name_of)]
     return {"restore": list(dict.fromkeys(preparation)) or None, "restore_if_all_read": doubtful}
 
 
-def unregistered(snapshot: Snapshot, tables: list[Table]) -> Iterator[Finding]:
+def unregistered(gate: Gate) -> Iterator[Finding]:
     """Report the tables of servers that have no znodes here.
 
     A server can stay writable for a while after its znodes are deleted. From here, that looks the same as a table
     in another ZooKeeper, or one that was created after the znodes were read.
     """
+    snapshot, tables = gate.inventory.snapshot, list(gate.inventory.tables.values())
     yield from (mismatch.finding() for mismatch in table_mismatches(snapshot, tables))
-    restores = table_restores(snapshot, tables)
-    plans = {path: _table_values([restore], lambda state: state.replica) for path, restore in restores.items()}
+    restores = table_restores(gate.inventory)
+    plans = {path: _table_values([restore], gate, lambda state: state.replica) for path, restore in restores.items()}
     for state in _unregistered_states(snapshot, tables):
         name, path, replica = state.table_name, state.status["zookeeper_path"], state.replica
         absent = f"{path}/replicas/{replica} was not found"
@@ -186,15 +187,13 @@ def unrestorable_databases(snapshot: Snapshot) -> Iterator[Finding]:
             yield Finding(Severity.ERROR, kind, "", path, "", evidence, *advice(kind, path=path))
 
 
-def lost_znodes(
-    snapshot: Snapshot, restores: Sequence[TableRestore], databases: list[Database]
-) -> Iterator[Disaster]:
+def lost_znodes(gate: Gate, restores: Sequence[TableRestore], databases: list[Database]) -> Iterator[Disaster]:
     """Yield one finding for all that must be restored. Tables go first, or a database may create them empty."""
     yield from by_server(database_mismatches(databases))
     databases = [database for database in databases if database.dropped]
     if not (restores or databases):
         return
-    names = labels(snapshot)
+    names = gate.inventory.labels
 
     def server_of(state: ServerState) -> str:
         return names[state.server]
@@ -209,8 +208,8 @@ def lost_znodes(
     evidence = _lost_evidence(restores, databases, sorted(set(places.values())), server_of)
     rejoins, choices = database_steps(databases, host_of)
     if restores:
-        plan = _table_values(restores, server_of)
-        if all(restore.is_order_known for restore in restores):
+        plan = _table_values(restores, gate, server_of)
+        if all(restore.is_order_known for restore in restores) and not plan["restore_and_compare"]:
             plan["restore"] = [*(plan["restore"] or ()), *rejoins]
         kind, path, first = "znodes-missing", restores[0].path, restores[0].in_order[0]
         help_ = advice(kind, first.table_name, path, server_of(first), "", **plan)

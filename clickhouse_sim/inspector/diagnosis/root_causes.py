@@ -6,11 +6,10 @@ from collections import defaultdict
 from collections.abc import Hashable, Iterable, Sequence
 from dataclasses import replace
 
-from clickhouse_sim.inspector.diagnosis.advice import steps_text
+from clickhouse_sim.inspector.diagnosis.advice import Option, steps_text
 from clickhouse_sim.inspector.diagnosis.findings import READ_ONLY_SHARD, Disaster, Finding, Severity, Symptom
 from clickhouse_sim.inspector.diagnosis.rollbacks import OUTDATED, find_rollback, rollback_finding
 from clickhouse_sim.inspector.diagnosis.shard_checks import refused_sends
-from clickhouse_sim.inspector.diagnosis.steps import Alternative
 from clickhouse_sim.inspector.diagnosis.stops import STOP_KINDS
 from clickhouse_sim.inspector.diagnosis.unshared_tables import SPLIT_KEEPER
 from clickhouse_sim.inspector.diagnosis.waits import Waits
@@ -105,7 +104,7 @@ class _Roots:
         if not rollbacks:
             return
         names = labels(snapshot)
-        head = rollback_finding(rollbacks, lambda state: names[state.server])
+        head = rollback_finding(rollbacks, tables[0].gate, lambda state: names[state.server])
         self._outdated = {rollback.table.path: head for rollback in rollbacks}
         self._disasters.setdefault(READ_ONLY_SHARD, head)
 
@@ -180,34 +179,27 @@ def _with_symptoms(head: Finding, symptoms: Sequence[Finding]) -> Finding:
     return replace(head, severity=severity, also=tuple(map(Symptom.of, symptoms)))
 
 
-def _continued(remedy: str, sentence: str) -> str:
-    """A remedy that ends with a statement has no final semicolon."""
-    return f"{remedy}{'' if remedy.endswith(('.', ';')) else ';'} {sentence}"
-
-
 def _merged(group: Sequence[Finding]) -> Finding:
     """Add to the first finding the steps and alternatives that only the others have."""
     head, *others = group
-    steps = dict.fromkeys(step for finding in others if finding.kind in _ADDITIVE for step in finding.steps)
-    further = [step for step in steps if step not in head.steps]
-    remedy = head.remedy
-    if unlisted := [step for step in further if step.value not in remedy]:
-        remedy = _continued(remedy, f"Also: {steps_text(unlisted)}")
-    alternatives = _joined_alternatives(head, others)
-    if alternatives != head.alternatives:
-        remedy = _continued(remedy, "The other tables and databases need such steps too, which --format jsonl lists.")
-    return _with_symptoms(
-        replace(head, remedy=remedy, steps=(*head.steps, *further), alternatives=alternatives), others
-    )
+    if prose := head.prose:
+        steps = dict.fromkeys(step for finding in others if finding.kind in _ADDITIVE for step in finding.steps)
+        further = [step for step in steps if step not in head.steps]
+        if unlisted := [step for step in further if step.value not in prose.text]:
+            prose = prose._replace(text=f"{prose.text} Also: {steps_text(unlisted)}".lstrip())
+        elsewhere = [finding for finding in others if finding.zookeeper_path != head.zookeeper_path]
+        prose = prose._replace(options=tuple(_joined(option, elsewhere) for option in prose.options))
+        head = replace(head, remedy=prose.remedy, steps=(*head.steps, *further), prose=prose)
+    return _with_symptoms(head, others)
 
 
-def _joined_alternatives(head: Finding, others: Sequence[Finding]) -> tuple[Alternative, ...]:
-    """Extend each alternative of `head` by the steps that other tables and databases have for its condition."""
-    choices = {choice.condition: list(choice.steps) for choice in head.alternatives}
-    for finding in others:
-        if finding.zookeeper_path == head.zookeeper_path:
-            continue
-        for choice in finding.alternatives:
-            if choice.condition in choices and not set(choice.steps) <= set(choices[choice.condition]):
-                choices[choice.condition] += choice.steps
-    return tuple(Alternative(condition, tuple(steps)) for condition, steps in choices.items())
+def _joined(option: Option, others: Sequence[Finding]) -> Option:
+    """Extend an alternative by the steps that other tables and databases have for its condition."""
+    steps = list(option.steps)
+    for choice in (choice for finding in others for choice in finding.alternatives):
+        if steps and choice.condition == option.condition and not set(choice.steps) <= set(steps):
+            steps += choice.steps
+    if len(steps) == len(option.steps):
+        return option
+    note = f"{option.note} The other tables and databases need such steps too, which --format jsonl lists."
+    return option._replace(steps=tuple(steps), note=note.lstrip())

@@ -2,8 +2,17 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass
 from enum import StrEnum
+
+from clickhouse_sim.inspector.sources.targets import NAME
+
+MOVED_DIRECTORY = re.compile(
+    rf"(?:rename|copy) detached/(?P<old>\S+)(?: of (?P<source>{NAME}\.{NAME}))? to (?P<new>\S+) "
+    rf"in the directory of (?P<table>{NAME}\.{NAME}) on "
+)
+"""The format of the steps that `renaming` and `copying` return."""
 
 
 class Action(StrEnum):
@@ -38,3 +47,13 @@ class Alternative:
     steps: tuple[Step, ...]
     risk: str = ""
     rows: str = ""
+
+
+def renaming(replica: str, table: str, old: str, new: str) -> Step:
+    text = f"rename detached/{old} to detached/{new} in the directory of {table} on {replica}."
+    return Step(Action.REPAIR, replica, "detached-prefix", text)
+
+
+def copying(replica: str, source: str, old: str, table: str, new: str) -> Step:
+    text = f"copy detached/{old} of {source} to detached/{new} in the directory of {table} on {replica}, with cp -al."
+    return Step(Action.REPAIR, replica, "detached-copy", text)

@@ -350,9 +350,9 @@ def with_keepers_joined(disasters: Sequence[Disaster]) -> list[Disaster]:
     if len(split) < 2:
         return list(disasters)
     head = next((disaster.finding for disaster in split if not disaster.finding.steps), split[0].finding)
-    if head.steps:
+    if head.steps and head.prose:
         plan = _around_one_change([disaster.finding.steps for disaster in split])
-        head = replace(head, steps=tuple(plan), remedy=head.remedy.replace(steps_text(head.steps), steps_text(plan)))
+        head = replace(head, steps=tuple(plan), prose=head.prose._replace(text=steps_text(plan)))
     head = replace(head, evidence=f"{head.evidence} {len(split) - 1:,} more tables or shards are split in this way.")
     places = {place for disaster in split for place in disaster.places}
     return [*(disaster for disaster in disasters if disaster not in split), Disaster(head, places)]

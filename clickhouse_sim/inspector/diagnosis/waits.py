@@ -14,7 +14,9 @@ from clickhouse_sim.inspector.diagnosis.causes import (
     stuck_if,
     worst,
 )
-from clickhouse_sim.inspector.diagnosis.disks import Disk, absent_cause, unregistered_cause
+from clickhouse_sim.inspector.diagnosis.disks import Disk, absent_cause, refetching_values
+from clickhouse_sim.inspector.diagnosis.gate import Gate
+from clickhouse_sim.inspector.diagnosis.inventory import Inventory
 from clickhouse_sim.inspector.diagnosis.log_copying import uncopied_cause
 from clickhouse_sim.inspector.diagnosis.mutation_errors import converted_column
 from clickhouse_sim.inspector.diagnosis.mutations import MutationProgress, with_mutations
@@ -47,13 +49,16 @@ _NO_HOLDER = ("part-lost", "part-on-inactive-replica", "part-on-no-disk")
 class Waits:
     """The causes for one table. An entry older than `stuck_after` seconds is overdue."""
 
-    def __init__(self, table: Table, stuck_after: float) -> None:
+    def __init__(self, table: Table, stuck_after: float, gate: Gate | None = None) -> None:
         self.table = table
+        self.gate = gate or Gate(Inventory(table.snapshot, [table]))
         self.stuck_after = stuck_after
         self.queues = {replica: RebuiltQueue(replica, table.snapshot.time) for replica in table.replicas}
         self.mutations = {replica: MutationProgress(table, replica) for replica in table.replicas}
         self.disks = {replica: Disk(table, replica, queue, stuck_after) for replica, queue in self.queues.items()}
-        self.unavailable = {replica: why_unavailable(table, replica, queue) for replica, queue in self.queues.items()}
+        self.unavailable = {
+            replica: why_unavailable(table, replica, queue, self.gate) for replica, queue in self.queues.items()
+        }
         self.failed_quorums = frozenset(table.node("quorum/failed_parts").children)
         self.zero_copy = ZeroCopyLocks(table, stuck_after)
         self.shared_addresses = shared_addresses(table)
@@ -204,13 +209,22 @@ class Waits:
     ) -> Cause | None:
         root = f"The part is on the disk of {replica.name} but is not registered, so no attempt can succeed."
         if reported and reported.kind == "part-already-on-disk":
-            return unregistered_cause(
-                self.table, self.disks[replica], replica, f"{root} {reported.root}", reported.verdict
-            )
+            return self.unregistered_cause(replica, f"{root} {reported.root}", reported.verdict)
         is_certain = self.table.snapshot.changed is not None or self.is_overdue(decoded.time)
         if entry.new_part in self.disks[replica].unregistered and is_certain:
-            return unregistered_cause(self.table, self.disks[replica], replica, root, Verdict.STUCK)
+            return self.unregistered_cause(replica, root, Verdict.STUCK)
         return None
+
+    def unregistered_cause(self, replica: Replica, root: str, verdict: Verdict) -> Cause:
+        """Return the cause for parts that are on the disk without a znode. Its remedy detaches all of them."""
+        if unique := replica.server and self.gate.inventory.only_copies(replica.server):
+            root += (
+                f" No other replica is proven to have the rows of {listed(unique)}. {replica.name} serves them until "
+                "its next restart."
+            )
+            return Cause("part-unregistered", verdict, replica.name, root)
+        values = refetching_values(self.table, self.disks[replica], replica)
+        return Cause("part-already-on-disk", verdict, replica.name, root, values=values)
 
     def reported(self, replica: Replica, entry: DecodedEntry) -> Cause | None:
         row = replica.reported(entry)

@@ -16,7 +16,7 @@ from clickhouse_sim.inspector.diagnosis.findings import Disaster, Finding, Sever
 from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.model.ddl import Database
 from clickhouse_sim.inspector.model.hosts import macros
-from clickhouse_sim.inspector.model.ownership import definition_on, is_owner, macros_for
+from clickhouse_sim.inspector.model.ownership import definition_on, is_owner, is_taken_by_mistake, macros_for
 from clickhouse_sim.inspector.model.table import Replica, Table
 from clickhouse_sim.inspector.sources.discovery import TableName, sql_name
 from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport, Snapshot, name_of
@@ -89,15 +89,6 @@ def mismatch_of(table: Table, replica: Replica) -> Mismatch | None:
         if row["is_readonly"] and (row["database"], row["table"]) == replica.table_name
     )
     return min(filter(None, found), key=lambda mismatch: mismatch.doubt, default=None)
-
-
-def is_taken_by_mistake(table: Table, replica: Replica) -> bool:
-    """Whether the replica's read-only server has not registered it, so that its parts are from another log."""
-    server = replica.server
-    if not (server and server.status["is_readonly"]):
-        return False
-    report = next(report for report in table.snapshot.servers if report.name == server.server)
-    return is_owner(table.snapshot, replica.path, report, server.table_name) is False
 
 
 def table_mismatches(snapshot: Snapshot, tables: Iterable[Table]) -> list[Mismatch]:

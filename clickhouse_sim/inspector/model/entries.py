@@ -14,8 +14,12 @@ from replica.protocol.part_name import PartName
 from replica.protocol.part_set import PartSet
 
 _MONTH_RANGE = re.compile(r"\b([0-9]{6})[0-9]{2}_\1[0-9]{2}(?=_-?[0-9]+_-?[0-9]+_[0-9]+)")
-# Why a server takes rows out of a table by itself (MergeTreePartInfo.h, `DETACH_REASONS`).
-_REASON = re.compile(r"(broken(?:-on-start)?|covered-by-broken|unexpected|ignored|clone)_(.+?)(?:_try[0-9]+)?")
+# Why a server moves a part to detached/ (MergeTreePartInfo.h, `DETACH_REASONS`), and the suffix for a name in use.
+_DIRECTORY = re.compile(
+    r"(?:(broken[a-z-]*|covered-by-broken|unexpected|ignored|clone|noquorum|attaching|deleting|restoring|tmp-fetch"
+    r"|[a-z]+-not-byte-identical)_)?(.*?)(?:_try[0-9]+)?",
+    re.DOTALL,
+)
 _ESSENTIALS = re.compile(
     r"format version: [0-9]+\n(create_time: .*\nsource replica: .*\n)(block_id: .*\n)?(?>\w+: .*\n)*+"
     r"((?:get|drop|detach)\n.+\n|attach\n.+\n.+\n|merge\n(?:.+\n)+?into\n.+\n|mutate\n.+\nto\n.+\n)"
@@ -83,9 +87,9 @@ def decode_part(name: str) -> PartName | None:
 
 def decode_detached(name: str) -> tuple[str, PartName | None]:
     """Return the reason and the part of a directory in detached/. The reason is "" if it has no prefix."""
-    if (found := _REASON.fullmatch(name)) and (part := decode_part(found[2])):
-        return found[1], part
-    return "", decode_part(name)
+    found = _DIRECTORY.fullmatch(name)
+    assert found
+    return found[1] or "", decode_part(found[2])
 
 
 def _simplified(text: str) -> str:

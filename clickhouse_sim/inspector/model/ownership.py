@@ -6,6 +6,7 @@ import re
 from contextlib import suppress
 
 from clickhouse_sim.inspector.model.hosts import LOOPBACK, report_of
+from clickhouse_sim.inspector.model.table import Replica, Table
 from clickhouse_sim.inspector.sources.discovery import TableName
 from clickhouse_sim.inspector.sources.snapshot import Node, Row, ServerReport, Snapshot, name_of
 from replica.api.errors import ClickHouseError
@@ -43,6 +44,15 @@ def is_owner(snapshot: Snapshot, replica_path: str, report: ServerReport, name: 
         return False
     others = {_uuid(other, name) for other in snapshot.servers if other is not report} - {""}
     return True if others and own not in others else None
+
+
+def is_taken_by_mistake(table: Table, replica: Replica) -> bool:
+    """Whether the replica's read-only server has not registered it, so that its parts are from another log."""
+    server = replica.server
+    if not (server and server.status["is_readonly"]):
+        return False
+    report = next(report for report in table.snapshot.servers if report.name == server.server)
+    return is_owner(table.snapshot, replica.path, report, server.table_name) is False
 
 
 def macros_for(definition: Row | None, replica_path: str) -> dict[str, str]:

@@ -8,7 +8,6 @@ from bisect import bisect_left
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cached_property
-from math import inf
 
 from clickhouse_sim.inspector.model.entries import DecodedEntry
 from clickhouse_sim.inspector.sources.discovery import TableName
@@ -221,28 +220,6 @@ class Table:
         # After a conversion from ZooKeeper to Keeper, the stat can give a number that is too low.
         registered = (other for replica in self.replicas for other in replica.parts.in_partition(partition)[-1:])
         return all(other.max_block < end for other in registered)
-
-    def insert_times(self) -> dict[PartName, float]:
-        """Return when each insert was committed, for those that every replica with their rows still has registered.
-
-        Otherwise the first registration may be gone, and the others are those of later fetches.
-        """
-        parts = dict.fromkeys(part for replica in self.replicas for part in replica.registered)
-        inserts = (part for part in parts if not (part.level or part.mutation))
-        return {
-            part: self.first_registered(part)
-            for part in inserts
-            if all(part in replica.registered for replica in self.holders(part))
-        }
-
-    def first_registered(self, part: PartName) -> float:
-        """Return when the oldest znode of exactly this part was created, or infinity."""
-        paths = (replica.registered[part] for replica in self.replicas if part in replica.registered)
-        return min((self.snapshot.nodes[path].stat.ctime / 1000 for path in paths), default=inf)
-
-    def activated(self, replica: Replica) -> float:
-        """Return when the replica became active in its current session, or infinity."""
-        return self.node(f"replicas/{replica.name}/is_active").stat.ctime / 1000 or inf
 
     def changed(self, replica: Replica) -> list[str]:
         """Return `Snapshot.changed` relative to the replica, where "" stands for the replica itself."""

@@ -36,7 +36,7 @@ from clickhouse_sim.inspector.sources.targets import named_targets
 from coordinator.api import NoNode, RequestRefused
 
 ID_DIRECTORIES = ("blocks", "async_blocks", "deduplication_hashes")
-RESTORED_PARTS = "restored_parts"  # only of a chsim server
+
 
 _TABLES_AT_ONCE = 8
 _DIAGNOSED = (
@@ -170,8 +170,6 @@ class _Capture:
         path = f"{table}/{name}"
         if self._detail is Detail.EVERYTHING or name in _DIAGNOSED or name.startswith("zero_copy_"):
             await self.tree(path)
-        elif self._detail is Detail.DIAGNOSIS and name == RESTORED_PARTS:
-            self._skip(_paths(path, await self._read(path)))
         elif self._detail is Detail.DIAGNOSIS and name in ID_DIRECTORIES:
             await self._read(path, with_children=False)
         else:

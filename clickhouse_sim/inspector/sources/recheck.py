@@ -13,12 +13,8 @@ from typing import NamedTuple
 
 from clickhouse_sim.inspector.sources.readers import Reader, concurrently
 from clickhouse_sim.inspector.sources.selection import is_selected_table
-from clickhouse_sim.inspector.sources.snapshot import NOT_RECORDED, Node, Row, ServerReport, Snapshot, child_of
+from clickhouse_sim.inspector.sources.snapshot import Node, Row, ServerReport, Snapshot, child_of
 from coordinator.api import NoNode, RequestRefused
-
-RESTORED_IDS = "deduplication_hashes"
-RESTORED = "_restored_"
-"""Up to 0.6.0, this came before the old name in the deduplication id of a part that RESTORE REPLICA attached."""
 
 Registrations = dict[str, dict[str, bool] | None]
 """By table, whether each replica is active and not lost. None is a table without znodes."""
@@ -162,22 +158,3 @@ def _members(registered: Mapping[str, bool], rows: Mapping[str, Row]) -> dict[st
         is_working = registered.get(name, False) and not (row and row["is_readonly"])
         members[name] = _Membership(name in registered, row is not None, is_working)
     return members
-
-
-async def add_restored_ids(reader: Reader, snapshot: Snapshot) -> None:
-    """Add the ids of restored parts, for the tables that have detached parts. Raises SessionLost."""
-    detached = {
-        (row["database"], row["table"])
-        for server in snapshot.servers
-        for row in server.rows.get("detached_parts", ())
-    }
-    rows = _replica_rows(snapshot.servers)
-    paths = {
-        table for table, own in rows.items() for row in own.values() if (row["database"], row["table"]) in detached
-    }
-    for ids in (child_of(table, RESTORED_IDS) for table in snapshot.tables if table in paths):
-        if ids in snapshot.nodes and snapshot.nodes[ids].gap == NOT_RECORDED:
-            with suppress(RequestRefused):
-                names = [name for name in await reader.children(ids) if RESTORED in name]
-                snapshot.nodes.update((f"{ids}/{name}", Node(b"")) for name in names)
-                snapshot.nodes[ids].children = names

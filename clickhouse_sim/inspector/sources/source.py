@@ -13,7 +13,6 @@ from clickhouse_sim.inspector.sources.capture import Detail, capture, locate
 from clickhouse_sim.inspector.sources.discovery import databases_named, is_below
 from clickhouse_sim.inspector.sources.readers import PacedReader, Reader, SnapshotReader
 from clickhouse_sim.inspector.sources.recheck import (
-    add_restored_ids,
     changed_znodes,
     registrations,
     suspect_tables,
@@ -100,8 +99,6 @@ class LiveSource:
                 snapshot = self.read(lambda reader: capture(reader, scope, detail, snapshot.servers, self.roots))
                 snapshot.servers = self.servers()
             snapshot.changed = self.read(lambda reader: changed_znodes(reader, snapshot))
-        if detail is Detail.DIAGNOSIS and any(server.rows.get("detached_parts") for server in snapshot.servers):
-            self.read(lambda reader: add_restored_ids(reader, snapshot))
         return snapshot
 
     def confirm(self, snapshot: Snapshot) -> None:

@@ -8,14 +8,15 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from itertools import pairwise
+from math import inf
 from typing import NamedTuple
 
 import pyarrow as pa
 
-from clickhouse_sim.inspector.diagnosis.ignored_parts import ignored_on
 from clickhouse_sim.inspector.diagnosis.rollbacks import find_rollback
+from clickhouse_sim.inspector.model.entries import decode_detached
 from clickhouse_sim.inspector.model.table import Table
 from replica.api.commands import ColumnDefinition
 from replica.protocol.part_name import PartName
@@ -78,16 +79,38 @@ def inserts_with_reused_numbers(table: Table) -> list[PartName]:
 
     Their placeholders would have the rows of that part.
     """
-    older = [
-        (ignored.part, ignored.moved)
+    inserts = _insert_times(table).items()
+    return sorted(
+        {new for part, since in _older_parts(table) for new, time in inserts if time > since and part.contains(new)}
+    )
+
+
+def _older_parts(table: Table) -> Iterator[tuple[PartName, float]]:
+    """Yield the parts that these znodes do not know, each with the time since which its numbers may be reused."""
+    sessions = {
+        replica: table.node(f"replicas/{replica.name}/is_active").stat.ctime / 1000 or inf
         for replica in table.replicas
-        for ignored in ignored_on(table, replica, (replica.server and replica.server.detached) or ())
-    ]
-    inserts = table.insert_times().items()
-    reused = {new for part, since in older for new, time in inserts if time > since and part.contains(new)}
-    if rollback := find_rollback(table):
-        reused.update(rollback.reinserted)
-    return sorted(reused)
+    }
+    is_rolled_back = find_rollback(table) is not None
+    for replica, server in ((replica, replica.server) for replica in table.replicas if replica.server):
+        for reason, part in (decode_detached(row["name"]) for row in server.detached or ()):
+            if part and reason == "ignored":  # the replica moved it when it started
+                yield part, sessions[replica]
+        if is_rolled_back:  # no session outlives a restore
+            yield from ((part, min(sessions.values())) for part in server.active_parts if not replica.has(part))
+
+
+def _insert_times(table: Table) -> dict[PartName, float]:
+    """Return when each insert was committed, for those that every replica with their rows still has registered.
+
+    Otherwise the first registration may be gone, and the others are those of later fetches.
+    """
+    times = {}
+    for part in {part for replica in table.replicas for part in replica.registered}:
+        paths = [replica.registered.get(part, "") for replica in table.holders(part)]
+        if all(paths) and not (part.level or part.mutation):
+            times[part] = min(table.snapshot.nodes[path].stat.ctime / 1000 for path in paths)
+    return times
 
 
 def rows_in(files: Iterable[tuple[str, bytes]]) -> list[int]:

@@ -375,6 +375,6 @@ def _detached(replica: Replica) -> Iterator[tuple[str, PartName]]:
     for row in (replica.server and replica.server.detached) or ():
         reason, part = decode_detached(row["name"])
         if part:
-            yield row["name"] if reason else str(part), part  # without the month syntax
+            yield row["name"] if reason or "_try" in row["name"] else str(part), part  # without the month syntax
         elif "/" not in row["name"] and (part := DetachedName.parse(row["name"]).part):
             yield row["name"], part

@@ -10,7 +10,6 @@ from itertools import chain
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.sources.capture import Detail, capture
-from clickhouse_sim.inspector.sources.recheck import add_restored_ids
 from clickhouse_sim.inspector.sources.system_tables import COLUMNS, server_report
 from clickhouse_sim.simulation.harness.cluster import SimulatedCluster
 from clickhouse_sim.simulation.rehearsal.stage import Stage
@@ -65,7 +64,6 @@ async def diagnose_cluster(stage: SimulatedCluster, session: Session, scope: str
         await server.started.wait()
         rows = {table: (await server.scan("system", table)).to_pylist() for table in COLUMNS}
         snapshot.servers.append(server_report(name, rows))
-    await add_restored_ids(session, snapshot)
     snapshot.time = EPOCH + stage.world.now()
     return Diagnosis(snapshot, 0)
 

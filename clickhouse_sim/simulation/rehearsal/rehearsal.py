@@ -49,6 +49,8 @@ from replica.protocol.znodes import checked_replica_name, checked_table_path
 _SIZES = ("too-many-parts", "znode-growth")
 # It reports the past. A new loss shows in the rows.
 _HISTORY = "parts-were-lost"
+# Steps leave copies in detached/, which the inspector cannot tell from lost rows. The rehearsal counts the rows.
+_LEFTOVERS = "rows-detached"
 # These follow from waiting entries and mutations, which are compared one by one.
 _CONSEQUENCES = ("mutation-stuck", "replica-lagging")
 # The steps are not meant to cure these as well, but must not make them worse.
@@ -378,6 +380,8 @@ class Rehearsal:
 
         model = await _final_diagnosis(stage)
         findings = _problems(model.findings(), incident.table.path)
+        if all(found.kind != _LEFTOVERS for found in self.findings):
+            findings = [found for found in findings if found.kind != _LEFTOVERS]
         problems = _unique([_problem_label(finding) for finding in findings])
         outcome = outcome_of(stage, model, problems)
         if steps is not None:

@@ -86,8 +86,6 @@ class _Reading:
             self._drop_parts_of_renamed_tables()
             self._add_reasons()
             self._add_row_counts()
-        for tables in self._servers.values():
-            _drop_unrelated_detached_parts(tables)
         return [
             replace(server_report(name, tables), unread=dict(self._unread)) for name, tables in self._servers.items()
         ]
@@ -119,6 +117,8 @@ class _Reading:
         match table:
             case "parts":  # the selected columns need no file, and the server filters before it lists parts
                 conditions += ["engine LIKE '%MergeTree'", "database != 'system'"]
+            case "detached_parts":
+                conditions.append("database != 'system'")
             case "tables":  # listing a database such as MySQL would query another server
                 databases = database_names(self._all_rows("database_replicas"))
                 databases |= {row["database"] for row in self._all_rows("replicas", "distribution_queue", "parts")}
@@ -216,7 +216,7 @@ class _Reading:
         if not (databases := database_names(self._all_rows("database_replicas"))):
             return
         clauses = f" WHERE {among('database', databases)} AND {_COUNTED_LOCALLY}"
-        for name, rows in self._optional("database, name, total_rows", "tables", clauses).items():
+        for name, rows in self._optional("`database`, `name`, `total_rows`", "tables", clauses).items():
             counts = {(row["database"], row["name"]): row["total_rows"] for row in rows}
             for row in self._servers[name].get("tables", ()):
                 row["total_rows"] = counts.get((row["database"], row["name"]))
@@ -242,16 +242,6 @@ def _add_load_errors(candidates: dict[TableName, Row], errors: list[Row]) -> Non
                 fits = len(candidates) == 1
             if fits:
                 row.setdefault("load_error", f"{text.partition('Local columns:')[0].strip()} ({error['name']})")
-
-
-def _drop_unrelated_detached_parts(tables: dict[str, list[Row]]) -> None:
-    """Keep those of replicated tables and of Replicated databases."""
-    if "detached_parts" in tables:
-        databases = database_names(tables.get("database_replicas", ()))
-        replicated = set(map(_name, tables["replicas"]))
-        tables["detached_parts"] = [
-            row for row in tables["detached_parts"] if _name(row) in replicated or row["database"] in databases
-        ]
 
 
 def _placements(replicas: list[Row]) -> set[tuple[str, ...]]:
