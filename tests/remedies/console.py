@@ -5,12 +5,11 @@ from __future__ import annotations
 import asyncio
 import re
 from dataclasses import dataclass, replace
-from datetime import UTC, datetime
 
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.diagnosis.findings import Finding
-from clickhouse_sim.inspector.diagnosis.steps import Action, Step
-from clickhouse_sim.inspector.sources.capture import RESTORED_PARTS, Detail
+from clickhouse_sim.inspector.diagnosis.steps import MOVED_DIRECTORY, Action, Step
+from clickhouse_sim.inspector.sources.capture import Detail
 from clickhouse_sim.inspector.sources.snapshot import ServerReport, Snapshot
 from clickhouse_sim.inspector.sources.source import LiveSource, OnlyServersRespond
 from clickhouse_sim.inspector.sources.sql.source import SqlSource
@@ -25,8 +24,8 @@ from tests.remedies.deployment import Deployment, TableName, server_of
 from tests.remedies.shortcuts import QuickRoutes
 
 SOURCES = ("local", "remote", "like ClickHouse 25", "like ClickHouse 23", "one URL")
-"""A remote server that is down only refuses connections. ClickHouse does not record which parts it restored, and
-before 24.8 it has no system.detached_tables. One URL leads to the first running server."""
+"""A remote server that is down only refuses connections. Before 24.8, ClickHouse has no system.detached_tables. One
+URL leads to the first running server."""
 
 _WAIT_SECONDS = 30
 
@@ -55,7 +54,6 @@ class Console:
     def __init__(self, cluster: Deployment, source: str) -> None:
         self.log: list[str] = []
         self._cluster, self._source = cluster, source
-        self._dates: dict[tuple[str, ...], datetime] = {}
         self._live = _Source("simulator", 0, self._reports, cluster=cluster)
         if source == "one URL":
             connection = QuickRoutes(lambda: cluster.link(min(cluster.world.running)))
@@ -72,11 +70,7 @@ class Console:
             snapshot.time = now
             return snapshot
 
-        snapshot = await in_greenlet(read)
-        if "ClickHouse" in self._source:
-            snapshot.nodes = {path: node for path, node in snapshot.nodes.items() if RESTORED_PARTS not in path}
-            snapshot.link()
-        return snapshot
+        return await in_greenlet(read)
 
     async def check(self) -> list[Finding]:
         """Return the findings that make the exit code other than 0."""
@@ -90,19 +84,6 @@ class Console:
         """Check without a verdict. One URL is several times as slow, so it is replaced by direct reads."""
         return bool(await (Console(self._cluster, "local") if self.is_slow else self).check())
 
-    async def keep_dates(self) -> None:
-        """Let the directories that are now in detached/ keep their dates through the next incident."""
-        for name in self._cluster.world.running:
-            for row in (await self._cluster.server(name).scan("system", "detached_parts")).to_pylist():
-                self._dates[name, row["database"], row["table"], row["name"]] = self._date(name, row)
-
-    def _date(self, server: str, row: dict) -> datetime:
-        """ClickHouse dates a directory when it detaches it, which a restore does before it creates the znodes."""
-        if date := self._dates.get((server, row["database"], row["table"], row["name"])):
-            return date
-        lost_at = self._cluster.keeper_lost_at
-        return datetime.fromtimestamp(lost_at - 1, UTC) if lost_at else row["modification_time"]
-
     def _reports(self) -> list[ServerReport]:
         return [self._report(name) for name in self._cluster.replicas]
 
@@ -115,9 +96,6 @@ class Console:
         server = cluster.server(name)
         wait(server.started.wait())
         rows = {table: wait(server.scan("system", table)).to_pylist() for table in COLUMNS}
-        if "ClickHouse" in self._source:
-            for row in rows["detached_parts"]:
-                row["modification_time"] = self._date(name, row)
         if self._source == "like ClickHouse 23":
             del rows["detached_tables"]
         return server_report(label, rows)
@@ -169,6 +147,15 @@ class Console:
                 for old, new, table in renames(step):
                     folder = f"{table_folder(*table)}/{DETACHED}"
                     self._rename(step.replica, f"{folder}/{old}", f"{folder}/{new}")
+            case Action.REPAIR, "detached-copy":
+                found = MOVED_DIRECTORY.search(step.value)
+                source, target = (
+                    table_folder(*found[key].replace("`", "").split(".", 1)) for key in ("source", "table")
+                )
+                image = cluster.world.images[step.replica]
+                image.make_folder(f"{target}/{DETACHED}")
+                files = image.read_folder(f"{source}/{DETACHED}/{found['old']}")
+                image.write_folder(f"{target}/{found['new']}", list(files.items()), fsync=True)
             case Action.REPAIR, _:
                 pass  # the cause is one that another finding names
             case Action.REMOVE_PART, _:

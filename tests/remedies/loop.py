@@ -90,7 +90,6 @@ async def _run(
         if varied.cleans:
             result.variations.append("detached/ cleaned")
             variations.clean_detached(cluster)
-        await console.keep_dates()
         cluster.tape, cluster.must_lag = varied.tape("second incident"), varied.needs_lag(2)
         cluster.keeper_lost_at, cluster.is_keeper_restored, result.is_clean = None, False, False
         await loop.handle(await _cause(cluster, NO_INCIDENT if second == ORDINARY else second), injected)

@@ -6,6 +6,7 @@ import re
 from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
+from itertools import chain
 
 from clickhouse_sim.inspector.diagnosis.findings import Finding
 from clickhouse_sim.inspector.diagnosis.steps import Alternative, Step
@@ -15,7 +16,8 @@ from tests.remedies.deployment import Keys, server_of
 from tests.remedies.facts import Facts
 
 # These ask for a decision. The operator agrees, and the judge then checks that no other row is lost.
-_CONSENT = ("If the lost rows were", "If its rows can be given up")
+_CONSENT = ("If the lost rows were", "If its rows can be given up", "If you can compare the rows")
+_COMPARISON = re.compile(r"SELECT count\(\) FROM \(SELECT \* FROM (\S+) EXCEPT \w+ SELECT \* FROM (\S+)\)")
 
 
 class Operator:
@@ -23,38 +25,74 @@ class Operator:
 
     def __init__(self, sql: Callable[[str, str], Awaitable[str]], facts: Facts) -> None:
         self._sql, self._facts = sql, facts
-        self._saved: dict[tuple[str, str], Counter[str]] = {}  # the rows to insert again, by server and table
+        self._sides: dict[
+            tuple[str, str], str
+        ] = {}  # the table for each server and side table that is to be compared
 
     async def informed_steps(self, finding: Finding) -> list[Step]:
         """Return the steps of the alternatives whose conditions hold."""
-        steps = []
-        for alternative in finding.alternatives:
-            steps += await self._steps_if_true(finding, alternative)
+        if finding.kind == "rows-detached":
+            steps = await self._for_directories(finding)
+        else:
+            choices = [await self._steps_if_true(finding, alternative) for alternative in finding.alternatives]
+            is_join = any("_chsim_new" in step.value for steps in choices for step in steps)
+            steps = list(next(filter(None, choices)) if is_join else chain.from_iterable(choices))
+        for step in steps:
+            if found := _COMPARISON.fullmatch(step.value):
+                self._sides[server_of(step.replica), found[1]] = found[2]
         return steps
 
     async def insert_saved_rows(self) -> None:
-        """Insert the saved rows that a table lacks, once it accepts inserts."""
-        for (server, table), rows in list(self._saved.items()):
+        """Insert the rows of the side tables that a table lacks and the application has not deleted."""
+        for (server, side), table in list(self._sides.items()):
             with suppress(ClickHouseError):
                 await self._sql(server, f"SET receive_timeout = 30; SYSTEM SYNC REPLICA {table}")
-                if missing := rows - await self._rows(server, f"SELECT * FROM {table}"):
-                    await self._sql(server, f"INSERT INTO {table} VALUES {', '.join(sorted(missing.elements()))}")
-                del self._saved[server, table]
+                lacking = await self._lacking(server, tuple(table.split(".", 1)))
+                saved = await self._rows(server, f"SELECT * FROM {side}")
+                rows = [row for row, copies in saved.items() for _ in range(min(copies, lacking[_key(row)]))]
+                if rows:
+                    await self._sql(
+                        server, f"INSERT INTO {table} SETTINGS insert_deduplicate = 0 VALUES {', '.join(rows)}"
+                    )
+                del self._sides[server, side]
+
+    async def _for_directories(self, finding: Finding) -> list[Step]:
+        """Attach the directories if the table lacks all their rows, compare them if it lacks some, or drop them."""
+        steps = {
+            choice.condition.split()[-1]: choice.steps for choice in finding.alternatives if "For" in choice.condition
+        }
+        server, table = server_of(finding.replica), tuple(finding.table.split(".", 1))
+        lacking = await self._lacking(server, table)
+
+        def rows(step: Step, directory: str) -> Keys:
+            return self._facts.rows_in_directory(server_of(step.replica), table, directory)
+
+        if not any(lacking & rows(step, step.value.split("'")[1]) for step in steps["need"]):
+            return list(steps["need"])
+        old_names = {(step.replica, new): old for step in steps.get("lacks", ()) for old, new, _ in renames(step)}
+        names = ((step, step.value.split("'")[1]) for step in steps.get("lacks", ()) if " ATTACH " in step.value)
+        attached = sum((rows(step, old_names.get((step.replica, name), name)) for step, name in names), Counter())
+        return list(steps["lacks"] if attached and attached <= lacking else finding.alternatives[0].steps)
+
+    async def _lacking(self, server: str, table: tuple[str, ...]) -> Keys:
+        if not (needed := self._facts.rows_in_source(server, table)):
+            return needed
+        present = await self._rows(server, f"SELECT k FROM {'.'.join(table)}")
+        return needed - Counter({_key(row): copies for row, copies in present.items()})
 
     async def _steps_if_true(self, finding: Finding, alternative: Alternative) -> Sequence[Step]:
         condition, facts = alternative.condition, self._facts
         server, table = server_of(finding.replica), tuple(finding.table.split(".", 1))
-        if condition.startswith("For each part"):
-            is_wanted = "lacks" in condition
-            return [step for step in alternative.steps if await self._lacks_rows(table, step) == is_wanted]
         if query := re.match(r"If (SELECT .*|SHOW .*?) (fails|succeeds) ", condition):
             holds = await self._succeeds(server, query[1]) == (query[2] == "succeeds")
         elif " cannot convert a column" in condition:
             holds = await self._has_old_type(table, alternative.steps[-1])
-        elif re.match(r"If the rows of .* are saved", condition):
-            holds = await self._save_rows(alternative.steps)
-        elif condition.startswith("If the table lacks"):
-            holds = await self._lacks_renamed_parts(alternative.steps)
+        elif condition.startswith("If no insert went to more than one"):
+            holds = not facts.an_insert_went_to_several(table)
+        elif condition.startswith("If equal rows on different servers are copies"):
+            holds = facts.equal_rows_are_copies(server, table)
+        elif found := re.fullmatch(r"If (\S+) received every insert", condition):
+            holds = not await self._lacking(server_of(found[1]), table)
         elif condition == "If it is down":
             holds = server_of(alternative.steps[0].replica) in facts.servers_down()
         elif condition.startswith("If no replica that was not read"):
@@ -87,36 +125,6 @@ class Operator:
             != "(0)"
         )
 
-    async def _lacks_rows(self, table: tuple[str, ...], step: Step) -> bool:
-        """Compare the step's detached part with the table and with the source of the rows."""
-        server, part = server_of(step.replica), step.value.split("'")[1]
-        needed = self._facts.rows_in_source(server, table)
-        if not (keys := self._facts.rows_in_directory(server, table, part) & needed):
-            return False
-        present = await self._rows(server, f"SELECT k FROM {'.'.join(table)}")
-        return any(present[f"({key})"] < needed[key] for key in keys)
 
-    async def _lacks_renamed_parts(self, steps: Sequence[Step]) -> bool:
-        """Whether the steps attach rows that are needed, and neither duplicate nor detach any other."""
-        folders = [(server_of(step.replica), table, old) for step in steps for old, _, table in renames(step)]
-        attached = sum((self._facts.rows_in_directory(*folder) for folder in folders), Counter())
-        server, table, _ = folders[0]
-        replaced = {step.value.split("'")[1] for step in steps if " DETACH PART " in step.value}
-        kept: Keys = Counter()
-        detached: Keys = Counter()
-        rows = await self._sql(server, f"SELECT k, _part FROM {table[0]}.`{table[1]}`")
-        for key, part in re.findall(r"\((\d+),'(.*?)'\)", rows):
-            (detached if part in replaced else kept)[int(key)] += 1
-        needed = self._facts.rows_in_source(server, table)
-        before, after = needed & (kept + detached), kept + attached
-        is_doubled = any(after[key] > max(needed[key], 1) for key in attached)
-        return before < (needed & after) and not is_doubled
-
-    async def _save_rows(self, steps: Sequence[Step]) -> bool:
-        """Save the rows of each table that the steps detach or restart."""
-        for step in steps:
-            if step.value.startswith(("DETACH TABLE ", "SYSTEM RESTART REPLICA ")):
-                place = server_of(step.replica), step.value.split()[-1]
-                with suppress(ClickHouseError):
-                    self._saved[place] = await self._rows(place[0], f"SELECT * FROM {place[1]}")
-        return bool(self._saved)
+def _key(row: str) -> int:
+    return int(re.match(r"\((\d+)", row)[1])

@@ -13,7 +13,6 @@ from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.diagnosis.explanations import Question
 from clickhouse_sim.inspector.diagnosis.steps import Action, Step
 from clickhouse_sim.inspector.sources.capture import Detail, capture
-from clickhouse_sim.inspector.sources.recheck import add_restored_ids
 from clickhouse_sim.inspector.sources.snapshot import ServerReport, Snapshot
 from clickhouse_sim.inspector.sources.system_tables import COLUMNS, server_report
 from clickhouse_sim.simulation.model.standard_table import FOLDER
@@ -182,7 +181,6 @@ class Site(ABC):
     def snapshot(self) -> Snapshot:
         snapshot = self.with_session(lambda session: capture(session, "", Detail.DIAGNOSIS))
         snapshot.time, snapshot.servers = self.now(), self.reports()
-        self.with_session(lambda session: add_restored_ids(session, snapshot))
         for edit in self.edits:
             edit(snapshot)
         return snapshot

@@ -64,6 +64,6 @@ def assert_the_first_statement_cures(site, build):
         build(site)
         found = site.until(settled_reports, lambda: str(reports()))
         assert {(each.steps[0].replica, each.steps[0].value) for each in found} == {("r2", CURE)}, found
-        assert all(each.remedy.removeprefix("(1) ").startswith(f"Run on r2: {CURE}") for each in found)
+        assert all(each.remedy.startswith(f"Run on r2: {CURE}; If that is not enough") for each in found)
         site.execute(found[0].steps[:1])
         site.until(lambda: reports() == ([], []), lambda: str(reports()))
