@@ -14,6 +14,7 @@ from enum import IntEnum
 from clickhouse_sim.inspector.sources.discovery import (
     MAX_CHILDREN,
     others_at_top_level,
+    paths_named,
     search,
     select_databases,
     select_tables,
@@ -104,9 +105,11 @@ async def locate(
     elif detail >= Detail.DIAGNOSIS:
         snapshot.ddl_logs = await select_databases(reader, databases, scope, snapshot.servers)
     snapshot.targets = named_targets(scope, snapshot.servers)
-    snapshot.tables = await select_tables(
+    selected = await select_tables(
         reader, found.tables, scope, found.unsearched, snapshot.named_database, snapshot.targets
     )
+    reported = paths_named(scope, snapshot.servers).intersection(found.tables)
+    snapshot.tables = selected + sorted(reported.difference(selected))
     return snapshot
 
 

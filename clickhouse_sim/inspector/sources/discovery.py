@@ -189,6 +189,12 @@ def databases_named(wanted: str, paths: Collection[str], servers: Iterable[Serve
     return {row["zookeeper_path"] for row in rows if row["database"] == wanted.strip('`"')}.intersection(paths)
 
 
+def paths_named(wanted: str, servers: Iterable[ServerReport]) -> set[str]:
+    """Return the paths that the servers have for a name. After EXCHANGE or RENAME, the znodes keep the old name."""
+    rows = (row for server in servers for row in server.rows.get("replicas", ()))
+    return {row["zookeeper_path"].rstrip("/") for row in rows if is_named([(row["database"], row["table"])], wanted)}
+
+
 def is_below(path: str, prefix: str) -> bool:
     """The prefixes "" and "/" select everything, also in auxiliary Keepers."""
     return not prefix.strip("/") or f"{path}/".startswith(f"{prefix.rstrip('/')}/")

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field, replace
 from typing import Protocol, TypeVar
 
 from clickhouse_sim.inspector.sources.capture import Detail, capture, locate
-from clickhouse_sim.inspector.sources.discovery import databases_named, is_below
+from clickhouse_sim.inspector.sources.discovery import databases_named, is_below, paths_named
 from clickhouse_sim.inspector.sources.readers import PacedReader, Reader, SnapshotReader
 from clickhouse_sim.inspector.sources.recheck import (
     changed_znodes,
@@ -95,6 +95,7 @@ class LiveSource:
             unread = databases_named(scope, snapshot.paths(Structure.DATABASE), snapshot.servers) - set(
                 snapshot.ddl_logs
             )
+            unread |= paths_named(scope, snapshot.servers).difference(snapshot.tables)
             if unread or snapshot.named_database != database or named_targets(scope, snapshot.servers):
                 snapshot = self.read(lambda reader: capture(reader, scope, detail, snapshot.servers, self.roots))
                 snapshot.servers = self.servers()

@@ -63,3 +63,14 @@ def test_an_exchange_on_one_server(servers, side):
         servers[int(step["replica"][1]) - 1].query(step["value"])
     assert [int(server.query(f"SELECT count() FROM {names[0]}")) for server in servers] == [2 - side] * 2
     assert check(servers[0]) == []
+
+
+def test_a_table_is_selected_by_its_new_name_although_the_znodes_keep_the_old_one(servers):
+    for server in servers:
+        server.query("CREATE TABLE old (k UInt64) ENGINE = ReplicatedMergeTree('/renamed', '{replica}') ORDER BY k")
+        server.query("RENAME TABLE old TO new")
+    servers[1].query("SYSTEM STOP FETCHES new")
+    servers[0].query("INSERT INTO new SETTINGS async_insert = 0 VALUES (1)")
+    assert {each["zookeeper_path"] for each in check(servers[0], "new")} == {"/renamed"}
+    for server in servers:
+        server.query("DROP TABLE new SYNC")

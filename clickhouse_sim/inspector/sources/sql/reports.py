@@ -30,7 +30,10 @@ _MOST_READONLY = 50
 # These are read only for the rows that need them. The first queries ZooKeeper, and the second an object storage.
 _EXPENSIVE = {"replicas": "zookeeper_exception", "tables": "total_rows"}
 _COUNTED_LOCALLY = "(engine LIKE '%MergeTree' OR engine IN ('Memory', 'Log', 'StripeLog', 'TinyLog', 'Set', 'Join'))"
-_TIMES = ("last_attempt_time", "last_postpone_time", "modification_time", "delete_ttl_info_min")
+_TIMES = (
+    *("last_attempt_time", "last_postpone_time", "modification_time"),
+    *("metadata_modification_time", "delete_ttl_info_min"),
+)
 # A table that fails to attach only logs the reason (ReplicatedMergeTreeAttachThread.cpp), but it is counted here.
 _LOAD_ERRORS = ("TOO_MANY_UNEXPECTED_DATA_PARTS", "INCOMPATIBLE_COLUMNS", "METADATA_MISMATCH")
 # Merges of all tables share the server's slots, and the send queues of other tables are named as not checked.
