@@ -21,6 +21,7 @@ from clickhouse_sim.inspector.model.copies import NEW_SUFFIX, OLD_SUFFIX, Catalo
 from clickhouse_sim.inspector.model.hosts import labels, macros, replica_name, responding, table_names
 from clickhouse_sim.inspector.model.table import Replica
 from clickhouse_sim.inspector.sources.discovery import is_below, sql_name
+from clickhouse_sim.inspector.sources.system_tables import PART_HASH
 from replica.protocol.quoting import backquote_if_needed, string_literal
 from replica.storage.file_names import escape_for_file_name
 
@@ -66,7 +67,7 @@ class Conversion:
             return _without_steps(obstacle) | {"outcome": _OUTLINE}
         donors = [group[0] for group in self._others if group[0].parts]
 
-        def plan(copy_rows: Callable[[str], str], sources: list[Copy]) -> list[Step]:
+        def plan(copy_rows: Callable[[Copy, str], str], sources: list[Copy]) -> list[Step]:
             return [*self._preparation(), *self._transfer(copy_rows, sources), *self._swaps()]
 
         if not donors:
@@ -211,13 +212,13 @@ class Conversion:
                 else:
                     yield Step(Action.DELETE_ZNODE, target=replica.path)
 
-    def _transfer(self, copy_rows: Callable[[str], str], donors: list[Copy]) -> Iterator[Step]:
+    def _transfer(self, copy_rows: Callable[[Copy, str], str], donors: list[Copy]) -> Iterator[Step]:
         for copy in donors:
             if copy.status:
                 yield self._on(copy, f"SYSTEM SYNC REPLICA {self._table}")
             if copy is not donors[0]:
                 yield self._sync(copy)
-            yield from (self._on(copy, copy_rows(partition)) for partition in sorted(partitions(copy.parts)))
+            yield from (self._on(copy, copy_rows(copy, partition)) for partition in sorted(partitions(copy.parts)))
 
     def _swaps(self) -> list[Step]:
         steps = [self._on(copy, statement) for copy in self._ddl_servers() for statement in self._swap(copy)]
@@ -258,10 +259,17 @@ class Conversion:
     def _replace(self, partition: str) -> str:
         return f"ALTER TABLE {self._new} REPLACE PARTITION ID {string_literal(partition)} FROM {self._table}"
 
-    def _attach(self, partition: str) -> str:
-        return f"ALTER TABLE {self._new} ATTACH PARTITION ID {string_literal(partition)} FROM {self._table}"
+    def _attach(self, donor: Copy, partition: str) -> str:
+        """ATTACH would skip a part that equals one of another server, so such a partition is inserted instead."""
+        others = (copy for copy in (self._source, *(group[0] for group in self._others)) if copy is not donor)
+        name = string_literal(partition)
+        if all(_checksums(donor, partition).isdisjoint(_checksums(copy, partition)) for copy in others):
+            return f"ALTER TABLE {self._new} ATTACH PARTITION ID {name} FROM {self._table}"
+        token = string_literal(f"{self._old} {self._host(donor)} {partition}")
+        select = f"SELECT * FROM {self._table} WHERE _partition_id = {name}"
+        return f"INSERT INTO {self._new} {select} SETTINGS insert_deduplication_token = {token}"
 
-    def _insert_missing(self, partition: str) -> str:
+    def _insert_missing(self, _: Copy, partition: str) -> str:
         return _insert_missing(self._new, self._table, partition)
 
     def _swap(self, copy: Copy) -> list[str]:
@@ -278,6 +286,10 @@ class Conversion:
 
     def _host(self, copy: Copy) -> str:
         return self._hosts[copy.report.name]
+
+
+def _checksums(copy: Copy, partition: str) -> set[str]:
+    return {row[PART_HASH] for row in copy.parts if row["name"].startswith(f"{partition}_")} - {""}
 
 
 def _without_steps(obstacle: str) -> dict[str, object]:

@@ -392,6 +392,9 @@ class Run:
         if replaced:
             self._destroy(holding.place, replaced)
 
+    def _insert_partition(self, server: str, table: str, source: str, partition: str) -> None:
+        self._copy_partition(server, table, "ATTACH", partition, source)
+
     def _insert_missing(self, server: str, table: str, source: str, partition: str) -> None:
         holding = self._known((server, table))
         parts = [part for part in self._known((server, source)).active if part.partition == partition]
@@ -436,6 +439,7 @@ _STATEMENTS: dict[str, Callable[..., None]] = {
     "(?: SETTINGS allow_drop_detached = 1)?": Run._alter,
     rf"ALTER TABLE {_TABLE} (ATTACH|REPLACE) PARTITION ID {_TEXT} FROM {_TABLE}": Run._copy_partition,
     rf"INSERT INTO {_TABLE} SELECT \* FROM {_TABLE} WHERE _partition_id = {_TEXT} AND .*": Run._insert_missing,
+    rf"INSERT INTO {_TABLE} SELECT \* FROM {_TABLE} WHERE _partition_id = {_TEXT} SETTINGS .*": Run._insert_partition,
     rf"RENAME TABLE {_TABLE} TO {_TABLE}(?:, {_TABLE} TO {_TABLE})?": Run._rename,
     rf"EXCHANGE TABLES {_TABLE} AND {_TABLE}": Run._exchange,
 }

@@ -237,7 +237,7 @@ def executed(order, statement):
 
 
 @pytest.mark.parametrize("uuids", [True, False])
-@pytest.mark.parametrize("order", ["".join(each) for each in permutations("abcd", 3)][1:] + ["bcda", "dabc", "badc"])
+@pytest.mark.parametrize("order", [*list(map("".join, permutations("abcd", 3)))[1:], "bcda", "dabc", "badc"])
 def test_each_side_can_give_its_names_to_the_others(order, uuids):
     usual = "abcd"[: len(order)]
     before = {"r1": usual, "r2": order, "r3": usual}
