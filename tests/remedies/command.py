@@ -77,6 +77,8 @@ def _summarize(results: Sequence[Result]) -> None:
     cured = outcomes[Outcome.CURED]
     with_facts = cured + sum(result.outcome is Outcome.NEEDS_FACT and result.is_clean for result in results)
     click.echo(f"Cured by first choices: {cured / len(results):.1%}. With facts: {with_facts / len(results):.1%}.")
+    whole = sum(result.outcome is Outcome.NEEDS_FACT and not result.needs_fact_for_rows for result in results)
+    click.echo(f"In {whole} of those that need a fact, first choices left only copies in detached/ to confirm.")
     varied = Counter(name for result in results for name in {each.partition(":")[0] for each in result.variations})
     click.echo(f"Variations: {_listed(varied)}.")
     click.echo(f"Rehearsals: {_listed(Counter(verdict for result in results for verdict in result.rehearsals))}.")

@@ -176,6 +176,9 @@ class _Loop:
                 raise Wrong(Outcome.OTHER_WRONG, reason)
             self._result.note(Outcome.CURED if is_first_choice else Outcome.NEEDS_FACT)
             if not remedies:
+                is_about_copies = all(found.kind == "rows-detached" for found in findings)
+                if not is_about_copies or await defects(self._cluster, probes=False):
+                    self._result.needs_fact_for_rows = True
                 remedies, rounds, self._rehearses = await self._with_facts(findings), 0, False
                 if not remedies:
                     await self._require_honest_end(findings)

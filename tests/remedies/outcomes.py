@@ -43,6 +43,7 @@ class Result:
     outcome: Outcome = Outcome.HEALED
     reason: str = ""
     is_clean: bool = False  # in the end, `check` and the judge found nothing
+    needs_fact_for_rows: bool = False  # or for service, and not only to dispose of copies in detached/
     rehearsals: list[Verdict] = field(default_factory=list)
     safe_rehearsals: int = 0
     tried_alternatives: int = 0
