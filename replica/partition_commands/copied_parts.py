@@ -101,8 +101,12 @@ class CopiedParts:
 
         With `once`, a part whose content came in that way before is left out.
         """
+        seen = set()
         for part in originals:
             id_path = self._id_path(part) if once else ""
+            if id_path in seen:  # only the first of equal parts has an id, so a retry attaches the others again
+                id_path = ""
+            seen.add(id_path)
             lock = await self._lock(part.name.partition_id, id_path)
             if lock is None:
                 continue
@@ -114,11 +118,9 @@ class CopiedParts:
             self._replaced.append(ReplacedPart(part.name, name, copy.image.header.total))
 
     def _id_path(self, part: StoredPart) -> str:
-        """The znode of the id; "" for a content that is among these parts already."""
         table = self.state.znodes.table
         header = replace(part.header, hash_of_all_files=content_hash(part.checksums))
-        path = table.attached_from_another_table(part.name.partition_id, header.total)
-        return "" if path in self._id_paths else path
+        return table.attached_from_another_table(part.name.partition_id, header.total)
 
     async def _lock(self, partition_id: str, id_path: str) -> BlockNumberLock | None:
         numbers = self.state.block_numbers
