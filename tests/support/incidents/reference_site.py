@@ -4,13 +4,11 @@ from __future__ import annotations
 
 import re
 import time
-from collections.abc import Callable, Iterable
-from dataclasses import replace
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 from benchmarks.reference_server import ReferenceServer
-from clickhouse_sim.inspector.diagnosis.steps import Step
 from clickhouse_sim.inspector.sources.http_server import HttpServer
 from clickhouse_sim.inspector.sources.snapshot import ServerReport, Snapshot
 from clickhouse_sim.inspector.sources.sql.source import SqlSource
@@ -150,9 +148,9 @@ class ReferenceSite(RealSite):
     def insert(self, replica: str, *keys: int, **settings: int) -> None:
         super().insert(replica, *keys, async_insert=0, **settings)
 
-    def execute(self, steps: Iterable[Step]) -> None:
+    def name_of(self, host: str) -> str:
         names = {f"tcp://127.0.0.1:{server.tcp_port}": name for name, server in self.servers.items()}
-        super().execute(replace(step, replica=names.get(step.replica, step.replica)) for step in steps)
+        return names.get(host, host)
 
     @property
     def url(self) -> str:

@@ -13,7 +13,7 @@ from pathlib import Path
 from clickhouse_sim.inspector.diagnosis.advice import KINDS, Advice, table_advice
 from clickhouse_sim.inspector.diagnosis.explanations import Explanation, Question
 from clickhouse_sim.inspector.diagnosis.findings import Finding
-from clickhouse_sim.inspector.diagnosis.steps import Step
+from clickhouse_sim.inspector.diagnosis.steps import Alternative, Step
 from tests.support.incidents.site import Site
 
 Builder = Callable[[Site], object]
@@ -24,6 +24,11 @@ IN_THE_LOOP = {
     *(("parts-were-lost", "If the lost rows"), ("server-unreachable", "If it is down")),
 }
 """The kinds and conditions of the remedies that the pinned seeds of tests/remedies execute instead."""
+
+COMPARE_AFTERWARDS = "If you can compare the rows afterwards"
+DROP_DETACHED = "For each part whose rows the table has"
+_EXPECTED = re.compile(r"expect (at most )?([0-9,]+) rows? from SELECT count\(\) FROM default\.t on")
+_INSERTION = re.compile(r"run on the same server: (INSERT INTO [^;]+)")
 
 
 def lacks(feature: str) -> str:
@@ -39,9 +44,11 @@ def begins_as(template: str, condition: str) -> bool:
 class Incident:
     """`build` causes `kind`. Afterwards, every running replica must have exactly the keys `rows`.
 
-    `when` is the start of an alternative's condition as the toml file has it; without it, the first choice runs.
+    `when` is the start of an alternative's condition, as the toml file or the gate has it. Without it, the first
+    choice runs. With `inserts`, the note's INSERT then adds that many rows from the side table.
     `replica` selects among several reports of the kind. `fills` are the values that an operator must supply, with
-    the replica to act on as "replica". `then` is a kind that the risk announces, and whose remedy runs next.
+    the replica to act on as "replica". `then` is a kind that the risk announces, and whose remedy runs next;
+    `then_when` is its `when`.
     `remains` are the kinds that `check` still reports. A `transient` incident would end without a remedy.
     `not_on_18` says why ClickHouse 18.16 cannot express the incident or its remedy. With `injects_bug`, the
     model may raise a logical error.
@@ -55,6 +62,8 @@ class Incident:
     replica: str | None = None
     fills: Mapping[str, object] = field(default_factory=dict)
     then: str = ""
+    then_when: str = ""
+    inserts: int = 0
     remains: Sequence[str] = ()
     transient: bool = False
     not_on_18: str = ""
@@ -67,41 +76,80 @@ class Incident:
             site.sleep(site.retry_seconds)
         return _awaited(site, self.kind, self.replica, self.transient)
 
-    def steps(self, site: Site, found: Finding | Explanation | Advice) -> tuple[Step, ...]:
+    def plan(self, site: Site, found: Finding | Explanation | Advice) -> Alternative:
         if self.fills:
             (table,) = site.diagnosis().tables
             found = table_advice(self.kind, table, self.fills["replica"], self.fills)
-        if not self.when:
-            return found.steps
-        return next((each.steps for each in found.alternatives if begins_as(self.when, each.condition)), ())
+        return chosen(found, self.when)
+
+    def steps(self, site: Site, found: Finding | Explanation | Advice) -> tuple[Step, ...]:
+        return self.plan(site, found).steps
 
     def verify(self, site: Site) -> None:
         """Build the incident, execute its remedy, and check the diagnosis and the rows."""
         with site.stack:
             found = self.arise(site)
-            steps = self.steps(site, found)
-            assert steps, f"no steps in: {found.remedy}"
-            site.execute(steps)
+            plan = self.plan(site, found)
+            site.execute(plan.steps)
             if self.then:
-                following = _awaited(site, self.then, None, False)
-                assert following.steps, f"no steps in: {following.remedy}"
-                site.execute(following.steps)
+                found = _awaited(site, self.then, None, False)
+                plan = chosen(found, self.then_when)
+                site.execute(plan.steps)
+            expected = _EXPECTED.search(plan.rows)
+            added = _insert_missing(site, found, plan) if self.inserts else 0
+            assert added == self.inserts, f"the side tables had {added} further rows"
             self.assert_cured(site)
+            if expected:
+                promised, count = int(expected[2].replace(",", "")), len(self.rows) - added
+                assert count <= promised if expected[1] else count == promised, plan.rows
 
     def assert_cured(self, site: Site) -> None:
+        """Copies in detached/ are dropped once the table has its rows, which are then counted again."""
+        self._await(site, may_remain={"rows-detached"})
+        for found in site.diagnosis().findings():
+            if found.kind == "rows-detached" and found.kind not in self.remains:
+                assert not found.steps
+                site.execute(chosen(found, DROP_DETACHED).steps)
+                self._await(site, may_remain=set())
+
+    def _await(self, site: Site, may_remain: set[str]) -> None:
         def is_clean() -> bool:
             diagnosis = site.diagnosis()
             if self.kind in site.restored_in_two_rounds:
                 site.execute(next((each.steps for each in diagnosis.findings() if each.kind == "znodes-missing"), ()))
             kinds = {each.kind for each in diagnosis.findings()} - site.lasting_kinds
             causes = {each.cause for each in diagnosis.explanations(Question())}
-            return kinds == set(self.remains) and causes <= {"send-queue-broken"} & kinds
+            is_expected = set(self.remains) <= kinds <= {*self.remains, *may_remain}
+            return is_expected and causes <= {"send-queue-broken"} & kinds
 
         site.sleep(site.retry_seconds)  # a part that is missing is reported only when it is overdue
         site.until(is_clean, lambda: f"{_state(site)}\nExpected {list(self.rows)}, found {_keys(site)}")
         found = _keys(site)
         assert found == {name: list(self.rows) for name in found}, f"expected {self.rows}, found {found}"
         assert found or not self.rows
+
+
+def chosen(found: Finding | Explanation | Advice, when: str = "") -> Alternative:
+    """Return the first choice, or the alternative whose condition starts with `when`."""
+    plans = [Alternative("", found.steps, rows=getattr(found, "rows", ""))]
+    if when:
+        plans = [each for each in found.alternatives if begins_as(when, each.condition)]
+    assert plans and plans[0].steps, f"no steps in: {found.remedy}"
+    return plans[0]
+
+
+def _insert_missing(site: Site, found: Finding | Explanation, plan: Alternative) -> int:
+    """Run the note's INSERT for each side table, twice. Return the sum of what the comparisons have counted."""
+    (insertion,) = _INSERTION.findall(found.remedy)
+    added = 0
+    for step in (step for step in plan.steps if step.value.startswith("SELECT count()")):
+        name = site.name_of(step.replica)
+        site.settle()
+        added += int(site.sql(name, step.value)[0][0])
+        site.sql(name, insertion)
+        assert int(site.sql(name, step.value)[0][0]) == 0
+        site.sql(name, insertion)
+    return added
 
 
 _INCIDENTS: dict[str, Incident] = {}
@@ -136,8 +184,11 @@ def untested() -> list[str]:
             continue
         tested = [each.when for each in incidents().values() if each.kind == kind]
         tested += (when for looped, when in IN_THE_LOOP if looped == kind)
+        # Any other condition is that of a first choice which the gate has refused.
+        conditions = [each["when"] for each in keys.get("alternatives", ())]
+        has_first = any(not (when and any(each.startswith(when) for each in conditions)) for when in tested)
         # conformance/clickhouse_18/test_ddl_queue.py executes these two.
-        if "steps" in keys and "" not in tested and kind not in ("ddl-task-running", "ddl-host-absent"):
+        if "steps" in keys and not has_first and kind not in ("ddl-task-running", "ddl-host-absent"):
             missing.append(kind)
         missing += [
             f"{kind}: {each['when']}"

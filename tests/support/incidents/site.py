@@ -7,11 +7,12 @@ from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import ExitStack, suppress
 from copy import deepcopy
+from dataclasses import replace
 from typing import Any, TypeVar
 
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.diagnosis.explanations import Question
-from clickhouse_sim.inspector.diagnosis.steps import Action, Step
+from clickhouse_sim.inspector.diagnosis.steps import MOVED_DIRECTORY, Action, Step
 from clickhouse_sim.inspector.sources.capture import Detail, capture
 from clickhouse_sim.inspector.sources.snapshot import ServerReport, Snapshot
 from clickhouse_sim.inspector.sources.system_tables import COLUMNS, server_report
@@ -143,9 +144,7 @@ class Site(ABC):
         (self.folder(replica) / part).rename(self.folder(replica).parent.parent.parent / f"removed_{self._removed}")
 
     def copy_part(self, replica: str, part: str, name: str) -> None:
-        (self.folder(replica) / name).mkdir()
-        for file in (self.folder(replica) / part).iterdir():
-            (self.folder(replica) / name / file.name).write_bytes(file.read_bytes())
+        _copy(self.folder(replica) / part, self.folder(replica) / name)
 
     def closed_port(self) -> int:
         """Return a port that refuses connections."""
@@ -195,8 +194,15 @@ class Site(ABC):
     def has_table(self, replica: str) -> bool:
         return ("t",) in self.sql(replica, "SHOW TABLES")
 
+    def is_read_only(self, replica: str) -> bool:
+        return bool(self.sql(replica, "SELECT 1 FROM system.replicas WHERE table = 't' AND is_readonly"))
+
+    def name_of(self, host: str) -> str:
+        """Return the replica that a step calls `host`."""
+        return host
+
     def execute(self, steps: Iterable[Step]) -> None:
-        for step in steps:
+        for step in (replace(step, replica=self.name_of(step.replica)) for step in steps):
             match step.action:
                 case Action.SQL:
                     self.sql(step.replica, step.value)
@@ -213,10 +219,15 @@ class Site(ABC):
                 case Action.REPAIR if step.target == "detached-prefix":
                     _, old, _, new, *_ = step.value.split()
                     (self.folder(step.replica) / old).rename(self.folder(step.replica) / new)
+                case Action.REPAIR if step.target == "detached-copy":
+                    found, own = MOVED_DIRECTORY.search(step.value), self.folder(step.replica)
+                    side = own.parent.parent / found["table"].replace(".", "/")
+                    _copy(own / "detached" / found["old"], side / found["new"])
                 case Action.REPAIR:
                     self.repairs[step.target]()
                 case Action.WAIT:
                     self.repairs.pop("wait", list)()
+                    self.until(lambda step=step: not self.is_read_only(step.replica), f"{step.replica} is writable")
                     self.until(
                         lambda step=step: (
                             not any(
@@ -336,6 +347,12 @@ class ModelSite(Site):
             return server_report(name, {table: wait(server.scan("system", table)).to_pylist() for table in COLUMNS})
         except ClickHouseError as error:
             return ServerReport(name, error=error.message)
+
+
+def _copy(source: Any, target: Any) -> None:
+    target.mkdir()
+    for file in source.iterdir():
+        (target / file.name).write_bytes(file.read_bytes())
 
 
 def _absolute(path: str) -> str:

@@ -2,9 +2,11 @@
 
 from tests.support.cluster import ROOT
 from tests.support.incidents.cases.replicas import NO_RESTORE, NO_START, skip_log
-from tests.support.incidents.cases.rollbacks import like_clickhouse
+from tests.support.incidents.cases.rollbacks import like_clickhouse, without_errors
 from tests.support.incidents.registry import incident
 from tests.support.inspected import get, mutate
+
+WITHOUT_A_BREAK = "If you can run all steps without a break"
 
 
 def enqueue(site, replica, text):
@@ -65,7 +67,6 @@ def fetch_of_an_unregistered_part(site):
 def znode_of_the_only_copy_deleted(site):
     site.filled("r1")
     site.delete_znode("replicas/r1/parts/all_1_1_0")
-    site.edits.append(lambda snapshot: [report.rows.pop("detached_parts", None) for report in snapshot.servers])
 
 
 @incident("part-unregistered", [1, 2], when="If the rows are needed", then="znodes-missing", not_on_18=NO_RESTORE)
@@ -83,7 +84,7 @@ def started_without_znodes_of_parts(site):
 @incident("replica-readonly", [1, 2], when="If they show TOO_MANY", then="part-missing", not_on_18=NO_START)
 def unexpected_parts_without_a_reason(site):
     started_without_znodes_of_parts(site)
-    site.edits.append(lambda snapshot: snapshot.servers[1].rows["replicas"][0].update(zookeeper_exception=""))
+    site.edits.append(without_errors)
 
 
 @incident("too-many-unexpected-parts", [1, 2], when="If another replica", then="part-missing", not_on_18=NO_START)
@@ -92,7 +93,7 @@ def unexpected_parts_are_not_listed(site):
     like_clickhouse(site)
 
 
-@incident("merged-part-missing", [1, 2])
+@incident("merged-part-missing", [1, 2], when=WITHOUT_A_BREAK)
 def result_of_a_merge_is_awaited_forever(site):
     site.filled()
     site.stop("r2")
@@ -100,7 +101,7 @@ def result_of_a_merge_is_awaited_forever(site):
     site.start("r2")
 
 
-@incident("merged-part-missing", [1, 2, 3])
+@incident("merged-part-missing", [1, 2, 3], when=WITHOUT_A_BREAK)
 def only_the_other_replica_has_all_rows(site):
     """On r1, which comes first, the remedy would lose row 3."""
     site.filled()

@@ -3,9 +3,10 @@
 from clickhouse_sim.inspector.sources.recheck import changed_znodes
 from tests.support.cluster import ROOT
 from tests.support.incidents.cases.replicas import NO_RESTORE
-from tests.support.incidents.registry import incident, lacks
+from tests.support.incidents.registry import COMPARE_AFTERWARDS, incident, lacks
 
 ALL = list(range(1, 8))
+COUNT = "If you want to count the rows"
 NO_LIST = lacks("system.detached_parts")
 
 
@@ -57,6 +58,11 @@ def like_clickhouse(site):
     site.edits.append(edit)
 
 
+def without_errors(snapshot):
+    for row in (row for report in snapshot.servers for row in report.rows["replicas"]):
+        row.update(zookeeper_exception="", load_error="")
+
+
 @outdated(ALL)
 def servers_restarted(site):
     grown(site)()
@@ -67,7 +73,7 @@ def servers_kept_running(site):
     grown(site)(restart=False)
 
 
-@outdated(ALL)
+@outdated(ALL, then="znodes-missing")
 def only_replica(site):
     grown(site, "r1")()
     like_clickhouse(site)
@@ -129,14 +135,14 @@ def one_replica_is_as_old_as_the_backup(site):
     lagging(site)
 
 
-@outdated([*ALL, 8])
+@outdated([*ALL, 8], when=COMPARE_AFTERWARDS, inserts=1)
 def block_number_used_again(site):
     """all_2_2_0 has the row 8 on r1, and the row 3 on r2."""
     lagging(site)
     site.insert("r1", 8)
 
 
-@outdated(ALL, when="If the rows of")
+@outdated([*ALL, 8], when=COMPARE_AFTERWARDS, inserts=5)
 def reused_block_number_was_merged(site):
     block_number_used_again(site)
     site.optimize()
@@ -156,11 +162,7 @@ def replica_added_since(site):
 @incident("replica-readonly", ALL, when="If ZooKeeper was restored", then="znodes-missing", not_on_18=NO_RESTORE)
 def no_error_is_reported(site):
     parts_not_listed(site)
-    site.edits.append(
-        lambda snapshot: [
-            row.update(zookeeper_exception="") for each in snapshot.servers for row in each.rows["replicas"]
-        ]
-    )
+    site.edits.append(without_errors)
 
 
 @incident("too-many-unexpected-parts", ALL, when="If only {replica}", then="znodes-missing", not_on_18=NO_RESTORE)
@@ -169,7 +171,7 @@ def unlisted_parts_on_one_replica(site):
     like_clickhouse(site)
 
 
-@outdated([*ALL, 8])
+@outdated([*ALL, 8], then="rows-detached", then_when=COUNT, inserts=1)
 def one_replica_has_detached_its_only_copy(site):
     site.filled()
     restore = backup(site)
@@ -201,12 +203,11 @@ def disks_of_stopped_servers_are_read(site):
     site.edits.append(edit)
 
 
-def detached(rows, **options):
-    """Copies stay in detached/ until the operator has counted the rows."""
-    return incident("rows-detached", rows, remains=["rows-detached"], not_on_18=NO_LIST, **options)
+def detached(rows, when=COUNT, **options):
+    return incident("rows-detached", rows, when=when, not_on_18=NO_LIST, **options)
 
 
-@detached([1, 2, 3])
+@detached([1, 2, 3], when="For each part whose rows the table lacks")
 def few_rows_since(site):
     """The servers start, because the share of unexpected rows is below replicated_max_ratio_of_wrong_parts."""
     site.filled()
@@ -217,26 +218,27 @@ def few_rows_since(site):
 
 
 def forced(site):
+    """The read-only tables find the flag at their next attempt."""
     grown(site)()
     for name in site.running:
         site.set_znode(f"replicas/{name}/flags/force_restore_data")
-        site.sql(name, "SYSTEM RESTART REPLICA t")
+    site.until(lambda: not any(map(site.is_read_only, site.running)), "the tables start")
     site.settle()
 
 
-@detached(ALL)
+@detached(ALL, inserts=5)
 def merged_part_overlaps(site):
     forced(site)
 
 
-@detached(ALL, when="If the table lacks rows of them")
+@detached(ALL, inserts=5)
 def sources_of_the_merged_part_are_gone(site):
     forced(site)
     for name in site.running:
         site.sql(name, "ALTER TABLE t DROP DETACHED PART 'ignored_all_3_3_0'", allow_drop_detached=1)
 
 
-@detached([*ALL, *range(11, 16)], when="If the table lacks their rows")
+@detached([*ALL, *range(11, 16)], inserts=5)
 def inserts_took_the_same_numbers(site):
     forced(site)
     site.sleep(2)  # system.zookeeper has times in whole seconds

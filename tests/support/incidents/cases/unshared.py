@@ -8,7 +8,8 @@ from tests.support.incidents.reference_site import Keeper
 from tests.support.incidents.registry import incident
 
 NOT_REPLICATED, OTHER_PATHS = "table-not-replicated", "replicas-on-different-paths"
-DISJOINT, CONTAINED = "If {fact}", "If {kept} received every insert"
+DISJOINT, CONTAINED = "If no insert went to more than one", "If {kept} received every insert"
+EQUAL = "If equal rows on different servers are copies"
 
 
 def separate(site, engine="MergeTree", clauses="", **paths):
@@ -25,7 +26,7 @@ def fill(site, **keys):
         site.sql(name, "INSERT INTO t VALUES " + ", ".join(f"({key}, 'v{key}')" for key in own))
 
 
-@incident(NOT_REPLICATED, [1, 2, 3, 4, 5, 6])
+@incident(NOT_REPLICATED, [1, 2, 3, 4, 5, 6], when=EQUAL)
 def overlapping_rows(site):
     separate(site, clauses="PARTITION BY k % 2", r1=None, r2=None, r3=None)
     fill(site, r1=[1, 2, 3], r2=[3, 4, 5, 1], r3=[4, 6])
@@ -43,13 +44,13 @@ def sums_that_one_server_missed(site):
     fill(site, r1=[1, 2, 3], r2=[1])
 
 
-@incident(NOT_REPLICATED, [1, 2, 3, 4])
+@incident(NOT_REPLICATED, [1, 2, 3, 4], when=EQUAL)
 def half_converted(site):
     separate(site, r1=ROOT, r2=None)
     fill(site, r1=[1, 2], r2=[2, 3, 4])
 
 
-@incident(NOT_REPLICATED, [1, 2, 3])
+@incident(NOT_REPLICATED, [1, 2, 3], when=EQUAL)
 def created_without_replication_after_a_lost_volume(site):
     site.filled()
     site.stop("r2")
@@ -58,11 +59,27 @@ def created_without_replication_after_a_lost_volume(site):
     fill(site, r2=[3])
 
 
-@incident(OTHER_PATHS, [1, 2, 3, 4])
+@incident(NOT_REPLICATED, [1, 2])
+def rows_on_one_server(site):
+    separate(site, r1=None, r2=None)
+    fill(site, r1=[1, 2])
+
+
+@incident(OTHER_PATHS, [1, 2])
+def empty_table_on_another_path(site):
+    separate(site, r1=ROOT, r2=f"{ROOT}2")
+    fill(site, r1=[1, 2])
+
+
 @incident(OTHER_PATHS, [1, 2, 2, 3, 4], when=DISJOINT)
 def one_of_three_on_another_path(site):
     separate(site, r1=f"{ROOT}2", r2=ROOT, r3=ROOT)
     fill(site, r1=[2, 3, 4], r2=[1, 2])
+
+
+@incident(OTHER_PATHS, [1, 2, 3, 4], when=EQUAL)
+def copies_on_another_path(site):
+    one_of_three_on_another_path(site)
 
 
 @incident(OTHER_PATHS, [1, 2], when=CONTAINED)
@@ -91,7 +108,7 @@ def hide_other_root(snapshot):
         row["zookeeper_path"] = row["zookeeper_path"].removeprefix("/other")
 
 
-@incident("replicas-on-different-keepers", [1, 2, 3], then=NOT_REPLICATED)
+@incident("replicas-on-different-keepers", [1, 2, 3], then=NOT_REPLICATED, then_when=EQUAL)
 def two_keepers(site):
     if site.is_real:
         correct = use_second_zookeeper(site)
