@@ -75,7 +75,8 @@ def test_the_fullest_replica_is_restored_first_and_the_database_last():
 def test_rows_that_a_restore_left_in_detached_are_reported():
     (found,) = check("keeper-lost-after-restore", "ev")
     assert (found["kind"], found["severity"]) == ("rows-detached", "warning")
-    assert statements(found["alternatives"][0]) == [("r2", "ALTER TABLE default.ev ATTACH PART 'all_1_1_0'")]
+    assert "No active part covers all_1_1_0" in found["evidence"]
+    assert ("r2", "ALTER TABLE default.ev ATTACH PART 'all_1_1_0'") in statements(found["alternatives"][1])
     assert check("keeper-lost-after-restore", "shop.a") == []
 
 

@@ -9,6 +9,7 @@ from clickhouse_sim.inspector.diagnosis.explanations import Question
 from clickhouse_sim.inspector.sources.readers import SnapshotReader
 from clickhouse_sim.inspector.sources.recheck import changed_znodes
 from clickhouse_sim.inspector.sources.snapshot_file import load, save
+from clickhouse_sim.inspector.sources.system_tables import PART_HASH
 from replica.protocol.znodes import Host
 from tests.support.inspected import HEAD, NOW, Tree, alter, get, header, merge, mutate
 from tests.support.paths import ROOT
@@ -131,6 +132,13 @@ def non_replicated(folder, *active):
     return tree
 
 
+def unregistered_on_r2(**checksums):
+    tree = two_parts().remove("replicas/r2/parts/all_1_1_0")
+    for replica, checksum in checksums.items():
+        disk(disk(tree, replica, "all_0_0_0"), replica, "all_1_1_0", **{PART_HASH: checksum})
+    return tree
+
+
 RO = "error replica-readonly"
 CHECKS = {
     "absent": (disk(Tree(), "r2"), "error part-not-on-disk"),
@@ -141,10 +149,9 @@ CHECKS = {
     "outdated on disk": (disk(Tree(), "r2", "all_0_0_0", active=0), ""),
     "parts of a read-only table": (disk(readonly(), "r2", "all_9_9_0"), RO),
     "unregistered": (disk(allocated(Tree(), 2), "r2", "all_0_0_0", "all_1_1_0"), "warning part-unregistered"),
-    "unregistered here": (
-        disk(two_parts().remove("replicas/r2/parts/all_1_1_0"), "r2", "all_0_0_0", "all_1_1_0"),
-        "warning part-already-on-disk",
-    ),
+    "unregistered here": (unregistered_on_r2(r1="a", r2="a"), "warning part-already-on-disk"),
+    "unregistered here, with another checksum": (unregistered_on_r2(r1="a", r2="b"), "warning part-unregistered"),
+    "unregistered here, and the other disk was not read": (unregistered_on_r2(r2="a"), "warning part-unregistered"),
     "inserted since": (disk(allocated(Tree(), 1), "r2", "all_0_0_0", "all_1_1_0"), ""),
     "unregistered and empty": (disk(disk(allocated(Tree(), 2), "r2", "all_0_0_0"), "r2", "all_1_1_0", rows=0), ""),
     "broken and lost": (with_detached("broken_all_1_1_0", lost=""), "warning rows-detached"),
@@ -153,14 +160,17 @@ CHECKS = {
         "warning parts-were-lost, warning rows-detached",
     ),
     "broken and fetched again": (with_detached("broken_all_0_0_0_try1", lost=""), ""),
-    "broken before its commit": (with_detached("broken-on-start_all_1_1_0"), "info rows-detached"),
-    "broken and dropped later": (with_detached("broken_all_0_0_0", lost="", parts=()), "info rows-detached"),
-    "ignored merge with sources": (with_detached("ignored_all_0_1_1", parts=("all_0_0_0", "all_1_1_0")), ""),
+    "broken before its commit": (with_detached("broken-on-start_all_1_1_0"), "warning rows-detached"),
+    "broken and dropped later": (with_detached("broken_all_0_0_0", lost="", parts=()), "warning rows-detached"),
+    "ignored merge with sources": (
+        with_detached("ignored_all_0_1_1", parts=("all_0_0_0", "all_1_1_0")),
+        "warning rows-detached",
+    ),
     "ignored merge": (with_detached("ignored_all_1_2_1", blocks=3), "warning rows-detached"),
     "ignored after a rollback of the znodes": (with_detached("ignored_all_5_5_0"), "warning rows-detached"),
-    "failed insert": (with_detached("unexpected_all_1_1_0"), "info rows-detached"),
+    "failed insert": (with_detached("unexpected_all_1_1_0"), "warning rows-detached"),
     "detached by a user": (with_detached("all_1_1_0"), ""),
-    "failed quorum": (with_detached("noquorum_all_1_1_0"), ""),
+    "failed quorum": (with_detached("noquorum_all_1_1_0"), "warning rows-detached"),
     "broken without replicas": (non_replicated("broken-on-start_all_2_2_0", "all_1_3_1"), "warning rows-detached"),
     "broken merge without replicas": (non_replicated("broken-on-start_all_1_2_1", "all_1_1_0", "all_2_2_0"), ""),
     "stale version": (stale(), "error metadata-version-stale"),

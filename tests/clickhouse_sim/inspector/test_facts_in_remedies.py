@@ -7,7 +7,7 @@ import pytest
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.sources.snapshot import Snapshot
 from clickhouse_sim.inspector.sources.snapshot_file import load, save
-from clickhouse_sim.inspector.sources.system_tables import server_report
+from clickhouse_sim.inspector.sources.system_tables import PART_HASH, server_report
 from replica.protocol.znodes import Host
 from tests.support.inspected import NOW, OLD, Tree, mutate
 from tests.support.znode_trees import Log, diagnose
@@ -192,7 +192,7 @@ def test_a_definition_with_hidden_strings_is_not_printed():
 def test_a_replica_with_the_only_copy_of_a_part_is_dropped_only_if_its_disk_is_gone():
     (found,) = causes(emptied(Tree().parts("r2", "all_1_1_0").stop("r2")))[:1]
     assert (found.steps, found.alternatives[0].condition) == ((), "If its disk is gone")
-    assert "No other replica has all_1_1_0 of db.t" in found.evidence
+    assert "all_1_1_0 on r2" in found.alternatives[0].risk
 
 
 def test_a_server_without_its_volume_is_not_healthy_while_its_old_session_lasts():
@@ -222,13 +222,20 @@ def test_a_host_that_responds_is_not_started(server, expected):
 
 
 def without_znodes(**replicas):
-    """Each replica has its active parts, with one row for each block."""
-    reports = []
+    """Each replica has its parts, with one row for each block. Those in brackets are outdated.
+
+    Parts of one name have one checksum, unless it is followed by another after a colon.
+    """
+    reports, table = [], {"database": "db", "table": "t"}
+
+    def row(text):
+        name = text.strip("[]").partition(":")[0]
+        return {**table, "name": name, "active": int("[" not in text), "rows": blocks(name), PART_HASH: text.strip("[]")}
+
     for name, parts in replicas.items():
-        table = {"database": "db", "table": "t"}
-        rows = [{**table, "name": part, "active": 1, "rows": blocks(part)} for part in parts.split()]
         status = {**table, "zookeeper_path": PATH, "replica_name": name, "is_readonly": 1}
-        reports.append(server_report(name, {"replicas": [status], "parts": rows, "detached_tables": []}))
+        tables = {"replicas": [status], "parts": list(map(row, parts.split()))}
+        reports.append(server_report(name, tables | {"detached_tables": [], "detached_parts": []}))
     return Snapshot(NOW, servers=reports)
 
 
@@ -240,12 +247,11 @@ def blocks(part):
 @pytest.mark.parametrize(
     ("r1", "r2", "expected"),
     [
-        ("all_0_0_0", "all_0_1_1", ["r2"]),
-        ("all_0_0_0 all_1_1_0", "all_0_0_0_2 all_1_1_0_2", ["r2"]),
+        ("all_0_0_0", "all_0_1_1 [all_0_0_0]", ["r2"]),
+        ("all_0_0_0 all_1_1_0", "all_0_0_0_2 all_1_1_0_2 [all_0_0_0] [all_1_1_0]", ["r2"]),
         ("all_0_0_0 all_1_1_0", "all_0_0_0 all_2_2_0", ["r1", "r2 all_2_2_0"]),
-        ("all_0_5_1", "all_7_7_0", ["r2"]),  # r2 has executed a TRUNCATE, which took the number 6
-        ("all_0_5_1", "all_6_6_0", ["r1", "r2 all_6_6_0"]),
-        ("a_0_1_1 b_0_0_0", "a_0_0_0 b_0_1_1", ["r1 b_0_0_0", "r1", "r2 b_0_1_1"]),
+        ("all_0_5_1 a_0_0_0", "all_6_6_0 a_0_0_0", ["r1", "r2 all_6_6_0"]),
+        ("a_0_1_1 [a_0_0_0] b_0_0_0", "a_0_0_0 b_0_1_1 [b_0_0_0]", ["r1 b_0_0_0", "r1", "r2 b_0_1_1"]),
     ],
 )
 def test_the_restore_keeps_each_row_once(r1, r2, expected):
@@ -255,6 +261,26 @@ def test_the_restore_keeps_each_row_once(r1, r2, expected):
     first = next(step.replica for step in found.steps if "RESTORE" in step.value)
     attached = [f"{step.replica} {step.value.split(chr(39))[1]}" for step in found.steps if "ATTACH" in step.value]
     assert [*removed, first, *attached] == expected
+
+
+@pytest.mark.parametrize(
+    ("r1", "r2", "saved"),
+    [
+        ("all_0_0_0", "all_0_1_1", ["r1 all"]),
+        ("all_0_0_0", "all_0_1_1 [all_0_0_0:other]", ["r1 all"]),
+        ("all_0_0_0 all_1_1_0", "all_0_0_0_2 all_1_1_0_2", ["r2 all"]),
+        ("all_0_0_0 all_1_1_0", "all_0_0_0 all_1_1_0:other", ["r2 all"]),
+        ("all_0_5_1", "all_6_6_0", ["r2 all"]),  # no common part shows that the numbers are from the same znodes
+        ("a_0_1_1 b_0_0_0", "a_0_0_0 b_0_1_1", ["r2 a", "r2 b"]),
+    ],
+)
+def test_a_restore_without_proof_keeps_the_other_partitions_in_a_side_table(r1, r2, saved):
+    (found,) = causes(without_znodes(r1=r1, r2=r2))
+    (fallback,) = found.alternatives[:1]
+    assert (found.steps, fallback.condition) == ((), "If you can compare the rows afterwards")
+    assert "gives up" in fallback.risk
+    saving = [step for step in fallback.steps if "chsim_backup.db_t_1 REPLACE PARTITION" in step.value]
+    assert [f"{step.replica} {step.value.split(chr(39))[1]}" for step in saving] == saved
 
 
 def test_a_release_that_cannot_restore_a_database_is_told_so():
@@ -268,7 +294,8 @@ def test_a_release_that_cannot_restore_a_database_is_told_so():
         ("all_0_0_0", -1, ["r2"], ["unknown"]),
         ("all_1_1_0", -1, ["r2"], ["warning"]),
         ("all_1_1_0", 60, ["r2"], []),  # fetched or copied later
-        ("all_1_1_0", -1, ["r1", "r2"], []),  # detached on purpose
+        ("all_1_1_0", -1, ["r1", "r2"], ["warning"]),  # the name is from earlier znodes
+        ("all_1_1_0", 60, ["r1", "r2"], []),  # detached on purpose
     ],
 )
 def test_parts_that_clickhouse_detached_before_it_registered(name, seconds, holders, expected):

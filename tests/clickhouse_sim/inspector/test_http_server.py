@@ -101,13 +101,14 @@ def test_rows_are_counted_only_in_local_tables_of_replicated_databases(databases
 
     server = Connection(replicas=[replica()], database_replicas=databases, tables=tables)
     counts = {row["name"]: row["total_rows"] for row in server.rows()["tables"]}
-    assert counts == ({"t": 0, "lake": -1} if databases else {"t": -1})
+    assert counts == {"t": 0 if databases else -1, "lake": -1}
 
 
 def test_parts_are_read_cheaply():
-    connection = Connection(replicas=[replica()], parts=[PART], detached_parts=[PART, PART | {"table": "query_log"}])
+    connection = Connection(replicas=[replica()], parts=[PART], detached_parts=[PART, PART | {"table": "plain"}])
     rows = connection.rows()
-    assert (rows["parts"][0]["rows"], [each["table"] for each in rows["detached_parts"]]) == (7, ["t"])
+    assert (rows["parts"][0]["rows"], [each["table"] for each in rows["detached_parts"]]) == (7, ["t", "plain"])
+    assert any("system.detached_parts WHERE database != 'system'" in each for each in connection.queries)
     assert any("system.parts WHERE engine LIKE '%MergeTree' AND database" in each for each in connection.queries)
     assert not any("zookeeper_exception" in each or "errors" in each for each in connection.queries)
 

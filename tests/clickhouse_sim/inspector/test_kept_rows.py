@@ -3,6 +3,8 @@
 The cures for one table are scripted incidents, in cases/rollbacks.py and cases/macros.py.
 """
 
+import json
+import re
 import uuid
 from datetime import UTC, datetime
 
@@ -10,14 +12,16 @@ import pytest
 
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.diagnosis.explanations import Question
-from clickhouse_sim.inspector.sources.snapshot_file import load
+from clickhouse_sim.inspector.sources.snapshot_file import load, save
 from clickhouse_sim.inspector.sources.system_tables import server_report
 from clickhouse_sim.simulation.scenarios.sql import in_greenlet, start_ddl_workers, wait
 from replica.protocol.topology import Topology
 from tests.support.cluster import _Servers, play
+from tests.support.incidents import requested_detach
 from tests.support.incidents.cases import macros, rollbacks
+from tests.support.incidents.registry import DROP_DETACHED, chosen
 from tests.support.incidents.site import ModelSite
-from tests.support.inspected import NOW, Tree
+from tests.support.inspected import NOW, Tree, chsim
 from tests.support.paths import ROOT
 
 UNEXPECTED = "The local set of parts of table db.t doesn't look like the set of parts in ZooKeeper"
@@ -38,16 +42,58 @@ def test_a_rollback_is_one_finding_without_force_restore_data():
     assert {step.action for step in found.steps} == {"sql"}
 
 
-def test_the_overlap_of_a_detached_part_is_named_and_left_out():
-    (found,) = recorded("model-rollback-after")
-    assert "202601_0_9_2 overlaps the active 202601_0_0_0 and 202601_1_1_0" in found.evidence
-    assert attached(found.steps) == [f"202601_{n}_{n}_0" for n in range(2, 12)]
-
-
-def test_a_newer_part_does_not_cover_an_older_detached_one():
-    (found,) = recorded("model-rollback-then-inserts")
+@pytest.mark.parametrize(
+    "name", ["model-rollback-after", "model-rollback-then-inserts", "incidents/rollback-then-inserts"]
+)
+def test_every_detached_block_is_offered_whatever_the_active_parts_are_called(name):
+    (found,) = recorded(name)
     assert (found.severity, found.kind, found.steps) == ("warning", "rows-detached", ())
-    assert attached(found.alternatives[0].steps) == [f"202601_{n}_{n}_0" for n in range(2, 12)]
+    assert {f"202601_{n}_{n}_0" for n in range(2, 12)} < set(attached(chosen(found, rollbacks.COUNT).steps))
+    attaching = chosen(found, rollbacks.ATTACH)
+    assert attached(attaching.steps) == ["202601_0_9_2", "202601_10_10_0", "202601_11_11_0"]
+    assert "duplicates the rows of 3 parts" in attaching.risk
+
+
+def test_a_rollback_promises_all_rows():
+    (found,) = recorded("incidents/rollback")
+    assert (found.kind, "force_restore_data" in repr(found.steps)) == ("znodes-outdated", False)
+    assert "expect 1,200 rows from SELECT count() FROM default.ro" in found.rows
+
+
+def test_an_interrupted_restore_attaches_the_parts_that_the_first_replica_lacks():
+    (found,) = recorded("incidents/restore-crash")
+    assert attached(found.steps) == [f"202601_{n}_{n}_0" for n in (1, 2, 3)]
+    assert "now has 100 rows on r1 and 400 rows on r2. Afterwards, expect 400 rows" in found.rows
+
+
+def test_rows_that_a_restore_has_left_out_are_no_all_clear():
+    (found,) = recorded("incidents/restore-crash-after")
+    assert (found.severity, found.kind, found.steps) == ("warning", "rows-detached", ())
+    assert "No active part covers 202601_1_1_0, 202601_2_2_0 and 202601_3_3_0" in found.evidence
+
+
+def test_tables_with_equal_rows_are_joined_only_under_a_condition():
+    (found,) = recorded("incidents/plain-events")
+    disjoint, equal = found.alternatives
+    assert (found.kind, found.steps) == ("table-not-replicated", ())
+    assert ("duplicates 200 rows" in disjoint.risk, "expect 600 rows" in disjoint.rows) == (True, True)
+    assert ("loses any of 200 rows" in equal.risk, "expect at most 600 rows" in equal.rows) == (True, True)
+
+
+def test_accepted_directories_end_the_finding_until_they_change(tmp_path):
+    def check(*arguments, **environment):
+        result = chsim("check", "--snapshot", file, "--format", "jsonl", *arguments, **environment)
+        return result.exit_code, json.loads(result.stdout)
+
+    file, tree = tmp_path / "snapshot", detached(merged(), "ignored_all_4_4_0", "r1", age=5000)
+    save(tree.snapshot(), file)
+    code, found = check()
+    (token,) = re.findall(r"--accept (\w+)", found["remedy"])
+    assert (code, check("--accept", "another")[0]) == (1, 1)
+    for code, found in (check("--accept", "another", "--accept", token), check(CHSIM_ACCEPT=token)):
+        assert (code, found["severity"], found["kind"]) == (0, "info", "rows-detached")
+    save(detached(tree, "ignored_all_5_5_0", "r1").snapshot(), file)
+    assert check("--accept", token)[0] == 1
 
 
 def test_the_macros_of_a_server_that_exits_are_checked_first():
@@ -70,7 +116,7 @@ def table(*active, blocks, replicas=("r1", "r2"), started=1000):
         )
         session = tree.nodes[f"{tree.path}/replicas/{name}/is_active"]
         session.stat = session.stat._replace(ctime=int(NOW - started) * 1000)
-        on_disk(tree, name, *active)
+        on_disk(tree, name, *active).servers[name]["detached_parts"] = []
     return tree
 
 
@@ -103,31 +149,31 @@ def inserts(**options):
 
 BOTH = "r1", "r2"
 LOST, OUTDATED = "warning rows-detached", "error znodes-outdated, with steps"
-DOUBT = "error too-many-unexpected-parts"
+DOUBT, UNPROVEN = "error too-many-unexpected-parts", "unknown rows-detached"
 TREES = {
-    "outdated after a crash": (detached(merged(), "ignored_all_1_1_0", "r1", age=5000), ""),
-    "outdated after a crash of both": (detached(merged(), "ignored_all_1_1_0", *BOTH, age=1000), ""),
+    "outdated after a crash": (detached(merged(), "ignored_all_1_1_0", "r1", age=5000), UNPROVEN),
+    "outdated after a crash of both": (detached(merged(), "ignored_all_1_1_0", *BOTH, age=1000), UNPROVEN),
     "merged since it was detached on both": (
         detached(merged(), "ignored_all_1_1_0", *BOTH, age=5000),
-        "unknown rows-detached",
+        UNPROVEN,
     ),
     "merged since, and one copy is ready to attach": (
         detached(detached(merged(), "ignored_all_1_1_0", "r2", age=5000), "all_1_1_0", "r1", age=5000),
-        "unknown rows-detached",
+        UNPROVEN,
     ),
     "merged since, and the third replica was behind": (
         detached(merged(replicas=("r1", "r2", "r3")), "ignored_all_1_1_0", *BOTH, age=5000),
-        "unknown rows-detached",
+        UNPROVEN,
     ),
     "detached on purpose": (detached(merged(), "all_1_1_0", *BOTH, age=5000), ""),
     "broken and fetched again": (detached(inserts(), "broken_all_1_1_0", *BOTH, age=5000), ""),
-    "interrupted fetch": (detached(inserts(), "ignored_all_1_1_0", "r2", age=1000), ""),
-    "number used again": (detached(inserts(), "ignored_all_1_1_0", "r2", age=5000), LOST),
-    "number used again, without a date": (detached(inserts(started=5000), "ignored_all_1_1_0", "r2"), LOST),
+    "interrupted fetch": (detached(inserts(), "ignored_all_1_1_0", "r2", age=1000), UNPROVEN),
+    "number used again": (detached(inserts(), "ignored_all_1_1_0", "r2", age=5000), UNPROVEN),
+    "number used again, without a date": (detached(inserts(started=5000), "ignored_all_1_1_0", "r2"), UNPROVEN),
     "no merge of the detached part": (detached(merged(), "ignored_all_0_2_2", "r1"), LOST),
-    "new partition": (detached(merged(), "ignored_7_0_0_0", "r1"), f"{LOST}, with steps"),
+    "new partition": (detached(merged(), "ignored_7_0_0_0", "r1"), LOST),
     "undone mutation": (detached(merged(), "ignored_all_0_3_2_4", "r1"), LOST),
-    "new number": (detached(merged(), "ignored_all_4_4_0", "r1"), f"{LOST}, with steps"),
+    "new number": (detached(merged(), "ignored_all_4_4_0", "r1"), LOST),
     "new number, and a merge since": (detached(merged(), "ignored_all_4_4_0", "r1", age=5000), LOST),
     "new number, after one that may be used again": (
         detached(detached(merged(), "ignored_all_3_3_0", "r1"), "ignored_all_4_4_0", "r1"),
@@ -141,10 +187,7 @@ TREES = {
         DOUBT,
     ),
     "interrupted insert": (read_only(on_disk(table("all_0_0_0", blocks=2), "r2", "all_1_1_0"), "r2"), DOUBT),
-    "truncated before a power loss": (
-        read_only(on_disk(table(blocks=2), "r2", "all_0_0_0"), "r2"),
-        f"{DOUBT}, with steps",
-    ),
+    "perhaps truncated before a power loss": (read_only(on_disk(table(blocks=2), "r2", "all_0_0_0"), "r2"), DOUBT),
     "unlisted parts on one replica": (read_only(inserts(), "r2"), DOUBT),
     "unlisted parts on both": (read_only(read_only(inserts(), "r1"), "r2"), OUTDATED),
     "znodes of another server": (
@@ -165,21 +208,9 @@ def test_constructed(name):
     )
 
 
-@pytest.mark.parametrize("age", [1000, 5000], ids=["registered before the move", "registered after it"])
-def test_an_active_part_is_replaced_only_after_a_comparison(age):
-    """Inserts can have used its numbers again, also before the move."""
-    (found,) = Diagnosis(detached(merged(), "ignored_all_0_9_3", *BOTH, age=age).snapshot()).root_causes()
-    replacing = found.alternatives[0]
-    assert found.steps == ()
-    assert "no row that you need is only in the active parts that they replace (all_0_3_2)" in replacing.condition
-    assert replacing.steps[0].value.endswith("DETACH PART 'all_0_3_2'")
-    assert attached(replacing.steps) == ["all_0_9_3"]
-
-
 def test_a_part_that_may_be_lost_has_steps_to_attach_it():
     (found,) = Diagnosis(TREES["merged since it was detached on both"][0].snapshot()).root_causes()
-    assert found.alternatives[0].condition.startswith("If the table lacks their rows")
-    assert attached(found.alternatives[0].steps) == ["all_1_1_0"]
+    assert attached(chosen(found, rollbacks.ATTACH).steps) == ["all_1_1_0"]
 
 
 # --- the model ---------------------------------------------------------------------------------------------------
@@ -202,8 +233,15 @@ def cure(site, *kinds):
     return found[0]
 
 
-def assert_healthy(site, tables, rows):
+def drop_copies(site):
+    for found in site.diagnosis().root_causes():
+        assert (found.kind, found.steps) == ("rows-detached", ()), found
+        site.execute(chosen(found, DROP_DETACHED).steps)
     assert site.diagnosis().root_causes() == []
+
+
+def assert_healthy(site, tables, rows):
+    drop_copies(site)
     for name in site.running:
         for table_name in tables:
             assert site.sql(name, f"SELECT k FROM {table_name} ORDER BY k") == [(key,) for key in rows]
@@ -320,12 +358,33 @@ def test_an_interrupted_remedy_is_continued(build, done):
         site.sleep(70)
         for _ in range(3):
             for found in site.diagnosis().root_causes():
-                assert found.kind in ("znodes-outdated", "znodes-missing"), found
+                assert found.kind in ("znodes-outdated", "znodes-missing", "rows-detached"), found
                 site.execute(found.steps)
             site.sleep(70)
         assert_healthy(site, "t", rollbacks.ALL)
 
     play(lambda cluster: in_greenlet(lambda: test(ModelSite(cluster))))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("statement", requested_detach.STATEMENTS)
+def test_a_requested_detach_is_silent(statement):
+    play(lambda cluster: in_greenlet(lambda: requested_detach.assert_silent(ModelSite(cluster), statement)))
+
+
+@on_model
+def test_a_directory_has_the_date_of_its_move(site):
+    site.filled()
+    moved = []
+    for part in ("all_0_0_0", "all_1_1_0"):
+        site.sleep(100)
+        moved.append(site.now())
+        site.sql("r1", f"ALTER TABLE t DETACH PART '{part}'")
+    site.stop("r1")
+    site.sleep(100)
+    site.start("r1")
+    dates = site.sql("r1", "SELECT toUnixTimestamp(modification_time) FROM system.detached_parts ORDER BY name")
+    assert [date for (date,) in dates] == pytest.approx(moved, abs=2)
 
 
 @on_model

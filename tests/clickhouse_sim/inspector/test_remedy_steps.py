@@ -150,8 +150,9 @@ def test_the_files_have_only_known_keys_and_define_each_kind_once():
     files = (ROOT / "clickhouse_sim/inspector/diagnosis/remedies").glob("*.toml")
     assert sorted(kind for file in files for kind in tomllib.loads(file.read_text())) == sorted(KINDS)
     for kind, keys in KINDS.items():
-        assert set(keys) <= {"setting", "before", "needs", "steps", "collect", "note", "alternatives", "risk"}, kind
+        texts = {"setting", "before", "collect", "note", "risk", "unless_safe"}
+        assert set(keys) <= {*texts, "needs", "steps", "alternatives"}, kind
         assert "collect" in keys or "needs" not in keys, kind
         for remedy in (keys, *keys.get("alternatives", ())):
-            assert remedy is keys or set(remedy) <= {"when", "needs", "each", "steps", "note"}, kind
+            assert remedy is keys or set(remedy) <= {"when", "needs", "each", "steps", "note", "most"}, kind
             assert all(set(step) <= {"action", "replica", "target", "value"} for step in templates(remedy)), kind

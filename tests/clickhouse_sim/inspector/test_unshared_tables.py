@@ -14,7 +14,8 @@ from clickhouse_sim.simulation.scenarios.sql import in_greenlet, start_ddl_worke
 from replica.protocol.topology import Shard, Topology
 from tests.support.cluster import ROOT as PATH
 from tests.support.cluster import _Servers, play
-from tests.support.incidents.cases.unshared import NOT_REPLICATED, fill, hide_other_root, separate
+from tests.support.incidents.cases.unshared import DISJOINT, EQUAL, NOT_REPLICATED, fill, hide_other_root, separate
+from tests.support.incidents.registry import chosen
 from tests.support.incidents.site import ModelSite
 from tests.support.inspected import NOW, OLD, Tree, chsim, get
 from tests.support.paths import ROOT
@@ -310,6 +311,11 @@ def roots(site):
     return site.diagnosis().root_causes()
 
 
+def joining(found, fact=EQUAL):
+    """Return the first choice if there is one, as when only one side has rows."""
+    return found.steps or chosen(found, fact).steps
+
+
 def keys(site, name="t"):
     return [[row[0] for row in site.sql(server, f"SELECT k FROM {name} ORDER BY k")] for server in site.running]
 
@@ -320,9 +326,9 @@ def test_an_interrupted_conversion_is_continued(done):
     def test(site):
         separate(site, r1=None, r2=None)
         fill(site, r1=[1, 2, 3], r2=[3, 4])
-        site.execute(roots(site)[0].steps[:done])
+        site.execute(chosen(roots(site)[0], EQUAL).steps[:done])
         for found in roots(site):
-            site.execute(found.steps)
+            site.execute(joining(found))
         assert (roots(site), keys(site)) == ([], [[1, 2, 3, 4]] * 2)
 
     on_model(test)
@@ -334,22 +340,23 @@ def test_a_materialized_view_sees_each_row_once():
         separate(site, r1=PATH, r2=None)
         site.sql("r2", "CREATE MATERIALIZED VIEW v ENGINE = MergeTree ORDER BY k AS SELECT k FROM t")
         fill(site, r1=[1], r2=[2])
-        site.execute(roots(site)[0].steps)
+        site.execute(chosen(roots(site)[0], EQUAL).steps)
         fill(site, r2=[3])
+        site.settle()
+        assert keys(site) == [[1, 2, 3]] * 2
         assert site.sql("r2", "SELECT k FROM v ORDER BY k") == [(2,), (3,)]
 
     on_model(test)
 
 
 @pytest.mark.slow
-def test_the_printed_query_tells_whether_sums_overlap():
+def test_the_sums_of_separate_inserts_are_attached():
     def test(site):
         separate(site, "SummingMergeTree", r1=None, r2=None)
         fill(site, r1=[1, 2], r2=[3])
-        site.execute(roots(site)[0].steps)
-        disjoint = roots(site)[0].alternatives[0]
-        assert site.sql("r2", disjoint.condition.partition("as when ")[2].partition(" then ")[0]) == [(0,)]
-        site.execute(disjoint.steps)
+        (found,) = roots(site)
+        assert found.steps == ()
+        site.execute(chosen(found, DISJOINT).steps)
         assert (roots(site), keys(site)) == ([], [[1, 2, 3]] * 2)
 
     on_model(test)
@@ -362,7 +369,7 @@ def test_each_shard_gets_its_own_path():
         separate(site, r1=None, r2=None, r3=None, r4=None)
         fill(site, r1=[1], r2=[2], r4=[3])
         for found in roots(site):
-            site.execute(found.steps)
+            site.execute(joining(found))
         assert (roots(site), keys(site)) == ([], [[1, 2], [1, 2], [3], [3]])
 
     on_model(test)
@@ -422,7 +429,7 @@ def test_a_table_in_a_replicated_database_is_converted():
             join_database(site, name)
         site.sql("r1", "CREATE TABLE d.t (k Int8) ENGINE = MergeTree ORDER BY k; INSERT INTO d.t VALUES (1), (2)")
         site.sql("r2", "INSERT INTO d.t VALUES (3)")
-        site.execute(roots(site)[0].steps)
+        site.execute(chosen(roots(site)[0], EQUAL).steps)
         assert (roots(site), keys(site, "d.t")) == ([], [[1, 2, 3]] * 2)
 
     on_model(test)

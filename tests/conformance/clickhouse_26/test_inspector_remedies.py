@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from tests.support.clickhouse_26 import require_reference
-from tests.support.incidents import stopped_merges
+from tests.support.incidents import requested_detach, stopped_merges
 from tests.support.incidents.reference_site import ReferenceSite
 from tests.support.incidents.registry import incidents
 
@@ -50,6 +50,12 @@ def test_remedy(tmp_path, name):
     require_reference()
     incident = incidents()[name]
     replace(incident, kind=OTHER_KINDS.get(name, incident.kind)).verify(ReferenceSite(tmp_path))
+
+
+@pytest.mark.parametrize("statement", requested_detach.STATEMENTS)
+def test_a_requested_detach_is_silent(tmp_path, statement):
+    require_reference()
+    requested_detach.assert_silent(ReferenceSite(tmp_path), statement)
 
 
 def test_each_excluded_builder_exists():

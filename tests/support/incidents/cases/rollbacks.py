@@ -6,7 +6,7 @@ from tests.support.incidents.cases.replicas import NO_RESTORE
 from tests.support.incidents.registry import COMPARE_AFTERWARDS, incident, lacks
 
 ALL = list(range(1, 8))
-COUNT = "If you want to count the rows"
+COUNT, ATTACH = "If you want to count the rows", "For each part whose rows the table lacks"
 NO_LIST = lacks("system.detached_parts")
 
 
@@ -207,7 +207,7 @@ def detached(rows, when=COUNT, **options):
     return incident("rows-detached", rows, when=when, not_on_18=NO_LIST, **options)
 
 
-@detached([1, 2, 3], when="For each part whose rows the table lacks")
+@detached([1, 2, 3], when=ATTACH)
 def few_rows_since(site):
     """The servers start, because the share of unexpected rows is below replicated_max_ratio_of_wrong_parts."""
     site.filled()
