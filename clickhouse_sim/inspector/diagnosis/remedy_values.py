@@ -142,11 +142,34 @@ def _fullest(table: Table, name: str) -> str:
     return max(table.replicas, key=size).name if table.replicas else name
 
 
-def _is_metadata_older(table: Table, name: str) -> bool | None:
-    """Cloning copies the definition only from a source with a higher version (`cloneMetadataIfNeeded`)."""
+def _older_version(table: Table, name: str) -> list[int] | None:
+    """Cloning copies the definition only from a source with a higher version (`cloneMetadataIfNeeded`).
+
+    Return the version to set first, if any: a current server replaces a 0 by the table's version when it starts.
+    """
     own = next((each.metadata_version for each in table.replicas if each.name == name), None)
-    versions = (each.metadata_version for each in _sources(table, name))
-    return (own is not None and all(each is not None and each > own for each in versions)) or None
+    sources = _sources(table, name)
+    lowest = min((each.metadata_version or 0 for each in sources), default=0)
+    if own is not None and own < lowest:
+        return []
+    znodes = ((f"replicas/{each.name}/{node}", node) for each in sources for node in ("columns", "metadata"))
+    are_current = all(table.node(copy).data == table.node(shared).data for copy, shared in znodes)
+    return [lowest - 1] if lowest and own == lowest and are_current else None
+
+
+def _detaching_unregistered(table: Table, name: str) -> list[str]:
+    """With force_restore_data, a current server keeps such parts active. It detaches them if this limit allows."""
+    replica = next((each for each in table.replicas if each.name == name and is_recent_release(each)), None)
+    if not (replica and replica.table_name):
+        return []
+    target, ratio = sql_name(replica.table_name), "replicated_max_ratio_of_wrong_parts"
+    definition = replica.server.definition if replica.server else None
+    own = re.search(rf"\b{ratio} = '?[0-9.]+'?", definition["create_table_query"] if definition else "")
+    return [
+        f"ALTER TABLE {target} MODIFY SETTING {ratio} = 1",
+        f"SYSTEM RESTART REPLICA {target}",
+        f"ALTER TABLE {target} {f'MODIFY SETTING {own[0]}' if own else f'RESET SETTING {ratio}'}",
+    ]
 
 
 def _undecodable_entry(table: Table, name: str) -> str | None:
@@ -327,7 +350,8 @@ TABLE_VALUES: dict[str, Callable[[Table, str], object]] = {
     "other": lambda table, name: next(iter(_peers(table, name)), None),
     "cloning": lambda table, name: [each.name for each in _cloning(table, name)],
     "sources": lambda table, name: [each.name for each in _sources(table, name)] or None,
-    "is_metadata_older": _is_metadata_older,
+    "older_version": _older_version,
+    "detaching_unregistered": _detaching_unregistered,
     "has_whole_log": _has_whole_log,
     "has_source": lambda table, _: not all(each.is_lost for each in table.replicas) or None,
     "queued": lambda table, name: [each.znode for one in table.replicas if one.name == name for each in one.queue],
