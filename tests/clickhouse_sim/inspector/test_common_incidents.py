@@ -77,7 +77,8 @@ def test_rows_that_a_restore_left_in_detached_are_reported():
     assert (found["kind"], found["severity"]) == ("rows-detached", "warning")
     assert "No active part covers all_1_1_0" in found["evidence"]
     assert ("r2", "ALTER TABLE default.ev ATTACH PART 'all_1_1_0'") in statements(found["alternatives"][1])
-    assert check("keeper-lost-after-restore", "shop.a") == []
+    (copies,) = check("keeper-lost-after-restore", "shop.a")  # the restore has renamed the part on r1
+    assert (copies["kind"], copies["steps"]) == ("rows-detached", [])
 
 
 def test_a_server_that_exits_at_startup_is_pointed_to_its_log():

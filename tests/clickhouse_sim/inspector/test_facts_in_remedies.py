@@ -230,7 +230,13 @@ def without_znodes(**replicas):
 
     def row(text):
         name = text.strip("[]").partition(":")[0]
-        return {**table, "name": name, "active": int("[" not in text), "rows": blocks(name), PART_HASH: text.strip("[]")}
+        return {
+            **table,
+            "name": name,
+            "active": int("[" not in text),
+            "rows": blocks(name),
+            PART_HASH: text.strip("[]"),
+        }
 
     for name, parts in replicas.items():
         status = {**table, "zookeeper_path": PATH, "replica_name": name, "is_readonly": 1}

@@ -81,7 +81,10 @@ UNSAFE = {
     "mutation-failing of an ALTER": failing().mutation(alter_version=1),
     "orphaned-table above another table": orphan().put("nested"),
     "orphaned-table that a server has": orphan().report("r1", "replicas", is_readonly=1),
-    "metadata-differs in the same version": older().put("replicas/r2/metadata_version", "1"),
+    "metadata-differs in a newer version": older().put("replicas/r2/metadata_version", "2"),
+    "metadata-differs on the source too": (
+        older().put("replicas/r2/metadata_version", "1").put("replicas/r1/columns", "`y` Date\n")
+    ),
     "part-lost": Tree().queue("r2", get("all_1_1_0")),
 }
 

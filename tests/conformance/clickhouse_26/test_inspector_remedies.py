@@ -39,17 +39,35 @@ NOT_EXPRESSED["too-many-parts:unmerged_parts:alternative"] = (
 OTHER_KINDS = {
     "mutation-not-assigned:merges_stopped_everywhere": "merges-stopped",  # it assigns mutations during a stop
     "ttl-merges-stopped:stopped_ttl_merges": "merges-stopped",  # it gives no reason for either stop
+    "alter-missing:mutation_of_a_missed_alter": "metadata-differs",  # it sets metadata_version at startup
 }
 """What the inspector reports instead on 26.11. The remedy must still cure the incident."""
 
+UNLISTED_PARTS = {
+    *("one_replica_is_as_old_as_the_backup", "block_number_used_again", "reused_block_number_was_merged"),
+    "one_replica_has_detached_its_only_copy",
+}
+"""A table that fails to attach lists no unexpected parts, so the operator must first decide that they are needed."""
+
 EXPRESSED = [name for name, each in incidents().items() if not {name, each.build.__name__} & set(NOT_EXPRESSED)]
+
+
+def on_the_reference(incident):
+    def build_and_drop_znodes(site):
+        first = replace(incident, kind="too-many-unexpected-parts", when="If only {replica}")
+        site.execute(first.steps(site, first.arise(site)))
+
+    if incident.build.__name__ in UNLISTED_PARTS:
+        return replace(incident, kind="znodes-missing", build=build_and_drop_znodes)
+    if incident.build.__name__ == "started_without_znodes_of_parts":  # likewise, nothing proves that r1 has them
+        return replace(incident, when="If another replica")
+    return replace(incident, kind=OTHER_KINDS.get(incident.name, incident.kind))
 
 
 @pytest.mark.parametrize("name", EXPRESSED)
 def test_remedy(tmp_path, name):
     require_reference()
-    incident = incidents()[name]
-    replace(incident, kind=OTHER_KINDS.get(name, incident.kind)).verify(ReferenceSite(tmp_path))
+    on_the_reference(incidents()[name]).verify(ReferenceSite(tmp_path))
 
 
 @pytest.mark.parametrize("statement", requested_detach.STATEMENTS)

@@ -122,7 +122,8 @@ def test_the_terminal_shows_the_other_case_and_the_query():
 
 def test_a_listed_detached_directory_settles_the_cure(rehearse):
     tree = Tree(replicas=("r1",)).parts("r1", "all_1_1_0").queue("r1", get("all_0_1_1"))
-    assert not conditions(rehearse(tree.report("r1", "detached_parts", name="7_0_0_0", partition_id="7")))
+    tree.put("block_numbers/7", cversion=2).report("r1", "detached_parts", name="7_0_0_0", partition_id="7")
+    assert not conditions(rehearse(tree))
 
 
 def test_a_part_to_attach_and_a_definition_are_unknown(rehearse):

@@ -145,7 +145,7 @@ def test_a_change_of_macros_gets_no_verdict():
         ("incidents/paths-not-local", [], "at different paths"),
         ("incidents/plain", [], "non-replicated table"),
         ("incidents/plain", ["default.pl", "--sql", "TRUNCATE TABLE default.pl"], "non-replicated table"),
-        ("model-rollback-after", [], "brings back a detached part"),
+        ("model-rollback-after", [], "no safe remedy without more facts"),
         ("model-rollback-then-inserts", [], "Block numbers were used again"),
         ("model-rollback-then-inserts", ["--sql", "SYSTEM START MERGES default.ro"], "Block numbers were used again"),
     ],

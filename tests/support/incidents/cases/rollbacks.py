@@ -218,11 +218,14 @@ def few_rows_since(site):
 
 
 def forced(site):
-    """The read-only tables find the flag at their next attempt."""
+    """ClickHouse starts with the unexpected parts active, and detaches them only at the second restart."""
     grown(site)()
     for name in site.running:
         site.set_znode(f"replicas/{name}/flags/force_restore_data")
-    site.until(lambda: not any(map(site.is_read_only, site.running)), "the tables start")
+        site.sql(name, "SYSTEM RESTART REPLICA t")
+        if site.is_real:
+            site.sql(name, "ALTER TABLE t MODIFY SETTING replicated_max_ratio_of_wrong_parts = 1")
+            site.sql(name, "SYSTEM RESTART REPLICA t")
     site.settle()
 
 
