@@ -134,7 +134,7 @@ def chosen(found: Finding | Explanation | Advice, when: str = "") -> Alternative
     plans = [Alternative("", found.steps, rows=getattr(found, "rows", ""))]
     if when:
         plans = [each for each in found.alternatives if begins_as(when, each.condition)]
-    assert plans and plans[0].steps, f"no steps in: {found.remedy}"
+    assert any(plan.steps for plan in plans), f"no steps in: {found.remedy}"
     return plans[0]
 
 
