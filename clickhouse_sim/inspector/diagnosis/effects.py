@@ -16,7 +16,7 @@ from itertools import count
 from typing import Any
 
 from clickhouse_sim.inspector.diagnosis.inventory import Holding, Inventory, Place
-from clickhouse_sim.inspector.diagnosis.parts import Part, Rows, may_share_rows, newest
+from clickhouse_sim.inspector.diagnosis.parts import Part, Rows, newest, overlapping
 from clickhouse_sim.inspector.diagnosis.steps import MOVED_DIRECTORY, Action, Step
 from clickhouse_sim.inspector.model.ddl import Database
 from clickhouse_sim.inspector.sources.discovery import sql_name
@@ -73,7 +73,7 @@ class Run:
     """Applies steps to a copy of the inventory. `path` is the table whose replicas the steps name first.
 
     `harms` has the parts at risk by harm and table, and `moved` the tables whose rows the steps change. A step that
-    would fail does nothing, since the operator may go on after it.
+    fails because it is a repetition does nothing. If it may fail for another reason, its effect is unknown.
     """
 
     def __init__(self, inventory: Inventory, databases: Sequence[Database], path: str) -> None:
@@ -84,27 +84,38 @@ class Run:
         self._changed: dict[Place, None] = {}
         self._siblings: dict[Part, Rows] = {}
         self._doubled: dict[Hashable, list[Part]] = defaultdict(list)  # harmless in a side table
-        self._cloning: set[Hashable] = set()
+        self._stopped: set[str] = set()
+        self._renumbered: set[Place] = set()  # these get parts whose new names are unknown
+        # Similar steps in a row only add parts, or only remove some, so they are judged together.
+        self._batch: tuple[Action, str] | None = None
+        self._activated: dict[Place, list[Part]] = defaultdict(list)
+        self._destroyed: dict[tuple[Place, Hashable], list[Part]] = defaultdict(list)
         self._joined: dict[Hashable, set[Place]] = defaultdict(set)  # further places of each group
 
     def apply(self, step: Step) -> None:
         """Raises UnknownEffect."""
+        if (batch := (step.action, step.value.partition("'")[0])) != self._batch:
+            self._judge()
+            self._batch = batch
         match step.action, step.target:
+            case Action.STOP, _:
+                self._stopped |= self._servers(step.replica)
             case _ if is_inert(step):
                 pass
             case Action.SQL, _:
                 self._statement(step)
             case Action.START, _:
                 servers = self._servers(step.replica)
-                for place in [place for place in self.holdings if place[0] in servers]:
-                    self._load(place)
+                self._stopped -= servers
+                for place in [place for place, each in self.holdings.items() if place[0] in servers]:
+                    self._attach_table(*place)
             case Action.SET_ZNODE, _:
                 self._set_znode(step.target, step.value)
             case Action.DELETE_ZNODE, _:
                 self._delete_znode(step.target)
             case Action.REMOVE_PART, _:
                 server = self._server(step.replica)
-                own = (holding.place[1] for holding in self._group(self._path) if holding.place[0] == server)
+                own = (holding.place[1] for holding in self.group(self._path) if holding.place[0] == server)
                 self._remove(self._known((server, step.value or next(own, ""))), step.target)
             case Action.REPAIR, "detached-prefix" | "detached-copy" if found := MOVED_DIRECTORY.search(step.value):
                 self._move_directory(self._server(step.replica), **found.groupdict())
@@ -115,14 +126,15 @@ class Run:
 
     def finish(self) -> None:
         """Let the lost replicas clone, and record the rows that are no longer proven to be in their table."""
-        for holding in (holding for group in self._cloning for holding in self._group(group)):
-            if holding.is_lost:
-                self._load(holding.place)
+        self._judge()
+        for holding in [holding for group in list(self._joined) for holding in self.group(group)]:
+            if holding.is_lost and (holding.is_attached or holding.place in self._changed):
+                self._load(holding)
         for place in filter(self._inventory.holdings.__contains__, list(self._changed)):
             before, now = self._inventory.holdings[place], self.holdings.get(place)
             # The rows may stay with the replicas that the server has left, as when it has created the table again.
-            kept = [holding for holding in self._group(before.group) if holding.place not in self._changed]
-            serving = _serving([*self._group(now.group), *kept] if now else kept)
+            kept = [holding for holding in self.group(before.group) if holding.place not in self._changed]
+            serving = self._serving([*self.group(now.group), *kept] if now else kept)
             rows = Rows(part for holding in serving for part in (*holding.active, *holding.planned))
             lacking = (part for part in before.active if part.rows != 0 and not rows.has(part))
             self._record(Harm.LEFT_OUT, place, (part for part in lacking if part not in before.dropping))
@@ -130,7 +142,31 @@ class Run:
 
     def table_parts(self, place: Place) -> list[Part]:
         """Return the active parts of all replicas of the table that now has this name."""
-        return [part for holding in _serving(self._group(self.holdings[place].group)) for part in holding.active]
+        serving = self._serving(self.group(self.holdings[place].group))
+        return [part for holding in serving for part in holding.active]
+
+    def is_count_exact(self, place: Place) -> bool:
+        """Whether every replica is proven to end with just the rows of `table_parts`."""
+        serving = self._serving(self.group(self.holdings[place].group))
+        if (Harm.MATCHED, place[1]) in self.harms or place not in self._inventory.keeping_rows:
+            return False
+        if any(each.replica and not each.is_member for each in serving):
+            return False
+        # The parts that the steps have attached were compared with the others then.
+        own = [(each, part) for each in serving for part in each.active if part not in self._siblings]
+        is_changing = any(part in each.unregistered or part in each.dropping for each, part in own)
+        return not is_changing and all(part.numbering == each.group for each, part in own)
+
+    def _serving(self, holdings: list[Holding]) -> list[Holding]:
+        """A replica that was dropped while it was down is not expected back, unless all have left the znodes."""
+        has_members = any(each.is_member for each in holdings)
+        return [
+            each
+            for each in holdings
+            if each.is_member
+            or (each.is_attached and each.place[0] not in self._stopped)
+            or (each.replica and not has_members)
+        ]
 
     # --- finding what a step names -------------------------------------------------------------------------------
 
@@ -139,7 +175,7 @@ class Run:
         servers = self._inventory.servers.get(name) or {
             replica.member.name for replica in replicas if replica.member and name in replica.names
         }
-        return servers & {holding.place[0] for holding in self._group(self._path)} or servers
+        return servers & {holding.place[0] for holding in self.group(self._path)} or servers
 
     def _server(self, name: str) -> str:
         if len(servers := self._servers(name)) > 1:
@@ -151,19 +187,23 @@ class Run:
             raise UnknownEffect(f"acts on {place[1] or 'a table'} on a server whose parts were not read")
         return self.holdings[place]
 
+    def _require_names(self, holding: Holding) -> None:
+        if holding.place in self._renumbered:
+            raise UnknownEffect("depends on the names of parts that an earlier step has renamed")
+
     def _directories(self, holding: Holding) -> dict[str, Part]:
         if holding.detached is None:
             raise UnknownEffect(f"depends on detached/ of {holding.place[1]}, which was not read")
         return dict(holding.detached)
 
-    def _group(self, group: Hashable) -> list[Holding]:
+    def group(self, group: Hashable) -> list[Holding]:
         places = self._joined[group].union(self._inventory.groups.get(group, ()))
         holdings = (self.holdings.get(place) for place in sorted(places))
         return [holding for holding in holdings if holding and holding.group == group]
 
     def _replicas(self, holding: Holding) -> list[Holding]:
         """Return the holdings on which a statement for this one acts."""
-        return [other for other in self._group(holding.group) if other.is_member] if holding.is_member else [holding]
+        return [other for other in self.group(holding.group) if other.is_member] if holding.is_member else [holding]
 
     def _in_database(self, server: str, database: str) -> list[Place]:
         return [place for place in self.holdings if place[0] == server and place[1].startswith(f"{database}.")]
@@ -193,62 +233,64 @@ class Run:
         active = tuple(part for part in holding.active if part not in leaving)
         return self._update(holding, active=active, detached=None if holding.detached is None else detached)
 
-    def _activate(self, holding: Holding, parts: Sequence[Part]) -> Holding:
-        present = [other for replica in self._replicas(holding) for other in replica.active]
-        for replica in self._replicas(holding):  # an interrupted restore or ATTACH may go on
-            present += (part for name, part in (replica.detached or {}).items() if name.startswith(_ON_THEIR_WAY))
-        for part in parts:
-            siblings = self._siblings.get(part) or Rows()
-            if any(may_share_rows(part, siblings, other) for other in present):
-                self._doubled[holding.group].append(part)
-            if part not in self._siblings:
-                present.append(part)
+    def _activate(self, holding: Holding, parts: Sequence[Part]) -> None:
+        self._activated[holding.place] += parts
+        self._renumbered.update(replica.place for replica in self._replicas(holding))
         self.moved[holding.place] = None
-        return self._update(holding, active=(*holding.active, *parts))
+        self._update(holding, active=(*holding.active, *parts))
 
-    def _destroy(self, place: Place, parts: Iterable[Part]) -> None:
-        """Call it once the parts are gone from their holding."""
-        changed = (self.holdings.get(other) or self._inventory.holdings.get(other) for other in self._changed)
-        remaining = Rows()
-        for group in {holding.group for holding in changed if holding}:
-            for holding in self._group(group):
-                for part in (*holding.active, *(holding.detached or {}).values()) if holding.is_listed else ():
-                    remaining.add(part)
-        self._record(Harm.DESTROYED, place, (part for part in parts if part.rows != 0 and not remaining.has(part)))
+    def _destroy(self, holding: Holding, parts: Iterable[Part]) -> None:
+        self._destroyed[holding.place, holding.group] += (part for part in parts if part.rows != 0)
 
-    def _load(self, place: Place) -> None:
+    def _judge(self) -> None:
+        """Record the harms of the steps since the last call."""
+        for place, activated in self._activated.items():
+            table, by_siblings = [], defaultdict(list)
+            for replica in self._replicas(self.holdings[place]):  # an interrupted restore or ATTACH may go on
+                arriving = (part for name, part in (replica.detached or {}).items() if name.startswith(_ON_THEIR_WAY))
+                table += [*replica.active, *arriving]
+            for part in activated:
+                by_siblings[self._siblings.get(part)].append(part)
+            for siblings, parts in by_siblings.items():
+                self._doubled[self.holdings[place].group] += overlapping(parts, siblings or Rows(), table)
+        for (place, group), parts in self._destroyed.items():
+            for groups in ([group], list(self._joined)):  # the steps may have copied parts to another table
+                listed = (each for own in groups if parts for each in self.group(own) if each.is_listed)
+                rest = Rows(part for each in listed for part in (*each.active, *(each.detached or {}).values()))
+                parts = [part for part in parts if not rest.has(part)]
+            self._record(Harm.DESTROYED, place, parts)
+        self._activated.clear()
+        self._destroyed.clear()
+
+    def _load(self, holding: Holding) -> None:
         """Start a table. It detaches the parts that its znodes lack or, if it is lost, that its source lacks."""
-        if (holding := self.holdings.get(place)) is None:
-            return
-        if not holding.is_attached:
-            holding = self._update(holding, is_attached=True)
-        if not holding.is_member:
-            return
+        if holding.is_writable != (is_writable := holding.is_member or not holding.replica):
+            holding = self._update(holding, is_writable=is_writable)
         if holding.is_forced:
-            self._known(place)
-        holding = self._deactivate(holding, [p for p in holding.active if p in holding.unregistered], "ignored_")
+            self._known(holding.place)
+        if ignored := [part for part in holding.active if part in holding.unregistered]:
+            holding = self._update(self._deactivate(holding, ignored, "ignored_"), unregistered=frozenset())
         for source in self._replicas(holding) if holding.is_lost else ():
-            if source.queue and not source.is_lost:
-                unknown = [p for p in holding.active if not (p.name and source.queue.accounts_for(p.name))]
+            if not source.is_lost:
+                unknown = [part for part in holding.active if not _expects(source, part)]
                 holding = self._update(self._deactivate(holding, unknown, "clone_"), planned=())
 
     def _unregister(self, group: Hashable, replica: str | None = None) -> None:
-        for holding in self._group(group):
+        for holding in self.group(group):
             if holding.is_member and replica in (None, holding.replica):
                 self._update(holding, is_member=False, is_lost=False, unregistered=frozenset(), planned=())
 
     def _set_znode(self, path: str, value: str) -> None:
         root, _, below = path.rpartition("/replicas/")
         replica, _, name = below.partition("/")
-        holding = next((holding for holding in self._group(root) if holding.replica == replica), None)
+        holding = next((holding for holding in self.group(root) if holding.replica == replica), None)
         members = [
             found for database in self._databases if database.path == root for found in database.named(replica)
         ]
         if holding and name == "is_lost":
             self._update(holding, is_lost=value != "0")
-            self._cloning.add(holding.group)
         elif holding and name == "flags/force_restore_data":
-            self._load(self._update(holding, is_forced=True).place)  # a read-only table retries by itself
+            self._load(self._update(holding, is_forced=True))  # a read-only table retries by itself
         elif name == "digest" and members and (server := members[0].server):
             # Recovery replaces the non-replicated tables whose definitions differ, and which those are is unknown.
             for place in self._in_database(server.report.name, backquote_if_needed(server.database)):
@@ -275,15 +317,18 @@ class Run:
 
     def _remove(self, holding: Holding, directory: str) -> None:
         """The sources of a part become active in its place, if they are still there."""
+        self._require_names(holding)
         removed = [part for part in holding.active if part.directory == directory]
-        active = [part for part in holding.active if part not in removed]
-        active += (source for part in removed for source in part.sources)
         if not removed:
-            self._update(holding, active=tuple(_without_source(part, directory) for part in active))
+            kept = (_without_source(part, directory) if part.sources else part for part in holding.active)
+            self._update(holding, active=tuple(kept))
             return
+        sources = [source for part in removed for source in part.sources]
+        active = (*(part for part in holding.active if part not in removed), *sources)
+        unregistered = holding.unregistered.union(sources if holding.is_member else ())
         self.moved[holding.place] = None
-        self._update(holding, active=tuple(active))
-        self._destroy(holding.place, removed)
+        self._update(holding, active=active, unregistered=unregistered)
+        self._destroy(holding, removed)
 
     def _move_directory(self, server: str, *, old: str, new: str, table: str, source: str | None) -> None:
         if not new.startswith("detached/"):
@@ -298,24 +343,31 @@ class Run:
 
     def _statement(self, step: Step) -> None:
         server = self._server(step.replica)
+        if server in self._stopped:
+            raise UnknownEffect(f"runs on {step.replica}, which is stopped")
         for pattern, effect in _STATEMENTS.items():
             if found := re.fullmatch(pattern, step.value, re.DOTALL):
                 return effect(self, server, *found.groups())
         raise UnknownEffect("is a statement whose effect is not known")
 
     def _restart(self, server: str, table: str) -> None:
-        self._load((server, table))
+        if (holding := self.holdings.get((server, table))) and holding.is_attached:
+            self._load(holding)
+
+    def _attach_table(self, server: str, table: str) -> None:
+        if holding := self.holdings.get((server, table)):
+            self._load(holding if holding.is_attached else self._update(holding, is_attached=True))
 
     def _detach_table(self, server: str, table: str) -> None:
         if holding := self.holdings.get((server, table)):
-            self._update(holding, is_attached=False)
+            self._update(holding, is_attached=False, is_writable=False)
 
     def _drop_table(self, server: str, table: str) -> None:
         if (server, table) in self.holdings or (server, table) not in self._changed:
             holding = self._known((server, table))
             parts = [*holding.active, *(holding.detached or {}).values()]
             del self.holdings[self._update(holding).place]
-            self._destroy(holding.place, parts)
+            self._destroy(holding, parts)
 
     def _drop_database(self, server: str, database: str) -> None:
         for place in self._in_database(server, database):
@@ -341,15 +393,23 @@ class Run:
                 raise UnknownEffect(f"acts on {table}, which was not read")
             groups.append(self.holdings[place].group)
         for group in groups:
+            named = (each for each in self.group(group) if each.is_member and each.replica == unescape(replica))
+            if any(each.is_writable and each.place[0] not in self._stopped for each in named):
+                raise UnknownEffect("drops a replica that may be active")
             self._unregister(group, unescape(replica))
 
     def _restore_replica(self, server: str, table: str) -> None:
         """All parts move to detached/. Only the replica that creates the znodes attaches them again, by name."""
         holding = self._known((server, table))
         if not holding.is_member:
-            is_first = not any(other.is_member for other in self._group(holding.group))
+            if holding.is_writable or not holding.is_attached:
+                raise UnknownEffect(f"restores {table}, which may be writable or detached")
+            self._require_names(holding)
+            self._renumbered.add(holding.place)
+            is_first = not any(other.is_member for other in self.group(holding.group))
             names = [part.directory for part in holding.active]
-            holding = self._update(self._deactivate(holding, holding.active), is_member=True, queue=None)
+            holding = self._deactivate(holding, holding.active)
+            holding = self._update(holding, is_member=True, is_writable=True, queue=None)
             if is_first and names:
                 self._attach(holding, names)
 
@@ -365,13 +425,18 @@ class Run:
         def is_named(directory: str) -> bool:
             return directory == name if noun == "PART" else directory.startswith(f"{name}_")
 
+        is_working = holding.is_writable and (holding.is_member or not holding.replica)
+        if not (holding.is_attached if verb == "DROP DETACHED" else is_working):
+            raise UnknownEffect(f"alters {table}, which may be read-only or detached")
         if verb == "ATTACH":
-            self._attach(holding, filter(is_named, self._directories(holding)))
+            self._attach(holding, [name] if noun == "PART" else filter(is_named, self._directories(holding)))
         elif verb == "DROP DETACHED":
             directories = self._directories(holding)
             parts = [directories.pop(directory) for directory in list(filter(is_named, directories))]
-            self._destroy(self._update(holding, detached=directories).place, parts)
+            self._destroy(self._update(holding, detached=directories), parts)
         else:
+            if noun == "PART":
+                self._require_names(holding)
             removed = {other: [p for p in other.active if is_named(p.directory)] for other in self._replicas(holding)}
             for other, parts in removed.items():
                 after = self._update(self._deactivate(other, parts), planned=())
@@ -389,8 +454,7 @@ class Run:
             replaced += (part for part in other.active if part.partition == partition)
             self._update(other, active=tuple(part for part in other.active if part.partition != partition))
         self._activate(self.holdings[holding.place], parts)
-        if replaced:
-            self._destroy(holding.place, replaced)
+        self._destroy(holding, replaced)
 
     def _insert_partition(self, server: str, table: str, source: str, partition: str) -> None:
         self._copy_partition(server, table, "ATTACH", partition, source)
@@ -415,10 +479,10 @@ class Run:
         self.moved[first.place] = self.moved[second.place] = None
 
 
-def _serving(holdings: list[Holding]) -> list[Holding]:
-    """A replica that was dropped while it was down is not expected back, unless all have left the znodes."""
-    has_members = any(holding.is_member for holding in holdings)
-    return [each for each in holdings if each.is_member or each.is_attached or (each.replica and not has_members)]
+def _expects(source: Holding, part: Part) -> bool:
+    """Whether a replica that clones `source` keeps the part. Under a reused name, other rows may replace it."""
+    name = part.name if part.numbering == source.group else None
+    return bool(name and source.queue and source.queue.accounts_for(name))
 
 
 def _without_source(part: Part, directory: str) -> Part:
@@ -427,7 +491,8 @@ def _without_source(part: Part, directory: str) -> Part:
 
 
 _STATEMENTS: dict[str, Callable[..., None]] = {
-    rf"(?:SYSTEM RESTART REPLICA|ATTACH TABLE) {_TABLE}": Run._restart,
+    rf"SYSTEM RESTART REPLICA {_TABLE}": Run._restart,
+    rf"ATTACH TABLE {_TABLE}": Run._attach_table,
     rf"DETACH TABLE {_TABLE}(?: PERMANENTLY)?": Run._detach_table,
     rf"DROP TABLE {_TABLE}(?: SYNC)?": Run._drop_table,
     rf"DROP DATABASE ({NAME})(?: SYNC)?": Run._drop_database,

@@ -87,20 +87,16 @@ class Gate:
         """Return the rows now, those to expect and the query, for each table whose rows the steps move."""
         before, sentences = self.inventory.holdings, {}
         for place in (place for place in run.moved if place in before and place in run.holdings):
-            groups = {before[place].group, run.holdings[place].group}
-            if (key := (place[1], run.holdings[place].group)) in sentences:
+            table, group = place[1], run.holdings[place].group
+            if (table, group) in sentences:
                 continue
-            copies = (
-                holding
-                for own, holding in before.items()
-                if own[1] == place[1] and groups & {holding.group, run.holdings.get(own, holding).group}
-            )
+            places = {*self.inventory.groups[before[place].group], *(each.place for each in run.group(group))}
+            copies = (before[own] for own in sorted(places) if own[1] == table and own in before)
             now = [f"{_count(copy.active)} on {self._name(copy.place[0], copy.replica)}" for copy in copies]
-            is_exact = (Harm.MATCHED, place[1]) not in run.harms and self.inventory.keeps_rows(place)
-            expected = ("" if is_exact else "at most ") + _count(newest(run.table_parts(place)))
-            sentences[key] = (
-                f"{place[1]} now has {listed(now, 5)}. Afterwards, expect {expected} from SELECT count() FROM "
-                f"{place[1]} on each replica"
+            expected = ("" if run.is_count_exact(place) else "at most ") + _count(newest(run.table_parts(place)))
+            sentences[table, group] = (
+                f"{table} now has {listed(now, 5)}. Afterwards, expect {expected} from SELECT count() FROM "
+                f"{table} on each replica"
             )
         return "".join(f"{sentence}. " for sentence in _shortened(list(sentences.values()))).rstrip()
 

@@ -46,6 +46,7 @@ class Holding:
     queue: RebuiltQueue | None = None
     is_listed: bool = True  # whether `active` has every part on the disk
     is_attached: bool = True
+    is_writable: bool = True
     is_member: bool = False  # whether it has a replica in the znodes
     is_lost: bool = False
     is_forced: bool = False  # force_restore_data
@@ -60,6 +61,10 @@ class _Listing:
     parts: dict[PartName, Row]
     state: ServerState | None = None
     replica: Replica | None = None
+
+    @property
+    def is_writable(self) -> bool:
+        return not self.state.status["is_readonly"] if self.state else not self.replica or self.replica.is_active
 
 
 class Inventory:
@@ -96,18 +101,18 @@ class Inventory:
         rows = Rows(part for other in others for part in other.active if part not in other.unregistered)
         return sorted(part.directory for part in own.unregistered - own.dropping if not rows.has(part))
 
-    def keeps_rows(self, place: Place) -> bool:
-        """Whether count() stays the sum of the parts' rows, which merges, TTL and lightweight deletes can lower."""
-        report = next((report for report in self.snapshot.servers if report.name == place[0]), ServerReport(""))
-        rows = (row for row in report.rows.get("tables", ()) if sql_name((row["database"], row["name"])) == place[1])
-        row = next(rows, None)
-        if row is None or row["engine"].removeprefix("Replicated") != "MergeTree":
-            return False
-        name, parts = (row["database"], row["name"]), report.rows.get("parts", ())
-        has_masks = any(
-            part["has_lightweight_delete"] and (part["database"], part["table"]) == name for part in parts
-        )
-        return not has_masks and " TTL " not in row["create_table_query"]
+    @cached_property
+    def keeping_rows(self) -> set[Place]:
+        """Where count() stays the sum of the parts' rows, which merges, TTL and lightweight deletes can lower."""
+        found = set()
+        for report in self.snapshot.servers:
+            parts = report.rows.get("parts", ())
+            masked = {(row["database"], row["table"]) for row in parts if row["has_lightweight_delete"]}
+            for row in report.rows.get("tables", ()):
+                name, engine = (row["database"], row["name"]), row["engine"].removeprefix("Replicated")
+                if engine == "MergeTree" and name not in masked and " TTL " not in row["create_table_query"]:
+                    found.add((report.name, sql_name(name)))
+        return found
 
     @cached_property
     def groups(self) -> dict[Hashable, list[Place]]:
@@ -193,7 +198,9 @@ class _Group:
         # The members may have been restored, which renames parts. Then only a checksum identifies one.
         self._may_be_renamed = bool(members and others)
         self._reused = _reused_numbers(members) | _reused_numbers(others)
-        self._repeated = {checksum for listing in listings for checksum in _repeated_checksums(listing.parts)}
+        self._repeated = _repeated_checksums(members).union(*(_repeated_checksums([other]) for other in others))
+        if self._may_be_renamed:
+            self._repeated |= _awaited_checksums(members, others)
         self._have_common_part = _have_common_part(members) or _have_common_part(others)
 
     def holdings(self) -> Iterator[Holding]:
@@ -204,7 +211,8 @@ class _Group:
                 report = next(report for report in self._snapshot.servers if report.name == listing.place[0])
                 is_listed = "parts" in report.rows and not (listing.state and has_unlisted_rows(listing.state, ()))
                 replica = listing.state.replica if listing.state else ""
-                yield Holding(listing.place, self._group, replica, self._active(listing, set()), is_listed=is_listed)
+                holding = Holding(listing.place, self._group, replica, self._active(listing, set()))
+                yield replace(holding, is_listed=is_listed, is_writable=listing.is_writable)
 
     def _member(self, listing: _Listing, table: Table, replica: Replica) -> Holding:
         state, queue = listing.state, RebuiltQueue(replica, self._snapshot.time)
@@ -224,6 +232,7 @@ class _Group:
             queue=queue,
             is_listed=not has_unlisted_parts(replica),
             is_attached=state is not None,
+            is_writable=listing.is_writable,
             is_member=True,
             is_lost=replica.is_lost,
         )
@@ -285,8 +294,17 @@ def _have_common_part(listings: list[_Listing]) -> bool:
     return any(count > 1 for count in counts.values())
 
 
-def _repeated_checksums(parts: Mapping[PartName, Row]) -> list[str]:
-    """Return the checksums of separate inserts with equal rows."""
-    inserts = {(name.partition_id, name.min_block, _checksum(row)) for name, row in parts.items()}
+def _repeated_checksums(listings: list[_Listing]) -> set[str]:
+    """Return the checksums of separate inserts with equal rows. The listings must have one numbering."""
+    parts = (item for listing in listings for item in listing.parts.items())
+    inserts = {(name.partition_id, name.min_block, _checksum(row)) for name, row in parts}
     counts = Counter((partition, checksum) for partition, _, checksum in inserts)
-    return [checksum for (_, checksum), count in counts.items() if count > 1]
+    return {checksum for (_, checksum), count in counts.items() if count > 1}
+
+
+def _awaited_checksums(members: list[_Listing], others: list[_Listing]) -> set[str]:
+    """Return those of the parts that all members have yet to fetch. An equal part of theirs is another insert."""
+    replicas = [member.replica for member in members if member.replica]
+    queued = {found.entry.new_part for own in replicas for found in (*own.queue, *own.uncopied) if found.entry}
+    parts = (item for other in others for item in other.parts.items())
+    return {_checksum(row) for name, row in parts if name in queued and not any(own.has(name) for own in replicas)}

@@ -11,8 +11,8 @@ Whatever cannot be proven is false in both relations: such parts may lack each o
 
 from __future__ import annotations
 
-from collections import defaultdict
-from collections.abc import Hashable, Iterable
+from collections import Counter, defaultdict
+from collections.abc import Hashable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
 from clickhouse_sim.inspector.model.entries import outermost
@@ -101,18 +101,30 @@ def _add_up_to(part: Part, pieces: list[Part]) -> bool:
     return has_all_blocks or sum(piece.rows or 0 for piece in pieces) == part.rows
 
 
-def may_share_rows(part: Part, siblings: Rows, other: Part) -> bool:
-    """Whether a row can be in both parts. `siblings` were active together with `part`, so they share none with it."""
+def overlapping(parts: Iterable[Part], siblings: Rows, table: Sequence[Part]) -> Iterator[Part]:
+    """Yield those of a table's `parts` that may share a row with another part of it.
+
+    `siblings` were active together with `parts`, so what only another sibling contains shares no row with a part.
+    """
+    copies, suspects = Counter(table), defaultdict[Hashable, list[Part]](list)
+    for other in table:
+        if other not in (holders := siblings.holders(other)):
+            for key in (*(holders or [other.partition]), ("checksum", other.checksum or other)):
+                suspects[key].append(other)
+    for part in parts:
+        keys = (part, part.partition, None, ("checksum", part.checksum)) if part.name else suspects
+        others = (other for key in keys for other in suspects.get(key, ()) if other is not part)
+        if copies[part] > 1 or any(_may_share_rows(part, other) for other in others):
+            yield part
+
+
+def _may_share_rows(part: Part, other: Part) -> bool:
     if not (part.name and other.name):
         return True
-    if part.partition != other.partition or 0 in (part.rows, other.rows):
+    if part.name.partition_id != other.name.partition_id or 0 in (part.rows, other.rows):
         return False
-    if part.checksum and part.checksum == other.checksum:
-        return True
-    if part.order is not None and part.order == other.order:
-        return not part.name.is_disjoint(other.name)
-    holders = siblings.holders(other)
-    return not holders or part in holders
+    is_ordered = part.order is not None and part.order == other.order and part.checksum != other.checksum
+    return not (is_ordered and part.name.is_disjoint(other.name))
 
 
 def newest(parts: Iterable[Part]) -> list[Part]:
