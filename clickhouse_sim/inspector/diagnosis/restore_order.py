@@ -176,17 +176,20 @@ def restore_values(plans: Iterable[tuple[list[Step], TableRestore]], gate: Gate,
 
     `restore` has the tables for which the gate accepts a plan, and `restore_and_compare` the others.
     """
-    proven, doubtful, sides = [], [], []
+    proven, doubtful, unknown, sides = [], [], [], []
     for before, restore in plans:
         candidates = ([*before, *steps] for steps in _candidates(restore, name_of))
         if safe := next((steps for steps in candidates if not gate.review(steps, restore.path).risk), None):
             proven += safe
         else:
             steps, own = restore.fallback(name_of)
-            doubtful += before + steps
             sides += own
+            if own:
+                doubtful += before + steps
+            else:  # no rows are in doubt, and the gate states what is unknown
+                unknown += before + steps
     insertions = " ".join(dict.fromkeys(side.insertion for side in sides))
-    return {"restore": proven or None, "restore_and_compare": doubtful or None, "insertion": insertions}
+    return {"restore": proven or unknown or None, "restore_and_compare": doubtful or None, "insertion": insertions}
 
 
 def _candidates(restore: TableRestore, name_of: Naming) -> Iterator[list[Step]]:
