@@ -5,13 +5,15 @@ from __future__ import annotations
 import asyncio
 import re
 from collections.abc import Sequence
+from unittest.mock import patch
 
 from clickhouse_sim.inspector.diagnosis.causes import STUCK_AFTER_SECONDS
 from clickhouse_sim.inspector.diagnosis.findings import Finding
 from clickhouse_sim.inspector.diagnosis.steps import Action, Step
 from clickhouse_sim.inspector.sources.capture import Detail
-from clickhouse_sim.simulation.properties.no_unhandled_exception import run_checked
+from clickhouse_sim.simulation.properties.no_unhandled_exception import Monitor, run_checked
 from clickhouse_sim.simulation.world.tape import Tape
+from replica.api.errors import LogicalError
 from tests.remedies import acts, faults, variations
 from tests.remedies.causes import asks_about_lost_rows, misnamed
 from tests.remedies.console import SOURCES, Console
@@ -43,9 +45,15 @@ Remedy = tuple[Finding, Sequence[Step]]
 
 def play(seed: int, source: str | None = None, incident: str | None = None, options: Options = DRAWN) -> Result:
     """The seed decides what is not given. With `NO_INCIDENT`, it draws one or two of the common faults."""
-    tape, result = Tape(seed), Result(seed)
+    tape, result, fail = Tape(seed), Result(seed), Monitor.fail
+
+    def unless_names_are_reused(monitor: Monitor, problem: BaseException) -> None:
+        """After Keeper was restored from a backup, ClickHouse logs such errors too, and the entry is retried."""
+        if not (isinstance(problem, LogicalError) and "restored_keeper" in result.faults):
+            fail(monitor, problem)
+
     try:
-        with remembered_mutations():
+        with remembered_mutations(), patch.object(Monitor, "fail", unless_names_are_reused):
             if first := run_checked(_run(tape, result, source, incident, options), tape):
                 compare_rehearsals(first, result)
     except Wrong as wrong:
