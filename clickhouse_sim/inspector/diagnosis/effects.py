@@ -25,9 +25,10 @@ from replica.protocol.quoting import backquote_if_needed, unescape
 
 _TABLE = rf"({NAME}\.{NAME})"
 _TEXT = r"'((?:[^'\\]|\\.)*)'"
+_FORCING = "MODIFY SETTING replicated_max_ratio_of_wrong_parts"  # acts as force_restore_data does
 _INERT_SQL = re.compile(
     r"SELECT .*|KILL MUTATION .*|CREATE DATABASE .*|SYSTEM (START|STOP|SYNC|FLUSH|DROP DATABASE REPLICA) .*"
-    rf"|ALTER TABLE {_TABLE} ((MODIFY|RESET) SETTING|(ADD|MODIFY) COLUMN|FORGET PARTITION) .*"
+    rf"|ALTER TABLE {_TABLE} (?!{_FORCING})((MODIFY|RESET) SETTING|(ADD|MODIFY) COLUMN|FORGET PARTITION) .*"
     r"|CREATE MATERIALIZED VIEW (?!.* POPULATE ).*|CREATE TABLE .* ENGINE = Distributed\(.*",
     re.DOTALL,
 )
@@ -85,6 +86,7 @@ class Run:
         self._siblings: dict[Part, Rows] = {}
         self._doubled: dict[Hashable, list[Part]] = defaultdict(list)  # harmless in a side table
         self._stopped: set[str] = set()
+        self._attached: set[Part] = set()
         self._renumbered: set[Place] = set()  # these get parts whose new names are unknown
         # Similar steps in a row only add parts, or only remove some, so they are judged together.
         self._batch: tuple[Action, str] | None = None
@@ -100,15 +102,17 @@ class Run:
         match step.action, step.target:
             case Action.STOP, _:
                 self._stopped |= self._servers(step.replica)
+            case Action.REPAIR, "macro-mismatch":  # the server no longer compares its parts with these znodes
+                for holding in self._on_servers(step.replica):
+                    self.holdings[holding.place] = replace(holding, unregistered=frozenset(), is_lost=False)
             case _ if is_inert(step):
                 pass
             case Action.SQL, _:
                 self._statement(step)
             case Action.START, _:
-                servers = self._servers(step.replica)
-                self._stopped -= servers
-                for place in [place for place, each in self.holdings.items() if place[0] in servers]:
-                    self._attach_table(*place)
+                self._stopped -= self._servers(step.replica)
+                for holding in self._on_servers(step.replica):
+                    self._attach_table(*holding.place)
             case Action.SET_ZNODE, _:
                 self._set_znode(step.target, step.value)
             case Action.DELETE_ZNODE, _:
@@ -153,7 +157,7 @@ class Run:
         if any(each.replica and not each.is_member for each in serving):
             return False
         # The parts that the steps have attached were compared with the others then.
-        own = [(each, part) for each in serving for part in each.active if part not in self._siblings]
+        own = [(each, part) for each in serving for part in each.active if part not in self._attached]
         is_changing = any(part in each.unregistered or part in each.dropping for each, part in own)
         return not is_changing and all(part.numbering == each.group for each, part in own)
 
@@ -181,6 +185,10 @@ class Run:
         if len(servers := self._servers(name)) > 1:
             raise UnknownEffect(f"names {name}, which can be one of several servers")
         return next(iter(servers), name)
+
+    def _on_servers(self, name: str) -> list[Holding]:
+        servers = self._servers(name)
+        return [holding for place, holding in self.holdings.items() if place[0] in servers]
 
     def _known(self, place: Place) -> Holding:
         if place not in self.holdings or not self.holdings[place].is_listed:
@@ -235,6 +243,7 @@ class Run:
 
     def _activate(self, holding: Holding, parts: Sequence[Part]) -> None:
         self._activated[holding.place] += parts
+        self._attached.update(parts)
         self._renumbered.update(replica.place for replica in self._replicas(holding))
         self.moved[holding.place] = None
         self._update(holding, active=(*holding.active, *parts))
@@ -272,7 +281,7 @@ class Run:
             holding = self._update(self._deactivate(holding, ignored, "ignored_"), unregistered=frozenset())
         for source in self._replicas(holding) if holding.is_lost else ():
             if not source.is_lost:
-                unknown = [part for part in holding.active if not _expects(source, part)]
+                unknown = [p for p in holding.active if p not in self._attached and not _expects(source, p)]
                 holding = self._update(self._deactivate(holding, unknown, "clone_"), planned=())
 
     def _unregister(self, group: Hashable, replica: str | None = None) -> None:
@@ -290,7 +299,7 @@ class Run:
         if holding and name == "is_lost":
             self._update(holding, is_lost=value != "0")
         elif holding and name == "flags/force_restore_data":
-            self._load(self._update(holding, is_forced=True))  # a read-only table retries by itself
+            self._load(self._update(holding, is_forced=True))  # the table may be retrying its start
         elif name == "digest" and members and (server := members[0].server):
             # Recovery replaces the non-replicated tables whose definitions differ, and which those are is unknown.
             for place in self._in_database(server.report.name, backquote_if_needed(server.database)):
@@ -353,6 +362,9 @@ class Run:
     def _restart(self, server: str, table: str) -> None:
         if (holding := self.holdings.get((server, table))) and holding.is_attached:
             self._load(holding)
+
+    def _force(self, server: str, table: str) -> None:
+        self._update(self._known((server, table)), is_forced=True)
 
     def _attach_table(self, server: str, table: str) -> None:
         if holding := self.holdings.get((server, table)):
@@ -493,6 +505,7 @@ def _without_source(part: Part, directory: str) -> Part:
 _STATEMENTS: dict[str, Callable[..., None]] = {
     rf"SYSTEM RESTART REPLICA {_TABLE}": Run._restart,
     rf"ATTACH TABLE {_TABLE}": Run._attach_table,
+    rf"ALTER TABLE {_TABLE} {_FORCING} = [0-9.]+": Run._force,
     rf"DETACH TABLE {_TABLE}(?: PERMANENTLY)?": Run._detach_table,
     rf"DROP TABLE {_TABLE}(?: SYNC)?": Run._drop_table,
     rf"DROP DATABASE ({NAME})(?: SYNC)?": Run._drop_database,
