@@ -199,6 +199,10 @@ class _Group:
         self._may_be_renamed = bool(members and others)
         self._reused = _reused_numbers(members) | _reused_numbers(others)
         self._repeated = _repeated_checksums(members).union(*(_repeated_checksums([other]) for other in others))
+        # One checksum under two numbers, and on no server twice: one of them may have been restored before.
+        renamed = _repeated_checksums(others) - self._repeated
+        parts = (item for other in others for item in other.parts.items()) if renamed else ()
+        self._reused |= {name.partition_id for name, row in parts if row["rows"] and _checksum(row) in renamed}
         if self._may_be_renamed:
             self._repeated |= _awaited_checksums(members, others)
         self._have_common_part = _have_common_part(members) or _have_common_part(others)

@@ -7,6 +7,10 @@ ZooKeeper is restored from a backup. So `all_0_2_1` on r1 has the rows of `all_1
 - r1 still lists an outdated source of `all_0_2_1` with the checksum of that part.
 
 Whatever cannot be proven is false in both relations: such parts may lack each other's rows, and may share some.
+
+Two states look like others, and are misjudged. Under reassigned block numbers, separate inserts with equal rows that
+are each on another replica look like copies. And a replica that missed a whole restore looks like a lagging one, if
+its peer has lost its znodes again, has merged and cleaned up the renamed parts, and still shares a part with it.
 """
 
 from __future__ import annotations
