@@ -186,16 +186,20 @@ def untested() -> list[str]:
         tested += (when for looped, when in IN_THE_LOOP if looped == kind)
         # Any other condition is that of a first choice which the gate has refused.
         conditions = [each["when"] for each in keys.get("alternatives", ())]
-        has_first = any(not (when and any(each.startswith(when) for each in conditions)) for when in tested)
+        has_first = any(not any(_selects(when, condition) for condition in conditions) for when in tested)
         # conformance/clickhouse_18/test_ddl_queue.py executes these two.
         if "steps" in keys and not has_first and kind not in ("ddl-task-running", "ddl-host-absent"):
             missing.append(kind)
         missing += [
             f"{kind}: {each['when']}"
             for each in keys.get("alternatives", ())
-            if "steps" in each and not any(when and each["when"].startswith(when) for when in tested)
+            if "steps" in each and not any(_selects(when, each["when"]) for when in tested)
         ]
     return missing
+
+
+def _selects(when: str, template: str) -> bool:
+    return bool(when) and (template.startswith(when) or begins_as(template, when))
 
 
 def _awaited(site: Site, kind: str, replica: str | None, may_wait: bool) -> Finding | Explanation:

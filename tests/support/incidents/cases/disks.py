@@ -6,7 +6,8 @@ from tests.support.incidents.cases.rollbacks import like_clickhouse, without_err
 from tests.support.incidents.registry import incident
 from tests.support.inspected import get, mutate
 
-WITHOUT_A_BREAK = "If you can run all steps without a break"
+# "If you can run all steps without a break", or "If you have a backup" on 18.16, which does not list detached/.
+WITH_CARE = "If you "
 
 
 def enqueue(site, replica, text):
@@ -93,7 +94,7 @@ def unexpected_parts_are_not_listed(site):
     like_clickhouse(site)
 
 
-@incident("merged-part-missing", [1, 2], when=WITHOUT_A_BREAK)
+@incident("merged-part-missing", [1, 2], when=WITH_CARE)
 def result_of_a_merge_is_awaited_forever(site):
     site.filled()
     site.stop("r2")
@@ -101,7 +102,7 @@ def result_of_a_merge_is_awaited_forever(site):
     site.start("r2")
 
 
-@incident("merged-part-missing", [1, 2, 3], when=WITHOUT_A_BREAK)
+@incident("merged-part-missing", [1, 2, 3], when=WITH_CARE)
 def only_the_other_replica_has_all_rows(site):
     """On r1, which comes first, the remedy would lose row 3."""
     site.filled()

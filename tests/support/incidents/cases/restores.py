@@ -2,7 +2,7 @@
 
 from tests.support.cluster import ROOT
 from tests.support.incidents.cases.replicas import NO_RESTORE
-from tests.support.incidents.registry import COMPARE_AFTERWARDS, chosen, incident
+from tests.support.incidents.registry import COMPARE_AFTERWARDS, incident
 
 BOTH = "r1", "r2"
 
@@ -68,8 +68,11 @@ def second_loss_of_znodes(site):
     merge(site, "r1", "2")
     site.settle()
     lose_znodes(site)
-    found = site.until(lambda: _restoring(site), "the first restore has steps")
-    site.execute(chosen(found).steps)
+    for name in BOTH:
+        restore(site, name)
+    if not (site.folder("r2") / "detached/2_0_1_1").exists():  # r2 may have attached it instead of fetching
+        ((part,),) = site.sql("r2", "SELECT name FROM system.parts WHERE table = 't' AND active")
+        site.copy_part("r2", part, "detached/2_0_1_1")
     site.insert("r1", 10)
     site.settle()
     for name in BOTH:
@@ -78,7 +81,3 @@ def second_loss_of_znodes(site):
         site.insert(name, key)
         merge(site, name, str(key // 10))
     lose_znodes(site)
-
-
-def _restoring(site):
-    return next((each for each in site.diagnosis().root_causes() if each.kind == "znodes-missing"), None)
