@@ -85,6 +85,7 @@ class Run:
         self._changed: dict[Place, None] = {}
         self._siblings: dict[Part, Rows] = {}
         self._doubled: dict[Hashable, list[Part]] = defaultdict(list)  # harmless in a side table
+        self._changed_by_start = dict.fromkeys(inventory.changed_by_start)
         self._stopped: set[str] = set()
         self._attached: set[Part] = set()
         self._renumbered: set[Place] = set()  # these get parts whose new names are unknown
@@ -103,7 +104,7 @@ class Run:
             case Action.STOP, _:
                 self._stopped |= self._servers(step.replica)
             case Action.REPAIR, "macro-mismatch":  # the server no longer compares its parts with these znodes
-                for holding in self._on_servers(step.replica):
+                for holding in self._starting(step.replica):
                     self.holdings[holding.place] = replace(holding, unregistered=frozenset(), is_lost=False)
             case _ if is_inert(step):
                 pass
@@ -111,8 +112,9 @@ class Run:
                 self._statement(step)
             case Action.START, _:
                 self._stopped -= self._servers(step.replica)
-                for holding in self._on_servers(step.replica):
+                for holding in self._starting(step.replica):
                     self._attach_table(*holding.place)
+                    del self._changed_by_start[holding.place]
             case Action.SET_ZNODE, _:
                 self._set_znode(step.target, step.value)
             case Action.DELETE_ZNODE, _:
@@ -186,9 +188,11 @@ class Run:
             raise UnknownEffect(f"names {name}, which can be one of several servers")
         return next(iter(servers), name)
 
-    def _on_servers(self, name: str) -> list[Holding]:
+    def _starting(self, name: str) -> list[Holding]:
+        """Return the tables that a start of the server may change."""
         servers = self._servers(name)
-        return [holding for place, holding in self.holdings.items() if place[0] in servers]
+        places = (place for place in self._changed_by_start if place[0] in servers)
+        return [self.holdings[place] for place in places if place in self.holdings]
 
     def _known(self, place: Place) -> Holding:
         if place not in self.holdings or not self.holdings[place].is_listed:
@@ -222,7 +226,7 @@ class Run:
         holding = replace(holding, **changes)
         self.holdings[holding.place] = holding
         self._joined[holding.group].add(holding.place)
-        self._changed[holding.place] = None
+        self._changed[holding.place] = self._changed_by_start[holding.place] = None
         return holding
 
     def _record(self, harm: Harm, place: Place, parts: Iterable[Part]) -> None:
@@ -273,8 +277,8 @@ class Run:
 
     def _load(self, holding: Holding) -> None:
         """Start a table. It detaches the parts that its znodes lack or, if it is lost, that its source lacks."""
-        if holding.is_writable != (is_writable := holding.is_member or not holding.replica):
-            holding = self._update(holding, is_writable=is_writable)
+        if holding.is_writable != holding.can_be_writable:
+            holding = self._update(holding, is_writable=holding.can_be_writable)
         if holding.is_forced:
             self._known(holding.place)
         if ignored := [part for part in holding.active if part in holding.unregistered]:
@@ -437,7 +441,7 @@ class Run:
         def is_named(directory: str) -> bool:
             return directory == name if noun == "PART" else directory.startswith(f"{name}_")
 
-        is_working = holding.is_writable and (holding.is_member or not holding.replica)
+        is_working = holding.is_writable and holding.can_be_writable
         if not (holding.is_attached if verb == "DROP DETACHED" else is_working):
             raise UnknownEffect(f"alters {table}, which may be read-only or detached")
         if verb == "ATTACH":

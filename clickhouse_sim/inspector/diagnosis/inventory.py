@@ -51,6 +51,10 @@ class Holding:
     is_lost: bool = False
     is_forced: bool = False  # force_restore_data
 
+    @property
+    def can_be_writable(self) -> bool:
+        return self.is_member or not self.replica
+
 
 @dataclass
 class _Listing:
@@ -113,6 +117,15 @@ class Inventory:
                 if engine == "MergeTree" and name not in masked and " TTL " not in row["create_table_query"]:
                     found.add((report.name, sql_name(name)))
         return found
+
+    @cached_property
+    def changed_by_start(self) -> list[Place]:
+        """The tables that a start of their server changes."""
+        return [
+            place
+            for place, own in self.holdings.items()
+            if own.unregistered or own.is_lost or not own.is_attached or own.is_writable != own.can_be_writable
+        ]
 
     @cached_property
     def groups(self) -> dict[Hashable, list[Place]]:
