@@ -302,6 +302,8 @@ class Run:
         ]
         if holding and name == "is_lost":
             self._update(holding, is_lost=value != "0")
+            # The lost replicas may now have a source, also those whose servers were not read.
+            self._changed |= {other.place: None for other in self._replicas(holding) if other.is_lost}
         elif holding and name == "flags/force_restore_data":
             self._load(self._update(holding, is_forced=True))  # the table may be retrying its start
         elif name == "digest" and members and (server := members[0].server):
