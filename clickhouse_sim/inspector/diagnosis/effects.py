@@ -388,6 +388,14 @@ class Run:
             self._destroy(holding, parts)
 
     def _drop_database(self, server: str, database: str) -> None:
+        """The inventory lacks send queues, detached tables and engines other than MergeTree."""
+        replicas = (replica.server for known in self._databases for replica in known.all_replicas if replica.server)
+        own = [
+            each for each in replicas if (each.report.name, backquote_if_needed(each.database)) == (server, database)
+        ]
+        names = (sql_name((each.database, name)) for each in own for name in each.only_copies(()))
+        if not (own and own[0].is_complete and all((server, name) in self.holdings for name in names)):
+            raise UnknownEffect(f"drops {database}, which may have rows that are in no listed part")
         for place in self._in_database(server, database):
             self._drop_table(*place)
 
