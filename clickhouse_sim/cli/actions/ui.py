@@ -11,10 +11,19 @@ from clickhouse_sim.inspector.ui.documents import Documents
 from clickhouse_sim.inspector.ui.server import PageServer
 
 
-def serve_page(table: str | None, port: int, refresh: float | None, stuck_after: float, origin: Origin) -> None:
+def serve_page(
+    table: str | None,
+    port: int,
+    refresh: float | None,
+    stuck_after: float,
+    origin: Origin,
+    accepted: tuple[str, ...] = (),
+) -> None:
     """Read the source once, so that its errors end the command, and serve until interrupted."""
     refresh = refresh or (1 if origin.is_local else 10)
-    documents = Documents(origin.source, table or "", stuck_after, refresh, source_options(origin, stuck_after))
+    documents = Documents(
+        origin.source, table or "", stuck_after, refresh, source_options(origin, stuck_after), accepted
+    )
     with PageServer(documents, port) as server:
         with reporting_if_slow(reading_notice("the tables", table)):
             overview = documents.overview()

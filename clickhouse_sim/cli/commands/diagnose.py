@@ -14,6 +14,15 @@ if TYPE_CHECKING:
     from clickhouse_sim.cli.actions.origin import Origin
     from clickhouse_sim.cli.output.render import Renderer
 
+_accept = click.option(
+    "--accept",
+    "accepted",
+    multiple=True,
+    metavar="TOKEN",
+    envvar="CHSIM_ACCEPT",
+    show_envvar=True,
+    help="Accept the directories in detached/ for which a finding gives this token. Repeatable.",
+)
 _stuck_after = click.option(
     "--stuck-after",
     type=FiniteRange(min=0),
@@ -60,15 +69,7 @@ def why(
 @click.command()
 @table_argument
 @_stuck_after
-@click.option(
-    "--accept",
-    "accepted",
-    multiple=True,
-    metavar="TOKEN",
-    envvar="CHSIM_ACCEPT",
-    show_envvar=True,
-    help="Accept the directories in detached/ for which a finding gives this token. Repeatable.",
-)
+@_accept
 @source_options
 @output_format
 def check(
@@ -181,8 +182,11 @@ def snapshot(table: str | None, output: Path, origin: Origin) -> None:
     help="Time between reads. Default: 1, or 10 with --zookeeper.",
 )
 @_stuck_after
+@_accept
 @source_options
-def ui(table: str | None, port: int, refresh: float | None, stuck_after: float, origin: Origin) -> None:
+def ui(
+    table: str | None, port: int, refresh: float | None, stuck_after: float, accepted: tuple[str, ...], origin: Origin
+) -> None:
     """Show causes, queues, parts and znodes in a browser.
 
     \b
@@ -193,4 +197,4 @@ def ui(table: str | None, port: int, refresh: float | None, stuck_after: float, 
     """
     from clickhouse_sim.cli.actions.ui import serve_page
 
-    serve_page(table, port, refresh, stuck_after, origin)
+    serve_page(table, port, refresh, stuck_after, origin, accepted)

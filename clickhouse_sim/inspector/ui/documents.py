@@ -43,10 +43,12 @@ class Documents:
         stuck_after: float,
         refresh: float,
         options: Sequence[str] = (),
+        accepted: Sequence[str] = (),
     ) -> None:
         self._source = source
         self._scope = scope
         self._stuck_after = stuck_after
+        self._accepted = accepted
         self._refresh = refresh
         self._options = options
         self._lock = threading.RLock()  # one read at a time keeps the rate limit, and a Diagnosis is not thread-safe
@@ -86,7 +88,9 @@ class Documents:
         with self._lock:
             if self._overview is None or self._overview.expires <= time.monotonic():
                 started, source = time.monotonic(), self._source()
-                diagnosis = Diagnosis(source.snapshot(self._scope, Detail.DIAGNOSIS), self._stuck_after)
+                diagnosis = Diagnosis(
+                    source.snapshot(self._scope, Detail.DIAGNOSIS), self._stuck_after, self._accepted
+                )
                 found = harms(diagnosis, self._options)
                 document = overview(diagnosis, found)
                 document |= {
@@ -109,7 +113,7 @@ class Documents:
             started, source = time.monotonic(), self._source()
             snapshot = source.snapshot(path, Detail.EVERYTHING)
             if snapshot.tables:
-                diagnosis = Diagnosis(snapshot, self._stuck_after)
+                diagnosis = Diagnosis(snapshot, self._stuck_after, self._accepted)
                 document = table_view(diagnosis, self._cluster().harms, self._options)
                 return _Cached(self._expiry(source, started, _TABLE_REST), document, diagnosis)
         raise UnknownTable(f"no znodes found for table {path}")
