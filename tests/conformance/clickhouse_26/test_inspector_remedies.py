@@ -26,6 +26,7 @@ _REASONS = {
     "all servers of the reference have one UUID, so two of them can be active as one replica": [
         "name_of_another_replica"
     ],
+    "the entries of a killed mutation succeed at their next attempt, which ends the finding": ["killed_conversion"],
     "the reference's sender of parts is ours, and ignores SYSTEM STOP": [
         *("stopped_sends", "stopped_sends_without_a_message", "sends_that_stay_stopped"),
     ],
