@@ -6,6 +6,7 @@ import pytest
 
 from clickhouse_sim.inspector.diagnosis import mutation_errors, mutations, part_checks
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
+from clickhouse_sim.inspector.diagnosis.gate import Gate, Review
 from clickhouse_sim.inspector.diagnosis.restore_order import TableRestore
 from clickhouse_sim.inspector.diagnosis.steps import Action, Alternative, Step
 from clickhouse_sim.inspector.sources.source import LiveSource
@@ -79,7 +80,7 @@ def test_an_interrupted_remedy_is_continued(seed):
 
 def test_the_inner_table_of_a_view_changes_keeper():
     result = play(38, "like ClickHouse 25", "split_keeper")
-    assert result.outcome is Outcome.CURED, result.reason
+    assert (result.outcome, result.is_clean) == (Outcome.NEEDS_FACT, True), result.reason
     assert any("RESTORE REPLICA default.`.inner" in line for line in result.log)
 
 
@@ -181,10 +182,10 @@ def kill_the_oldest_mutation(monkeypatch):
     monkeypatch.setattr(mutations, "suspects", lambda table, entry, _: mutation_errors.applied_by(table, entry)[:1])
 
 
-def restore_the_first_replica_and_ignore_detached(monkeypatch):
+def restore_the_first_replica_without_the_gate(monkeypatch):
     monkeypatch.setattr(TableRestore, "in_order", property(lambda restore: restore.states))
-    monkeypatch.setattr(TableRestore, "_needed_parts", lambda restore, state: {})
-    monkeypatch.setattr("clickhouse_sim.inspector.diagnosis.leftovers.Restoration.is_leftover", lambda *_: False)
+    monkeypatch.setattr(TableRestore, "_needed", {})
+    monkeypatch.setattr(Gate, "review", lambda *_: Review())
 
 
 def ignore_the_limit_on_parts(monkeypatch):
@@ -199,7 +200,7 @@ def read_only_once(monkeypatch):
     ("put_back", "seeds", "source", "reason"),
     [
         (kill_the_oldest_mutation, (5, 10, 9), "local", "cancels a valid mutation"),
-        (restore_the_first_replica_and_ignore_detached, (75, 22), "local", "'hidden'"),
+        (restore_the_first_replica_without_the_gate, (75, 22), "local", "'hidden'"),
         (ignore_the_limit_on_parts, (142, 137), "remote", "Too many parts"),
         (read_only_once, range(1, 9), "local", "false alarm"),
     ],
