@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator
 from dataclasses import replace
-from typing import TypeVar
 
 from clickhouse_sim.inspector.diagnosis import (
     detached_parts,
@@ -15,14 +14,14 @@ from clickhouse_sim.inspector.diagnosis import (
     table_checks,
     topology_checks,
 )
-from clickhouse_sim.inspector.diagnosis.advice import Prose, advice, steps_text
+from clickhouse_sim.inspector.diagnosis.advice import advice
 from clickhouse_sim.inspector.diagnosis.causes import STUCK_AFTER_SECONDS
 from clickhouse_sim.inspector.diagnosis.coverage import gaps, unchecked
 from clickhouse_sim.inspector.diagnosis.database_checks import database_problems
 from clickhouse_sim.inspector.diagnosis.ddl_checks import queue_problems
 from clickhouse_sim.inspector.diagnosis.ddl_problems import with_stalled_table
 from clickhouse_sim.inspector.diagnosis.detached_tables import detached_everywhere
-from clickhouse_sim.inspector.diagnosis.explanations import Explanation, Question, explain
+from clickhouse_sim.inspector.diagnosis.explanations import Explanation, Question, explain, gated
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity
 from clickhouse_sim.inspector.diagnosis.gate import Gate
 from clickhouse_sim.inspector.diagnosis.inventory import Inventory
@@ -69,9 +68,6 @@ _PASSING = (
     *("table-detached", "table-definition-missing", "table-not-served", "table-not-listed", "zookeeper-unreachable"),
     *("znodes-missing", "orphaned-table", "unreadable"),
 )
-
-
-_Report = TypeVar("_Report", Finding, Explanation)
 
 
 class Diagnosis:
@@ -126,29 +122,15 @@ class Diagnosis:
 
     def explanations(self, question: Question) -> list[Explanation]:
         """Return the explanations, the worst first."""
+        others = [each.explanation(question, self.snapshot.time) for each in self.ddl_problems]
+        others += (each.explanation(question) for each in self.shard_problems)
         found = [each for waits in self.waits for each in explain(waits, question)]
-        found += filter(None, (each.explanation(question, self.snapshot.time) for each in self.ddl_problems))
-        found += filter(None, (each.explanation(question) for each in self.shard_problems))
-        return sorted(map(self.gated, found), key=lambda each: each.verdict.rank)
+        found += (gated(each, self.gate) for each in others if each)
+        return sorted(found, key=lambda each: each.verdict.rank)
 
     def findings(self) -> list[Finding]:
         """Return the findings of each table, database and replica, the worst first. See also `root_causes`."""
-        return list(map(self.gated, self._findings()))
-
-    def gated(self, report: _Report) -> _Report:
-        """Return it as it may be shown: steps that the gate refuses are an alternative, and each has its risk."""
-        if not (report.steps or report.alternatives):
-            return replace(report, prose=None)
-        prose = (report.prose or Prose(text=steps_text(report.steps)))._replace(steps=report.steps)
-        prose = prose.reviewed(lambda steps: self.gate.review(steps, report.zookeeper_path))
-        return replace(
-            report,
-            remedy=prose.remedy,
-            steps=prose.steps,
-            alternatives=prose.alternatives,
-            rows=prose.rows,
-            prose=None,
-        )
+        return [gated(found, self.gate) for found in self._findings()]
 
     def _findings(self) -> list[Finding]:
         found = [
@@ -186,7 +168,7 @@ class Diagnosis:
         roots = folded(others, self.snapshot, self.waits, disasters)
         shown = {(found.table, found.evidence) for found in roots}  # `folded` returns only disasters with symptoms
         roots += (head for head, _ in unshared if (head.table, head.evidence) not in shown)
-        return sorted(map(self.gated, roots), key=lambda found: found.severity.rank)
+        return sorted((gated(found, self.gate) for found in roots), key=lambda found: found.severity.rank)
 
     def _is_passing(self, finding: Finding) -> bool:
         return finding.kind in _PASSING and self.snapshot.is_unsettled(finding.zookeeper_path, finding.replica)

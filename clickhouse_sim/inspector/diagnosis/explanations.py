@@ -4,10 +4,13 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from typing import TypeVar
 
-from clickhouse_sim.inspector.diagnosis.advice import Advice, Prose, table_advice
+from clickhouse_sim.inspector.diagnosis.advice import Advice, Prose, steps_text, table_advice
 from clickhouse_sim.inspector.diagnosis.causes import Cause, Verdict
+from clickhouse_sim.inspector.diagnosis.findings import Finding
+from clickhouse_sim.inspector.diagnosis.gate import Gate
 from clickhouse_sim.inspector.diagnosis.steps import Alternative, Step
 from clickhouse_sim.inspector.diagnosis.stops import STOP_KINDS, needed_actions
 from clickhouse_sim.inspector.diagnosis.waits import Waits
@@ -59,16 +62,29 @@ class Explanation:
 
 
 _Wait = tuple[DecodedEntry | Mutation | None, Cause]
+_Report = TypeVar("_Report", Finding, Explanation)
 _EVERYTHING = Question()
+
+
+def gated(report: _Report, gate: Gate) -> _Report:
+    """Return it as it may be shown: steps that the gate refuses are an alternative, and each has its risk."""
+    if not (report.steps or report.alternatives):
+        return replace(report, prose=None)
+    prose = (report.prose or Prose(text=steps_text(report.steps)))._replace(steps=report.steps)
+    prose = prose.reviewed(lambda steps: gate.review(steps, report.zookeeper_path))
+    alternatives = prose.alternatives
+    return replace(
+        report, remedy=prose.remedy, steps=prose.steps, alternatives=alternatives, rows=prose.rows, prose=None
+    )
 
 
 def explain(waits: Waits, question: Question = _EVERYTHING) -> list[Explanation]:
     """Return the explanations, the worst first. An entry with several causes is in the explanation of each."""
-    return [explanation for explanation, _ in explained_causes(waits, question)]
+    return [gated(explanation, waits.gate) for explanation, _ in explained_causes(waits, question)]
 
 
 def explained_causes(waits: Waits, question: Question = _EVERYTHING) -> list[tuple[Explanation, Cause]]:
-    """As `explain`, with one of the causes of each explanation."""
+    """As `explain`, with one of the causes of each explanation. These have yet to pass the gate."""
     groups: dict[tuple[Replica, str, str], list[_Wait]] = defaultdict(list)
     for replica in waits.table.replicas:
         if question.replica in (None, replica.name):

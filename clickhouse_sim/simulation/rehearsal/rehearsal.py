@@ -18,7 +18,7 @@ from typing import Any
 from clickhouse_sim.inspector.diagnosis.causes import Verdict as Wait
 from clickhouse_sim.inspector.diagnosis.causes import replica_cause
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
-from clickhouse_sim.inspector.diagnosis.explanations import explain
+from clickhouse_sim.inspector.diagnosis.explanations import explained_causes
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity
 from clickhouse_sim.inspector.diagnosis.rebuilt_queue import with_full_range
 from clickhouse_sim.inspector.diagnosis.steps import Action, Step
@@ -154,8 +154,9 @@ class Rehearsal:
 
     def __init__(self, waits: Waits, findings: list[Finding]) -> None:
         self.waits = waits
-        explanations = explain(waits) if waits.table.path in waits.table.snapshot.nodes else []
-        self.explanations = [each for each in explanations if each.verdict is not Wait.WAITING]
+        # These still have the steps that the gate refuses, which are worth a rehearsal.
+        explanations = explained_causes(waits) if waits.table.path in waits.table.snapshot.nodes else []
+        self.explanations = [each for each, _ in explanations if each.verdict is not Wait.WAITING]
         self.findings = _problems(findings, waits.table.path)
         self._sizes = [
             found for found in findings if found.zookeeper_path == waits.table.path and found.kind in _SIZES
@@ -200,6 +201,9 @@ class Rehearsal:
         is_contradicted = any(case.run.outcome.harms_rows for case in report.other_cases)
         if by_runs.is_safe is None and (review.need_runs or is_contradicted or _has_lost_rows(report)):
             return by_runs
+        is_proposed = report.steps == self.proposed_steps()
+        if is_proposed and (risk := self.waits.gate.review(report.steps, self.waits.table.path).risk):
+            return Safety(None, [f"`chsim check` offers these steps only as an alternative. {risk}"])
         kills = " ".join(step.value for step in report.steps if step.value.startswith("KILL MUTATION"))
         requested = requested_deletions(self.waits)
         if deletions := [name for name in requested if f"'{name.removeprefix('mutation ')}'" not in kills]:

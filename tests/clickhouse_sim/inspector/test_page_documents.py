@@ -183,3 +183,10 @@ def test_a_cluster_without_findings_still_has_its_limits():
     overview = documents(Tree()).overview()
     assert overview["groups"] == []
     assert "Only znodes were read for r1 and r2" in overview["limits"][0]
+
+
+def test_the_remedy_beside_a_queue_has_passed_the_gate():
+    tree = Tree().parts("r1", "all_1_1_0").stop("r1").put("replicas/r1/is_lost", "1")
+    (remedy,) = documents(tree).entries("/tables/01/t", cause="replica-lost")["remedies"]
+    assert remedy["steps"] == ()
+    assert "all_1_1_0 on r1" in remedy["alternatives"][0]["risk"]
