@@ -77,7 +77,7 @@ _SENTENCES = {
     Action.DELETE_ZNODE: "delete the znode {target} and everything below it.",
     Action.REMOVE_PART: "move the directory {target} out of the directory of {value} on {replica}, and keep it.",
     Action.REPAIR: "{value}",
-    Action.WAIT: "wait until {replica} has caught up.",
+    Action.WAIT: "wait for {replica} to catch up.",
 }
 
 
