@@ -251,7 +251,7 @@ class Table:
         elif found := re.match(r"rename detached/(\S+) to detached/(\S+) ", step.value):
             if found[1] in server.detached and found[2] not in server.detached:
                 server.detached[found[2]] = server.detached.pop(found[1])
-        elif step.action != "wait":
+        elif step.action != "wait" and not (step.action == "set-znode" and "/parts/" in step.target):  # only a fetch
             self._destroy_all()
 
     def _remove_directory(self, server, directory):
