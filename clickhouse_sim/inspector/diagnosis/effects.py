@@ -231,7 +231,9 @@ class Run:
 
     def _record(self, harm: Harm, place: Place, parts: Iterable[Part]) -> None:
         for part in parts:
-            self.harms[harm, place[1]][part] = self.moved[place] = None
+            self.harms[harm, place[1]][part] = None
+            if harm is not Harm.DESTROYED:  # dropping a directory changes no count
+                self.moved[place] = None
 
     def _deactivate(self, holding: Holding, parts: Sequence[Part], prefix: str = "") -> Holding:
         if not parts:
@@ -394,7 +396,7 @@ class Run:
             each for each in replicas if (each.report.name, backquote_if_needed(each.database)) == (server, database)
         ]
         names = (sql_name((each.database, name)) for each in own for name in each.only_copies(()))
-        if not (own and own[0].is_complete and all((server, name) in self.holdings for name in names)):
+        if not (own and own[0].is_complete and all((server, name) in self._inventory.holdings for name in names)):
             raise UnknownEffect(f"drops {database}, which may have rows that are in no listed part")
         for place in self._in_database(server, database):
             self._drop_table(*place)
