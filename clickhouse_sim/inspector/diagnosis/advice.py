@@ -279,8 +279,11 @@ def _plan(
 
 
 def steps_text(steps: Sequence[Step], most: int = _MOST_STEPS) -> str:
-    if (rest := len(steps) - most) > 0:
-        return _numbered([*steps[:most], f"continue with {rest:,} more steps, which --format jsonl lists."])
+    """Of a long list, the last step is shown too, since it may be the query that the others prepare."""
+    if (rest := len(steps) - most - 1) > 1:
+        return _numbered(
+            [*steps[:most], f"continue with {rest:,} more steps, which --format jsonl lists.", steps[-1]]
+        )
     return _numbered(steps)
 
 

@@ -15,6 +15,7 @@ from typing import NamedTuple
 from clickhouse_sim.inspector.diagnosis.advice import advice
 from clickhouse_sim.inspector.diagnosis.disks import changed_parts
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity
+from clickhouse_sim.inspector.diagnosis.missing_parts import may_be_dropped
 from clickhouse_sim.inspector.diagnosis.parts import Part, Rows
 from clickhouse_sim.inspector.diagnosis.server_reasons import unix_time
 from clickhouse_sim.inspector.diagnosis.side_tables import SideTable
@@ -45,6 +46,7 @@ class _Directory(NamedTuple):
     reason: str
     part: PartName | None
     is_older: bool = False  # than its replica's znodes
+    may_be_outdated: bool = False  # this only lowers the severity
 
     @property
     def name(self) -> str:
@@ -85,7 +87,11 @@ def of_replicas(waits: Waits, accepted: Collection[str]) -> Iterator[Finding]:
     for replica, own in directories.items():
         if own:
             present = _parts_with_rows(waits, replica)
-            unproven += (found for found in own if not _is_explained(waits, replica, found, present, requested))
+            unproven += (
+                _with_likely_origin(table, replica, found)
+                for found in own
+                if not _is_explained(waits, replica, found, present, requested)
+            )
     if unproven:
         yield _finding(table.name, table.path, unproven, present, accepted)
 
@@ -109,6 +115,14 @@ def _is_explained(
     is_later = unix_time(found.row["modification_time"]) > _created(table, replica) + _CLOCK_SKEW_SECONDS
     is_everywhere = all(_overlaps(names, part) for names in requested)
     return bool(is_leaving) or sum((is_later, is_everywhere, not _overlaps(present, part))) >= 2
+
+
+def _with_likely_origin(table: Table, replica: Replica, found: _Directory) -> _Directory:
+    """A restore moves the outdated parts to ignored_, and a restart the empty ones that a drop has left."""
+    if found.reason != "ignored" or found.part is None:
+        return found
+    follows_drop = not table.never_allocated(found.part) and may_be_dropped(table, replica, found.part)
+    return found._replace(may_be_outdated=found.is_older or follows_drop)
 
 
 def _overlaps(parts: PartSet, part: PartName) -> bool:
@@ -155,15 +169,12 @@ def _has_sources(active: PartSet, part: PartName | None) -> bool:
 def _finding(table: str, path: str, found: list[_Directory], present: PartSet, accepted: Collection[str]) -> Finding:
     holders = listed(sorted({directory.replica for directory in found}))
     evidence = f"detached/ on {holders} has {listed(sorted({directory.name for directory in found}))}."
-    # A restore gives this prefix to the outdated parts, whose rows are in those that it attaches.
-    suspects = (each for each in found if not (each.reason == "ignored" and each.is_older))
+    suspects = (each for each in found if not each.may_be_outdated)
     uncovered = {each.name for each in suspects if not (each.part and present.containing(each.part))}
     if uncovered:
         evidence += f" No active part covers {listed(sorted(uncovered))}, so the table may lack those rows."
     else:
-        evidence += (
-            " A restore or a crash leaves such copies, but their names do not prove that the table has the rows."
-        )
+        evidence += " A restart or a restore leaves outdated and empty parts there, but names do not prove that."
     severity = Severity.WARNING if uncovered else Severity.UNKNOWN
 
     names = sorted((directory.name, unix_time(directory.row["modification_time"])) for directory in found)

@@ -25,6 +25,7 @@ from clickhouse_sim.inspector.diagnosis.explanations import Explanation, Questio
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity
 from clickhouse_sim.inspector.diagnosis.gate import Gate
 from clickhouse_sim.inspector.diagnosis.inventory import Inventory
+from clickhouse_sim.inspector.diagnosis.misnamed_tables import NAMES_DIFFER
 from clickhouse_sim.inspector.diagnosis.missing_tables import rebuilds
 from clickhouse_sim.inspector.diagnosis.restores import lost_znodes, table_restores, unrestorable_databases
 from clickhouse_sim.inspector.diagnosis.restores import unregistered as unregistered
@@ -146,7 +147,11 @@ class Diagnosis:
         found += detached_everywhere(self.snapshot, self.tables)
         found += unrestorable_databases(self.snapshot)
         found += (each for rebuild in self.rebuilds for each in rebuild.findings())
-        found += gaps(self.snapshot, self.tables)
+        # A server lists the table under its other name, which was not selected.
+        is_misnamed = bool(self.snapshot.scope) and any(each.kind == NAMES_DIFFER for each in found)
+        found += (
+            gap for gap in gaps(self.snapshot, self.tables) if not (is_misnamed and gap.kind == "table-not-listed")
+        )
         restoring = {self.gate.inventory.path(restore.path) for restore in self.restores}  # that may attach the rows
         settled = (waits for waits in self.waits if waits.table.path not in restoring)
         found += (each for waits in settled for each in detached_parts.of_replicas(waits, self._accepted))

@@ -98,6 +98,8 @@ class Gate:
                 f"{table} now has {listed(now, 5)}. Afterwards, expect {expected} from SELECT count() FROM "
                 f"{table} on each replica"
             )
+            if left_out := run.harms.get((Harm.LEFT_OUT, table)):
+                sentences[table, group] += f", which is without {_count(newest(left_out))} in doubt"
         return "".join(f"{sentence}. " for sentence in _shortened(list(sentences.values()))).rstrip()
 
     def _name(self, server: str, replica: str) -> str:

@@ -228,7 +228,9 @@ def _lost_evidence(
     lost = list(dict.fromkeys(".".join(restore.states[0].table_name) for restore in restores))
     lost += (f"the database {database.name}" for database in databases)
     comparisons = list(filter(None, (restore.comparison(server_of) for restore in restores)))
-    sentences = [f"There are no znodes for {listed(lost)} on {listed(servers)}.", *comparisons[:3]]
+    is_everywhere = all({*map(server_of, restore.states)} == {*servers} for restore in restores)
+    where = listed(servers) if is_everywhere else f"one or more of {listed(servers)}"
+    sentences = [f"There are no znodes for {listed(lost)} on {where}.", *comparisons[:3]]
     for database in databases:
         if unknown := listed(database.unknown_tables):
             sentences.append(

@@ -57,7 +57,7 @@ def test_an_exchange_on_one_server(servers, side):
     servers[0].query(f"EXCHANGE TABLES {' AND '.join(names)}")
     (found,) = check(servers[0])
     assert (found["kind"], found["steps"]) == ("table-names-differ", [])
-    assert check(servers[0], names[0])[0]["kind"] == "table-names-differ"
+    assert {each["kind"] for each in check(servers[0], names[0])} == {"table-names-differ"}
     (choice,) = (each for each in found["alternatives"] if f"on r{side + 1} are" in each["condition"])
     for step in choice["steps"]:
         servers[int(step["replica"][1]) - 1].query(step["value"])
