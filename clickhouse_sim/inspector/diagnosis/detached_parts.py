@@ -100,7 +100,10 @@ def _is_explained(
     waits: Waits, replica: Replica, found: _Directory, present: PartSet, requested: list[PartSet]
 ) -> bool:
     """`requested` has, for each replica, the names of its directories without a prefix."""
-    table, part = waits.table, found.part
+    table, part, date = waits.table, found.part, unix_time(found.row["modification_time"])
+    is_later = date > _created(table, replica) + _CLOCK_SKEW_SECONDS
+    if part and not found.reason and is_later and date > table.snapshot.time - _CLOCK_SKEW_SECONDS:
+        return True  # a DETACH during the read, whose part the znodes may not have known yet
     if part is None or found.is_older or table.never_allocated(part):
         return False  # it is from other znodes
     is_leaving = waits.queues[replica].dropper(part) or part in changed_parts(table, replica)
@@ -112,7 +115,6 @@ def _is_explained(
         return False
     # Only DETACH and SYSTEM RESTORE REPLICA leave no prefix. DETACH does so later, on every replica, and leaves a
     # gap. Each of these signs can fail alone: by a clock, a lagging replica, or a merge across the gap.
-    is_later = unix_time(found.row["modification_time"]) > _created(table, replica) + _CLOCK_SKEW_SECONDS
     is_everywhere = all(_overlaps(names, part) for names in requested)
     return bool(is_leaving) or sum((is_later, is_everywhere, not _overlaps(present, part))) >= 2
 

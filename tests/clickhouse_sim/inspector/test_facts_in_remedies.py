@@ -302,6 +302,8 @@ def test_a_release_that_cannot_restore_a_database_is_told_so():
         ("all_1_1_0", 60, ["r2"], []),  # fetched or copied later
         ("all_1_1_0", -1, ["r1", "r2"], ["warning"]),  # the name is from earlier znodes
         ("all_1_1_0", 60, ["r1", "r2"], []),  # detached on purpose
+        ("new_0_0_0", 60, ["r1", "r2"], ["warning"]),  # these znodes have not given out its number
+        ("new_0_0_0", OLD + 1, ["r1"], []),  # inserted and detached after the znodes were read
     ],
 )
 def test_parts_that_clickhouse_detached_before_it_registered(name, seconds, holders, expected):
