@@ -135,6 +135,8 @@ class Waits:
         if entry is None:
             root = f"The entry cannot be decoded: {decoded.problem}."
             return reported or Cause("unreadable", Verdict.UNKNOWN, replica.name, root)
+        if self._has_just_finished(replica, decoded):
+            return self._unexplained(replica, decoded, entry)
         if on_disk := self._already_on_disk(replica, decoded, entry, reported):
             return on_disk
 
@@ -146,6 +148,11 @@ class Waits:
         if reported:
             return self._refined(replica, decoded, entry, reported)
         return self._unexplained(replica, decoded, entry)
+
+    def _has_just_finished(self, replica: Replica, entry: DecodedEntry) -> bool:
+        """The server is read after the znodes. Their parts may be newer than the entry, as after a drop."""
+        is_unlisted = replica.server is not None and replica.reported(entry) is None
+        return is_unlisted and self.table.snapshot.changed is not None and not self.is_overdue(entry.time)
 
     def _refined(self, replica: Replica, decoded: DecodedEntry, entry: LogEntry, reported: Cause) -> Cause:
         """Add to a server's report what the rest of the snapshot shows about it.

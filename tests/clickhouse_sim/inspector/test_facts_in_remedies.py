@@ -9,7 +9,7 @@ from clickhouse_sim.inspector.sources.snapshot import Snapshot
 from clickhouse_sim.inspector.sources.snapshot_file import load, save
 from clickhouse_sim.inspector.sources.system_tables import PART_HASH, server_report
 from replica.protocol.znodes import Host
-from tests.support.inspected import NOW, OLD, Tree, mutate
+from tests.support.inspected import NOW, OLD, Tree, get, mutate
 from tests.support.znode_trees import Log, diagnose
 
 PATH = "/tables/01/t"
@@ -322,3 +322,12 @@ def test_a_file_keeps_which_replicas_were_changing(tmp_path):
     diagnosis = Diagnosis(load(tmp_path / "file"))
     assert [found.replica for found in diagnosis.root_causes()] == ["r3"]
     assert any(PATH in phrase for phrase in diagnosis.unchecked())
+
+
+@pytest.mark.parametrize(("reported", "expected"), [({}, []), ({"num_tries": 1}, ["part-lost"])])
+def test_a_recent_fetch_is_lost_only_if_the_server_still_has_its_entry(reported, expected):
+    """Between the reads of the queue and the parts, the replica can fetch the part and drop its partition."""
+    tree = Tree(age=1).report("r1", "merges").report("r2", "merges").queue("r2", get("all_1_1_0"), **reported)
+    snapshot = tree.snapshot()
+    snapshot.changed = []
+    assert [found.kind for found in causes(snapshot)] == expected
