@@ -30,7 +30,7 @@ from clickhouse_sim.inspector.diagnosis.missing_tables import rebuilds
 from clickhouse_sim.inspector.diagnosis.restores import lost_znodes, table_restores, unrestorable_databases
 from clickhouse_sim.inspector.diagnosis.restores import unregistered as unregistered
 from clickhouse_sim.inspector.diagnosis.root_causes import folded
-from clickhouse_sim.inspector.diagnosis.unshared_tables import Comparison, with_keepers_joined
+from clickhouse_sim.inspector.diagnosis.unshared_tables import SPLIT_KEEPER, Comparison, with_keepers_joined
 from clickhouse_sim.inspector.diagnosis.waits import Waits
 from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.model.absence import explain_absences
@@ -153,6 +153,8 @@ class Diagnosis:
             gap for gap in gaps(self.snapshot, self.tables) if not (is_misnamed and gap.kind == "table-not-listed")
         )
         restoring = {self.gate.inventory.path(restore.path) for restore in self.restores}  # that may attach the rows
+        splits = (each for each in self.comparison.disasters if each.finding.kind == SPLIT_KEEPER)
+        restoring.update(path for split in splits for path, _ in split.places)
         settled = (waits for waits in self.waits if waits.table.path not in restoring)
         found += (each for waits in settled for each in detached_parts.of_replicas(waits, self._accepted))
         found += detached_parts.of_plain_tables(self.snapshot, self._accepted)

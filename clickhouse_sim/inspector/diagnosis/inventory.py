@@ -68,7 +68,9 @@ class _Listing:
 
     @property
     def is_writable(self) -> bool:
-        return not self.state.status["is_readonly"] if self.state else not self.replica or self.replica.is_active
+        if self.state:
+            return not self.state.status["is_readonly"]
+        return self.replica is None or bool(self.replica.is_active)
 
 
 class Inventory:
