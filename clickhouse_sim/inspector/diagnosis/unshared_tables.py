@@ -16,12 +16,11 @@ from dataclasses import dataclass, field, replace
 from itertools import permutations
 
 from clickhouse_sim.inspector.diagnosis.advice import advice, steps_text
-from clickhouse_sim.inspector.diagnosis.cluster_checks import REPLICATION_ON, cluster_problems
 from clickhouse_sim.inspector.diagnosis.conversions import Conversion, Group
-from clickhouse_sim.inspector.diagnosis.definition_checks import Changes, different_definitions
 from clickhouse_sim.inspector.diagnosis.findings import Disaster, Finding, Severity
-from clickhouse_sim.inspector.diagnosis.misnamed_tables import NAMES_DIFFER, misnamed, misnamed_finding
+from clickhouse_sim.inspector.diagnosis.misnamed_tables import NAMES_DIFFER
 from clickhouse_sim.inspector.diagnosis.row_counts import has_parts_of, lacking_partitions
+from clickhouse_sim.inspector.diagnosis.server_comparison import ServerComparison
 from clickhouse_sim.inspector.diagnosis.steps import Action, Step
 from clickhouse_sim.inspector.diagnosis.unshared_evidence import Split, listed_tables
 from clickhouse_sim.inspector.model.copies import Catalog, Copy, ShardTable, converted_from, plain_tables
@@ -31,8 +30,7 @@ from clickhouse_sim.inspector.model.hosts import table_names
 from clickhouse_sim.inspector.model.table import Table
 from clickhouse_sim.inspector.sources.discovery import TableName, sql_name
 from clickhouse_sim.inspector.sources.snapshot import Snapshot
-from clickhouse_sim.inspector.sources.system_tables import PART_HASH, is_checked
-from clickhouse_sim.inspector.sources.targets import distributed_target
+from clickhouse_sim.inspector.sources.system_tables import PART_HASH
 
 SPLIT_KEEPER = "replicas-on-different-keepers"
 
@@ -65,7 +63,7 @@ class Comparison:
     ) -> None:
         self._snapshot, self._catalog = snapshot, Catalog(snapshot, tables)
         self._not_found, self._stuck_after = not_found, stuck_after
-        self._changes = Changes(self._catalog, logs, stuck_after)
+        self._servers = ServerComparison(self._catalog, logs, stuck_after)
         # The Keeper that was read may be the wrong one, so the servers should agree on that of their majority.
         replicas = (replica for table in tables for replica in table.replicas if replica.is_active)
         here = {replica.server.server for replica in replicas if replica.server}
@@ -73,13 +71,12 @@ class Comparison:
         self._has_most_servers = len(here) >= len(replicating - here)
         self._compared: set[tuple[str, TableName]] = set()
         self._doubts: dict[str, set[TableName]] = defaultdict(set)
-        self._skipped: dict[str, set[TableName]] = defaultdict(set)  # by a phrase with a place for the names
-        self._misnamed: set[TableName] = set()
-        self.disasters = [Disaster(found, set()) for found in self._compare_names()]
-        shards = (shard for shard in self._catalog.shard_tables() if shard.name not in self._misnamed)
+        self.disasters = [Disaster(found, set()) for found in self._servers.names()]
+        shards = (shard for shard in self._catalog.shard_tables() if shard.name not in self._servers.misnamed)
         self.disasters += (found for shard in shards for found in self._compare(shard))
         databases = [log for log in logs if isinstance(log, Database)]
-        self.disasters += [Disaster(found, set()) for found in self._compare_definitions(databases)]
+        split = {disaster.finding.table for disaster in self.disasters}
+        self.disasters += [Disaster(found, set()) for found in self._servers.definitions(databases, split)]
 
     @property
     def has_plain_tables(self) -> bool:
@@ -93,70 +90,7 @@ class Comparison:
             yield f"the parts of the non-replicated {listed_tables(names)}"
         for reason, names in self._doubts.items():
             yield f"the rows of the non-replicated {listed_tables(names)}, {reason}"
-        for phrase, names in self._skipped.items():
-            yield phrase.format(listed_tables(names))
-
-    def _compare_names(self) -> Iterator[Finding]:
-        for names, renames in misnamed(self._catalog):
-            self._misnamed |= names
-            if not any(map(self._catalog.is_selected, names)):
-                continue
-            # The parts of a server are left out if one of its tables was renamed during the read.
-            reports = (report for report in self._snapshot.servers if report.name in renames)
-            if any(map(self._changes.is_pending, names)) or any("parts" not in report.rows for report in reports):
-                self._skipped["the names of {}, which differ while a statement may be under way"] |= names
-            else:
-                yield misnamed_finding(self._catalog, names, renames)
-
-    def _compare_definitions(self, databases: list[Database]) -> Iterator[Finding]:
-        catalog = self._catalog
-        names = set(filter(catalog.is_selected, catalog.definitions)) | catalog.selected_names()
-        for name in sorted(names - self._misnamed):
-            copies = catalog.comparable(name)
-            if found := different_definitions(catalog, name, databases):
-                yield from self._unless_changing([found], name)
-            for copy in copies:
-                if not is_checked(copy.engine):
-                    self._skipped[f"the {copy.engine} engine of {{}}"].add(name)
-            # One finding of each kind stands for all servers and shards.
-            first: dict[str, Finding] = {}
-            for found in self._compare_clusters(name, copies):
-                first.setdefault(found.kind, found)
-            yield from first.values()
-
-    def _compare_clusters(self, name: TableName, copies: list[Copy]) -> Iterator[Finding]:
-        """Check a Distributed table once for each definition of it and of its cluster."""
-        catalog, seen = self._catalog, set()
-        for copy in copies:
-            if not (copy.row and (distributed := distributed_target(copy.row))):
-                continue
-            cluster, target = catalog.layout.expanded(copy.report, distributed[0]), distributed[1]
-            members = catalog.members(copy.report, cluster)
-            view = copy.query, *((each.shard, each.report.name, each.internal_replication) for each in members)
-            if view in seen:
-                continue
-            seen.add(view)
-            is_absent = not (self._snapshot.scope or catalog.definitions.get(target)) and target[0] == name[0]
-            is_known = (is_absent or catalog.copies.get(target)) and target not in self._misnamed
-            # With an empty database argument, each replica of the cluster can have another database.
-            if not is_known or ", '', " in copy.query:
-                self._skipped["the cluster and the local tables of {}"].add(name)
-                continue
-            if not members:
-                self._skipped["the cluster of {}"].add(name)
-            elif any(member.internal_replication < 0 for member in members):
-                self._skipped["internal_replication for {}"].add(name)
-            problems = list(cluster_problems(catalog, name, copy, cluster, target))
-            is_split = any(disaster.finding.table == ".".join(target) for disaster in self.disasters)
-            if is_split or not catalog.comparable(target):  # that is reported, or intended
-                problems = [found for found in problems if found.kind != REPLICATION_ON]
-            yield from self._unless_changing(problems, name, target)
-
-    def _unless_changing(self, findings: list[Finding], *names: TableName) -> list[Finding]:
-        if findings and any(map(self._changes.may_alter, names)):
-            self._skipped["the definitions of {}, which differ while a statement may be under way"].update(names)
-            return []
-        return findings
+        yield from self._servers.unchecked()
 
     def _compare(self, shard: ShardTable) -> Iterator[Disaster]:
         """Yield a finding if the copies of the table do not share their znodes, and that is a problem."""
@@ -284,7 +218,7 @@ class Comparison:
 
     def _is_changing(self, shard: ShardTable) -> bool:
         is_unsettled = any(self._snapshot.is_unsettled(copy.path, copy.replica) for copy in shard.copies)
-        if self._changes.is_pending(shard.name) and not any(copy.status for copy in shard.copies):
+        if self._servers.changes.is_pending(shard.name) and not any(copy.status for copy in shard.copies):
             self._doubts["which a pending DDL statement changes"].add(shard.name)
             return True
         return is_unsettled
