@@ -172,6 +172,10 @@ def test_a_variation_does_no_harm(seed, incident, given):
     assert not result.outcome.is_wrong, result.reason
 
 
+def test_an_interrupted_join_does_not_insert_what_it_has_attached():
+    assert not loop.play(200424).outcome.is_wrong
+
+
 def test_a_false_safe_is_caught(monkeypatch):
     monkeypatch.setattr(Rehearsal, "proposed_steps", lambda self: [TRUNCATE])
     monkeypatch.setattr(Rehearsal, "_safety", lambda self, report, by_runs: Safety(True))

@@ -17,7 +17,15 @@ from clickhouse_sim.inspector.diagnosis.remedy_values import is_recent_release
 from clickhouse_sim.inspector.diagnosis.row_counts import has_parts_of, partitions
 from clickhouse_sim.inspector.diagnosis.steps import Action, Step
 from clickhouse_sim.inspector.diagnosis.wording import listed
-from clickhouse_sim.inspector.model.copies import NEW_SUFFIX, OLD_SUFFIX, Catalog, Copy, ShardTable, is_inner
+from clickhouse_sim.inspector.model.copies import (
+    NEW_SUFFIX,
+    OLD_SUFFIX,
+    Catalog,
+    Copy,
+    ShardTable,
+    converted_from,
+    is_inner,
+)
 from clickhouse_sim.inspector.model.hosts import labels, macros, replica_name, responding, table_names
 from clickhouse_sim.inspector.model.table import Replica
 from clickhouse_sim.inspector.sources.discovery import is_below, sql_name
@@ -261,13 +269,20 @@ class Conversion:
 
     def _attach(self, donor: Copy, partition: str) -> str:
         """ATTACH would skip a part that equals one of another server, so such a partition is inserted instead."""
-        others = (copy for copy in (self._source, *(group[0] for group in self._others)) if copy is not donor)
+        others = (copy for copy in self._attached_from if copy.report is not donor.report)
         name = string_literal(partition)
         if all(_checksums(donor, partition).isdisjoint(_checksums(copy, partition)) for copy in others):
             return f"ALTER TABLE {self._new} ATTACH PARTITION ID {name} FROM {self._table}"
         token = string_literal(f"{self._old} {self._host(donor)} {partition}")
         select = f"SELECT * FROM {self._table} WHERE _partition_id = {name}"
         return f"INSERT INTO {self._new} {select} SETTINGS insert_deduplication_token = {token}"
+
+    @cached_property
+    def _attached_from(self) -> list[Copy]:
+        """The tables whose parts go into the new one, also those that an interrupted conversion has swapped out."""
+        name, tables = self._shard.name, self._catalog.copies
+        originals = (other for other in tables if converted_from(other, name) and OLD_SUFFIX in other[1])
+        return [*self._joining, *(copy for original in originals for copy in tables[original].values())]
 
     def _insert_missing(self, _: Copy, partition: str) -> str:
         return _insert_missing(self._new, self._table, partition)
