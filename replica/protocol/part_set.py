@@ -118,12 +118,7 @@ class PartSet:
         """
         if self.containing(part) is not None:
             return False
-        if (member := self.intersecting(part)) is not None:
-            side = "previous" if member < part else "next"
-            raise LogicalError(
-                f"Part {part} intersects {side} part {member}. "
-                "It is a bug or a result of manual intervention in the ZooKeeper data."
-            )
+        self.refuse_intersecting(part)
         if part.partition_id not in self._partitions:
             insort(self._ids, part.partition_id)
         members = self._partitions.setdefault(part.partition_id, [])
@@ -131,6 +126,15 @@ class PartSet:
         members[start:end] = [part]
         self._record(part, 1 - (end - start))
         return True
+
+    def refuse_intersecting(self, part: PartName) -> None:
+        """Raise LogicalError if a member overlaps the part and neither contains the other."""
+        if (member := self.intersecting(part)) is not None:
+            side = "previous" if member < part else "next"
+            raise LogicalError(
+                f"Part {part} intersects {side} part {member}. "
+                "It is a bug or a result of manual intervention in the ZooKeeper data."
+            )
 
     def intersecting(self, part: PartName) -> PartName | None:
         """Return a member that overlaps the part although neither contains the other."""

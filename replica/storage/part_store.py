@@ -193,9 +193,14 @@ class PartStore:
         return temporary
 
     async def publish(self, temporary: TemporaryPart, name: PartName, now: float) -> StoredPart:
-        """Give it its final name, pre-active. Raises DuplicateDataPart if a part of that name is there."""
+        """Give it its final name, pre-active.
+
+        Raises DuplicateDataPart if a part of that name is there, and LogicalError if it intersects an active part:
+        with both on the disk, the table could not be loaded (MergeTreeData::renameTempPartAndReplaceImpl).
+        """
         if name in self._parts:
             raise DuplicateDataPart(f"Part {name} already exists in {self._folder}")
+        self._active.refuse_intersecting(name)
         part = _stored(name, temporary.image, now)
         self._remember(part)
         try:

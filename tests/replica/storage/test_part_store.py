@@ -7,7 +7,7 @@ import asyncio
 import pyarrow as pa
 import pytest
 
-from replica.api.errors import DuplicateDataPart, NoSuchDataPart
+from replica.api.errors import DuplicateDataPart, LogicalError, NoSuchDataPart, observing_logical_errors
 from replica.protocol.part_name import PartName
 from replica.schema import TableSchema
 from replica.storage.part_codec import ArrowCodec
@@ -188,6 +188,14 @@ async def test_a_name_is_given_once_and_is_free_again_after_a_withdrawal(machine
     await store.publish(temporary, name("0_1_1_0"), 1.0)
     await published(store, "0_0_0_0")
     assert sorted(states(store)) == ["0_0_0_0", "0_1_1_0"]
+
+
+async def test_a_part_that_intersects_an_active_one_gets_no_name(machine: ImagePath) -> None:
+    store = await loaded(machine)
+    await published(store, "0_0_8_2_5")
+    with observing_logical_errors(None), pytest.raises(LogicalError, match="intersects"):
+        await published(store, "0_0_4_1_9", active=False)
+    assert list(states(await loaded(machine))) == ["0_0_8_2_5"]
 
 
 async def test_files_are_served_of_parts_in_every_state_and_of_nothing_else(machine: ImagePath) -> None:
