@@ -285,7 +285,9 @@ class Run:
             self._known(holding.place)
         if ignored := [part for part in holding.active if part in holding.unregistered]:
             holding = self._update(self._deactivate(holding, ignored, "ignored_"), unregistered=frozenset())
-        for source in self._replicas(holding) if holding.is_lost else ():
+        if not holding.is_lost:
+            return
+        for source in self._replicas(holding):
             if not source.is_lost:
                 unknown = [p for p in holding.active if p not in self._attached and not _expects(source, p)]
                 holding = self._update(self._deactivate(holding, unknown, "clone_"), planned=())
@@ -478,9 +480,10 @@ class Run:
         parts = [part for part in origin.active if part.partition == partition]
         self._siblings |= dict.fromkeys(parts, Rows(parts))
         replaced: list[Part] = []
-        for other in self._replicas(holding) if verb == "REPLACE" else ():
-            replaced += (part for part in other.active if part.partition == partition)
-            self._update(other, active=tuple(part for part in other.active if part.partition != partition))
+        if verb == "REPLACE":
+            for other in self._replicas(holding):
+                replaced += (part for part in other.active if part.partition == partition)
+                self._update(other, active=tuple(part for part in other.active if part.partition != partition))
         self._activate(self.holdings[holding.place], parts)
         self._destroy(holding, replaced)
 

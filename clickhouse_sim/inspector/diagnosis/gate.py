@@ -6,8 +6,7 @@ The steps of a first choice are applied to the inventory, once as printed and on
 - what a step activates is proven to be absent from the table;
 - at the end, every row that was active on any replica is active.
 
-Steps that break a rule, or whose effect is unknown, become an alternative, with what they can give up. A planner can
-therefore be wrong without being dangerous.
+Steps that break a rule, or whose effect is unknown, become an alternative, with what they can give up.
 """
 
 from __future__ import annotations
