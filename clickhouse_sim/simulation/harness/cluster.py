@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import contextlib
 import uuid
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
-from itertools import count
+from itertools import chain, count
 from types import MappingProxyType
 
 from clickhouse_sim.simulation.harness.client import Answered, SimulatedClient, answer_with, cut_short, endpoint_of
@@ -25,14 +24,7 @@ from coordinator.clients.delivery import Delivery, Message
 from coordinator.clients.local_client import LocalCoordinator
 from coordinator.clients.local_service import Observer, TransactionObserver
 from replica.api.commands import CreateTable
-from replica.api.errors import (
-    BadArguments,
-    ChecksumDoesntMatch,
-    CorruptedData,
-    NotImplementedInModel,
-    TableIsReadOnly,
-    UnknownTable,
-)
+from replica.api.errors import ChecksumDoesntMatch, CorruptedData
 from replica.metadata.settings import ServerSettings
 from replica.protocol.znodes import TableZnodes, sequence_number
 from replica.runtime.environment import Environment, PartFiles, QueryEngine
@@ -40,6 +32,8 @@ from replica.runtime.fault_points import FaultPoints
 from replica.scheduling.queue import QueuedEntry
 from replica.service.catalog import Catalog
 from replica.service.server import DEFAULT_DATABASE, SERVER_UUID_FILE, Server, ServerConfig
+from replica.state.replicated import TableState
+from replica.state.stored_table import StoredTable
 from replica.storage.part_files import checked_header
 from replica.storage.part_store import PartState
 
@@ -95,12 +89,12 @@ class SimulatedCluster:
         self._tape = tape
         self.client_behavior = ClientBehavior()
         self.table = table
-        self._table_name = (database, table_name)
+        self.main_table = (database, table_name)
         self.tables = {(database, name): each for name, each in {table_name: table, **targets}.items()}
         self._recording = recording
         self._answered = answered
         if recording is not None:
-            recording.attach(self.world.now, self.world.trace, self.queues)
+            recording.attach(self.world.now, self.world.trace, self.states)
         self._machines = count(1)
         for name in replicas:
             _give_identity(self.world.images[name], next(self._machines))
@@ -175,14 +169,17 @@ class SimulatedCluster:
         """A session outside of the network and its faults."""
         return await LocalCoordinator(self.world.service, _Instant(), "checker").connect()
 
-    def queues(self) -> dict[str, list[QueuedEntry]]:
-        """Return the table's queue on each running replica that has it."""
-        queues = {}
-        for name in self.world.running:
-            # Only a loaded, replicated table has a queue.
-            with contextlib.suppress(UnknownTable, TableIsReadOnly, BadArguments, NotImplementedInModel):
-                queues[name] = self._queue(name, self._table_name)
-        return queues
+    def shown_table(self, name: str) -> StoredTable | None:
+        """Return the table of a running server that recordings follow: `main_table`, or else a replicated one."""
+        tables = self.server(name).stored_tables()
+        main = [table for table in tables if (table.database, table.name) == self.main_table]
+        replicated = (table for table in (*main, *tables) if isinstance(table, TableState))
+        return next(chain(replicated, main), None)
+
+    def states(self) -> dict[str, TableState]:
+        """Return the shown table of each running server, if it is replicated."""
+        tables = {name: self.shown_table(name) for name in self.world.running}
+        return {name: table for name, table in tables.items() if isinstance(table, TableState)}
 
     async def find_tables(self) -> None:
         """Make later waits cover the replicated tables that all running replicas have."""
@@ -238,7 +235,7 @@ class SimulatedCluster:
             return f"has copied the log up to {state['log_pointer']} of {past_log}: {why}"
         if state["parts_to_check"]:
             return f"has {state['parts_to_check']} parts to check"
-        if waiting := await session.children(table.replica(name).queue):
+        if waiting := await session.children(table.replica(state["replica_name"]).queue):
             why = {
                 each.znode_name: each.postpone_reason or each.last_exception for each in self._queue(name, table_name)
             }

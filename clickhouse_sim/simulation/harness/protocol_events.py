@@ -6,7 +6,7 @@ Only requests and replies are used, so the events do not depend on a replica's i
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import pairwise
 
 from clickhouse_sim.simulation.world.marks import Mark
@@ -17,24 +17,34 @@ from replica.api.errors import ClickHouseError
 from replica.protocol.log_entry import LogEntry
 from replica.protocol.znodes import TableZnodes
 
+_TABLE_MARKER = "/block_numbers"  # only a replicated table has this child
+
 
 @dataclass(frozen=True, slots=True)
 class ProtocolEvent:
-    """One event at `who` (a client of the coordinator); `entry` is its znode name where it is about one."""
+    """One event at `who` (a client of the coordinator); `entry` is its znode name where it is about one.
+
+    `table` is the path of its table, or empty for the event of a session.
+    """
 
     mark: Mark
     who: str
     what: str
     entry: str = ""
+    table: str = ""
 
 
 class ProtocolReader:
-    """Translates coordinator exchanges, in order, into the events of one table."""
+    """Translates coordinator exchanges, in order, into events.
+
+    It knows `table` from the start, and learns of every other table when its znodes are created.
+    """
 
     def __init__(self, table: TableZnodes) -> None:
-        self._table = table
+        self._tables = {table.root}
+        self._servers: dict[tuple[str, str], str] = {}  # by table and replica name
         self._asked: dict[tuple[int, int], ask.Request] = {}
-        self._entries: dict[tuple[str, str], str] = {}
+        self._entries: dict[str, str] = {}  # by path
 
     def read(self, exchange: Exchange) -> Iterator[ProtocolEvent]:
         """The events that this exchange completes."""
@@ -69,54 +79,56 @@ class ProtocolReader:
 
     def _refused(self, client: str, multi: ask.Multi, refused: ask.MultiRefused) -> Iterator[ProtocolEvent]:
         operation = multi.operations[refused.index]
-        if operation.path.startswith(self._table.root):
-            what = f"{type(operation).__name__} {self._short(operation.path)}: {refused.code.name}"
-            yield ProtocolEvent(Mark.CONFLICT, client, what)
+        if table := self._table_of(operation.path):
+            what = f"{type(operation).__name__} {operation.path.removeprefix(f'{table}/')}: {refused.code.name}"
+            yield ProtocolEvent(Mark.CONFLICT, client, what, table=table)
 
     def _applied(self, client: str, operation: object, result: object) -> Iterator[ProtocolEvent]:
-        match operation:
-            case ask.Create(data=data):
-                path = result.path if isinstance(result, ask.Created | ask.Path) else operation.path
-                yield from self._created(client, path, data or b"")
-            case ask.Delete(path=path):
-                yield from self._deleted(client, path)
-            case ask.SetData(path=path, data=data):
-                yield from self._set(client, path, data or b"")
+        if not isinstance(operation, ask.Create | ask.Delete | ask.SetData):
+            return
+        path = result.path if isinstance(result, ask.Created | ask.Path) else operation.path
+        if isinstance(operation, ask.Create) and path.endswith(_TABLE_MARKER):
+            self._tables.add(path.removesuffix(_TABLE_MARKER))
+        if not (table := self._table_of(path)):
+            return
+        place = path.removeprefix(f"{table}/").split("/")
+        match operation, place:
+            case ask.Create(), ["replicas", replica]:
+                self._servers[table, replica] = client
+            case _, ["replicas", replica, *below]:
+                server = self._servers.get((table, replica), replica)
+                if event := self._at_replica(client, server, operation, path, below):
+                    yield replace(event, table=table)
+            case ask.Create(data=data), ["log", name]:
+                yield ProtocolEvent(Mark.LOG_WRITTEN, client, f"{name} = {_entry(data or b'')}", name, table)
+            case ask.Create(), ["block_numbers", partition, name]:
+                yield ProtocolEvent(Mark.NUMBER_ALLOCATED, client, f"partition {partition}, {name}", table=table)
 
-    def _created(self, client: str, path: str, data: bytes) -> Iterator[ProtocolEvent]:
-        match self._place(path):
-            case ["log", name]:
-                yield ProtocolEvent(Mark.LOG_WRITTEN, client, f"{name} = {_entry(data)}", name)
-            case ["block_numbers", partition, name]:
-                yield ProtocolEvent(Mark.NUMBER_ALLOCATED, client, f"partition {partition}, {name}")
-            case ["replicas", replica, "queue", name]:
-                self._entries[replica, name] = text = _entry(data)
-                yield ProtocolEvent(Mark.PULLED, replica, f"{name} = {text}", name)
-            case ["replicas", replica, "parts", name]:
-                yield ProtocolEvent(Mark.PART_REGISTERED, replica, name)
+    def _at_replica(
+        self, client: str, server: str, operation: object, path: str, place: list[str]
+    ) -> ProtocolEvent | None:
+        """Return the event of a change below the znode of `server`'s replica."""
+        match operation, place:
+            case ask.Create(data=data), ["queue", name]:
+                self._entries[path] = text = _entry(data or b"")
+                return ProtocolEvent(Mark.PULLED, server, f"{name} = {text}", name)
+            case ask.Delete(), ["queue", name]:
+                return ProtocolEvent(Mark.DONE, server, f"{name} = {self._entries.pop(path, '')}", name)
+            case ask.Create(), ["parts", name]:
+                return ProtocolEvent(Mark.PART_REGISTERED, server, name)
+            case ask.Delete(), ["parts", name]:
+                return ProtocolEvent(Mark.PART_UNREGISTERED, server, name)
+            case ask.SetData(data=b"1"), ["is_lost"]:
+                return ProtocolEvent(Mark.LOST, server, f"marked by {client}")
+            case ask.SetData(data=b"0"), ["is_lost"]:
+                return ProtocolEvent(Mark.CLONED, server, "is not lost any more")
+        return None
 
-    def _deleted(self, client: str, path: str) -> Iterator[ProtocolEvent]:
-        match self._place(path):
-            case ["replicas", replica, "queue", name]:
-                text = self._entries.pop((replica, name), "")
-                yield ProtocolEvent(Mark.DONE, replica, f"{name} = {text}", name)
-            case ["replicas", replica, "parts", name]:
-                yield ProtocolEvent(Mark.PART_UNREGISTERED, replica, name)
-
-    def _set(self, client: str, path: str, data: bytes) -> Iterator[ProtocolEvent]:
-        match self._place(path), data:
-            case ["replicas", replica, "is_lost"], b"1":
-                yield ProtocolEvent(Mark.LOST, replica, f"marked by {client}")
-            case ["replicas", replica, "is_lost"], b"0":
-                yield ProtocolEvent(Mark.CLONED, replica, "is not lost any more")
-
-    def _place(self, path: str) -> list[str]:
-        """The path below the table's, in pieces; nothing for paths of others."""
-        root, separator, rest = path.partition(f"{self._table.root}/")
-        return rest.split("/") if separator and not root else []
-
-    def _short(self, path: str) -> str:
-        return path.removeprefix(f"{self._table.root}/")
+    def _table_of(self, path: str) -> str:
+        """Return the path of the table that contains this znode, or an empty string."""
+        while path and path not in self._tables:
+            path = path.rpartition("/")[0]
+        return path
 
 
 def _is_question(operation: ask.MultiOperation, after: ask.MultiOperation) -> bool:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
+from itertools import islice
 from typing import Any, NamedTuple
 
 from clickhouse_sim.simulation.harness.protocol_events import ProtocolEvent, ProtocolReader
@@ -19,9 +20,13 @@ from replica.api.commands import InsertStatus
 from replica.protocol.log_entry import EntryType
 from replica.protocol.znodes import TableZnodes
 from replica.scheduling.queue import QueuedEntry
+from replica.state.replicated import TableState
 
-Queues = Callable[[], Mapping[str, Iterable[QueuedEntry]]]
-"""Returns the current queue of each running replica."""
+FOLLOWED_ENTRIES = 100
+"""Queues are scanned at every event, so only the head of a long one is followed."""
+
+States = Callable[[], Mapping[str, TableState]]
+"""Returns the table of each running replica."""
 
 
 class Event(NamedTuple):
@@ -88,15 +93,16 @@ class Recording:
         self.operations: list[Operation] = []
         self.entries: list[EntryLife] = []
         self._reader = ProtocolReader(table)
-        self._queues: Queues = dict
+        self._paths = {"": table.root}  # of the followed table, and then by server: shards differ
+        self._states: States = dict
         self._living: dict[tuple[str, str], EntryLife] = {}
         self._seen: dict[tuple[str, str], tuple[bool, int, str]] = {}
 
-    def attach(self, now: Callable[[], float], trace: Trace, queues: Queues) -> None:
+    def attach(self, now: Callable[[], float], trace: Trace, states: States) -> None:
         """Begin to listen, to a world that has just begun."""
         self.now = now
         self.trace_hash = trace.digest
-        self._queues = queues
+        self._states = states
         trace.listener = self._note
 
     # --- events of the world ---------------------------------------------------------------------------------
@@ -112,8 +118,9 @@ class Recording:
             self.events.append(Event(self.now(), mark, who, what, detail=detail))
             if mark is Mark.CRASH:
                 self._end_attempts(who)
-        for replica, queue in self._queues().items():
-            self._look_at(replica, queue)
+        for replica, state in self._states().items():
+            self._paths[replica] = state.znodes.table.root
+            self._look_at(replica, islice(state.queue, FOLLOWED_ENTRIES))
 
     def begin(self, client: str, replica: str, asked: dict[str, Any]) -> Operation:
         """A client asks; the caller says later how that `end`ed."""
@@ -144,6 +151,9 @@ class Recording:
 
     def _add(self, event: ProtocolEvent) -> None:
         now, key = self.now(), (event.who, event.entry)
+        if event.table and event.table not in self._paths.values():
+            self.events.append(Event(now, event.mark, event.who, f"{event.what} (in {event.table})"))
+            return
         self.events.append(Event(now, event.mark, event.who, event.what, event.entry))
         if event.mark is Mark.PULLED:
             self._living[key] = life = EntryLife(event.who, event.entry, event.what.partition(" = ")[2], now)

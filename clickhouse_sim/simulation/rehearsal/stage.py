@@ -5,13 +5,12 @@ from __future__ import annotations
 import asyncio
 from contextlib import suppress
 from dataclasses import replace
-from itertools import islice
 from typing import cast
 
 from clickhouse_sim.inspector.model.table import Replica
 from clickhouse_sim.simulation.harness.client import SimulatedClient
 from clickhouse_sim.simulation.harness.cluster import SimulatedCluster
-from clickhouse_sim.simulation.harness.recording import Recording
+from clickhouse_sim.simulation.harness.recording import FOLLOWED_ENTRIES, Recording
 from clickhouse_sim.simulation.rehearsal.blocks import rows_in
 from clickhouse_sim.simulation.rehearsal.facts import Fact, Unknown
 from clickhouse_sim.simulation.rehearsal.incident import Incident
@@ -29,7 +28,6 @@ from replica.api.errors import ClickHouseError
 from replica.metadata.settings import ServerSettings
 from replica.protocol.part_name import PartName
 from replica.runtime.environment import Disk, Environment
-from replica.scheduling.queue import QueuedEntry
 from replica.service.catalog import Catalog
 from replica.service.registry import DEFAULT_DATABASE
 from replica.state.replicated import TableState
@@ -40,7 +38,6 @@ PATIENCE_SECONDS = 330
 """A table has stalled after this long without a change. The longest backoff and part check delay are 300 s."""
 
 _LONGEST_RUN_SECONDS = 86_400
-_ENTRIES_IN_TIMELINE = 100
 _TRIES_AT_LONGEST_BACKOFF = 20
 _DATA_FILE = ArrowCodec().file_name
 _QUEUES = commands.Action.REPLICATION_QUEUES
@@ -77,10 +74,6 @@ class Stage(SimulatedCluster):
     def ports(self, name: str, environment: Environment) -> Environment:
         return replace(environment, disk=cast(Disk, FailingDisk(environment.disk, name, self.failures)))
 
-    def queues(self) -> dict[str, list[QueuedEntry]]:
-        """The recording scans these at every event, so it gets only the head of a long queue."""
-        return {name: list(islice(state.queue, _ENTRIES_IN_TIMELINE)) for name, state in self.states().items()}
-
     def states(self) -> dict[str, TableState]:
         """Return the table on each running replica that has loaded it."""
         found = {}
@@ -116,7 +109,7 @@ class Stage(SimulatedCluster):
         for replica in incident.table.replicas:
             await self._fill_disk(replica)
             if self._recording:
-                for entry in replica.queue[:_ENTRIES_IN_TIMELINE]:
+                for entry in replica.queue[:FOLLOWED_ENTRIES]:
                     self._recording.add_queued(replica.name, entry.znode, f"{entry.type} {entry.new_part}")
         # No entry may run before SYSTEM STOP is in effect and the peers are active.
         for replica in incident.table.replicas:

@@ -33,7 +33,7 @@ async def unmet(step: Step, cluster: SimulatedCluster, table: tuple[str, str], s
         raise ScenarioError(f"line {step.line}: {table[1]} is not a replicated table")
     if step.kind == "queue":
         znodes = cluster.tables[table].replica(who)
-        if len(cluster.config(who).topology().shards) > 1:
+        if who in cluster.world.running:  # it may have another name, or be in another shard
             znodes = cluster.server(who).replicated_table(*table).state.znodes
         waiting = await session.children(znodes.queue)
         return "" if len(waiting) == int(step.values["count"]) else f"it has {len(waiting)}"

@@ -126,7 +126,7 @@ class _Play:
                 for name in self._scenario.replicas:
                     await operator.client.execute(name, DEFINITION)
         assert self._tables.first is not None
-        self._table = self._tables.first
+        self._table = self._cluster.main_table = self._tables.first
 
     def _new_injector(self, name: str, environment: Environment) -> PausingInjector:
         injector = PausingInjector(SimulatedHost(lambda: self._cluster.world, name), environment.coordinator)

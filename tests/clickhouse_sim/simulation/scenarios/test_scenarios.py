@@ -146,3 +146,22 @@ def test_wrong_rows_and_unreached_points_fail(step, message, tmp_path):
     exit_code, output = play(tmp_path / "s.txt", tmp_path)
     assert exit_code == 1
     assert message in output
+
+
+@pytest.mark.parametrize("path", ["/visits", "/clickhouse/tables/{shard}/{database}/visits", "/a/replicas/log"])
+def test_events_are_shown_for_any_path_and_replica_name(path, tmp_path):
+    story = tmp_path / "story.txt"
+    story.write_text(
+        f"""A title
+        replicas r1 r2
+        table CREATE TABLE visits (id UInt8) ENGINE = ReplicatedMergeTree('{path}', 'of-{{replica}}') ORDER BY id
+        table CREATE TABLE others (id UInt8) ENGINE = ReplicatedMergeTree('/others', '{{replica}}') ORDER BY id
+        alice asks r1: INSERT INTO visits VALUES (1)
+        alice asks r1: INSERT INTO others VALUES (1)
+        everything is done"""
+    )
+    lines = [line.strip() for line in play(story, tmp_path)[1].splitlines()]
+    assert {"+ r1  log-0000000000 = GET_PART all_0_0_0", "P r2  all_0_0_0", "P r2  all_0_0_0 (in /others)"} <= {
+        *lines
+    }
+    assert " (  r2            queue-0000000000 attempt 1" in (tmp_path / "latest/events.log").read_text()
