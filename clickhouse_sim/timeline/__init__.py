@@ -1,1 +1,1 @@
-"""The list of steps with a sequence diagram, shared by the simulator and `chsim verify`."""
+"""Descriptions of a run's steps, shared by the simulator, `--trace` and `chsim verify`."""

@@ -10,10 +10,11 @@ from typing import Any
 
 from clickhouse_sim.cli.output.messages import counted, narrate
 from clickhouse_sim.cli.output.render import PrintRecord, Renderer
-from clickhouse_sim.cli.output.trace import SHOWN_ENTRIES, TraceText, request_title
+from clickhouse_sim.cli.output.trace import SHOWN_ENTRIES, TraceText
 from clickhouse_sim.client.trace import Trace, Tracer
 from clickhouse_sim.cluster.cluster import Cluster
 from clickhouse_sim.inspector.sources.secrets import shown_znode
+from clickhouse_sim.timeline.requests import request_title
 from replica.api.causes import caused_by
 from replica.api.commands import InsertStatus
 from replica.api.errors import ClickHouseError
