@@ -17,10 +17,10 @@ PACKAGES = {
     """,
     "clickhouse_sim": """
         _moved _imports __init__ terminal timeline
-        access client formats sql ingest cluster inspector faults endpoints daemons
-        simulation.__init__ simulation.world simulation.model simulation.harness simulation.faults
+        access client formats sql ingest cluster web inspector faults endpoints daemons
+        simulation.__init__ simulation.world simulation.model simulation.frames simulation.harness simulation.faults
         simulation.properties simulation.workloads simulation.ingest simulation.scenarios simulation.runners
-        simulation.rehearsal simulation.reports
+        simulation.rehearsal simulation.reports simulation.playground
         testing.selector testing.connections testing.stored_schema
         testing.replica_host testing.replica_set testing.cluster
         verify.__init__ verify.options verify.coverage verify.report verify.reports verify.history verify.plan

@@ -1,36 +1,13 @@
 // The views of one table: its log, replicas, parts and znodes, and the list of its pending entries.
 import {advice, causeList, coverage, heading} from "./cluster.js";
 import {badge, caution, choice, counted, disclosure, element, fetchDocument, grid, joined, keyed, link, note, number, pager, row, shortName, textFilter, utc, withProperties} from "./dom.js";
-
-const scrolling = (label, ...children) => withProperties(element("div.scroll", children), {tabIndex: 0, role: "group", ariaLabel: label});
-const section = (selector, title, hint, ...children) => element(`section${selector}`, element("h2", title, " ", element("small", hint)), children);
-
-function listNote(list, whenEmpty) {
-  if (list.gap) return note(`Incomplete: ${list.gap}.`);
-  if (list.total > list.rows.length) return note(`Showing ${list.rows.length} of ${number(list.total)}.`);
-  return !list.total && whenEmpty && note(whenEmpty);
-}
-
-function sharedLog(log, replicas) {
-  let unplaced = replicas.filter(replica => replica.pointer !== null);
-  const pointersAbove = number => {
-    const here = unplaced.filter(replica => replica.pointer > number);
-    unplaced = unplaced.filter(replica => replica.pointer <= number);
-    const badges = here.map(replica => badge(replica.state, `${replica.name} at ${replica.pointer}`));
-    return here.length && element("tr.pointer", withProperties(element("td", badges), {colSpan: 4}));
-  };
-  const rows = [...log.rows].reverse().flatMap(entry => [
-    pointersAbove(Number(entry.name.slice(-10)) || 0),
-    withProperties(row(shortName(entry.name), entry.type, entry.part || entry.detail, entry.source && `by ${entry.source}`), {title: entry.detail}),
-  ]);
-  return [element("table", rows, pointersAbove(-Infinity)), listNote(log, "The log is empty.")];
-}
+import {blockIds, entryLine, listNote, scrolling, section, sharedLog} from "./drawing.js";
 
 function queueGroup(group, replica, table) {
   const verdicts = Object.entries(group.verdicts).map(([verdict, count]) => badge(verdict, `${number(count)} ${verdict}`));
   const entries = group.rows.map((entry, index) => keyed(entry.name, element("div.entry",
     entry.reason !== group.rows[index - 1]?.reason && [caution(entry), note(entry.reason)],
-    element("code", `${shortName(entry.name)} ${entry.type} ${entry.part || entry.detail}`))));
+    entryLine(entry))));
   const all = link({view: "entries", table, replica: replica.name, cause: group.cause},
     group.total > group.rows.length ? `All ${number(group.total)} entries` : "Details");
   return disclosure(`queue ${replica.name} ${group.cause}`, replica.groups.length <= 2,
@@ -110,8 +87,7 @@ export function tablePage(table, route, overview) {
       element("div#replicas", table.replicas.map(replica => replicaCard(replica, table.path))),
       section(".wide", "Parts by block number", legend, element("div#parts",
         table.partitions.rows.map(each => keyed(each.id, partitionChart(each, names))), listNote(table.partitions, "No parts were found."))),
-      section("#ids", "Deduplication ids", "newest first", scrolling("Deduplication ids",
-        element("table", table.ids.rows.map(each => withProperties(row(each.id, each.part), {title: each.directory}))), listNote(table.ids, "There are no ids."))),
+      section("#ids", "Deduplication ids", "newest first", scrolling("Deduplication ids", blockIds(table.ids))),
       section("#znodes", "Znodes", "reopen a node to refresh it",
         element("div.scroll", withProperties(znodeTree(table.path, table.path, {name: table.path}), {open: true})))),
   ];

@@ -1,0 +1,1 @@
+"""What the pages of `chsim ui` and `chsim play` share: the loopback server, the colors and the drawing."""
