@@ -12,6 +12,7 @@ from clickhouse_sim.cli.output.failures import PoliteGroup
 # The headings of --help, and under each the commands with their modules in `commands`.
 _GROUPS = {
     "Run a cluster and watch it replicate": {
+        "play": "play",
         "up": "cluster",
         "insert": "insert",
         "sql": "sql",

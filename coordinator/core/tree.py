@@ -226,6 +226,14 @@ class Tree:
 
     # --- snapshots ---------------------------------------------------------------------------------------------
 
+    def node(self, path: str) -> Node | None:
+        """Return a node without a permission check, for an observer."""
+        return self._nodes.get(path)
+
+    def names(self, path: str) -> list[str]:
+        """Return a node's children without a permission check, in the order of creation; none if it is missing."""
+        return list(self._children.get(path, ()))
+
     def nodes(self) -> dict[str, Node]:
         """All nodes as they are now; later changes to the tree do not show in it."""
         return dict(self._nodes)

@@ -59,19 +59,19 @@ class Slot:
     """A place that was taken in a pool, for one attempt from its start to its end."""
 
     def __init__(self, pool: Pool) -> None:
-        self._pool = pool
+        self.pool = pool
 
     def move_to(self, pool: Pool) -> None:
         """Take a place there instead. Raises NoFreeSlot, and stays where it is."""
-        if pool is self._pool:
+        if pool is self.pool:
             return
         if not pool.try_start():
             raise NoFreeSlot
-        self._pool.finish()
-        self._pool = pool
+        self.pool.finish()
+        self.pool = pool
 
     def give_back(self) -> None:
-        self._pool.finish()
+        self.pool.finish()
 
 
 class Pools:

@@ -21,8 +21,8 @@ from clickhouse_sim.cli.output.simulation_reports import (
     shrunk_lines,
     shrunk_values,
 )
+from clickhouse_sim.simulation.frames.frame import Kind
 from clickhouse_sim.simulation.harness.recording import Recording
-from clickhouse_sim.simulation.model.errors import ScenarioError
 from clickhouse_sim.simulation.model.names import Name, display
 from clickhouse_sim.simulation.model.standard_table import TABLE
 from clickhouse_sim.simulation.properties.broken import INVARIANTS
@@ -32,6 +32,7 @@ from clickhouse_sim.simulation.reports.run_folder import RecordedRun, read_run, 
 from clickhouse_sim.simulation.reports.shrink import Shrinker
 from clickhouse_sim.simulation.reports.verdict import Ending, Verdict, judge, judged
 from clickhouse_sim.simulation.runners.registry import ALL_PLANS
+from clickhouse_sim.simulation.scenarios.lessons import is_lesson, scenario_text
 from clickhouse_sim.simulation.scenarios.play import play_scenario
 from clickhouse_sim.simulation.scenarios.scenario import Scenario
 from clickhouse_sim.simulation.world.tape import Draw, Tape
@@ -75,8 +76,13 @@ def many_seeds(seeds: range, plan_name: str, jobs: int, runs: Path, renderer: Re
 
 
 def scenario(file: Path, accept: bool, runs: Path) -> int:
-    """Run a scenario and print its transcript. Return the exit code. Raises ScenarioError, OSError."""
-    story = Scenario.parse(_text_of(file))
+    """Run a scenario and print its transcript. Return the exit code. Raises ScenarioError, OSError.
+
+    `file` may also be the name of a lesson, which has no golden file.
+    """
+    story = Scenario.parse(scenario_text(file))
+    if accept and is_lesson(file):
+        raise click.UsageError("--accept needs a scenario file, not a lesson.")
     silence()
     recording, tape = Recording(TABLE), Tape.replaying(())
     transcript: list[str] = []
@@ -90,20 +96,17 @@ def scenario(file: Path, accept: bool, runs: Path) -> int:
     if accept and verdict.ending is Ending.HELD:
         golden.write_text("".join(f"{line}\n" for line in transcript), "utf-8")
         narrate(f"Wrote {golden}")
-    elif verdict.ending is Ending.HELD and golden.exists():
-        verdict = _compared(transcript, _text_of(golden).splitlines(), golden)
+    elif verdict.ending is Ending.HELD and not is_lesson(file) and golden.is_file():
+        verdict = _compared(transcript, scenario_text(golden).splitlines(), golden)
     folder = _new_folder(runs, file.stem)
     write_run(folder, story.title, None, tape, verdict, recording)
+    for number, frame in enumerate(recording.recorder.frames):
+        for change in frame.changes:
+            if change.kind in (Kind.LOSES_ROWS, Kind.DUPLICATES_ROWS):
+                narrate(f"Step {number}: {change.text}")
     narrate(_sentence(story.title, verdict))
     narrate(f"Timeline: {folder / 'story.html'}   events: {folder / 'events.log'}")
     return verdict.ending.exit_code
-
-
-def _text_of(file: Path) -> str:
-    try:
-        return file.read_text("utf-8-sig")
-    except UnicodeDecodeError as problem:
-        raise ScenarioError(f"{file} is not UTF-8 text: {problem}") from problem
 
 
 def _compared(transcript: list[str], golden: list[str], file: Path) -> Verdict:

@@ -79,8 +79,9 @@ _runs_option = click.option(
 @click.option("--seeds", type=_Seeds(), help="Run a range of seeds and record those that fail.")
 @click.option(
     "--scenario",
-    type=click.Path(exists=True, dir_okay=False, path_type=Path),
-    help="Run a scenario file and compare its transcript with the .golden file of the same name, if any.",
+    type=click.Path(path_type=Path),
+    metavar="FILE|LESSON",
+    help="Run a scenario file, or a lesson of chsim play. A file's transcript must match its .golden file, if any.",
 )
 @click.option("--accept", is_flag=True, help="Save the scenario's transcript as its .golden file.")
 @click.option(
@@ -108,7 +109,7 @@ def simulate(
     \b
     chsim simulate --seed 42
     chsim simulate --seeds 1..2000 --jobs 2
-    chsim simulate --scenario lost-reply.txt
+    chsim simulate --scenario lost-reply
     chsim simulate replay runs/latest
     chsim simulate shrink runs/latest
     """

@@ -94,7 +94,7 @@ class SimulatedCluster:
         self._recording = recording
         self._answered = answered
         if recording is not None:
-            recording.attach(self.world.now, self.world.trace, self.states)
+            recording.attach(self.world.now, self.world.trace, self.states, self)
         self._machines = count(1)
         for name in replicas:
             _give_identity(self.world.images[name], next(self._machines))

@@ -1,18 +1,24 @@
-"""Records a run's events, messages, client operations and queue entry lifetimes.
+"""Records a run's events, messages, client operations, queue entry lifetimes and frames.
 
 Recording is passive: it does not change any random choice.
 """
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Iterable, Mapping
+from contextvars import Context
 from dataclasses import dataclass, field
 from itertools import islice
 from typing import Any, NamedTuple
 
+from clickhouse_sim.simulation.frames.camera import Camera, Cluster
+from clickhouse_sim.simulation.frames.frame import Change, Kind, Request
+from clickhouse_sim.simulation.frames.recorder import FrameRecorder
 from clickhouse_sim.simulation.harness.protocol_events import ProtocolEvent, ProtocolReader
 from clickhouse_sim.simulation.harness.report import Course
 from clickhouse_sim.simulation.model.names import display
+from clickhouse_sim.simulation.world.loop import SimulatedLoop
 from clickhouse_sim.simulation.world.marks import NO_DETAIL, Detail, Label, Mark
 from clickhouse_sim.simulation.world.trace import Trace
 from coordinator.clients.local_service import Exchange
@@ -24,6 +30,8 @@ from replica.state.replicated import TableState
 
 FOLLOWED_ENTRIES = 100
 """Queues are scanned at every event, so only the head of a long one is followed."""
+
+_SESSION_STEPS = (Mark.SESSION_OPENED, Mark.LOST, Mark.CLONED)  # the camera describes the other protocol events
 
 States = Callable[[], Mapping[str, TableState]]
 """Returns the table of each running replica."""
@@ -92,18 +100,52 @@ class Recording:
         self.exchanges: list[tuple[float, Exchange]] = []
         self.operations: list[Operation] = []
         self.entries: list[EntryLife] = []
+        self.recorder = FrameRecorder()
+        self._owner_of: Callable[[Context], str | None] = lambda context: None
+        self._earlier_events = 0  # those before the current step
         self._reader = ProtocolReader(table)
         self._paths = {"": table.root}  # of the followed table, and then by server: shards differ
         self._states: States = dict
         self._living: dict[tuple[str, str], EntryLife] = {}
         self._seen: dict[tuple[str, str], tuple[bool, int, str]] = {}
 
-    def attach(self, now: Callable[[], float], trace: Trace, states: States) -> None:
-        """Begin to listen, to a world that has just begun."""
+    def attach(self, now: Callable[[], float], trace: Trace, states: States, cluster: Cluster | None = None) -> None:
+        """Begin to listen to a world that has just begun. Without a `cluster`, the frames have no pictures."""
         self.now = now
         self.trace_hash = trace.digest
         self._states = states
         trace.listener = self._note
+        if cluster is not None:
+            self._owner_of = cluster.world.owner_of
+            self.recorder.camera = Camera(cluster, self.add_change)
+        loop = asyncio.get_running_loop()
+        assert isinstance(loop, SimulatedLoop)
+        loop.after_callback = self._after_callback
+
+    # --- steps -----------------------------------------------------------------------------------------------
+
+    def add_change(self, change: Change) -> None:
+        self.recorder.changes.append(change)
+
+    def end_step(self) -> None:
+        """Make one frame of the changes since the last one."""
+        events = range(self._earlier_events, len(self.events))
+        self._earlier_events = events.stop
+        self.recorder.end_step(self.now(), events)
+
+    def _after_callback(self, context: Context) -> None:
+        camera, server = self.recorder.camera, self._owner_of(context)
+        if camera is not None and server is not None and camera.watch(server):
+            self._look_at_queues()
+        if self.recorder.changes:
+            self.end_step()
+        self._earlier_events = len(self.events)
+
+    def _add_step(self, kind: Kind, event: Event) -> None:
+        self.events.append(event)
+        is_request = event.operation is not None
+        if not (is_request and self.recorder.script.describes_requests):
+            self.add_change(Change(kind, event.who, event=len(self.events) - 1))
 
     # --- events of the world ---------------------------------------------------------------------------------
 
@@ -112,12 +154,21 @@ class Recording:
         self.exchanges.append((self.now(), exchange))
         for event in self._reader.read(exchange):
             self._add(event)
+        if self.recorder.camera is not None:
+            self.recorder.camera.hear(exchange)
 
     def _note(self, who: str, what: str, mark: Mark | None, detail: Detail) -> None:
-        if mark is not None:
+        if mark is Mark.MESSAGE_LOST:  # most are heartbeats
             self.events.append(Event(self.now(), mark, who, what, detail=detail))
+        elif mark is not None:
+            self._add_step(Kind.OTHER, Event(self.now(), mark, who, what, detail=detail))
+            if self.recorder.camera is not None:
+                self.recorder.camera.notice_fault(who)
             if mark is Mark.CRASH:
                 self._end_attempts(who)
+        self._look_at_queues()
+
+    def _look_at_queues(self) -> None:
         for replica, state in self._states().items():
             self._paths[replica] = state.znodes.table.root
             self._look_at(replica, islice(state.queue, FOLLOWED_ENTRIES))
@@ -127,7 +178,8 @@ class Recording:
         operation = Operation(len(self.operations), client, replica, asked, self.now())
         self.operations.append(operation)
         what = f"#{operation.number} {replica}: {_short(asked)}"
-        self.events.append(Event(self.now(), Mark.ASKED, client, what, operation=operation.number))
+        self._add_step(Kind.SENDS, Event(self.now(), Mark.ASKED, client, what, operation=operation.number))
+        self.recorder.waiting[operation.number] = Request(client, replica)
         return operation
 
     def end(self, operation: Operation, outcome: str, answer: str, status: InsertStatus | None = None) -> None:
@@ -136,12 +188,18 @@ class Recording:
         operation.status = status
         mark = {"ok": Mark.ANSWERED, "fail": Mark.FAILED, "unknown": Mark.UNKNOWN}[outcome]
         what = f"#{operation.number} {outcome}: {answer}"
-        self.events.append(Event(self.now(), mark, operation.client, what, operation=operation.number))
+        self._add_step(Kind.IS_ANSWERED, Event(self.now(), mark, operation.client, what, operation=operation.number))
+        self.recorder.waiting.pop(operation.number, None)
 
     def break_property(self, name: str, message: str) -> None:
-        """The property does not hold."""
+        """Record a violation, during the run or after it. Only the first one counts."""
+        if self.recorder.has_violation:
+            return
         detail = Detail(Label.VIOLATION, f"{display(name)}: {message}")
-        self.events.append(Event(self.now(), Mark.BROKEN, "checker", f"{name}: {message}", detail=detail))
+        self._add_step(Kind.VIOLATION, Event(self.now(), Mark.BROKEN, "checker", f"{name}: {message}", detail=detail))
+        if asyncio._get_running_loop() is None:
+            position = len(self.events) - 1
+            self.recorder.end_with_violation(self.now(), self.recorder.changes.pop(), range(position, position + 1))
 
     # --- the life of entries ---------------------------------------------------------------------------------
 
@@ -155,6 +213,8 @@ class Recording:
             self.events.append(Event(now, event.mark, event.who, f"{event.what} (in {event.table})"))
             return
         self.events.append(Event(now, event.mark, event.who, event.what, event.entry))
+        if event.mark in _SESSION_STEPS and event.who != "checker":
+            self.add_change(Change(Kind.OTHER, event.who, event=len(self.events) - 1))
         if event.mark is Mark.PULLED:
             self._living[key] = life = EntryLife(event.who, event.entry, event.what.partition(" = ")[2], now)
             self.entries.append(life)

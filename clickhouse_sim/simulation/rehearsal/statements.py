@@ -57,6 +57,11 @@ class Identifiers:
     def executing(self, command: Command) -> None:
         pass
 
+    def inserting(
+        self, table: tuple[str, str], block: pa.Table, options: commands.InsertOptions, number: int
+    ) -> None:
+        pass
+
     def inserted(self, table: tuple[str, str], block: pa.Table, outcome: BlockOutcome) -> None:
         pass
 

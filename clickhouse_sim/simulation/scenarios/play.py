@@ -7,7 +7,6 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
 
-from clickhouse_sim.faults.catalog import fault_named
 from clickhouse_sim.simulation.harness.cluster import SimulatedCluster
 from clickhouse_sim.simulation.harness.recording import Recording
 from clickhouse_sim.simulation.harness.sharded import ShardedCluster
@@ -17,11 +16,12 @@ from clickhouse_sim.simulation.model.standard_table import DEFINITION, TABLE
 from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from clickhouse_sim.simulation.properties.no_unhandled_exception import run_checked
 from clickhouse_sim.simulation.scenarios.expectations import EXPECTATIONS, cluster_work, unmet
-from clickhouse_sim.simulation.scenarios.fault_points import PausingInjector, SimulatedHost, lose_disk
+from clickhouse_sim.simulation.scenarios.faults import ScenarioFaults
+from clickhouse_sim.simulation.scenarios.narrator import Narrator, outcome_text
 from clickhouse_sim.simulation.scenarios.scenario import Scenario, Step
 from clickhouse_sim.simulation.scenarios.sql import Link
 from clickhouse_sim.simulation.scenarios.tables import ScenarioTables
-from clickhouse_sim.simulation.world.loop import SimulationError
+from clickhouse_sim.simulation.world.loop import SimulatedLoop, SimulationError
 from clickhouse_sim.simulation.world.marks import Mark
 from clickhouse_sim.simulation.world.tape import Tape
 from clickhouse_sim.sql.context import CLI
@@ -30,11 +30,9 @@ from clickhouse_sim.sql.script import tokens
 from clickhouse_sim.sql.session import Session
 from clickhouse_sim.sql.statements import parse_statements
 from clickhouse_sim.sql.view_select import ViewEngine
-from replica.api.commands import ArmFault, BlockOutcome, InsertOptions, ListFaults
-from replica.api.errors import BadArguments, ClickHouseError, NetworkError
-from replica.api.fault_points import Point
+from replica.api.commands import InsertOptions
+from replica.api.errors import ClickHouseError, NetworkError
 from replica.protocol.topology import Shard, Topology
-from replica.runtime.environment import Environment
 from replica.sql_engine.syntax import parse, settings_of
 
 EXPECTED = INVARIANTS.add("what the scenario expects", "the scenario's expectations hold")
@@ -42,39 +40,54 @@ _LONGEST_WAIT_SECONDS = 3600
 _PRINTED_MARKS = frozenset(
     {Mark.LOG_WRITTEN, Mark.CONFLICT, Mark.LOST, Mark.CLONED, Mark.PART_REGISTERED, Mark.SESSION_EXPIRED}
 )
-# How the multis of a replica begin.
-_MULTIS = {"commit": "Create,Delete", "block number": "CheckNotExists,Create", "pull": "Create,SetData"}
 _POLL_SECONDS = 0.01
 _LONGEST_APPROACH_SECONDS = 30
 
 
-def play_scenario(scenario: Scenario, tell: Callable[[str], None], recording: Recording, tape: Tape) -> None:
+def play_scenario(
+    scenario: Scenario, tell: Callable[[str], None], recording: Recording, tape: Tape, most_steps: int | None = None
+) -> None:
     """Run a scenario, passing each line of its transcript to `tell`.
 
-    Raises PropertyBroken, also for an unmet expectation, ScenarioError for a step that cannot run, and
-    SimulationError.
+    Raises PropertyBroken, also for an unmet expectation, ScenarioError for a line that cannot run and after
+    `most_steps` steps, and SimulationError.
     """
-    run_checked(_Play(scenario, tell, recording, tape).run(), tape)
+    run_checked(_Play(scenario, tell, recording, tape, most_steps).run(), tape)
 
 
 class _Play:
+    """One task, the runner, takes the lines in turn.
+
+    A line with `until step N` is interrupted by starting a new runner for the remaining lines. Nothing differs before
+    that moment, so adding `until` to a line keeps the run's past exactly.
+    """
+
     def __init__(
-        self, scenario: Scenario, print_line: Callable[[str], None], recording: Recording, tape: Tape
+        self,
+        scenario: Scenario,
+        print_line: Callable[[str], None],
+        recording: Recording,
+        tape: Tape,
+        most_steps: int | None,
     ) -> None:
         self._scenario = scenario
         self._print = print_line
         self._recording = recording
         self._tape = tape
+        self._most_steps = most_steps
         self._events_printed = 0
+        self._remaining = iter(scenario.steps)
+        self._running: Step | None = None
         self._begun: dict[str, asyncio.Task[str]] = {}
         self._sessions: dict[str, Session] = {}
-        self._injectors: list[tuple[str, PausingInjector]] = []
+        self._faults = ScenarioFaults(lambda: self._cluster)
         lost = any(step.kind == "lose disk" or step.values.get("fault") == "lost-disk" for step in scenario.steps)
         self._tables = ScenarioTables(
             lambda name, path: lost or self._cluster.is_safe(name, path),
             disks_are_lost=lost,
             shards=len(scenario.shards) or 1,
         )
+        self._tables.on_broken = self._record_violation
         for step in scenario.steps:
             _check_sql(step)
 
@@ -85,36 +98,99 @@ class _Play:
             if scenario.shards
             else partial(SimulatedCluster, self._tape, scenario.replicas, "t", TABLE)
         )
-        self._cluster = build(
+        self._recording.recorder.is_stopped = True
+        self._cluster: SimulatedCluster = build(
             recording=self._recording,
             follow=self._tables.follow,
             moved=self._tables.moved,
+            settings=scenario.settings,
             query_engine=ViewEngine(),
-            fault_points=self._new_injector,
+            fault_points=self._faults.new_injector,
         )
         self._session = await self._cluster.observer()
         await self._create_tables()
         await self._everything_is_done("at the beginning")
         self._events_printed = len(self._recording.events)
         self._print(scenario.title)
-        for step in scenario.steps:
+        self._narrator = Narrator(self._recording, self._cluster, self._tables.rows, self._faults, self._after_step)
+        self._narrator.begin(self._table[1])
+        self._last_runner: asyncio.Future[asyncio.Task[str]] = asyncio.get_running_loop().create_future()
+        self._start_runner()
+        (await self._last_runner).result()
+        self._recording.recorder.is_stopped = True
+        async for loss in self._tables.losses(self._cluster):
+            self._print(f"LOST: {loss}")
+        is_open_ended = bool(scenario.steps) and scenario.steps[-1].kind == "run on"
+        if not is_open_ended and (unreached := next(self._faults.unreached(), None)):
+            raise PropertyBroken(EXPECTED, unreached)
+        await self._session.close()
+
+    def _record_violation(self, broken: PropertyBroken | None) -> None:
+        assert broken is not None
+        self._recording.break_property(broken.property, str(broken))
+
+    # --- the order of the lines ------------------------------------------------------------------------------
+
+    def _start_runner(self) -> None:
+        def ended(runner: asyncio.Task[str]) -> None:
+            if runner is self._runner and not self._last_runner.done():
+                self._last_runner.set_result(runner)
+
+        self._runner = asyncio.create_task(self._take_remaining())
+        self._runner.add_done_callback(ended)
+
+    async def _take_remaining(self) -> str:
+        """Return the outcome of the line that was interrupted, if any."""
+        for step in self._remaining:
             self._tables.line = step.line
+            self._running = step
+            self._narrator.begin_line(step)
             with _mistakes_in(f"line {step.line}: {step.text!r}"):
                 outcome = await self._take(step)
                 is_expected = not step.expected or _matches(outcome, step.expected)
-            self._print(f"  {step.text.removesuffix(f' -> {step.expected}')}{f'  -> {outcome}' if outcome else ''}")
-            self._print_events()
+            if self._running is not step:
+                return outcome
+            self._running = None
+            self._narrator.end_line(step)
+            self._print_line(step, outcome)
             self._tables.check()
             if not is_expected:
                 raise PropertyBroken(EXPECTED, f"line {step.line}: {step.text!r}, but it was {outcome}")
-        async for loss in self._tables.losses(self._cluster):
-            self._print(f"LOST: {loss}")
-        for name, injector in self._injectors:
-            if unused := injector.pauses + [
-                row["fault"] for row in injector.execute(ListFaults()) if not row["fired"]
-            ]:
-                raise PropertyBroken(EXPECTED, f"{name} never reached {unused[0]}")
-        await self._session.close()
+        return ""
+
+    def _after_step(self) -> None:
+        step, number = self._running, self._recording.recorder.steps - 1
+        if self._most_steps is not None and number > self._most_steps:
+            raise ScenarioError(
+                f"chsim play shows at most {self._most_steps:,} steps. Act at an earlier step, or run the scenario "
+                "with chsim simulate --scenario."
+            )
+        if step is not None and step.until is not None and number >= step.until:
+            self._interrupt(step)
+
+    def _interrupt(self, step: Step) -> None:
+        """Leave a request pending, end any other line, and let the next line run before anything else."""
+        self._running = None
+        self._print_line(step, "")
+        self._tables.check()
+        if step.kind in ("insert", "ask", "answer"):
+            self._begun[step.values["who"]] = self._runner
+        elif step.kind != "restart":  # it has to open the checker's next session
+            self._runner.cancel()
+        self._start_runner()
+        loop = asyncio.get_running_loop()
+        assert isinstance(loop, SimulatedLoop)
+        loop.run_newest_first()
+
+    def _print_line(self, step: Step, outcome: str) -> None:
+        """Add a line, and the protocol's events since the previous one, to the transcript."""
+        self._print(f"  {step.text.removesuffix(f' -> {step.expected}')}{f'  -> {outcome}' if outcome else ''}")
+        for event in self._recording.events[self._events_printed :]:
+            if event.mark in _PRINTED_MARKS and event.who not in ("checker", "operator"):
+                self._print(f"      {event.mark.value} {event.who}  {event.what}")
+        self._events_printed = len(self._recording.events)
+
+    # --- the lines -------------------------------------------------------------------------------------------
 
     async def _create_tables(self) -> None:
         operator = self._link("operator", self._scenario.replicas[0])
@@ -128,24 +204,6 @@ class _Play:
         assert self._tables.first is not None
         self._table = self._cluster.main_table = self._tables.first
 
-    def _new_injector(self, name: str, environment: Environment) -> PausingInjector:
-        injector = PausingInjector(SimulatedHost(lambda: self._cluster.world, name), environment.coordinator)
-        self._injectors.append((name, injector))
-        return injector
-
-    def _injector(self, name: str) -> PausingInjector:
-        self._cluster.world.life(name)  # raises if it is down
-        return dict(self._injectors)[name]
-
-    def _print_events(self) -> None:
-        """Add the protocol's events since the last step to the transcript."""
-        for event in self._recording.events[self._events_printed :]:
-            if event.mark in _PRINTED_MARKS and event.who not in ("checker", "operator"):
-                self._print(f"      {event.mark.value} {event.who}  {event.what}")
-        self._events_printed = len(self._recording.events)
-
-    # --- steps -----------------------------------------------------------------------------------------------
-
     async def _take(self, step: Step) -> str:
         match step.kind:
             case "insert" | "ask":
@@ -157,8 +215,11 @@ class _Play:
             case "cancel":
                 self._pending(step).cancel()
                 self._cluster.world.network.cancel_requests_of(step.values["who"])
-            case "wait":
-                await asyncio.sleep(float(step.values["seconds"]))
+            case "wait" | "run on":
+                await asyncio.sleep(step.seconds)
+            case "note":
+                if not self._narrator.add_note(step):
+                    raise PropertyBroken(EXPECTED, f"line {step.line}: there is no such step since the last note")
             case "restart":
                 self._cluster.world.service.restart()
                 self._session = await self._cluster.observer()  # the restart has ended the previous one
@@ -170,47 +231,8 @@ class _Play:
                 if problem := await unmet(step, self._cluster, self._table, self._session):
                     raise PropertyBroken(EXPECTED, f"line {step.line}: {step.text!r}, but {problem}")
             case _:
-                self._fault(step)
+                self._faults.inject(step)
         return ""
-
-    def _fault(self, step: Step) -> None:
-        world, network = self._cluster.world, self._cluster.world.network
-        who, other = step.values.get("who", ""), step.values.get("other", "")
-        match step.kind:
-            case "crash" | "power":
-                world.crash(who, lose_unsynced=step.kind == "power")
-            case "lose disk":
-                lose_disk(world, who)
-            case "fault":
-                fault = fault_named(step.values["fault"])
-                if not fault.needs_verify and (fault.is_held or fault.needs_http or not fault.point):
-                    raise BadArguments(f"{fault.name} needs an HTTP or native client: use `chsim fault` or verify")
-                self._injector(who).execute(ArmFault(fault.name))
-            case "pause at":
-                self._injector(who).pauses.append(Point(step.values["point"]))
-            case "continue":
-                self._injector(who).release()
-            case "start":
-                self._cluster.start(who)
-            case "pause":
-                world.pause(who)
-            case "resume":
-                world.resume(who)
-            case "cut":
-                network.cut(who, other)
-            case "heal":
-                network.heal(who, other)
-            case "lose reply":
-                network.lose_next_reply(who, _MULTIS[step.values["multi"]])
-            case "lose replies":
-                network.lose_multi_replies(who)
-            case "lose requests":
-                network.lose_multi_requests(who)
-            case "deliver":
-                network.deliver_multis(who)
-            case "expire":
-                for session_id in world.service.sessions_of(who):
-                    world.service.expire(session_id)
 
     async def _request(self, step: Step) -> str:
         link = self._link(step.values["who"], step.values["replica"])
@@ -221,14 +243,11 @@ class _Play:
                 )
             else:
                 result = await link.send(self._table, _options(step), block_of(int(step.values["block"])))
-        except NetworkError:
-            return "unknown"
         except ClickHouseError as problem:
-            return f"refused ({problem.name})"
-        if isinstance(result, BlockOutcome):
-            parts = ", ".join(part.part_name for part in result.parts if part.part_name)
-            return result.status + (f" ({parts})" if parts else "")
-        return "done" if result is None else f"rows {result}" if result else "no rows"
+            self._narrator.answered(step, problem)
+            return "unknown" if isinstance(problem, NetworkError) else f"refused ({problem.name})"
+        self._narrator.answered(step, result)
+        return outcome_text(result)
 
     def _pending(self, step: Step) -> asyncio.Task[str]:
         try:
@@ -238,7 +257,7 @@ class _Play:
 
     async def _wait_for_pause(self, step: Step) -> None:
         for _ in range(round(_LONGEST_APPROACH_SECONDS / _POLL_SECONDS)):
-            if any(point == step.values["point"] for point, _ in self._injector(step.values["who"]).held):
+            if any(point == step.values["point"] for point, _ in self._faults.injector(step.values["who"]).held):
                 return
             await asyncio.sleep(_POLL_SECONDS)
         raise PropertyBroken(EXPECTED, f"line {step.line}: {step.text!r}, but it has not paused there")

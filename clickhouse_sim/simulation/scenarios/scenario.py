@@ -1,22 +1,27 @@
 """Parses scenarios: one step or expectation per line.
 
-The first line is the title, and `#` starts a comment. A client step may end with `-> OUTCOME`. `GRAMMAR` defines the
-steps.
+The first line is the title, and `#` starts a comment. A client step may end with `-> OUTCOME`, and any step may
+begin with `until step N:`. `GRAMMAR` defines the steps.
 """
 
 from __future__ import annotations
 
 import re
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from types import MappingProxyType
 
+from clickhouse_sim.simulation.frames.frame import Kind
 from clickhouse_sim.simulation.model.errors import ScenarioError
+from replica.api.errors import ClickHouseError
 from replica.api.fault_points import Point
+from replica.metadata.settings import ServerSettings
 
 OUTCOMES = ("stored", "queued", "duplicate", "not stored", "unknown", "done", "refused", "no rows")
 _EXPECTATION = re.compile(rf"(.*?) -> ((?:{'|'.join(OUTCOMES)})(?: \(.*\))?|rows \(.*)")
+_UNTIL = re.compile(r"until step ([0-9]{1,9}): (.+)")
 
+_SECONDS = r"(?P<seconds>\d+(?:\.\d+)?)"
 _NAME = r"[A-Za-z][A-Za-z0-9_-]*"
 _WHO = rf"(?P<who>{_NAME})"
 _BLOCK = rf"block (?P<block>\d{{1,15}}) into (?P<replica>{_NAME})(?: with token (?P<token>\S+))?"
@@ -27,6 +32,7 @@ GRAMMAR = MappingProxyType(
         "replicas": rf"replicas (?P<names>{_NAME}(?: {_NAME})*)",
         "shard": rf"shard (?P<names>{_NAME}(?: {_NAME})*)",
         "table": r"table (?P<sql>CREATE .+)",
+        "settings": r"settings (?P<settings>.+)",
         "crash": rf"{_WHO} is killed",
         "power": rf"{_WHO} loses power",
         "lose disk": rf"{_WHO} loses its disk",
@@ -44,6 +50,7 @@ GRAMMAR = MappingProxyType(
         "lose replies": rf"{_WHO} gets no replies to multis",
         "lose requests": rf"no multis of {_WHO} arrive",
         "deliver": rf"multis of {_WHO} arrive again",
+        "slow": rf"(?P<work>fetches|merges) of {_WHO} take {_SECONDS} s",
         "expire": rf"the session of {_WHO} expires",
         "restart": r"the coordinator restarts",
         "insert": rf"{_WHO} inserts {_BLOCK}",
@@ -51,7 +58,8 @@ GRAMMAR = MappingProxyType(
         "begin asking": rf"{_WHO} begins to ask (?P<replica>{_NAME}): (?P<sql>.+)",
         "answer": rf"{_WHO} is answered",
         "ask": rf"{_WHO} asks (?P<replica>{_NAME}): (?P<sql>.+)",
-        "wait": r"(?P<seconds>\d+(?:\.\d+)?) s pass",
+        "wait": rf"{_SECONDS} s pass",
+        "run on": r"the cluster runs on",
         "quiet": r"everything is done",
         "once": rf"block (?P<block>\d{{1,15}}) is once on (?P<names>{_NAME}(?: {_NAME})*)",
         "not there": rf"block (?P<block>\d{{1,15}}) is not on (?P<names>{_NAME}(?: {_NAME})*)",
@@ -59,31 +67,53 @@ GRAMMAR = MappingProxyType(
         "queue": rf"the queue of {_WHO} has (?P<count>\d{{1,15}}) entr(?:y|ies)",
         "readonly": rf"{_WHO} is read-only",
         "writable": rf"{_WHO} is writable",
+        "note": rf"note(?: when {_WHO} (?P<does>[a-z -]+))?: (?P<text>.+)",
     }
 )
 """The steps: how each is written. `coordinator` may be one end of a link."""
 
+RUN_ON_SECONDS = 90
+"""Longer than the timeouts of a session, a client and a fetch."""
+
 _LONGEST_WAIT_SECONDS = 365 * 86400
 _ASKED = frozenset({"insert", "answer", "ask"})
-_CLIENTS = _ASKED | {"begin", "begin asking", "cancel"}
+_CLIENTS = _ASKED | {"begin", "begin asking", "cancel", "note"}
+_DECLARATIONS = ("replicas", "shard", "table", "settings")
 
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """One line; `kind` is a key of the grammar, `values` what its names stand for, `expected` an outcome or empty."""
+    """One line; `kind` is a key of the grammar, `values` what its names stand for, `expected` an outcome or empty.
+
+    With `until`, the next line begins right after the run's step of that number, even if this one has not ended.
+    """
 
     line: int
     text: str
     kind: str
     values: dict[str, str]
     expected: str = ""
+    until: int | None = None
+
+    @property
+    def sentence(self) -> str:
+        """The line without its `until` and its expected outcome."""
+        text = self.text if self.until is None else self.text.partition(": ")[2]
+        return text.removesuffix(f" -> {self.expected}")
+
+    @property
+    def seconds(self) -> float:
+        """The virtual time that this line lets pass, if it names one."""
+        if self.kind == "run on":
+            return RUN_ON_SECONDS
+        return float(self.values["seconds"]) if self.kind == "wait" else 0
 
 
 @dataclass(frozen=True, slots=True)
 class Scenario:
     """`create_table` holds the CREATE statements; without any, the standard table is used.
 
-    `shards` divides the replicas, and is empty for one shard.
+    `shards` divides the replicas, and is empty for one shard. `settings` apply to every server.
     """
 
     title: str
@@ -91,12 +121,13 @@ class Scenario:
     create_table: str
     steps: tuple[Step, ...]
     shards: tuple[tuple[str, ...], ...] = ()
+    settings: ServerSettings = field(default_factory=ServerSettings)
 
     @classmethod
     def parse(cls, text: str) -> Scenario:
         """Raises ScenarioError."""
         title, steps = "", []
-        for number, line in _lines(text):
+        for number, line in written_lines(text):
             if not title:
                 title = line
             else:
@@ -114,13 +145,29 @@ class Scenario:
             named, replicas = listed, tuple(name for step in listed for name in step.values["names"].split())
         if "coordinator" in replicas or len(set(replicas)) < len(replicas):
             raise ScenarioError(f"line {named[0].line}: replicas need distinct names, and none may be coordinator")
-        story = tuple(step for step in steps if step.kind not in ("replicas", "shard", "table"))
+        story = tuple(step for step in steps if step.kind not in _DECLARATIONS)
         shards = tuple(tuple(step.values["names"].split()) for step in listed)
         _check_names(story, replicas)
-        return cls(title, replicas, "\n;".join(step.values["sql"] for step in created), story, shards)
+        create_table = "\n;".join(step.values["sql"] for step in created)
+        return cls(title, replicas, create_table, story, shards, _server_settings(steps))
 
 
-def _lines(text: str) -> Iterator[tuple[int, str]]:
+def _server_settings(steps: list[Step]) -> ServerSettings:
+    texts, settings = {}, ServerSettings()
+    for step in steps:
+        if step.kind == "settings":
+            for assignment in step.values["settings"].split(","):
+                name, _, value = assignment.partition("=")
+                texts[name.strip()] = value.strip()
+            try:
+                settings = ServerSettings.from_text(texts)
+            except ClickHouseError as problem:
+                raise ScenarioError(f"line {step.line}: {problem.message}") from problem
+    return settings
+
+
+def written_lines(text: str) -> Iterator[tuple[int, str]]:
+    """Yield each line that is not blank or a comment, with its number."""
     for number, line in enumerate(text.splitlines(), start=1):
         line = re.sub(r"((?<!\w)'(?:[^'\\]|\\.)*')|(?:^|\s)#.*", r"\1", line).strip()
         if line:
@@ -128,6 +175,11 @@ def _lines(text: str) -> Iterator[tuple[int, str]]:
 
 
 def _step(number: int, line: str) -> Step:
+    if until := _UNTIL.fullmatch(line):
+        step = _step(number, until[2])
+        if step.expected or step.until is not None or step.kind in _DECLARATIONS:
+            raise ScenarioError(f"line {number}: `until step` needs one step without an outcome: {line!r}")
+        return replace(step, text=line, until=int(until[1]))
     arrow = _EXPECTATION.fullmatch(line)
     sentence, expected = arrow.groups() if arrow else (line, "")
     if word := re.search(r" -> ([\w ]+)$", sentence):  # a lambda in SQL cannot end a statement
@@ -142,7 +194,9 @@ def _step(number: int, line: str) -> Step:
             values = {name: value for name, value in match.groupdict().items() if value is not None}
             if "point" in values and values["point"] not in list(Point):
                 raise ScenarioError(f"line {number}: there is no such point; use one of {', '.join(Point)}")
-            if kind == "wait" and float(values["seconds"]) > _LONGEST_WAIT_SECONDS:
+            if "does" in values and values["does"] not in list(Kind):
+                raise ScenarioError(f"line {number}: a note cannot wait for that; use one of {', '.join(Kind)}")
+            if "seconds" in values and float(values["seconds"]) > _LONGEST_WAIT_SECONDS:
                 raise ScenarioError(f"line {number}: at most {_LONGEST_WAIT_SECONDS} s, a year, can pass in one step")
             return Step(number, line, kind, values, expected)
     raise ScenarioError(f"line {number}: {line!r} is not a valid step; see docs/internals/simulation.md")

@@ -39,6 +39,8 @@ T = TypeVar("T")
 class Witness(Protocol):
     def executing(self, command: Command) -> None: ...
 
+    def inserting(self, table: tuple[str, str], block: pa.Table, options: InsertOptions, number: int) -> None: ...
+
     def inserted(self, table: tuple[str, str], block: pa.Table, outcome: BlockOutcome) -> None: ...
 
     def new_uuid(self) -> str: ...
@@ -136,6 +138,7 @@ class Link:
     async def send(
         self, table: tuple[str, str], options: InsertOptions, block: pa.Table, number: int = 0
     ) -> BlockOutcome:
+        self.witness.inserting(table, block, options, number)
         if self.is_worker:
             outcome = await self.cluster.server(self.replica).insert(*table, options, number, block)
         else:

@@ -10,7 +10,9 @@ from itertools import count
 import pyarrow as pa
 
 from clickhouse_sim.simulation.harness.cluster import SimulatedCluster
+from clickhouse_sim.simulation.properties.broken import PropertyBroken
 from clickhouse_sim.simulation.properties.every_step import StepInvariants
+from clickhouse_sim.simulation.scenarios.rows import RowLedger
 from coordinator.core.processor import Transaction
 from replica.api.commands import (
     AlterSettings,
@@ -18,6 +20,8 @@ from replica.api.commands import (
     Command,
     CreateTable,
     Engine,
+    InsertOptions,
+    InsertStatus,
     OptimizeTable,
     SystemCommand,
 )
@@ -33,9 +37,14 @@ Name = tuple[str, str]
 
 
 class ScenarioTables:
-    """Implements `sql.Witness`. The invariants follow the replicated tables created before the first step."""
+    """Implements `sql.Witness`. The invariants follow the replicated tables created before the first step.
+
+    `on_broken` is called at the moment when one is violated.
+    """
 
     def __init__(self, is_safe: Callable[[str, str], bool], *, disks_are_lost: bool, shards: int = 1) -> None:
+        self.rows = RowLedger()
+        self.on_broken: Callable[[PropertyBroken | None], None] = lambda broken: None
         self._shards = shards
         self.line = 0  # of the current step
         self.first: Name | None = None
@@ -49,6 +58,7 @@ class ScenarioTables:
         return str(uuid.UUID(int=next(self._uuids), version=4))
 
     def executing(self, command: Command) -> None:
+        self.rows.executing(command)
         if isinstance(command, CreateTable):
             self.first = self.first or (command.database, command.table)
             if not self.line and command.engine is Engine.REPLICATED_MERGE_TREE:
@@ -57,7 +67,13 @@ class ScenarioTables:
         elif not isinstance(command, SystemCommand | OptimizeTable | AlterSettings):  # it may remove rows on purpose
             self._acknowledged = [each for each in self._acknowledged if each[0][1] != getattr(command, "table", "")]
 
+    def inserting(self, table: Name, block: pa.Table, options: InsertOptions, number: int) -> None:
+        if table == self.first:
+            self.rows.sent(block, options.insert_deduplication_token, number)
+
     def inserted(self, table: Name, block: pa.Table, outcome: BlockOutcome) -> None:
+        if table == self.first and outcome.status in (InsertStatus.STORED, InsertStatus.DUPLICATE):
+            self.rows.acknowledged(block)
         if outcome.failure() is None:
             self._acknowledged.append((table, self.line, block))
 
@@ -71,7 +87,9 @@ class ScenarioTables:
         path = expanded_where_known(table.zookeeper_path, macros)
         if path not in self._followed:
             folder = table_folder(table.database, table.table)
-            self._followed[path] = StepInvariants(TableZnodes(path), self._is_safe, self._disks_are_lost, folder)
+            invariants = StepInvariants(TableZnodes(path), self._is_safe, self._disks_are_lost, folder)
+            invariants.on_broken = lambda: self.on_broken(invariants.broken)
+            self._followed[path] = invariants
 
     def follow(self, transaction: Transaction) -> None:
         for each in self._followed.values():

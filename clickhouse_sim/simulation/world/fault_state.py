@@ -10,10 +10,15 @@ from replica.runtime.environment import PartFiles
 
 @dataclass(slots=True)
 class MachineFaults:
-    """Jobs take `slowdown` times as long. `corrupt`, if set, changes each part that the machine receives."""
+    """Jobs take `slowdown` times as long. `corrupt`, if set, changes each part that the machine receives.
+
+    Each merge or mutation takes `merge_seconds` longer, and each fetch `fetch_seconds`.
+    """
 
     slowdown: int = 1
     corrupt: Callable[[PartFiles], PartFiles] | None = None
+    merge_seconds: float = 0
+    fetch_seconds: float = 0
 
 
 @dataclass(slots=True)

@@ -143,11 +143,13 @@ class SimulatedLoop(asyncio.AbstractEventLoop):
     """See the module. `callbacks` counts the callbacks run, `time()` is virtual and starts at 0.
 
     `on_task_error` receives the exception of every task created after it was set, whether or not it is retrieved.
+    `after_callback` receives the context of each callback that has run, until the run ends.
     """
 
     def __init__(self, tape: Tape) -> None:
         self.callbacks = 0
         self.on_task_error: Callable[[BaseException], None] | None = None
+        self.after_callback: Callable[[Context], None] | None = None
         self._tape = tape
         self._now = 0.0
         self._ready: list[_Callback | _Timer] = []
@@ -211,6 +213,12 @@ class SimulatedLoop(asyncio.AbstractEventLoop):
             raise
         except BaseException as problem:
             self.call_exception_handler({"message": "a callback failed", "exception": problem, "handle": handle})
+        if self.after_callback is not None:
+            self.after_callback(handle._context)
+
+    def run_newest_first(self) -> None:
+        """Move the callback that became ready last to the front, where a blank tape takes the next one."""
+        self._ready.insert(0, self._ready.pop())
 
     def interrupt(self) -> None:
         """End the run after the present callback, so that no task is torn; those that are being ended, end."""
@@ -386,7 +394,7 @@ class SimulatedLoop(asyncio.AbstractEventLoop):
     def end_tasks(self) -> None:
         """Cancel all live tasks, oldest first, and run until there is none."""
         self._instant_ends_at = self.callbacks + _CALLBACKS_PER_INSTANT
-        self._is_ending, self._failure = True, None
+        self._is_ending, self._failure, self.after_callback = True, None, None
         self.freeze(None)
         while tasks := self.live_tasks():
             for task in tasks:

@@ -57,10 +57,14 @@ class _Endpoint:
 
 
 class Network:
-    """One network for all machines of a run; `conditions` may be changed at any time."""
+    """One network for all machines of a run; `conditions` may be changed at any time.
+
+    `on_multi` is called for each multi or its reply when it is sent, with whether it is lost.
+    """
 
     def __init__(self, chance: Chance, trace: Trace) -> None:
         self.conditions = HEALTHY
+        self.on_multi: Callable[[Message, bool], None] | None = None
         self._chance = chance
         self._trace = trace
         self._cuts: set[tuple[str, str]] = set()
@@ -83,6 +87,8 @@ class Network:
         lost = (source, target) in self._cuts or (multi is not None and self._is_muted(multi))
         if not lost and conditions.loss_permille:
             lost = self._chance.choose("message lost", _SHARES) >= 1000 - conditions.loss_permille
+        if multi is not None and self.on_multi is not None:
+            self.on_multi(multi, lost)
         if lost:
             detail = Detail(wording=f"from {source} to {target} ({what})", link=(source, target))
             self._trace.note("network", f"lost {source} {target} {what}", Mark.MESSAGE_LOST, detail)
@@ -103,6 +109,10 @@ class Network:
         way = f"from {one} to {other}" if one_way else f"between {one} and {other}"
         detail = Detail(wording=f"drops all messages {way}")
         self._trace.note("network", f"cut {one} {'>' if one_way else '-'} {other}", Mark.CUT, detail)
+
+    def cut_off_from(self, name: str) -> list[str]:
+        """Return the machines that this one cannot reach, or that cannot reach it."""
+        return sorted({machine for way in self._cuts if name in way for machine in way} - {name})
 
     def slow_down(self, one: str, other: str, conditions: NetworkConditions) -> None:
         """Apply these conditions to the link between two machines, instead of those of the network."""
@@ -134,14 +144,20 @@ class Network:
         if any(undone):
             self._trace.note("network", f"delivers multis of {client}", Mark.HEALED)
 
-    def lose_next_reply(self, client: str, multi: str, then: Callable[[], None] = lambda: None) -> None:
+    def lose_next_reply(
+        self, client: str, multi: str, then: Callable[[], None] = lambda: None, *, also_in_flight: bool = False
+    ) -> None:
         """The reply to the client's next multi that begins with these operations, as `Create,Delete`, is lost.
 
-        `then` is called at the moment when it is.
+        `then` is called at the moment when it is. With `also_in_flight`, the multi may have been sent already.
         """
-        self._next_lost[client] = multi, "reply", then
+        self._next_lost[client] = multi, "any reply" if also_in_flight else "reply", then
         label = Label.LOST_COMMIT if multi == INSERT_COMMIT else Label.LOST_REPLY
         self._announce("lose the reply to", multi, client, label)
+
+    def will_lose_reply(self, client: str) -> bool:
+        """Return whether `lose_next_reply` still waits for its multi."""
+        return client in self._next_lost and self._next_lost[client][1] != "request"
 
     def lose_next_request(self, client: str, multi: str) -> None:
         """The client's next multi that begins with these operations does not arrive."""
@@ -178,18 +194,18 @@ class Network:
     def _is_to_be_lost(self, message: Message) -> bool:
         """Whether this is the one message to lose; learns from requests which reply that is."""
         key = message.session_id, message.xid
-        if message.kind == "reply":
-            then = self._replies_to_lose.pop(key, None)
-            if then is not None:
-                asyncio.get_running_loop().call_soon(then)
-            return then is not None
         wanted, lost, then = self._next_lost.get(message.client, ("", "", None))
-        if then is None or not (message.multi or "").startswith(wanted):
-            return False
-        del self._next_lost[message.client]
-        if lost == "reply":
+        # "any reply" is recognized when the reply is sent, and the others when the request is.
+        is_its_turn = message.kind == ("reply" if lost == "any reply" else "request")
+        if then is not None and is_its_turn and (message.multi or "").startswith(wanted):
+            del self._next_lost[message.client]
+            if lost == "request":
+                return True
             self._replies_to_lose[key] = then
-        return lost == "request"
+        if message.kind == "reply" and key in self._replies_to_lose:
+            asyncio.get_running_loop().call_soon(self._replies_to_lose.pop(key))
+            return True
+        return False
 
     def link(self, one: str, other: str, gate: Gate) -> Link:
         """The way between two machines for a life of `one`."""

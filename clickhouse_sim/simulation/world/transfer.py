@@ -6,6 +6,7 @@ import asyncio
 import json
 import struct
 from dataclasses import asdict
+from functools import partial
 
 from clickhouse_sim.simulation.world.fault_state import MachineFaults
 from clickhouse_sim.simulation.world.gate import Gate
@@ -40,9 +41,13 @@ class SimulatedTransfer:
     async def fetch(self, address: str, request: PartRequest, deadline_seconds: float) -> PartFiles:
         self._gate.check()
         question = json.dumps(asdict(request)).encode()
+        ask = partial(self._network.ask, self._owner, address, f"fetch {request.part_name}", question)
         try:
             async with asyncio.timeout(deadline_seconds):
-                answer = await self._network.ask(self._owner, address, f"fetch {request.part_name}", question)
+                answer = await ask()
+                if self._machine_faults.fetch_seconds:
+                    await asyncio.sleep(self._machine_faults.fetch_seconds)
+                    answer = await ask()  # the sender may have failed meanwhile
         except TimeoutError:
             raise NetworkError(f"no part {request.part_name} from {address} within {deadline_seconds:g} s") from None
         self._gate.check()

@@ -22,18 +22,28 @@ class SimulatedWorkers:
     """Any number of jobs at a time, each done within 100 ms if the machine is sound. A cancelled job is not run."""
 
     def __init__(
-        self, owner: str, gate: Gate, chance: Chance, trace: Trace, machine_faults: MachineFaults | None = None
+        self,
+        owner: str,
+        gate: Gate,
+        chance: Chance,
+        trace: Trace,
+        machine_faults: MachineFaults | None = None,
+        *,
+        for_merges: bool = False,
     ) -> None:
         self._owner = owner
         self._gate = gate
         self._chance = chance
         self._trace = trace
         self._machine_faults = machine_faults or MachineFaults()
+        self._for_merges = for_merges
 
     async def run(self, label: str, job: Callable[[], T]) -> T:
         self._gate.check()
         durations = _DURATIONS_BY_JOB.get(label, _DURATIONS)
         await asyncio.sleep(self._chance.choose("job duration", durations) * self._machine_faults.slowdown)
+        if self._for_merges and self._machine_faults.merge_seconds:
+            await asyncio.sleep(self._machine_faults.merge_seconds)
         self._gate.check()
         self._trace.note(self._owner, f"job {label}")
         return job()

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
+from contextvars import Context
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, Generic, Protocol, TypeVar, cast
@@ -133,6 +134,9 @@ class World(Generic[S]):
             transfer=SimulatedTransfer(name, self.network, gate, self.machine_faults[name]),
             codec=ArrowCodec(),
             workers=SimulatedWorkers(name, gate, self._tape, self.trace, self.machine_faults[name]),
+            merge_workers=SimulatedWorkers(
+                name, gate, self._tape, self.trace, self.machine_faults[name], for_merges=True
+            ),
             clock=self.clocks[name],
             chance=self._tape,
             query_engine=self._query_engine,
@@ -193,6 +197,13 @@ class World(Generic[S]):
         if self._paused.pop(name, None) is not None:
             self.trace.note(name, "goes on", Mark.RESUMED, Detail(wording="resumes"))
             self._freeze()
+
+    def is_paused(self, name: str) -> bool:
+        return name in self._paused
+
+    def owner_of(self, context: Context) -> str | None:
+        """Return the running replica to which a callback with this context belongs."""
+        return next((name for name, life in self._lives.items() if belongs_to(context, life.gate)), None)
 
     def _freeze(self) -> None:
         gates = list(self._paused.values())

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import ast
-import html
 import json
 import re
 from dataclasses import replace
@@ -19,7 +18,7 @@ from clickhouse_sim.simulation.model.plans import Plan
 from clickhouse_sim.simulation.properties import loss_is_reported, sometimes
 from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from clickhouse_sim.simulation.properties.plain import sometimes as local_sometimes
-from clickhouse_sim.simulation.reports.story.steps import fault_label, steps_of
+from clickhouse_sim.simulation.reports.story.steps import event_text, fault_label
 from clickhouse_sim.simulation.reports.verdict import judge
 from clickhouse_sim.simulation.runners import replicated
 from clickhouse_sim.simulation.scenarios import play
@@ -87,7 +86,7 @@ def test_a_failed_run_shows_names_and_stores_keys(monkeypatch, tmp_path, capsys)
     assert stored["report"]["rates"]["bad weather"] == 8
     assert "the log was cut" in stored["report"]["sometimes"]
 
-    page = html.unescape((tmp_path / "latest/story.html").read_text())
+    page = (tmp_path / "latest/story.html").read_text()
     assert "Violation: data loss is reported: 4 rows are missing" in page
     assert not re.search("Weather|is calm|spoiled|network cut|goes on|is to lose|is told", page)
 
@@ -114,7 +113,7 @@ def test_the_timeline_labels_a_simple_fault_with_its_name(monkeypatch):
     monkeypatch.setattr("clickhouse_sim.simulation.faults.injection.Faults.inject", inject_each)
     judge(1, SHORT, recording=recording)
     assert labels == {display(kind.name): display(kind.name) for kind in simple}
-    texts = [step.text for step in steps_of(recording)]
+    texts = [event_text(event, recording) for event in recording.events]
     assert "Delayed commit: network will deliver the next part commit of r1" in "\n".join(texts)
     assert "r1 has a correct clock again" in texts
 

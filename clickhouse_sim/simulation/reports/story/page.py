@@ -1,18 +1,28 @@
-"""Renders a recording as a self-contained HTML page. `story.js` draws the timeline."""
+"""Renders a recording as one HTML file, which needs no server and no network."""
 
 from __future__ import annotations
 
-import html
 import json
 import re
+from base64 import b64encode
+from collections.abc import Sequence
+from hashlib import sha256
 from importlib.resources import files
 
 from clickhouse_sim.simulation.harness.recording import Recording
-from clickhouse_sim.simulation.model.names import display
-from clickhouse_sim.simulation.reports.story.lanes import lanes_of
-from clickhouse_sim.simulation.reports.story.steps import CLIENTS, fault_label, steps_of
-from clickhouse_sim.simulation.reports.story.subjects import Subjects
-from clickhouse_sim.timeline.sequence import sequence_html, sequence_style
+from clickhouse_sim.simulation.reports.story.document import HELD, Document, story_document
+
+File = tuple[str, str]  # a package and a name
+
+_WEB, _STORY = "clickhouse_sim.web", "clickhouse_sim.simulation.reports.story"
+_STYLES = ((_WEB, "theme.css"), (_STORY, "story.css"))
+_SCRIPTS = (
+    (_WEB, "dom.js"),
+    (_WEB, "drawing.js"),
+    *((_STORY, f"{name}.js") for name in ("picture", "timeline", "player")),
+)
+_POLICY = "default-src 'none'; connect-src 'self'; img-src data:"
+_MODULE_SYNTAX = re.compile(r"^import .*\n|^export ", re.MULTILINE)
 
 
 def story_page(
@@ -21,33 +31,35 @@ def story_page(
     failure: str,
     replay: str,
     recording: Recording,
-    success: str = "No invariant was violated.",
+    success: str = HELD,
 ) -> str:
     """Return the page. `success` is shown if there is no `failure`, and `replay` is a command."""
-    data = {
-        "end": recording.now(),
-        "lanes": lanes_of(recording),
-        "times": [round(event.seconds, 6) for event in recording.events],
-        "faults": [
-            {"step": index, "label": label, "who": event.who}
-            for index, event in enumerate(recording.events)
-            if (label := fault_label(event))
-        ],
-        "subjects": [subject._asdict() for subject in Subjects(recording).all(failure)],
-    }
+    return document_page(story_document(title, ending, failure, replay, recording, success))
+
+
+def document_page(document: Document, more_files: Sequence[File] = ()) -> str:
+    """Return the page of a `story_document`, with additional scripts, styles and markup.
+
+    The scripts are modules, which are joined into one, so their top-level names must differ.
+    """
+
+    def joined(suffix: str, own: Sequence[File]) -> str:
+        return "".join(_text(file) for file in (*own, *more_files) if file[1].endswith(suffix))
+
+    script, style = _MODULE_SYNTAX.sub("", joined(".js", _SCRIPTS)), joined(".css", _STYLES)
     values = {
-        "title": html.escape(title),
-        "ending": html.escape(display(ending)),
-        "class": "broken" if failure else "held",
-        "failure": html.escape(failure or success),
-        "replay": html.escape(replay),
-        "steps": sequence_html(list(steps_of(recording)), CLIENTS),
-        "style": _text("story.css") + sequence_style(),
-        "script": _text("story.js"),
-        "data": json.dumps(data, separators=(",", ":")).replace("<", "\\u003c"),
+        "policy": f"{_POLICY}; script-src {_hash(script)}; style-src {_hash(style)}",
+        "style": style,
+        "markup": joined(".html", ()),
+        "script": script,
+        "data": json.dumps(document, separators=(",", ":")).replace("<", "\\u003c"),
     }
-    return re.sub(r"\{\{(\w+)}}", lambda found: values[found[1]], _text("story.html"))
+    return re.sub(r"\{\{(\w+)}}", lambda found: values[found[1]], _text((_STORY, "story.html")))
 
 
-def _text(name: str) -> str:
-    return files(__package__).joinpath(name).read_text("utf-8")
+def _text(file: File) -> str:
+    return files(file[0]).joinpath(file[1]).read_text("utf-8")
+
+
+def _hash(inline: str) -> str:
+    return f"'sha256-{b64encode(sha256(inline.encode()).digest()).decode()}'"

@@ -1,46 +1,29 @@
-"""Describe each recorded event as a sentence and an arrow."""
+"""Describe the recorded faults and requests as sentences."""
 
 from __future__ import annotations
 
 import ast
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from contextlib import suppress
 
 from clickhouse_sim.simulation.harness.recording import Event, Operation, Recording
 from clickhouse_sim.simulation.model.names import display
 from clickhouse_sim.simulation.world.marks import FAULT_LABELS, Mark
-from clickhouse_sim.timeline.sequence import COORDINATOR, Step
 from replica.api.commands import InsertStatus
 from replica.protocol.quoting import abbreviated
 
-CLIENTS = "clients"
 REQUEST_MARKS = (Mark.ASKED, Mark.ANSWERED, Mark.FAILED, Mark.UNKNOWN)
 
-# {rest} is the event's text without its entry's name.
-_TO_COORDINATOR = {
+# {rest} is the event's text. The frames have their own sentences for the other events of the protocol.
+_SENTENCES = {
     Mark.SESSION_OPENED: "{who} opens {rest}",
-    Mark.NUMBER_ALLOCATED: "{who} allocates a block number: {rest}",
-    Mark.LOG_WRITTEN: "{who} writes {entry} to the log: {rest}",
-    Mark.PART_REGISTERED: "{who} registers part {rest}",
-    Mark.PART_UNREGISTERED: "{who} unregisters part {rest}",
-    Mark.DONE: "{who} removes {entry} from its queue: {rest}",
-    Mark.CLONED: "{who} has cloned another replica",
-}
-_FROM_COORDINATOR = {
-    Mark.PULLED: "{who} queues {rest} as {entry}",
-    Mark.CONFLICT: "The coordinator rejects a transaction of {who}: {rest}",
-    Mark.LOST: "{who} is lost, {rest}",
     Mark.SESSION_EXPIRED: "{who}, {rest}",
-}
-_LOCAL = {
-    Mark.STARTED: "{who} executes {entry}, {rest}",
-    Mark.ENDED: "{who} ends its attempt at {entry}: {rest}",
-    Mark.POSTPONED: "{who} postpones {entry}: {rest}",
+    Mark.CLONED: "{who} has cloned another replica",
+    Mark.LOST: "{who} is lost, {rest}",
     Mark.BROKEN: "{rest}",
     Mark.MESSAGE_LOST: "{rest}",
 }
-_SENTENCES = _TO_COORDINATOR | _FROM_COORDINATOR | _LOCAL
 _EMPTY: tuple[object, ...] = ("", None, [], (), {})
 # The commands whose class name is not their SQL keywords.
 _KEYWORDS = {
@@ -107,47 +90,25 @@ def _value_text(name: str, value: object) -> str:
     return str(value)
 
 
-def steps_of(recording: Recording) -> Iterator[Step]:
-    """Yield one step for each event."""
-    actors = {each.client: CLIENTS for each in recording.operations}
-    actors |= {name: name for name in (CLIENTS, COORDINATOR, *servers_of(recording))}
-    for event in recording.events:
-        if event.mark in REQUEST_MARKS:
-            yield _request_step(event, operation_of(event, recording))
-        else:
-            yield _protocol_step(event, actors)
+def event_text(event: Event, recording: Recording) -> str:
+    """Return the sentence of a request, a response or a fault."""
+    if event.mark in REQUEST_MARKS:
+        return _request_text(event, operation_of(event, recording))
+    detail = event.detail
+    rest = detail.wording.replace("{multi}", display(detail.multi)) if detail.multi else detail.wording
+    text = _SENTENCES.get(event.mark, "{who} {rest}").format(who=event.who, rest=rest or display(event.what))
+    label = fault_label(event)
+    return f"{label.capitalize()}: {text}" if label else text
 
 
-def _request_step(event: Event, operation: Operation) -> Step:
+def _request_text(event: Event, operation: Operation) -> str:
     client, server, number = f'Client "{operation.client}"', operation.replica, f"#{operation.number}"
     if event.mark is Mark.ASKED:
-        return Step(
-            CLIENTS, server, f"{client} sends {number} to {server}: {request_text(operation)}", seconds=event.seconds
-        )
+        return f"{client} sends {number} to {server}: {request_text(operation)}"
     answer = abbreviated(operation.answer or "OK", 300)
     if operation.status is InsertStatus.QUEUED:
         answer = "queued for an asynchronous insert, so the rows may or may not be stored later"
     elif event.mark is Mark.UNKNOWN:
-        return Step(
-            CLIENTS, CLIENTS, f"{client} does not know the outcome of {number}: {answer}", seconds=event.seconds
-        )
+        return f"{client} does not know the outcome of {number}: {answer}"
     verb = "rejects" if event.mark is Mark.FAILED else "responds to"
-    return Step(server, CLIENTS, f"{server} {verb} {number}: {answer}", "response", event.seconds)
-
-
-def _protocol_step(event: Event, actors: dict[str, str]) -> Step:
-    detail = event.detail
-    rest = detail.wording.replace("{multi}", display(detail.multi)) if detail.multi else detail.wording
-    rest = rest or display(event.what).removeprefix(event.entry).lstrip(" =")
-    text = _SENTENCES.get(event.mark, "{who} {rest}").format(who=event.who, entry=event.entry, rest=rest).rstrip(": ")
-    source = target = actors.get(event.who, "")
-    kind = "request"
-    if event.mark in _TO_COORDINATOR:
-        source, target = source or CLIENTS, COORDINATOR
-    elif event.mark in _FROM_COORDINATOR:
-        source, target, kind = COORDINATOR, target or CLIENTS, "response"
-    elif detail.link and actors.keys() >= set(detail.link):
-        source, target = (actors[name] for name in detail.link)
-    if label := fault_label(event):
-        text, kind = f"{label.capitalize()}: {text}", "fault"
-    return Step(source, target, text, kind, event.seconds)
+    return f"{server} {verb} {number}: {answer}"

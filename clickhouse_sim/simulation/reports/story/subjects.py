@@ -61,7 +61,6 @@ class Subjects:
                 self._fates[part].append(index)
 
     def all(self, failure: str) -> Iterator[Subject]:
-        """The first subject is the one to show initially."""
         if failure:
             path = set(path_to(failure, self._events))
             steps = [index for index, event in enumerate(self._events) if event in path]
@@ -69,7 +68,6 @@ class Subjects:
         requests = {index for steps in self._by_request.values() for index in steps}
         yield Subject("Run", "summary", "Requests and faults", sorted({*requests, *self._faults}))
         yield Subject("Run", "faults", "Faults", self._faults)
-        yield Subject("Run", "all", "All steps", list(range(len(self._events))))
         yield from self._requests()
         for part in map(str, sorted(filter(None, map(PartName.try_parse, self._by_part)))):
             yield Subject("Parts", part, part, sorted({*self._with_faults(self._by_part[part]), *self._fates[part]}))

@@ -40,7 +40,7 @@ def test_a_seed_is_a_run_that_replays(name: str, tmp_path: Path) -> None:
     operations = [json.loads(line) for line in (run / "history.jsonl").read_text().splitlines()]
     assert {each["outcome"] for each in operations} >= {"ok", "unknown"}
     assert "is killed" in (run / "events.log").read_text()
-    assert "merges" not in (run / "story.html").read_text().partition("const data")[2]
+    assert "merges" not in (run / "story.html").read_text().partition('id="story"')[2].partition("</script>")[0]
     assert chsim("replay", str(run)).exit_code == 0
 
 

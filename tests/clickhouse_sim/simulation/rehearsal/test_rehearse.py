@@ -540,7 +540,7 @@ def test_the_only_stalled_table_is_chosen_and_has_a_timeline(tmp_path):
     result = chsim("rehearse", "--snapshot", file, "--sql", "SYSTEM DROP REPLICA 'r1' -- <b>", "--html", page)
     assert "partition all, block 1: only on the disk of r1" in result.stdout
     assert "ROWS LOST" in result.stdout
-    assert all(each in page.read_text() for each in ("ROWS LOST", "GET_PART all_1_1_0", "&lt;b&gt;"))
+    assert all(each in page.read_text() for each in ("ROWS LOST", "GET_PART all_1_1_0", "\\u003cb>"))
     save(stranded("all_1_1_0").snapshot(Tree("/tables/02/t").stop("r1")), file)
     result = chsim("rehearse", "t", "--snapshot", file)
     assert (result.exit_code, "/tables/01/t and /tables/02/t" in result.stderr) == (2, True)

@@ -13,7 +13,7 @@ from clickhouse_sim.simulation.harness.protocol_events import ProtocolReader
 from clickhouse_sim.simulation.harness.recording import Event, Operation, Recording
 from clickhouse_sim.simulation.reports.run_folder import write_run
 from clickhouse_sim.simulation.reports.story.path import path_to
-from clickhouse_sim.simulation.reports.story.steps import request_text, steps_of
+from clickhouse_sim.simulation.reports.story.steps import event_text, request_text
 from clickhouse_sim.simulation.reports.verdict import Ending, Verdict
 from clickhouse_sim.simulation.world.fault_state import ClientBehavior
 from clickhouse_sim.simulation.world.marks import Mark
@@ -97,18 +97,6 @@ def test_messages_are_written_with_the_names_of_what_they_hold(tmp_path: Path) -
     assert reply["message"] == {"record": "Reply", "zxid": 5, "error": "NO_NODE", "body": None}
 
 
-@pytest.mark.parametrize(("ending", "said"), [(Ending.HELD, "held"), (Ending.BROKEN, "broken")])
-def test_the_page_says_that_nothing_went_wrong_only_where_nothing_did(
-    ending: Ending, said: str, tmp_path: Path
-) -> None:
-    verdict = Verdict(ending, "a promise", "not kept") if ending is Ending.BROKEN else Verdict(ending)
-    write_run(tmp_path / "run", "seed 1", (1, "standard"), Tape(1), verdict, Recording(TABLE))
-    page = (tmp_path / "run" / "story.html").read_text()
-    assert f'<em class="{said}">' in page
-    assert ("a promise: not kept" in page) == (ending is Ending.BROKEN)
-    assert ("No invariant was violated." in page) == (ending is Ending.HELD)
-
-
 async def test_who_stops_waiting_has_not_been_answered() -> None:
     class Silent:
         async def ask(self, *arguments: object, **more: object) -> bytes:
@@ -174,7 +162,7 @@ def test_a_queued_insert_is_shown_as_a_response() -> None:
     recording = Recording(TABLE)
     operation = recording.begin("partitions", "r1", {"what": "insert"})
     recording.end(operation, "unknown", "any text", commands.InsertStatus.QUEUED)
-    assert [step.text for step in steps_of(recording)] == [
+    assert [event_text(event, recording) for event in recording.events] == [
         'Client "partitions" sends #0 to r1: insert',
         "r1 responds to #0: queued for an asynchronous insert, so the rows may or may not be stored later",
     ]

@@ -1,0 +1,150 @@
+"""Takes pictures of a cluster, and reports the changes at its servers and its coordinator."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from typing import Protocol
+
+from clickhouse_sim.simulation.frames.frame import (
+    Change,
+    Entry,
+    Fault,
+    Fetch,
+    Picture,
+    Replica,
+    Rows,
+    Znodes,
+)
+from clickhouse_sim.simulation.frames.replicas import ReplicaWatcher, read_parts, read_pools, read_virtual_parts
+from clickhouse_sim.simulation.frames.requests import RequestWatcher
+from clickhouse_sim.simulation.frames.sentences import expired
+from clickhouse_sim.simulation.frames.znodes import read_znodes
+from clickhouse_sim.simulation.world.world import World
+from coordinator.clients.delivery import Message
+from coordinator.clients.local_service import Exchange
+from replica.protocol.znodes import ReplicaZnodes, TableZnodes
+from replica.service.server import Server
+from replica.state.replicated import TableState
+from replica.state.stored_table import StoredTable
+
+
+class Cluster(Protocol):
+    """See `SimulatedCluster`."""
+
+    world: World[Server]
+    table: TableZnodes
+
+    def shown_table(self, name: str) -> StoredTable | None: ...
+
+
+class Camera:
+    """Takes pictures of a cluster's shown table. `on_change` receives what its servers and its coordinator do."""
+
+    def __init__(self, cluster: Cluster, on_change: Callable[[Change], None]) -> None:
+        self._cluster = cluster
+        self._world = cluster.world
+        self._on_change = on_change
+        self._requests = RequestWatcher(self._world.service, lambda path: TableZnodes(path) in self._windows)
+        self._watchers: dict[str, ReplicaWatcher] = {}
+        self._replicas: dict[str, ReplicaZnodes] = {}  # kept while a server is down
+        self._windows: dict[TableZnodes, int | None] = {}
+        self._owners: dict[int, str] = {}  # by session
+        self._tables: tuple[Znodes, ...] = ()
+        self._world.network.on_multi = self._travels
+
+    def watch(self, name: str) -> bool:
+        """Report what a server's last callback has changed, and return whether there was anything."""
+        table = self._cluster.shown_table(name)
+        if table is None:
+            return False
+        if isinstance(table, TableState):
+            self._replicas[name] = table.znodes
+        changes = self._watcher(name).changes(table)
+        self._report(changes)
+        return bool(changes)
+
+    def notice_fault(self, name: str) -> None:
+        """A fault has begun or ended at `name`, which may be the network."""
+        if name not in self._world.running:
+            self._watchers.pop(name, None)
+        for watcher in self._watchers.values():
+            watcher.forget_attempts()
+
+    def hear(self, exchange: Exchange) -> None:
+        session_id = exchange.session_id
+        if exchange.what == "opened":
+            self._owners[session_id] = exchange.client
+        elif exchange.what == "expired":
+            self._requests.end_session(session_id)
+            locks = [lock for table in self._tables for lock in table.locks.rows if lock.session == session_id]
+            if locks or self._owners.get(session_id) in self._world.images:
+                self._on_change(expired(self._owners.get(session_id, "a client"), session_id, locks))
+        else:
+            self._report(self._requests.hear(exchange))
+
+    def _travels(self, message: Message, is_lost: bool) -> None:
+        self._report(self._requests.travels(message, is_lost))
+
+    def _report(self, changes: Iterable[Change]) -> None:
+        for change in changes:
+            self._on_change(change)
+
+    def _watcher(self, name: str) -> ReplicaWatcher:
+        if name not in self._watchers:
+            self._watchers[name] = ReplicaWatcher(name)
+        return self._watchers[name]
+
+    def picture(self, faults: Callable[[str], Iterable[Fault]]) -> Picture:
+        """`faults` returns those of a server that the world does not know of."""
+        tables = {name: self._cluster.shown_table(name) for name in self._world.running}
+        tree = self._world.service.processor.tree
+        for name in self._world.images:  # in a rehearsal, a replica may be down from the start
+            if name not in self._replicas and tree.node((znodes := self._cluster.table.replica(name)).root):
+                self._replicas[name] = znodes
+        windows = {znodes.table: self._windows.get(znodes.table) for _, znodes in sorted(self._replicas.items())}
+        servers = {znodes: name for name, znodes in self._replicas.items()}
+        fetches = []
+        for name, table in tables.items():
+            if isinstance(table, TableState):
+                windows[table.znodes.table] = table.structure.settings.replicated_deduplication_window
+                for fetch in table.running.fetches:
+                    fetches.append(Fetch(servers.get(fetch.replica, fetch.replica.name), name, str(fetch.part)))
+        self._windows = windows
+        self._tables = tuple(read_znodes(tree, table, self._owners, window) for table, window in windows.items())
+        replicas = tuple(self._replica(name, tables.get(name), faults(name)) for name in self._world.images)
+        return Picture(self._tables, replicas, self._requests.multis(), tuple(fetches))
+
+    def _replica(self, name: str, table: StoredTable | None, more_faults: Iterable[Fault]) -> Replica:
+        service = self._world.service
+        sessions = [session_id for session_id in service.session_ids() if self._owners.get(session_id) == name]
+        replicated = table if isinstance(table, TableState) else None
+        queue: Rows[Entry] = Rows()
+        if name in self._replicas:
+            queue = self._watcher(name).queue(service.processor.tree, self._replicas[name], replicated)
+        faults = (*self._faults(name), *more_faults)
+        replica = Replica(name, self._state(name, table), max(sessions, default=0), faults, queue)
+        if table is not None:
+            replica = replica._replace(pools=read_pools(table), parts=read_parts(table))
+        if replicated is not None:
+            replica = replica._replace(virtual_parts=read_virtual_parts(replicated))
+        return replica
+
+    def _state(self, name: str, table: StoredTable | None) -> str:
+        if name not in self._world.running:
+            return "down"
+        if self._world.is_paused(name):
+            return "paused"
+        if table is None:
+            return "no table" if self._world.life(name).server.started.is_set() else "starting"
+        return "read-only" if isinstance(table, TableState) and table.is_readonly else "active"
+
+    def _faults(self, name: str) -> list[Fault]:
+        faults = [Fault("cut", other) for other in self._world.network.cut_off_from(name)]
+        if self._world.network.will_lose_reply(name):
+            faults.append(Fault("reply"))
+        machine = self._world.machine_faults.get(name)
+        if machine is not None and machine.fetch_seconds:
+            faults.append(Fault("slow fetches", f"{machine.fetch_seconds:g}"))
+        if machine is not None and machine.merge_seconds:
+            faults.append(Fault("slow merges", f"{machine.merge_seconds:g}"))
+        return faults

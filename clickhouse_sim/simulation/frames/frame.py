@@ -1,0 +1,219 @@
+"""A frame: the changes of one step, and the picture after them. The page draws the fields as they are."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from enum import StrEnum
+from typing import Generic, NamedTuple, TypeVar
+
+T = TypeVar("T", covariant=True)
+
+
+class Kind(StrEnum):
+    """What a server or a client does in a step. A scenario's `note when r1 commits: …` uses these words."""
+
+    SENDS = "sends a request"
+    IS_ANSWERED = "is answered"
+    ASKS_FOR_NUMBER = "asks for a block number"
+    GETS_NUMBER = "gets a block number"
+    RELEASES_NUMBER = "releases a block number"
+    SENDS_ENTRY = "sends a log entry"
+    COMMITS = "commits"
+    APPENDS = "appends to the log"
+    FINDS_DUPLICATE = "finds a duplicate"
+    IS_REFUSED = "is refused"
+    LOSES_MESSAGE = "loses a message"
+    COPIES = "copies the log"
+    STARTS_ENTRY = "starts an entry"
+    WAITS = "postpones an entry"
+    FAILS = "fails an entry"
+    FETCHES = "fetches"
+    MERGES = "merges"
+    REGISTERS = "registers a part"
+    FINISHES = "finishes an entry"
+    EVICTS = "removes a block id"
+    LOSES_SESSION = "loses its session"
+    BECOMES_READONLY = "becomes read-only"
+    BECOMES_WRITABLE = "becomes writable"
+    LOSES_ROWS = "finds lost rows"
+    DUPLICATES_ROWS = "finds duplicated rows"
+    VIOLATION = "finds a violation"
+    OTHER = "does something else"
+
+
+class Change(NamedTuple):
+    """One thing that happened at `who`. If `event` is set, the recorded event at that position replaces `text`."""
+
+    kind: Kind
+    who: str
+    text: str = ""
+    event: int | None = None
+
+
+class Rows(NamedTuple, Generic[T]):
+    """Some rows of a list that has `total`."""
+
+    total: int = 0
+    rows: tuple[T, ...] = ()
+
+
+# --- the coordinator -----------------------------------------------------------------------------------------
+
+
+class LogRow(NamedTuple):
+    name: str
+    type: str
+    part: str
+    source: str
+    detail: str
+
+
+class Pointer(NamedTuple):
+    """`state` is `active`, `inactive` or `lost`."""
+
+    name: str
+    pointer: int | None
+    state: str
+
+
+class Lock(NamedTuple):
+    partition: str
+    name: str
+    session: int
+    owner: str
+
+
+class BlockId(NamedTuple):
+    id: str
+    part: str
+
+
+class Znodes(NamedTuple):
+    """The coordinator's state of one table or shard. `log` ends with the newest entry, and `ids` begins with it."""
+
+    path: str
+    log: Rows[LogRow]
+    pointers: tuple[Pointer, ...]
+    locks: Rows[Lock]
+    ids: Rows[BlockId]
+    window: int | None
+
+
+# --- a replica -----------------------------------------------------------------------------------------------
+
+
+class Entry(NamedTuple):
+    """`state` is `running` or `waiting` in memory, and `copied`, `done` or `stored` if it is only a znode."""
+
+    name: str
+    type: str
+    part: str
+    detail: str
+    state: str
+    reason: str = ""
+    error: str = ""
+
+
+class Pool(NamedTuple):
+    """`used` counts the work of all tables, and `parts` names that of the shown one."""
+
+    name: str
+    used: int
+    size: int
+    parts: tuple[str, ...]
+
+
+class Part(NamedTuple):
+    name: str
+    rows: int
+    state: str
+
+
+class Fault(NamedTuple):
+    """A lasting fault. `detail` is the other machine, the seconds or the fault point."""
+
+    kind: str
+    detail: str = ""
+
+
+class Replica(NamedTuple):
+    """`session` is 0 unless the coordinator keeps one for this server. A server that is down has no pools."""
+
+    name: str
+    state: str
+    session: int
+    faults: tuple[Fault, ...]
+    queue: Rows[Entry]
+    pools: tuple[Pool, ...] = ()
+    parts: Rows[Part] = Rows()
+    virtual_parts: Rows[Part] = Rows()
+
+
+# --- in flight -----------------------------------------------------------------------------------------------
+
+
+class Operation(NamedTuple):
+    action: str
+    result: str
+
+
+class Multi(NamedTuple):
+    """`state` is `in flight`, `lost`, `applied`, `refused` or `reply lost`."""
+
+    server: str
+    title: str
+    state: str
+    operations: Rows[Operation]
+
+
+class Fetch(NamedTuple):
+    source: str
+    target: str
+    part: str
+
+
+class Request(NamedTuple):
+    """A client waits for a replica's response."""
+
+    client: str
+    replica: str
+
+
+class RowCheck(NamedTuple):
+    text: str = ""
+    is_alarm: bool = False
+
+
+class Picture(NamedTuple):
+    """`multis` has the latest request that made a step, followed by the others that are in flight."""
+
+    tables: tuple[Znodes, ...] = ()
+    replicas: tuple[Replica, ...] = ()
+    multis: tuple[Multi, ...] = ()
+    fetches: tuple[Fetch, ...] = ()
+    requests: tuple[Request, ...] = ()
+    row_check: RowCheck = RowCheck()
+
+
+class Place(NamedTuple):
+    """The line of a scenario that made a step, and whether that line was still running after the step."""
+
+    line: int = 0
+    is_running: bool = False
+
+
+class Note(NamedTuple):
+    line: int
+    text: str
+
+
+@dataclass(slots=True)
+class Frame:
+    """`events` are the positions of the events that were recorded in the same callback."""
+
+    seconds: float
+    changes: tuple[Change, ...]
+    picture: Picture
+    events: range
+    place: Place
+    notes: tuple[Note, ...] = ()

@@ -1,0 +1,193 @@
+"""Reads a replica's part of a picture from its memory, and notices the changes that are steps."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import islice
+from typing import NamedTuple
+
+from clickhouse_sim.simulation.frames.frame import Change, Entry, Kind, Part, Pool, Rows
+from clickhouse_sim.simulation.frames.znodes import SHOWN_ROWS, entry_row, log_row, text_of
+from coordinator.core.tree import Tree
+from replica.api.commands import Action
+from replica.protocol.pool_kinds import PoolKind, pool_of
+from replica.protocol.quoting import abbreviated
+from replica.protocol.znodes import ReplicaZnodes
+from replica.scheduling.queue import QueuedEntry
+from replica.state.replicated import TableState
+from replica.state.stored_table import StoredTable
+from replica.storage.part_store import PartState
+from replica.telemetry.running_operations import RunningFetch, RunningMerge
+
+_SHOWN_PARTS = 2 * SHOWN_ROWS
+_PART_STATES = {PartState.PRE_ACTIVE: "committing", PartState.ACTIVE: "active"}
+
+
+class _Progress(NamedTuple):
+    is_running: bool = False
+    reason: str = ""
+    error: str = ""
+
+
+class ReplicaWatcher:
+    """Compares a table's state on one server with what it was after that server's previous callback."""
+
+    def __init__(self, name: str) -> None:
+        self._name = name
+        self._is_writable: bool | None = None  # None until it has been writable
+        self._progress: dict[str, _Progress] = {}
+        self._work: list[RunningFetch | RunningMerge] = []
+        self._loaded: set[str] = set()  # the queue entries that have been in memory
+        self._attempts: set[Change] = set()
+
+    def forget_attempts(self) -> None:
+        """Let retries be steps again, because a fault has begun or ended."""
+        self._attempts.clear()
+
+    def changes(self, table: StoredTable) -> list[Change]:
+        """Return what has happened since the last call. A retry that repeats an earlier attempt is left out."""
+        changes: list[Change] = []
+        if isinstance(table, TableState):
+            changes += self._session_changes(table)
+            changes += self._new_attempts(self._queue_changes(table))
+        work: list[RunningFetch | RunningMerge] = [*table.running.fetches, *table.running.merges]
+        if work != self._work:
+            changes += self._new_attempts(self._begun(running) for running in work if running not in self._work)
+            self._work = work
+        return changes
+
+    def _new_attempts(self, changes: Iterator[Change]) -> list[Change]:
+        new = [change for change in changes if change not in self._attempts]
+        self._attempts.update(new)
+        return new
+
+    def _session_changes(self, table: TableState) -> Iterator[Change]:
+        name = self._name
+        if table.is_readonly and self._is_writable:
+            self._is_writable = False
+            yield Change(Kind.BECOMES_READONLY, name, f"{name} becomes read-only: {table.readonly_reason}.")
+        elif not table.is_readonly and not self._is_writable:
+            self._is_writable = True
+            yield Change(Kind.BECOMES_WRITABLE, name, f"{name} is active: it has a session and accepts inserts.")
+
+    def _queue_changes(self, table: TableState) -> Iterator[Change]:
+        before, self._progress = self._progress, {}
+        for queued in sorted(_shown_entries(table), key=lambda queued: not queued.currently_executing):
+            name = queued.znode_name
+            self._progress[name] = now = _progress_of(table, queued)
+            if now != before.get(name, _Progress()) and not table.is_readonly:
+                yield from self._entry_changes(table, queued, before.get(name, _Progress()), now)
+        self._loaded.update(self._progress)
+
+    def _entry_changes(
+        self, table: TableState, queued: QueuedEntry, before: _Progress, now: _Progress
+    ) -> Iterator[Change]:
+        name, row = self._name, entry_row(queued.znode_name, queued.entry)
+        entry = f"{row.name} ({row.type} {row.part}".rstrip() + ")"
+        if now.is_running:
+            part = queued.entry.new_part
+            ending = f" in the {_pool_of(table, queued)} pool"
+            if part and queued.entry.drop_range is None and (present := table.store.active_containing(part)):
+                ending = f", and has nothing to do: it already has {present.name}"
+            yield Change(Kind.STARTS_ENTRY, name, f"{name} starts {entry}{ending}.")
+        elif now.error and now.error != before.error:
+            yield Change(Kind.FAILS, name, f"{name} fails {entry}, and will retry: {now.error}")
+        elif now.reason and not now.error:
+            yield Change(Kind.WAITS, name, f"{name} postpones {entry}: {now.reason}.")
+
+    def _begun(self, running: RunningFetch | RunningMerge) -> Change:
+        name = self._name
+        if isinstance(running, RunningFetch):
+            return Change(Kind.FETCHES, name, f"{name} fetches {running.part} from {running.replica.name}.")
+        if running.is_mutation:
+            return Change(Kind.MERGES, name, f"{name} mutates {running.sources[0].name} into {running.part}.")
+        sources = "part" if len(running.sources) == 1 else f"{len(running.sources)} parts"
+        return Change(Kind.MERGES, name, f"{name} merges its own {sources} into {running.part}.")
+
+    def queue(self, tree: Tree, znodes: ReplicaZnodes, table: TableState | None) -> Rows[Entry]:
+        """Return the entries in memory in the order of selection, and then those that are only znodes."""
+        entries, total = [], 0
+        if table is not None:
+            entries, total = [_entry(table, queued) for queued in _shown_entries(table)], len(table.queue)
+        if total <= SHOWN_ROWS:
+            others = [name for name in tree.names(znodes.queue) if table is None or name not in table.queue]
+            total += len(others)
+            for name in sorted(others)[: SHOWN_ROWS - len(entries)]:
+                row = log_row(name, text_of(tree, znodes.queue_entry(name)))
+                state = "done" if name in self._loaded else "copied"
+                if table is None or table.is_readonly:
+                    state = "stored"
+                entries.append(Entry(name, row.type, row.part, row.detail, state))
+        return Rows(total, tuple(entries))
+
+
+def _shown_entries(table: TableState) -> list[QueuedEntry]:
+    """Return the head of the queue, and the running entries, which selection has moved to its tail."""
+    entries = list(islice(table.queue, SHOWN_ROWS))
+    if len(table.queue) > SHOWN_ROWS:
+        entries += dict.fromkeys(queued for queued in table.queue.future_parts.values() if queued not in entries)
+    return entries
+
+
+def _progress_of(table: TableState, queued: QueuedEntry) -> _Progress:
+    if queued.currently_executing:
+        return _Progress(is_running=True)
+    # An entry keeps its last reason and error, also those from before its last attempt.
+    error = queued.last_exception if queued.last_exception_time >= queued.last_attempt_time else ""
+    return _Progress(False, _why_waiting(table, queued), abbreviated(error, 300))
+
+
+def _why_waiting(table: TableState, queued: QueuedEntry) -> str:
+    if table.is_readonly:
+        return "the table is read-only"
+    if table.blockers.is_stopped(Action.REPLICATION_QUEUES):
+        return "SYSTEM STOP REPLICATION QUEUES is in effect"
+    if queued.postpone_reason and queued.last_postpone_time >= queued.last_attempt_time:
+        # ClickHouse's text repeats the entry before it gives the cause.
+        return queued.postpone_reason.rpartition("because ")[2].removesuffix(".")
+    if queued.pause_left(table.now()) > 0:
+        return "its last attempt had to give way, so it retries after a pause"
+    pool = table.server.pools.of(queued.entry.type)
+    if queued.num_tries and pool.running >= pool.capacity:
+        return f"the {pool_of(queued.entry.type)} pool is full"
+    return ""
+
+
+def _entry(table: TableState, queued: QueuedEntry) -> Entry:
+    row, progress = entry_row(queued.znode_name, queued.entry), _progress_of(table, queued)
+    state = "running" if progress.is_running else "waiting"
+    return Entry(row.name, row.type, row.part, row.detail, state, progress.reason, progress.error)
+
+
+def _pool_of(table: TableState, queued: QueuedEntry) -> PoolKind | None:
+    pools = table.server.pools.by_kind.items()
+    return next((kind for kind, pool in pools if queued.slot is not None and queued.slot.pool is pool), None)
+
+
+def read_pools(table: StoredTable) -> tuple[Pool, ...]:
+    work: dict[PoolKind | None, list[str]] = {PoolKind.FETCH: [], PoolKind.MERGE: []}
+    if isinstance(table, TableState):
+        for queued in dict.fromkeys(table.queue.future_parts.values()):
+            work.get(_pool_of(table, queued), []).append(queued.new_part_name)
+    else:
+        work[PoolKind.MERGE] = [str(merge.part) for merge in table.running.merges]
+    return tuple(
+        Pool(str(kind), pool.running, pool.capacity, tuple(work[kind]))
+        for kind, pool in table.server.pools.by_kind.items()
+        if kind in work
+    )
+
+
+def read_parts(table: StoredTable) -> Rows[Part]:
+    """Return the active parts and those whose commit is not decided yet; of many, the last by name."""
+    parts = [part for part in table.store.parts() if part.state in _PART_STATES]
+    shown = (Part(str(part.name), part.rows, _PART_STATES[part.state]) for part in parts[-_SHOWN_PARTS:])
+    return Rows(len(parts), tuple(shown))
+
+
+def read_virtual_parts(table: TableState) -> Rows[Part]:
+    parts = list(table.queue.virtual_parts)
+    shown = (
+        Part(str(part), 0, "present" if part in table.store.active else "expected") for part in parts[-_SHOWN_PARTS:]
+    )
+    return Rows(len(parts), tuple(shown))

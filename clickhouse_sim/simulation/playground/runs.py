@@ -1,0 +1,83 @@
+"""Runs a scenario within the limits of the page."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+from functools import lru_cache
+
+from clickhouse_sim.simulation.frames.frame import Frame
+from clickhouse_sim.simulation.harness.recording import Recording
+from clickhouse_sim.simulation.model.errors import ScenarioError
+from clickhouse_sim.simulation.model.standard_table import TABLE
+from clickhouse_sim.simulation.reports.story.document import Document, story_document
+from clickhouse_sim.simulation.reports.verdict import Verdict, judged
+from clickhouse_sim.simulation.scenarios.narrator import Narrator
+from clickhouse_sim.simulation.scenarios.play import play_scenario
+from clickhouse_sim.simulation.scenarios.scenario import Scenario
+from clickhouse_sim.simulation.world.tape import Tape
+from replica.api.commands import CreateTable
+from replica.sql_engine.engine import ENGINE
+
+MOST_REPLICAS = 5
+MOST_STEPS = 2000
+MOST_HOURS = 2
+MOST_SQL_SECONDS = 10
+
+_FREE_CLUSTER = """A free cluster
+replicas {names}
+table CREATE TABLE events (id UInt32, name String) \
+ENGINE = ReplicatedMergeTree('/clickhouse/tables/events', '{{replica}}') ORDER BY id
+
+note: Insert a row or run SQL with the bar below the picture. Each replica has buttons for its faults. \
+You can act at any step, also after going back.
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class Run:
+    """A scenario and what happened in it. `table` is its first table, if that was created."""
+
+    text: str
+    scenario: Scenario
+    verdict: Verdict
+    frames: list[Frame]
+    table: CreateTable | None
+    document: Document
+
+
+def free_cluster(replicas: int) -> str:
+    """Return a scenario with one empty table."""
+    return _FREE_CLUSTER.format(names=" ".join(f"r{number}" for number in range(1, replicas + 1)))
+
+
+def limit_sql_time() -> None:
+    """Every action runs all earlier statements again, so none of them may take long."""
+    ENGINE.limits = replace(ENGINE.limits, seconds=MOST_SQL_SECONDS)
+
+
+@lru_cache(maxsize=8)  # an action needs the run that the page shows
+def run_scenario(text: str) -> Run:
+    """Raises ScenarioError for a mistake, and for more replicas, steps or time than the page takes."""
+    scenario = Scenario.parse(text)
+    _check_replicas(len(scenario.replicas))
+    if sum(step.seconds for step in scenario.steps if step.until is None) > MOST_HOURS * 3600:
+        raise ScenarioError(
+            f"chsim play lets at most {MOST_HOURS} hours of virtual time pass. Act at an earlier step, or run the "
+            "scenario with chsim simulate --scenario."
+        )
+    recording = Recording(TABLE)
+    verdict = judged(
+        lambda: play_scenario(scenario, lambda line: None, recording, Tape.replaying(()), MOST_STEPS), recording
+    )
+    document = story_document(scenario.title, verdict.ending, verdict.failure_text(), "", recording)
+    script = recording.recorder.script
+    table = script.rows.definition if isinstance(script, Narrator) else None
+    return Run(text, scenario, verdict, recording.recorder.frames, table, document)
+
+
+def _check_replicas(replicas: int) -> None:
+    if replicas > MOST_REPLICAS:
+        raise ScenarioError(
+            f"chsim play shows at most {MOST_REPLICAS} replicas, not {replicas}. Use chsim simulate --scenario, "
+            "which also writes a recording."
+        )

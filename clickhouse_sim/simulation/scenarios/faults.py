@@ -1,0 +1,96 @@
+"""The steps of a scenario that begin and end faults."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+
+from clickhouse_sim.faults.catalog import fault_named
+from clickhouse_sim.simulation.frames.frame import Fault
+from clickhouse_sim.simulation.harness.cluster import SimulatedCluster
+from clickhouse_sim.simulation.scenarios.fault_points import PausingInjector, SimulatedHost, lose_disk
+from clickhouse_sim.simulation.scenarios.scenario import Step
+from replica.api.commands import ArmFault, ListFaults
+from replica.api.errors import BadArguments
+from replica.api.fault_points import Point
+from replica.runtime.environment import Environment
+
+# How the multis of a replica begin.
+_MULTIS = {"commit": "Create,Delete", "block number": "CheckNotExists,Create", "pull": "Create,SetData"}
+
+
+class ScenarioFaults:
+    """`cluster` is a function, because the cluster's servers need their injectors while it is being built."""
+
+    def __init__(self, cluster: Callable[[], SimulatedCluster]) -> None:
+        self._cluster = cluster
+        self._injectors: list[tuple[str, PausingInjector]] = []  # one for each life of a server
+
+    def new_injector(self, name: str, environment: Environment) -> PausingInjector:
+        injector = PausingInjector(SimulatedHost(lambda: self._cluster().world, name), environment.coordinator)
+        self._injectors.append((name, injector))
+        return injector
+
+    def injector(self, name: str) -> PausingInjector:
+        """Raises SimulationError if the server is down."""
+        self._cluster().world.life(name)
+        return dict(self._injectors)[name]
+
+    def unreached(self) -> Iterator[str]:
+        """Describe each pause and named fault that has not happened."""
+        for name, injector in self._injectors:
+            for point in (*injector.pauses, *_armed(injector)):
+                yield f"{name} never reached {point}"
+
+    def of_server(self, name: str) -> Iterator[Fault]:
+        if name in self._cluster().world.running:
+            injector = self.injector(name)
+            yield from (Fault("held", str(point)) for point, _ in injector.held)
+            yield from (Fault("armed", fault) for fault in _armed(injector))
+
+    def inject(self, step: Step) -> None:
+        """Take a step that begins or ends a fault."""
+        world, network = self._cluster().world, self._cluster().world.network
+        who, other = step.values.get("who", ""), step.values.get("other", "")
+        match step.kind:
+            case "crash" | "power":
+                world.crash(who, lose_unsynced=step.kind == "power")
+            case "lose disk":
+                lose_disk(world, who)
+            case "fault":
+                fault = fault_named(step.values["fault"])
+                if not fault.needs_verify and (fault.is_held or fault.needs_http or not fault.point):
+                    raise BadArguments(f"{fault.name} needs an HTTP or native client: use `chsim fault` or verify")
+                self.injector(who).execute(ArmFault(fault.name))
+            case "pause at":
+                self.injector(who).pauses.append(Point(step.values["point"]))
+            case "continue":
+                self.injector(who).release()
+            case "start":
+                self._cluster().start(who)
+            case "pause":
+                world.pause(who)
+            case "resume":
+                world.resume(who)
+            case "cut":
+                network.cut(who, other)
+            case "heal":
+                network.heal(who, other)
+            case "lose reply":
+                network.lose_next_reply(who, _MULTIS[step.values["multi"]], also_in_flight=True)
+            case "lose replies":
+                network.lose_multi_replies(who)
+            case "lose requests":
+                network.lose_multi_requests(who)
+            case "deliver":
+                network.deliver_multis(who)
+            case "slow" if step.values["work"] == "fetches":
+                world.machine_faults[who].fetch_seconds = float(step.values["seconds"])
+            case "slow":
+                world.machine_faults[who].merge_seconds = float(step.values["seconds"])
+            case "expire":
+                for session_id in world.service.sessions_of(who):
+                    world.service.expire(session_id)
+
+
+def _armed(injector: PausingInjector) -> list[str]:
+    return [row["fault"] for row in injector.execute(ListFaults()) if not row["fired"]]

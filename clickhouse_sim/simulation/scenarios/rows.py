@@ -1,0 +1,195 @@
+"""Finds the step at which a row of a scenario's first table is lost or duplicated.
+
+A block that is sent again with the same rows and token is a retry, so its rows are expected once. A row is duplicated
+if one replica has more copies of it than all distinct blocks together. It is lost if its insert was acknowledged and
+no replica has it in a part on its disk, whether that replica runs or not.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable
+
+import pyarrow as pa
+
+from clickhouse_sim.simulation.frames.frame import Change, Kind, RowCheck
+from clickhouse_sim.simulation.harness.cluster import SimulatedCluster
+from clickhouse_sim.simulation.world.disk_image import DiskImage
+from replica.api.commands import (
+    AlterSettings,
+    Command,
+    CreateTable,
+    CreateView,
+    OptimizeTable,
+    SystemCommand,
+)
+from replica.api.errors import ClickHouseError
+from replica.protocol.part_name import PartName
+from replica.protocol.plurals import counted
+from replica.protocol.quoting import abbreviated
+from replica.runtime.environment import PartFiles
+from replica.schema import TableSchema, conform
+from replica.state.replicated import TableState
+from replica.state.stored_table import StoredTable
+from replica.storage.file_names import table_folder
+from replica.storage.part_codec import ArrowCodec
+from replica.storage.part_files import read_part
+from replica.storage.part_store import PartState
+
+MOST_ROWS = 10_000
+
+Files = tuple[tuple[str, bytes], ...]
+
+
+class RowLedger:
+    """`definition` and `schema` are the first table's. Rows are compared in the columns that all blocks have."""
+
+    def __init__(self) -> None:
+        self.definition: CreateTable | None = None
+        self.schema: TableSchema | None = None
+        self._why_not_checked = ""
+        self._blocks: list[tuple[pa.Table, str, int]] = []  # each with its token and its number in the statement
+        self._acknowledged: list[pa.Table] = []
+        self._columns: list[str] = []
+        self._expected: Counter[str] = Counter()
+        self._needed: set[str] = set()
+        self._parts: dict[Files, list[str]] = {}
+        self._visible: dict[str, list[PartName]] = {}  # kept while a server is down
+        self._compared: object = None
+        self._counted = 0, 0
+        self._found = 0, 0
+        self._result = RowCheck()
+
+    def executing(self, command: Command) -> None:
+        if isinstance(command, CreateTable):
+            self.definition = self.definition or command
+        elif self._may_change_rows(command):
+            self._why_not_checked = "after a statement that may add, change or remove them"
+
+    def _may_change_rows(self, command: Command) -> bool:
+        if self.definition is None:
+            return False
+        if isinstance(command, CreateView):
+            return command.target_table == self.definition.table
+        if isinstance(command, OptimizeTable):
+            return command.deduplicate
+        return not isinstance(command, SystemCommand | AlterSettings)
+
+    def sent(self, block: pa.Table, token: str, number: int) -> None:
+        if not any(block.equals(other) and [token, number] == rest for other, *rest in self._blocks):
+            self._blocks.append((block, token, number))
+        if sum(block.num_rows for block, _, _ in self._blocks) > MOST_ROWS:
+            self._why_not_checked = f"beyond {MOST_ROWS:,} rows"
+
+    def acknowledged(self, block: pa.Table) -> None:
+        self._acknowledged.append(block)
+
+    def check(self, cluster: SimulatedCluster) -> tuple[RowCheck, list[Change]]:
+        """Return the state of the rows, and an alarm for those that are newly lost or duplicated."""
+        assert self.definition is not None
+        name = self.definition.database, self.definition.table
+        for server in cluster.world.running:
+            for table in cluster.server(server).stored_tables():
+                if (table.database, table.name) == name:
+                    self._look_at(server, table, cluster)
+        if self.schema is None:
+            self._why_not_checked = "in a table without parts"
+        if self._why_not_checked:
+            return RowCheck(f"Rows are not checked {self._why_not_checked}."), []
+        folder, images = table_folder(*name), cluster.world.images
+        on_disk = {server: image.names(folder) if image.exists(folder) else [] for server, image in images.items()}
+        state = on_disk, dict(self._visible), cluster.world.running, len(self._blocks), len(self._acknowledged)
+        if state == self._compared:
+            return self._result, []
+        self._compared = state
+        self._count_blocks()
+        stored = {
+            server: {
+                part: self._rows(images[server], f"{folder}/{part}")
+                for part in map(PartName.try_parse, names)
+                if part
+            }
+            for server, names in on_disk.items()
+        }
+        return self._judge(stored)
+
+    def _look_at(self, server: str, table: StoredTable, cluster: SimulatedCluster) -> None:
+        """Note the parts that queries read. A committed part counts even before its replica gets the reply."""
+        self.schema = table.structure.schema
+        if table.definition.merging_mode or table.definition.ttl:
+            self._why_not_checked = "in a table whose merges change them"
+        visible, tree = list(table.store.active), cluster.world.service.processor.tree
+        if isinstance(table, TableState):
+            for part in table.store.parts():
+                is_committed = part.state is PartState.PRE_ACTIVE and tree.node(table.znodes.part(str(part.name)))
+                if is_committed and all(part.name.is_disjoint(other) for other in visible):
+                    visible.append(part.name)
+        self._visible[server] = visible
+
+    def _count_blocks(self) -> None:
+        """Add the blocks since the last call. One with fewer columns makes everything be counted again."""
+        if not self._blocks:
+            return
+        columns = [
+            column
+            for column in self._blocks[0][0].column_names
+            if all(column in block.column_names for block, _, _ in self._blocks)
+        ]
+        if columns != self._columns:
+            self._columns, self._counted = columns, (0, 0)
+            self._expected, self._needed, self._parts = Counter(), set(), {}
+        blocks, acknowledged = self._counted
+        self._expected.update(row for block, _, _ in self._blocks[blocks:] for row in self._block_rows(block))
+        self._needed.update(row for block in self._acknowledged[acknowledged:] for row in self._block_rows(block))
+        self._counted = len(self._blocks), len(self._acknowledged)
+
+    def _block_rows(self, block: pa.Table) -> list[str]:
+        assert self.schema is not None
+        try:
+            return self._texts(conform(block, self.schema))
+        except ClickHouseError:  # the replica refuses it too
+            return []
+
+    def _rows(self, image: DiskImage, path: str) -> list[str]:
+        files = tuple(image.read_folder(path).items())
+        if files not in self._parts:
+            try:
+                self._parts[files] = self._texts(read_part(PartFiles(files), ArrowCodec()))
+            except ClickHouseError:  # it is broken
+                self._parts[files] = []
+        return self._parts[files]
+
+    def _texts(self, rows: pa.Table) -> list[str]:
+        columns = [rows.column(name).to_pylist() for name in self._columns if name in rows.column_names]
+        return [f"({', '.join(map(_literal, row))})" for row in zip(*columns, strict=True)]
+
+    def _judge(self, stored: dict[str, dict[PartName, list[str]]]) -> tuple[RowCheck, list[Change]]:
+        lost = self._needed.difference(*(rows for parts in stored.values() for rows in parts.values()))
+        extra: dict[str, Counter[str]] = {}
+        for server, parts in stored.items():
+            copies = Counter(row for part in self._visible.get(server, ()) for row in parts.get(part, ()))
+            if surplus := Counter({row: copies[row] for row in self._expected}) - self._expected:
+                extra[server] = surplus
+        duplicated = {row for surplus in extra.values() for row in surplus}
+        texts, alarms = [], []
+        if lost:
+            texts.append(f"LOST: {_described(lost)}, acknowledged but on no replica's disk.")
+            if len(lost) > self._found[0]:
+                alarms.append(Change(Kind.LOSES_ROWS, "checker", texts[-1]))
+        if duplicated:
+            texts.append(f"DUPLICATED: {_described(duplicated)}, on {', '.join(extra)}.")
+            if len(duplicated) > self._found[1]:
+                alarms.append(Change(Kind.DUPLICATES_ROWS, "checker", texts[-1]))
+        self._found = len(lost), len(duplicated)
+        self._result = RowCheck(" ".join(texts) or "No row is lost or duplicated.", is_alarm=bool(texts))
+        return self._result, alarms
+
+
+def _literal(value: object) -> str:
+    return repr(value).removeprefix("b") if isinstance(value, bytes | str) else str(value)
+
+
+def _described(rows: Iterable[str]) -> str:
+    first, *others = sorted(rows)
+    example = abbreviated(first, 60)
+    return f"{counted(len(others) + 1, 'row')}, such as {example}" if others else f"the row {example}"
