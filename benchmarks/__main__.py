@@ -18,6 +18,7 @@ _NAMES = (
     "hash",
     "cli",
     "simulate",
+    "play",
     "dedupe",
     "broker",
     "insert",
@@ -106,6 +107,10 @@ def _bench(name: str, inserts: int, absent_for: int, on_zookeeper: bool) -> Call
             from benchmarks.simulation import simulation
 
             return simulation
+        case "play":
+            from benchmarks.play import play
+
+            return play
         case "dedupe":
             from benchmarks.dedupe import dedupe
 

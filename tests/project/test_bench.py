@@ -10,7 +10,7 @@ import psutil
 import pytest
 from click.testing import CliRunner
 
-from benchmarks import reference_server, zookeeper
+from benchmarks import play, reference_server, zookeeper
 from benchmarks.__main__ import main
 from benchmarks.blocks import Block
 from benchmarks.clickhouse_pair import ClickHousePair
@@ -96,6 +96,12 @@ def test_a_small_request_takes_few_hand_overs() -> None:
     assert 1 <= select < 2
     assert writer < 6
     assert fetcher < 3
+
+
+def test_play_names_a_missing_browser(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(play.shutil, "which", lambda _: None)
+    (row,) = play._browser_rows("insert", "full-pool")
+    assert "scripts/peers chromium" in row.beside
 
 
 def test_an_unknown_bench_is_wrong_usage() -> None:
