@@ -1,10 +1,13 @@
 """Sphinx configuration for scripts/docs. Pages are plain Markdown, so they also read well on GitHub.
 
-`extend_page` adapts each page for the site, and adds the navigation and the API reference.
+`extend_page` adapts each page for the site, and adds the navigation and the API reference. `record_lessons` adds
+the recordings of `chsim play`.
 """
 
 import ast
 import re
+import subprocess
+import sys
 from importlib import import_module
 from inspect import isclass, isroutine
 from pathlib import Path
@@ -12,6 +15,7 @@ from pathlib import Path
 from sphinx.util.logging import getLogger
 
 from clickhouse_sim import __version__
+from clickhouse_sim.simulation.scenarios.lessons import lessons
 
 DOCS = Path(__file__).resolve().parent
 
@@ -89,9 +93,33 @@ def steps_table(diagram):
     return "\n".join(rows)
 
 
+def with_lesson_links(page):
+    """Link each lesson's name in the table of lessons to its recording. In HTML, since that is no source file."""
+    for lesson in lessons():
+        cell = f"| {lesson.number} | `{lesson.name}` |"
+        if cell not in page:
+            getLogger(__name__).warning("The table of lessons has no row that begins with %s", cell)
+        link = f'<a href="../lessons/{lesson.name}.html">`{lesson.name}`</a>'
+        page = page.replace(cell, f"| {lesson.number} | {link} |")
+    return page
+
+
+def record_lessons(app):
+    """Write lessons/NAME.html. The exit code of chsim play is 0 only if all invariants held."""
+    folder = Path(app.outdir, "lessons")
+    folder.mkdir(parents=True, exist_ok=True)
+    for lesson in lessons():
+        command = [sys.executable, "-m", "clickhouse_sim", "play", lesson.name, "--record", f"{lesson.name}.html"]
+        done = subprocess.run(command, cwd=folder, capture_output=True, text=True)
+        if done.returncode:
+            getLogger(__name__).warning("The lesson %s failed: %s", lesson.name, done.stderr)
+
+
 def extend_page(app, name, source):
     source[0] = re.sub(r"```mermaid\nsequenceDiagram\n(.*?)```", steps_table, source[0], flags=re.DOTALL)
     source[0] = without_repository_links(source[0], (DOCS / name).parent)
+    if name == "guides/play":
+        source[0] = with_lesson_links(source[0])
     if generate := {"index": navigation, "reference/python-api": api_reference}.get(name):
         source[0] += "".join(generate(source[0]))
 
@@ -121,4 +149,5 @@ def readable_signature(app, kind, name, value, options, signature, returns):
 def setup(app):
     app.connect("autodoc-process-signature", readable_signature)
     app.connect("autodoc-process-docstring", drop_field_numbers)
+    app.connect("builder-inited", record_lessons)
     app.connect("source-read", extend_page)
