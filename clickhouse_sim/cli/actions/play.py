@@ -45,7 +45,7 @@ def record(source: Path, file: Path) -> int:
     run = run_scenario(scenario_text(source))
     file.write_text(document_page(run.document), "utf-8")
     if failure := run.verdict.failure_text():
-        narrate(failure)
+        narrate(f"{run.scenario.title}: {run.document['ending']}\n  {failure}")
     narrate(f"Wrote {file}")
     return run.verdict.ending.exit_code
 

@@ -58,6 +58,10 @@ def limit_sql_time() -> None:
 @lru_cache(maxsize=8)  # an action needs the run that the page shows
 def run_scenario(text: str) -> Run:
     """Raises ScenarioError for a mistake, and for more replicas, steps or time than the page takes."""
+    try:
+        text.encode()
+    except UnicodeEncodeError as problem:  # JSON can carry half of a surrogate pair
+        raise ScenarioError(f"The scenario is not UTF-8 text: {problem.reason}.") from None
     scenario = Scenario.parse(text)
     _check_replicas(len(scenario.replicas))
     if sum(step.seconds for step in scenario.steps if step.until is None) > MOST_HOURS * 3600:

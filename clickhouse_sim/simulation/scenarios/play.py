@@ -82,11 +82,7 @@ class _Play:
         self._sessions: dict[str, Session] = {}
         self._faults = ScenarioFaults(lambda: self._cluster)
         lost = any(step.kind == "lose disk" or step.values.get("fault") == "lost-disk" for step in scenario.steps)
-        self._tables = ScenarioTables(
-            lambda name, path: lost or self._cluster.is_safe(name, path),
-            disks_are_lost=lost,
-            shards=len(scenario.shards) or 1,
-        )
+        self._tables = ScenarioTables(lambda: self._cluster, disks_are_lost=lost, shards=len(scenario.shards) or 1)
         self._tables.on_broken = self._record_violation
         for step in scenario.steps:
             _check_sql(step)

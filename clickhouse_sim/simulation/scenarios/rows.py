@@ -42,11 +42,11 @@ Files = tuple[tuple[str, bytes], ...]
 
 
 class RowLedger:
-    """`definition` and `schema` are the first table's. Rows are compared in the columns that all blocks have."""
+    """`definition` is that of the first table. Rows are compared in the columns that all blocks have."""
 
     def __init__(self) -> None:
         self.definition: CreateTable | None = None
-        self.schema: TableSchema | None = None
+        self._schema: TableSchema | None = None
         self._why_not_checked = ""
         self._blocks: list[tuple[pa.Table, str, int]] = []  # each with its token and its number in the statement
         self._acknowledged: list[pa.Table] = []
@@ -92,8 +92,6 @@ class RowLedger:
             for table in cluster.server(server).stored_tables():
                 if (table.database, table.name) == name:
                     self._look_at(server, table, cluster)
-        if self.schema is None:
-            self._why_not_checked = "in a table without parts"
         if self._why_not_checked:
             return RowCheck(f"Rows are not checked {self._why_not_checked}."), []
         folder, images = table_folder(*name), cluster.world.images
@@ -111,11 +109,11 @@ class RowLedger:
             }
             for server, names in on_disk.items()
         }
-        return self._judge(stored)
+        return self._judge(self.definition.table, stored)
 
     def _look_at(self, server: str, table: StoredTable, cluster: SimulatedCluster) -> None:
         """Note the parts that queries read. A committed part counts even before its replica gets the reply."""
-        self.schema = table.structure.schema
+        self._schema = table.structure.schema
         if table.definition.merging_mode or table.definition.ttl:
             self._why_not_checked = "in a table whose merges change them"
         visible, tree = list(table.store.active), cluster.world.service.processor.tree
@@ -144,9 +142,9 @@ class RowLedger:
         self._counted = len(self._blocks), len(self._acknowledged)
 
     def _block_rows(self, block: pa.Table) -> list[str]:
-        assert self.schema is not None
+        assert self._schema is not None
         try:
-            return self._texts(conform(block, self.schema))
+            return self._texts(conform(block, self._schema))
         except ClickHouseError:  # the replica refuses it too
             return []
 
@@ -163,7 +161,7 @@ class RowLedger:
         columns = [rows.column(name).to_pylist() for name in self._columns if name in rows.column_names]
         return [f"({', '.join(map(_literal, row))})" for row in zip(*columns, strict=True)]
 
-    def _judge(self, stored: dict[str, dict[PartName, list[str]]]) -> tuple[RowCheck, list[Change]]:
+    def _judge(self, table: str, stored: dict[str, dict[PartName, list[str]]]) -> tuple[RowCheck, list[Change]]:
         lost = self._needed.difference(*(rows for parts in stored.values() for rows in parts.values()))
         extra: dict[str, Counter[str]] = {}
         for server, parts in stored.items():
@@ -181,7 +179,7 @@ class RowLedger:
             if len(duplicated) > self._found[1]:
                 alarms.append(Change(Kind.DUPLICATES_ROWS, "checker", texts[-1]))
         self._found = len(lost), len(duplicated)
-        self._result = RowCheck(" ".join(texts) or "No row is lost or duplicated.", is_alarm=bool(texts))
+        self._result = RowCheck(" ".join(texts) or f"No row of {table} is lost or duplicated.", is_alarm=bool(texts))
         return self._result, alarms
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import uuid
 from collections.abc import AsyncIterator, Callable
 from contextlib import suppress
+from functools import partial
 from itertools import count
 
 import pyarrow as pa
@@ -31,6 +32,7 @@ from replica.protocol.plurals import counted
 from replica.protocol.znodes import TableZnodes
 from replica.schema import conform
 from replica.service.server import ServerConfig
+from replica.state.replicated import TableState
 from replica.storage.file_names import table_folder
 
 Name = tuple[str, str]
@@ -42,13 +44,13 @@ class ScenarioTables:
     `on_broken` is called at the moment when one is violated.
     """
 
-    def __init__(self, is_safe: Callable[[str, str], bool], *, disks_are_lost: bool, shards: int = 1) -> None:
+    def __init__(self, cluster: Callable[[], SimulatedCluster], *, disks_are_lost: bool, shards: int = 1) -> None:
         self.rows = RowLedger()
         self.on_broken: Callable[[PropertyBroken | None], None] = lambda broken: None
         self._shards = shards
         self.line = 0  # of the current step
         self.first: Name | None = None
-        self._is_safe = is_safe
+        self._cluster = cluster
         self._disks_are_lost = disks_are_lost
         self._followed: dict[str, StepInvariants] = {}
         self._acknowledged: list[tuple[Name, int, pa.Table]] = []
@@ -86,10 +88,22 @@ class ScenarioTables:
         }
         path = expanded_where_known(table.zookeeper_path, macros)
         if path not in self._followed:
-            folder = table_folder(table.database, table.table)
-            invariants = StepInvariants(TableZnodes(path), self._is_safe, self._disks_are_lost, folder)
+            znodes, folder = TableZnodes(path), table_folder(table.database, table.table)
+            invariants = StepInvariants(znodes, partial(self._is_safe, znodes), self._disks_are_lost, folder)
             invariants.on_broken = lambda: self.on_broken(invariants.broken)
             self._followed[path] = invariants
+
+    def _is_safe(self, znodes: TableZnodes, replica: str, path: str) -> bool:
+        """Look for the part in the replica's current folder, because its table may have been renamed."""
+        if self._disks_are_lost:
+            return True
+        cluster = self._cluster()
+        for server in cluster.world.running:
+            for table in cluster.server(server).stored_tables():
+                if isinstance(table, TableState) and table.znodes == znodes.replica(replica):
+                    folder = table_folder(table.database, table.name)
+                    return cluster.is_safe(server, f"{folder}/{path.rpartition('/')[2]}")
+        return cluster.is_safe(replica, path)
 
     def follow(self, transaction: Transaction) -> None:
         for each in self._followed.values():

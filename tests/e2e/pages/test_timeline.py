@@ -1,15 +1,18 @@
 """The simulator's timeline and the verify report in a browser."""
 
+from concurrent.futures import ThreadPoolExecutor
 from itertools import combinations
 
 import pytest
 
-from clickhouse_sim.simulation.harness.recording import Event, Recording
+from clickhouse_sim.simulation.harness.recording import Recording
+from clickhouse_sim.simulation.model.standard_table import TABLE
 from clickhouse_sim.simulation.reports.story import story_page
-from clickhouse_sim.simulation.world.marks import Mark
+from clickhouse_sim.simulation.scenarios.play import play_scenario
+from clickhouse_sim.simulation.scenarios.scenario import Scenario
+from clickhouse_sim.simulation.world.tape import Tape
 from clickhouse_sim.verify.report import Cause, Report, Run, Step, Verdict
 from clickhouse_sim.verify.reports.html_report import html_page
-from replica.protocol.znodes import TableZnodes
 from tests.support.chsim import Chsim
 
 pytestmark = pytest.mark.slow
@@ -18,49 +21,61 @@ MARKUP = "<!--<script></script><img src=x onerror=fail()>{{data}}"
 BOXES = "nodes => nodes.map(node => node.getBoundingClientRect().toJSON())"
 
 
-def retried_insert():
-    recording = Recording(TableZnodes("/t"))
-    recording.now = lambda: float(len(recording.events))
-    first = recording.begin("c0", "r1", {"what": "insert", "rows": MARKUP})
-    for event in [
-        (Mark.NUMBER_ALLOCATED, "r1", "partition all, block-0000000000"),
-        (Mark.PART_REGISTERED, "r1", "all_0_0_0"),
-        (Mark.PART_REGISTERED, "r2", "other_0_0_0"),
-        (Mark.CRASH, "r1", "is killed"),
-    ]:
-        recording.events.append(Event(recording.now(), *event))
-    recording.end(first, "unknown", "timeout")
-    recording.end(recording.begin("c0", "r2", first.asked), "ok", "duplicate all_0_0_0")
-    return recording
+RETRY = """A retry
+replicas r1 r2
+r1 gets the fault lost-response
+alice inserts block 1 into r1 -> unknown
+bob inserts block 2 into r1
+r1 is killed
+alice inserts block 1 into r2
+"""
+
+
+def retry_page(failure):
+    recording = Recording(TABLE)
+    play_scenario(Scenario.parse(RETRY), lambda line: None, recording, Tape.replaying(()))
+    if failure:
+        recording.break_property("equal parts", failure)
+    return story_page(MARKUP, "broken" if failure else "held", failure, MARKUP, recording)
+
+
+def open_story(page, tmp_path, failure=""):
+    with ThreadPoolExecutor() as thread:  # Playwright occupies this thread's event loop
+        (tmp_path / "story.html").write_text(thread.submit(retry_page, failure).result())
+    page.goto((tmp_path / "story.html").as_uri())
+
+
+def listed(page):
+    return "\n".join(page.locator("#steps li").all_text_contents())
 
 
 def steps(page):
     return page.locator(".sequence li:visible p").all_inner_texts()
 
 
-def test_an_insert_is_shown_with_its_retry_and_the_fault(page):
-    page.set_content(story_page(MARKUP, "held", "", MARKUP, retried_insert()))
-    page.locator("rect.unknown").click()
-    assert steps(page) == [
-        f'Client "c0" sends #0 to r1: insert rows={MARKUP}',
-        "r1 allocates a block number: partition all, block-0000000000",
-        "r1 registers part all_0_0_0",
-        "Crash: r1 is killed",
-        'Client "c0" does not know the outcome of #0: timeout',
-        f'Client "c0" sends #1 to r2: insert rows={MARKUP}',
-        "r2 responds to #1: duplicate all_0_0_0",
-    ]
-    page.select_option("#subject", "other_0_0_0")
-    assert steps(page) == ["r2 registers part other_0_0_0"]
+def test_an_insert_is_shown_with_its_retry_and_the_fault(page, tmp_path):
+    open_story(page, tmp_path)
+    assert page.inner_text("#summary") == f"No invariant was violated. {MARKUP}"
+    page.locator("rect.unknown").dispatch_event("click")
+    for text in ("alice asks r1: insert block 1", "Crash: r1 is killed", "r2 answers alice: duplicate"):
+        assert text in listed(page)
+    assert "bob" not in listed(page)
+    page.select_option("#subject", "0_1_1_0")
+    assert "r1 commits 0_1_1_0" in page.inner_text("#steps")
+    assert "r1 commits 1_0_0_0" not in listed(page)
     page.locator("text.fault", has_text="r1 crash").click()
-    assert page.inner_text("li.chosen p") == "Crash: r1 is killed"
+    assert page.inner_text("#sentence") == "Crash: r1 is killed"
 
 
-def test_a_failed_run_opens_with_the_steps_to_its_violation(page):
-    recording = retried_insert()
-    recording.break_property("equal parts", "other_0_0_0 differs")
-    page.set_content(story_page("seed 1", "broken", "other_0_0_0 differs", "", recording))
-    assert steps(page) == ["r2 registers part other_0_0_0", "Violation: equal parts: other_0_0_0 differs"]
+def test_a_failed_run_opens_at_its_violation_and_steps_back_through_its_causes(page, tmp_path):
+    open_story(page, tmp_path, "1_0_0_0 differs")
+    assert "Violation: equal parts: 1_0_0_0 differs" in page.inner_text("#narration")
+    assert page.inner_text("#failure") == "1_0_0_0 differs"
+    assert "No invariant was violated" not in page.inner_text("body")
+    assert "r1 commits 1_0_0_0" in listed(page)
+    assert "r1 commits 0_1_1_0" not in listed(page)
+    page.keyboard.press("ArrowLeft")
+    assert "1_0_0_0" in page.inner_text("#sentence")
 
 
 def test_labels_do_not_overlap(page, tmp_path):

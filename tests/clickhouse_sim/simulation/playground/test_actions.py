@@ -1,0 +1,164 @@
+"""An action at a step keeps the past, happens next, and leaves a scenario that `chsim simulate` repeats."""
+
+import random
+
+import pytest
+from click.testing import CliRunner
+
+from clickhouse_sim.cli.main import main
+from clickhouse_sim.simulation.model.errors import ScenarioError
+from clickhouse_sim.simulation.playground import runs
+from clickhouse_sim.simulation.playground.actions import act, new_insert, repeated_insert
+from clickhouse_sim.simulation.playground.runs import free_cluster, run_scenario
+from clickhouse_sim.simulation.properties.broken import PropertyBroken
+from clickhouse_sim.simulation.properties.commit_is_atomic import CommitIsAtomic
+from tests.support.paths import ROOT
+from tests.support.stories import LESSONS, document_in, lesson, step_with, steps_in, texts
+
+STARTS = [*LESSONS.values(), free_cluster(5), *(path.read_text() for path in sorted(ROOT.glob("scenarios/*.txt")))]
+FAULTS = [
+    "{0} is killed",
+    "{0} is cut off from coordinator",
+    "{0} reaches coordinator again",
+    "the session of {0} expires",
+    "{0} gets the fault lost-response",
+    "the reply to the next commit of {0} is lost",
+    "fetches of {0} take 30 s",
+    "merges of {0} take 30 s",
+    "alice begins to ask {0}: OPTIMIZE TABLE {1} FINAL",
+]
+
+
+def random_action(rng, run, step):
+    replica = rng.choice(run.frames[step].picture.replicas)
+    if replica.state == "down":
+        return f"{replica.name} starts"
+    if rng.random() < 0.3:
+        return new_insert(run, step, replica.name)
+    return rng.choice(FAULTS).format(replica.name, run.table.table)
+
+
+def parts_of(run):
+    return [[part.name for part in replica.parts.rows] for replica in run.frames[-1].picture.replicas]
+
+
+@pytest.mark.sample(4)
+@pytest.mark.parametrize("seed", range(100))
+def test_random_actions_keep_the_past_and_the_invariants(seed):
+    rng = random.Random(seed)
+    run = run_scenario(rng.choice(STARTS))
+    for _ in range(4):
+        step = rng.randrange(len(run.frames))
+        future = act(run, step, random_action(rng, run, step))
+        assert future.verdict.failure_text() == ""
+        assert steps_in(future.document)[: step + 1] == steps_in(run.document)[: step + 1]
+        assert future.frames[step + 1].place.line == future.scenario.steps[-2].line
+        assert future.frames[step + 1].seconds == run.frames[step].seconds
+        run = future
+
+
+def test_an_action_comes_before_the_other_events_of_its_instant():
+    run = lesson("insert")
+    step = step_with(run, "r2 copies")
+    assert run.frames[step + 1].seconds == run.frames[step].seconds
+    assert texts(act(run, step, "r1 is killed"))[step + 1] == "Crash: r1 is killed"
+
+
+def test_simulate_repeats_a_saved_scenario(tmp_path):
+    run = lesson("insert")
+    run = act(run, step := step_with(run, "r1 gets block number 0"), "r1 is killed")
+    run = act(run, step + 2, repeated_insert(run, step + 2, "r2"))
+    assert f"until step {step}: alice asks r1: INSERT INTO events VALUES (1, 'login')\n" in run.text
+    assert parts_of(run) == [[], ["all_1_1_0"], ["all_1_1_0"]]
+
+    (tmp_path / "saved.txt").write_text(run.text)
+    result = CliRunner().invoke(
+        main, ["simulate", "--scenario", str(tmp_path / "saved.txt"), "--runs", str(tmp_path)]
+    )
+    assert result.exit_code == 0, result.output
+    assert steps_in(document_in((tmp_path / "latest/story.html").read_text())) == steps_in(run.document)
+
+
+def test_the_reply_to_a_commit_can_be_lost_while_the_commit_is_on_its_way():
+    run = lesson("insert")
+    run = act(run, step_with(run, "sends the multi that commits"), "the reply to the next commit of r1 is lost")
+    lost = step_with(run, "The reply to a multi is lost")
+    assert texts(run)[lost].startswith("r1 commits all_0_0_0")
+    assert run.frames[lost].picture.multis[0].state == "reply lost"
+    assert parts_of(run) == [["all_0_0_0"]] * 3
+
+
+def test_a_running_fetch_can_be_slowed_and_fails_if_its_source_dies_meanwhile():
+    run = lesson("lost-reply")
+    run = act(run, step := step_with(run, "r2 fetches"), "fetches of r2 take 30 s")
+    assert 30 < run.frames[step_with(run, "r2 now has all_0_0_0")].seconds < 31
+    run = act(run, step_with(run, "Fetches of r2 take 30 s", step), "r1 is killed")
+    assert parts_of(run) == [[], []]
+
+
+def test_an_interrupted_request_can_still_be_awaited():
+    run = run_scenario(
+        "Title\nuntil step 3: alice inserts block 1 into r1\nr2 is killed\nalice is answered -> stored"
+    )
+    assert (run.verdict.failure_text(), texts(run)[4]) == ("", "Crash: r2 is killed")
+
+
+def test_declarations_and_past_notes_survive_the_cut():
+    run = run_scenario("Title\nalice inserts block 1 into r1\nnote when r1 commits: a\nnote: b\nreplicas r1 r2")
+    future = act(run, step_with(run, "r1 commits"), "r2 is killed")
+    assert future.scenario.replicas == ("r1", "r2")
+    assert [note.text for frame in future.frames for note in frame.notes] == ["a"]
+
+
+def test_an_insert_fits_the_table_and_can_be_repeated():
+    table = "CREATE TABLE `a b` (day Date, `n m` Int64, s Nullable(String), d UInt8 DEFAULT 1)"
+    table += " ENGINE = ReplicatedMergeTree ORDER BY day"
+    for text in (f"Title\ntable {table}", "Title"):
+        run = run_scenario(text)
+        for line_of, answer in ((new_insert, "stored"), (new_insert, "stored"), (repeated_insert, "duplicate")):
+            step = len(run.frames) - 1
+            run = act(run, step, line_of(run, step, "r2"))
+            assert texts(run)[step_with(run, "r2 answers", step)].startswith(f"r2 answers alice: {answer}")
+
+
+def test_a_renamed_table_violates_no_invariant():
+    run = run_scenario("Title\nalice asks r2: RENAME TABLE t TO u\nalice inserts block 1 into r1\n5 s pass")
+    assert (run.verdict.failure_text(), parts_of(run)[1]) == ("", ["0_0_0_0", "1_0_0_0"])
+
+
+def test_a_violation_shows_at_its_step_and_ends_the_run(monkeypatch):
+    def refuse_commits(self, transaction):
+        if any(place[0] == "log" and len(place) == 2 for place, _ in transaction.changes):
+            raise PropertyBroken("an invariant", "its evidence")
+
+    monkeypatch.setattr(CommitIsAtomic, "follow", refuse_commits)
+    run = run_scenario.__wrapped__(LESSONS["insert"])
+    assert run.verdict.failure_text() == "an invariant: its evidence"
+    assert texts(run)[-1].startswith("r1 commits all_0_0_0")
+    assert texts(run)[-1].endswith("Violation: an invariant: its evidence")
+    with pytest.raises(ScenarioError, match="Go back one step"):
+        act(run, len(run.frames) - 1, "r1 is killed")
+
+
+@pytest.mark.parametrize(
+    ("step", "line", "problem"),
+    [
+        (0, "alice begins to ask r1: SELEC 1", "^Syntax error"),
+        (0, "r1 is killed\nr2 is killed", "one line"),
+        (0, "r9 is killed", "^there is no replica r9"),
+        (0, "r1 starts", "r1 is running already"),
+        (1, "r1 is killed", "no step 1"),
+        (0, "9000 s pass", "at most 2 hours"),
+    ],
+)
+def test_an_action_that_cannot_run_is_refused(step, line, problem):
+    with pytest.raises(ScenarioError, match=problem):
+        act(run_scenario(free_cluster(2)), step, line)
+
+
+def test_the_limits_of_replicas_and_steps(monkeypatch):
+    with pytest.raises(ScenarioError, match="at most 5 replicas, not 6"):
+        run_scenario(free_cluster(6))
+    monkeypatch.setattr(runs, "MOST_STEPS", 10)
+    with pytest.raises(ScenarioError, match="at most 10 steps"):
+        run_scenario.__wrapped__(LESSONS["insert"])

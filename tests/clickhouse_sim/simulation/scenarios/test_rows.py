@@ -1,0 +1,79 @@
+"""A lost or duplicated row shows at the step where it happens, and only then."""
+
+import pytest
+
+from clickhouse_sim.simulation.playground.runs import run_scenario
+from clickhouse_sim.simulation.scenarios import rows
+from tests.support.stories import lesson, step_with, texts
+
+TABLE = "table CREATE TABLE e (id UInt8, note String DEFAULT 'x') ENGINE = ReplicatedMergeTree ORDER BY id"
+INSERT = "alice asks r1: INSERT INTO e"
+
+
+def run_lines(*lines, table=TABLE):
+    run = run_scenario("\n".join(["Title", "replicas r1 r2", table, *lines]))
+    assert run.verdict.failure_text() == ""
+    return run
+
+
+def alarms(run):
+    return [text for text in texts(run) if "LOST" in text or "DUPLICATED" in text]
+
+
+def test_a_duplicate_shows_at_its_commit_and_stays():
+    run = lesson("window")
+    commit = step_with(run, "r1 commits all_3_3_0")
+    assert texts(run)[commit].endswith("DUPLICATED: the row (1, 'login'), on r1.")
+    flags = [frame.picture.row_check.is_alarm for frame in run.frames]
+    assert flags == [number >= commit for number in range(len(flags))]
+    assert run.frames[-1].picture.row_check.text.endswith("on r1, r2.")
+
+
+def test_a_row_is_lost_with_its_last_disk_and_not_with_its_server():
+    run = run_lines("r2 is killed", f"{INSERT} VALUES (1, 'a')", "r1 is killed", "1 s pass", "r1 loses its disk")
+    assert alarms(run) == texts(run)[-1:]
+    assert "LOST: the row (1, 'a'), acknowledged but on no replica's disk." in texts(run)[-1]
+
+
+def test_other_rows_with_a_known_token_are_lost_when_they_are_acknowledged():
+    insert = f"{INSERT} SETTINGS insert_deduplication_token = 't' VALUES"
+    (alarm,) = alarms(run_lines(f"{insert} (1, 'a')", f"{insert} (2, 'b'), (3, 'c')"))
+    assert alarm.startswith("r1 answers alice: duplicate")
+    assert "LOST: 2 rows, such as (2, 'b')" in alarm
+
+
+@pytest.mark.parametrize(
+    "inserts",
+    [
+        ["VALUES (1, 'a')", "VALUES (1, 'a')"],
+        ["VALUES (1, 'a'), (1, 'a')", "VALUES (1, 'a'), (2, 'b')"],
+        ["(id) VALUES (1)", "VALUES (1, 'x'), (2, 'x')"],
+        [f"SETTINGS insert_deduplication_token = '{token}' VALUES (1, 'a')" for token in "ab"],
+        ["SETTINGS async_insert = 1, wait_for_async_insert = 0 VALUES (1, 'a')"],
+    ],
+)
+def test_correct_inserts_raise_no_alarm(inserts):
+    lines = [f"{INSERT} {insert}" for insert in inserts]
+    run = run_lines(
+        *lines, "5 s pass", "alice asks r1: OPTIMIZE TABLE e FINAL", "r1 is killed", "r1 starts", "600 s pass"
+    )
+    assert {frame.picture.row_check for frame in run.frames} == {("No row of e is lost or duplicated.", False)}
+
+
+@pytest.mark.parametrize(
+    ("table", "statement", "why"),
+    [
+        (TABLE, "TRUNCATE TABLE e", "after a statement that may add, change or remove them"),
+        (
+            TABLE.replace("ReplicatedMerge", "ReplicatedReplacingMerge"),
+            "SELECT 1",
+            "in a table whose merges change them",
+        ),
+        (TABLE, "INSERT INTO e (id) SELECT number FROM numbers(6)", "beyond 5 rows"),
+    ],
+)
+def test_the_picture_says_when_rows_are_not_checked(table, statement, why, monkeypatch):
+    monkeypatch.setattr(rows, "MOST_ROWS", 5)
+    run = run_lines(f"{INSERT} VALUES (1, 'a')", f"alice asks r1: {statement}", "5 s pass", table=table)
+    assert run.frames[-1].picture.row_check == (f"Rows are not checked {why}.", False)
+    assert alarms(run) == []
