@@ -7,15 +7,19 @@ from typing import Protocol
 
 from clickhouse_sim.simulation.frames.frame import (
     Change,
-    Entry,
     Fault,
     Fetch,
     Picture,
     Replica,
-    Rows,
     Znodes,
 )
-from clickhouse_sim.simulation.frames.replicas import ReplicaWatcher, read_parts, read_pools, read_virtual_parts
+from clickhouse_sim.simulation.frames.replicas import (
+    ReplicaWatcher,
+    read_parts,
+    read_pools,
+    read_registered_parts,
+    read_virtual_parts,
+)
 from clickhouse_sim.simulation.frames.requests import RequestWatcher
 from clickhouse_sim.simulation.frames.sentences import expired
 from clickhouse_sim.simulation.frames.znodes import read_znodes
@@ -118,11 +122,12 @@ class Camera:
         service = self._world.service
         sessions = [session_id for session_id in service.session_ids() if self._owners.get(session_id) == name]
         replicated = table if isinstance(table, TableState) else None
-        queue: Rows[Entry] = Rows()
-        if name in self._replicas:
-            queue = self._watcher(name).queue(service.processor.tree, self._replicas[name], replicated)
         faults = (*self._faults(name), *more_faults)
-        replica = Replica(name, self._state(name, table), max(sessions, default=0), faults, queue)
+        replica = Replica(name, self._state(name, table), max(sessions, default=0), faults)
+        if znodes := self._replicas.get(name):
+            replica = replica._replace(queue=self._watcher(name).queue(service.processor.tree, znodes, replicated))
+            if table is None:
+                replica = replica._replace(parts=read_registered_parts(service.processor.tree, znodes))
         if table is not None:
             replica = replica._replace(pools=read_pools(table), parts=read_parts(table))
         if replicated is not None:

@@ -124,8 +124,9 @@ class Pool(NamedTuple):
 
 
 class Part(NamedTuple):
+    """`state` is `active`, `committing` or `registered`; of a virtual part, `present` or `expected`."""
+
     name: str
-    rows: int
     state: str
 
 
@@ -143,7 +144,7 @@ class Replica(NamedTuple):
     state: str
     session: int
     faults: tuple[Fault, ...]
-    queue: Rows[Entry]
+    queue: Rows[Entry] = Rows()
     pools: tuple[Pool, ...] = ()
     parts: Rows[Part] = Rows()
     virtual_parts: Rows[Part] = Rows()

@@ -90,9 +90,9 @@ class ReplicaWatcher:
             if part and queued.entry.drop_range is None and (present := table.store.active_containing(part)):
                 ending = f", and has nothing to do: it already has {present.name}"
             yield Change(Kind.STARTS_ENTRY, name, f"{name} starts {entry}{ending}.")
-        elif now.error and now.error != before.error:
+        elif before.is_running and now.error and queued.last_exception_time >= queued.last_attempt_time:
             yield Change(Kind.FAILS, name, f"{name} fails {entry}, and will retry: {now.error}")
-        elif now.reason and not now.error:
+        elif now.reason and not now.error:  # after an error, the reason is a backoff that keeps changing
             yield Change(Kind.WAITS, name, f"{name} postpones {entry}: {now.reason}.")
 
     def _begun(self, running: RunningFetch | RunningMerge) -> Change:
@@ -132,9 +132,7 @@ def _shown_entries(table: TableState) -> list[QueuedEntry]:
 def _progress_of(table: TableState, queued: QueuedEntry) -> _Progress:
     if queued.currently_executing:
         return _Progress(is_running=True)
-    # An entry keeps its last reason and error, also those from before its last attempt.
-    error = queued.last_exception if queued.last_exception_time >= queued.last_attempt_time else ""
-    return _Progress(False, _why_waiting(table, queued), abbreviated(error, 300))
+    return _Progress(False, _why_waiting(table, queued), abbreviated(queued.last_exception, 300))
 
 
 def _why_waiting(table: TableState, queued: QueuedEntry) -> str:
@@ -142,6 +140,7 @@ def _why_waiting(table: TableState, queued: QueuedEntry) -> str:
         return "the table is read-only"
     if table.blockers.is_stopped(Action.REPLICATION_QUEUES):
         return "SYSTEM STOP REPLICATION QUEUES is in effect"
+    # An entry keeps its last reason, also one from before its last attempt.
     if queued.postpone_reason and queued.last_postpone_time >= queued.last_attempt_time:
         # ClickHouse's text repeats the entry before it gives the cause.
         return queued.postpone_reason.rpartition("because ")[2].removesuffix(".")
@@ -181,13 +180,19 @@ def read_pools(table: StoredTable) -> tuple[Pool, ...]:
 def read_parts(table: StoredTable) -> Rows[Part]:
     """Return the active parts and those whose commit is not decided yet; of many, the last by name."""
     parts = [part for part in table.store.parts() if part.state in _PART_STATES]
-    shown = (Part(str(part.name), part.rows, _PART_STATES[part.state]) for part in parts[-_SHOWN_PARTS:])
+    shown = (Part(str(part.name), _PART_STATES[part.state]) for part in parts[-_SHOWN_PARTS:])
     return Rows(len(parts), tuple(shown))
+
+
+def read_registered_parts(tree: Tree, znodes: ReplicaZnodes) -> Rows[Part]:
+    """Return what the coordinator knows of a replica whose table is not loaded."""
+    names = tree.names(znodes.parts)
+    return Rows(len(names), tuple(Part(name, "registered") for name in names[-_SHOWN_PARTS:]))
 
 
 def read_virtual_parts(table: TableState) -> Rows[Part]:
     parts = list(table.queue.virtual_parts)
     shown = (
-        Part(str(part), 0, "present" if part in table.store.active else "expected") for part in parts[-_SHOWN_PARTS:]
+        Part(str(part), "present" if part in table.store.active else "expected") for part in parts[-_SHOWN_PARTS:]
     )
     return Rows(len(parts), tuple(shown))

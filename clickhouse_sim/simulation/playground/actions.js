@@ -19,7 +19,7 @@ function faultActions({name, state, faults}, picture) {
     ? [`Heal the link to ${called}`, `${name} reaches ${other} again`]
     : [`Cut the link to ${called}`, `${name} is cut off from ${other}`];
   const slow = work => has(`slow ${work}`)
-    ? [`Make new ${work} quick again`, `${work} of ${name} take 0 s`]
+    ? [`Make its ${work} quick again`, `${work} of ${name} take 0 s`]
     : [`Slow its ${work} (${SLOW_SECONDS} s each)`, `${work} of ${name} take ${SLOW_SECONDS} s`];
   const whileRunning = [
     ["Expire its session", `the session of ${name} expires`],

@@ -179,7 +179,7 @@ class RowLedger:
             if len(duplicated) > self._found[1]:
                 alarms.append(Change(Kind.DUPLICATES_ROWS, "checker", texts[-1]))
         self._found = len(lost), len(duplicated)
-        self._result = RowCheck(" ".join(texts) or f"No row of {table} is lost or duplicated.", is_alarm=bool(texts))
+        self._result = RowCheck(" ".join(texts) or f"No lost or duplicated rows in {table}.", is_alarm=bool(texts))
         return self._result, alarms
 
 

@@ -12,7 +12,8 @@ from replica.runtime.environment import PartFiles
 class MachineFaults:
     """Jobs take `slowdown` times as long. `corrupt`, if set, changes each part that the machine receives.
 
-    Each merge or mutation takes `merge_seconds` longer, and each fetch `fetch_seconds`.
+    Each merge or mutation takes `merge_seconds` longer, and each fetch `fetch_seconds`. A running one notices a
+    change within a second.
     """
 
     slowdown: int = 1

@@ -45,8 +45,10 @@ class SimulatedTransfer:
         try:
             async with asyncio.timeout(deadline_seconds):
                 answer = await ask()
-                if self._machine_faults.fetch_seconds:
-                    await asyncio.sleep(self._machine_faults.fetch_seconds)
+                waited = 0
+                while (left := self._machine_faults.fetch_seconds - waited) > 0:
+                    await asyncio.sleep(min(left, 1))
+                    waited += 1
                     answer = await ask()  # the sender may have failed meanwhile
         except TimeoutError:
             raise NetworkError(f"no part {request.part_name} from {address} within {deadline_seconds:g} s") from None

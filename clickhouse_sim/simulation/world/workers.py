@@ -42,8 +42,10 @@ class SimulatedWorkers:
         self._gate.check()
         durations = _DURATIONS_BY_JOB.get(label, _DURATIONS)
         await asyncio.sleep(self._chance.choose("job duration", durations) * self._machine_faults.slowdown)
-        if self._for_merges and self._machine_faults.merge_seconds:
-            await asyncio.sleep(self._machine_faults.merge_seconds)
+        waited = 0
+        while self._for_merges and (left := self._machine_faults.merge_seconds - waited) > 0:
+            await asyncio.sleep(min(left, 1))
+            waited += 1
         self._gate.check()
         self._trace.note(self._owner, f"job {label}")
         return job()

@@ -3,7 +3,7 @@ import {badge, counted, element, keyed, note, number, row, shortName, withProper
 import {blockIds, entryLine, listNote, scrolling, section, sharedLog} from "../../../web/drawing.js";
 
 const MOST_SLOTS = 32;
-const ENTRY_STATES = {running: "▶ running", waiting: "waiting", copied: "just copied", done: "✓ done", stored: "in the coordinator"};
+const ENTRY_STATES = {running: ["▶", "running"], waiting: ["○", "waiting"], copied: ["+", "just copied"], done: ["✓", "done"], stored: ["·", "not loaded"]};
 const MULTI_STATES = {
   "in flight": ["pending", "→ on its way"], "applied": ["done", "✓ applied"], "refused": ["error", "✗ refused"],
   "lost": ["error", "✗ lost on its way"], "reply lost": ["warning", "? arrived, reply lost"],
@@ -34,48 +34,56 @@ function lockTable({list, marked}) {
   return [element("table", rows), listNote(list, "No number is locked.")];
 }
 
-function coordinatorPanels(table, before, hasShards) {
+function coordinatorPanels(table, before, hasShards, sentences) {
   const ids = compared(table.ids, before?.ids);
+  const markedId = (node, item) => {
+    if (sentences.some(sentence => sentence.includes(item.id))) node.classList.add("changed");
+    return ids.marked(node, item);
+  };
   const marked = (node, item) => {
     if (before && !before.log.rows.includes(item) && !before.pointers.includes(item)) node.classList.add("changed");
     return node;
   };
-  const size = table.window === null ? number(table.ids.total) : `${number(table.ids.total)} of ${number(table.window)}`;
+  const size = counted(table.ids.total, "id") + (table.window === null ? "" : `, limit ${number(table.window)}`);
   return keyed(table.path, element("div.table",
     hasShards && element("code", table.path),
     panel(".log", "Log", "newest first, with the replicas' pointers", sharedLog(table.log, table.pointers, marked)),
     panel(".locks", "Block number locks", "", lockTable(compared(table.locks, before?.locks))),
-    panel(".ids", "Deduplication window", `${size} ids`, blockIds(ids.list, ids.marked))));
+    panel(".ids", "Deduplication window", size, blockIds(ids.list, markedId))));
 }
 
 const panel = (selector, title, hint, ...children) =>
   element(`div.panel${selector}`, element("h3", title, " ", element("small", hint)), scrolling(title, children));
 
-function multiPanel([multi, ...others], before) {
-  if (!multi) return note("No request to the coordinator yet.");
+function flightPanel({multis: [multi, ...others], requests}, before) {
+  const waiting = [...new Set(requests.map(({client, replica}) => `${client} waits for ${replica}`))];
+  const clients = element("small", waiting.length > 2 ? `${counted(requests.length, "request")} of clients wait` : waiting.join(", "));
+  if (!multi) return element("section#flight", element("h2", "In flight", element("span"), clients));
   const [tone, text] = MULTI_STATES[multi.state];
-  const isCurrent = multi !== before?.[0] || multi.state === "in flight";
-  return element(`div.multi.${isCurrent ? "current" : "past"}`,
-    element("p", !isCurrent && "Earlier: ", element("b", `${multi.server} → coordinator`), ` ${multi.title} `, badge(tone, text),
-      others.map(other => [" ", badge("pending", `also on its way: a multi of ${other.server}`)])),
+  const isCurrent = multi !== before?.multis[0] || multi.state === "in flight";
+  return element(`section#flight.${isCurrent ? "current" : "past"}`,
+    element("h2", "In flight", element("span", !isCurrent && "Earlier: ", element("b", `${multi.server} → coordinator`), ` ${multi.title} `, badge(tone, text),
+      others.length > 0 && [" ", badge("pending", `also on its way from ${others.map(other => other.server).join(", ")}`)]), clients),
     scrolling("Operations", element("table", multi.operations.rows.map(({action, result}) => row(action, result))), listNote(multi.operations)));
 }
 
 // One arrow for each pair of replicas, from the middle of one card to that of the other.
-function fetchArrows(fetches, names) {
+function fetchArrows(fetches, before, names) {
   const pairs = new Map();
   for (const fetch of fetches) {
     const key = `${fetch.source} → ${fetch.target}`;
     pairs.set(key, [...pairs.get(key) ?? [], fetch]);
   }
-  const arrows = [...pairs].map(([key, [{source, target, part}, ...more]]) => {
+  const arrows = [...pairs].map(([key, parts]) => {
+    const [{source, target, part}, ...more] = parts;
     const from = Math.max(names.indexOf(source), 0), to = names.indexOf(target);
     const text = `${key}: ${part}${more.length ? ` and ${more.length} more` : ""}`;
     const arrow = withProperties(element(`div.arrow.${from < to ? "right" : "left"}`, element("span", text)), {title: text});
+    arrow.classList.toggle("changed", parts.some(fetch => !before?.includes(fetch)));
     arrow.style.gridColumn = `${2 * Math.min(from, to) + 2} / span ${2 * Math.max(Math.abs(to - from), 1)}`;
     return keyed(key, arrow);
   });
-  const lane = element("div#fetches", arrows.length ? arrows : note("No fetch between replicas."));
+  const lane = element("div#fetches", arrows);
   lane.style.gridTemplateColumns = `repeat(${2 * names.length}, minmax(0, 1fr))`;
   return lane;
 }
@@ -88,10 +96,10 @@ function poolRow(pool, before) {
 }
 
 function queueEntries({list, marked}) {
-  const entries = list.rows.map(entry => keyed(entry.name, marked(withProperties(element("div.entry",
-    entryLine(entry), " ", element(`small.${entry.state}`, ENTRY_STATES[entry.state]),
-    entry.error && note(`Failed: ${entry.error}`),
-    entry.reason && note(`Waits: ${shortNames(entry.reason)}`)), {title: entry.detail}), entry)));
+  const entries = list.rows.map(entry => keyed(entry.name, marked(withProperties(element(`div.entry.is-${entry.state}`,
+    element("i", ENTRY_STATES[entry.state][0]), entryLine(entry), " ", element("small", ENTRY_STATES[entry.state][1]),
+    entry.error && note(`Last error: ${shortNames(entry.error)}`),
+    entry.reason && note(`Waits: ${shortNames(entry.reason)}`)), {title: `${entry.state} ${entry.detail}`}), entry)));
   return [entries, listNote(list, "Empty.")];
 }
 
@@ -99,6 +107,8 @@ function partChips({list, marked}, label) {
   const chips = list.rows.map(part => [marked(element(`span.part.is-${part.state}`, part.name, label(part)), part), " "]);
   return [chips, listNote(list, "None.")];
 }
+
+const titled = (title, {total}) => total ? `${title} (${number(total)})` : title;
 
 function replicaPanel(replica, before, actions) {
   const parts = partChips(compared(replica.parts, before?.parts), part => part.state === "committing" && " committing");
@@ -109,30 +119,28 @@ function replicaPanel(replica, before, actions) {
     element("h2", replica.name, " ", badge(tone, replica.state), " ", element("small", replica.session ? `session s${replica.session}` : "no session")),
     element("div.body",
       element("div.faults", replica.faults.map(fault => [badge("warning", FAULT_TEXTS[fault.kind](fault.detail)), " "])),
-      replica.pools.map((pool, index) => poolRow(pool, before?.pools[index])),
-      panel(".queue", "Queue", hasTable && "in the order of selection", queueEntries(compared(replica.queue, before?.queue))),
-      hasTable && [panel(".parts", "Parts", "", parts), panel(".virtual", "Virtual parts", "after the queue", virtual)]),
+      element("div.pools", replica.pools.map((pool, index) => poolRow(pool, before?.pools[index]))),
+      panel(".queue", titled("Queue", replica.queue), hasTable ? "in the order of selection" : "in the coordinator", queueEntries(compared(replica.queue, before?.queue))),
+      panel(".parts", titled(hasTable ? "Parts" : "Registered parts", replica.parts), "", parts),
+      hasTable && panel(".virtual", titled("Virtual parts", replica.virtual_parts), "after the queue", virtual)),
     actions));
 }
 
 export const shortNames = text => text.replace(/\b(?:log|queue|block)-\d{10}\b/g, shortName);
 
 // Only the coordinator and the step's own replica are compared with `before`: other replicas' changes have their own steps.
-export function drawPicture({picture, who}, before, replicaActions) {
+export function drawPicture({picture, who, sentences}, before, replicaActions) {
   const {tables, replicas, row_check: rows} = picture;
   if (!replicas.length) return [note("This run has no replicas to draw.")];
-  const waiting = [...new Set(picture.requests.map(({client, replica}) => `${client} waits for ${replica}`))];
-  const clients = waiting.length > 3 ? `${counted(picture.requests.length, "request")} of clients wait` : waiting.join(", ");
   const rowCheck = rows.text && element(rows.is_alarm ? "p#rows.alarm" : "p#rows.note", rows.is_alarm && "⚠ ", rows.text);
   return [
     section("#coordinator", "Coordinator", tables.length === 1 && tables[0].path,
       element("div.body", tables.length
-        ? tables.map(table => coordinatorPanels(table, before?.tables.find(other => other.path === table.path), tables.length > 1))
+        ? tables.map(table => coordinatorPanels(table, before?.tables.find(other => other.path === table.path), tables.length > 1, sentences))
         : note("There is no replicated table.")),
       rowCheck),
     element("div#servers",
-      section("#flight", "In flight", clients, multiPanel(picture.multis, before?.multis)),
-      fetchArrows(picture.fetches, replicas.map(replica => replica.name)),
+      element("div#traffic", flightPanel(picture, before), fetchArrows(picture.fetches, before?.fetches, replicas.map(replica => replica.name))),
       element("div#replicas", replicas.map(replica =>
         replicaPanel(replica, replica.name === who ? before?.replicas.find(other => other.name === who) : undefined, replicaActions(replica, picture))))),
   ];

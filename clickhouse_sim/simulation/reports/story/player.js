@@ -29,7 +29,7 @@ const nextNote = () => player.shown.find(step => step > player.step && player.st
 function narration({sentences, alarms, notes}) {
   const [first, ...others] = sentences.map(shortNames);
   return [
-    first && element("p#sentence", first, others.length > 0 && [" ", element("span", others.join(" "))]),
+    first && element("p#sentence", first, others.length > 0 && element("span", others.map(text => ` · ${text}`))),
     ...alarms.map(alarm => element("p.alarm", `⚠ ${alarm.text}`)),
     ...notes.map(text => element("p.lesson", element("b", "Note: "), text)),
   ].filter(Boolean);

@@ -57,7 +57,7 @@ def test_correct_inserts_raise_no_alarm(inserts):
     run = run_lines(
         *lines, "5 s pass", "alice asks r1: OPTIMIZE TABLE e FINAL", "r1 is killed", "r1 starts", "600 s pass"
     )
-    assert {frame.picture.row_check for frame in run.frames} == {("No row of e is lost or duplicated.", False)}
+    assert {frame.picture.row_check for frame in run.frames} == {("No lost or duplicated rows in e.", False)}
 
 
 @pytest.mark.parametrize(
