@@ -1,7 +1,4 @@
-"""Render steps as HTML without scripts: one row each, with an arrow between lifelines and a sentence.
-
-Rows are independent, so a page can hide any of them and still show a valid diagram.
-"""
+"""Render steps as HTML without scripts: one row each, with an arrow between lifelines and a sentence."""
 
 from __future__ import annotations
 
@@ -24,7 +21,6 @@ class Step:
     target: str
     text: str
     kind: str = "request"
-    seconds: float | None = None
 
 
 def sequence_style() -> str:
@@ -49,5 +45,4 @@ def _row(step: Step, actors: list[str]) -> str:
     else:
         start, end, shape = 0, len(actors) - 1, "global"
     arrow = f'<i class="{shape}" style="--from:{min(start, end)};--span:{abs(end - start)}"></i>'
-    time = "" if step.seconds is None else f"<time>{step.seconds:.3f} s</time>"
-    return f'<li class="{escape(step.kind)}"><span>{arrow}</span>{time}<p>{escape(step.text)}</p></li>'
+    return f'<li class="{escape(step.kind)}"><span>{arrow}</span><p>{escape(step.text)}</p></li>'

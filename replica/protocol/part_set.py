@@ -25,6 +25,8 @@ class ReadablePartSet(Protocol):
 
     def __iter__(self) -> Iterator[PartName]: ...
 
+    def __reversed__(self) -> Iterator[PartName]: ...
+
     def __len__(self) -> int: ...
 
     def __contains__(self, part: object) -> bool: ...
@@ -61,6 +63,10 @@ class PartSet:
     def __iter__(self) -> Iterator[PartName]:
         for partition_id in self._ids:
             yield from self._partitions[partition_id]
+
+    def __reversed__(self) -> Iterator[PartName]:
+        for partition_id in reversed(self._ids):
+            yield from reversed(self._partitions[partition_id])
 
     def __len__(self) -> int:
         return self._count

@@ -131,6 +131,10 @@ class PartStore:
         """All parts in every state, in order of name."""
         return [self._parts[name] for name in self._names]
 
+    def __reversed__(self) -> Iterator[StoredPart]:
+        """Yield `parts` from the last one, without listing them all."""
+        return (self._parts[name] for name in reversed(self._names))
+
     def parts_inside(self, blocks: PartName) -> list[StoredPart]:
         """Return the parts in every state that the range contains, in order of name."""
         start = bisect_left(self._names, (blocks.partition_id, blocks.min_block), key=_beginning)

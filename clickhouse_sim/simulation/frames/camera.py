@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from typing import Protocol
 
 from clickhouse_sim.simulation.frames.frame import (
@@ -11,6 +11,7 @@ from clickhouse_sim.simulation.frames.frame import (
     Fetch,
     Picture,
     Replica,
+    Request,
     Znodes,
 )
 from clickhouse_sim.simulation.frames.replicas import (
@@ -26,6 +27,7 @@ from clickhouse_sim.simulation.frames.znodes import read_znodes
 from clickhouse_sim.simulation.world.world import World
 from coordinator.clients.delivery import Message
 from coordinator.clients.local_service import Exchange
+from replica.api.commands import Action
 from replica.protocol.znodes import ReplicaZnodes, TableZnodes
 from replica.service.server import Server
 from replica.state.replicated import TableState
@@ -98,8 +100,8 @@ class Camera:
             self._watchers[name] = ReplicaWatcher(name)
         return self._watchers[name]
 
-    def picture(self, faults: Callable[[str], Iterable[Fault]]) -> Picture:
-        """`faults` returns those of a server that the world does not know of."""
+    def picture(self, faults: Callable[[str], Iterable[Fault]], waiting: Sequence[Request]) -> Picture:
+        """`faults` returns those of a server that the world does not know of. `waiting` are the clients' requests."""
         tables = {name: self._cluster.shown_table(name) for name in self._world.running}
         tree = self._world.service.processor.tree
         for name in self._world.images:  # in a rehearsal, a replica may be down from the start
@@ -112,17 +114,24 @@ class Camera:
             if isinstance(table, TableState):
                 windows[table.znodes.table] = table.structure.settings.replicated_deduplication_window
                 for fetch in table.running.fetches:
-                    fetches.append(Fetch(servers.get(fetch.replica, fetch.replica.name), name, str(fetch.part)))
+                    source = servers.get(fetch.replica, fetch.replica.name)
+                    is_blocked = source not in tables or source in self._world.network.cut_off_from(name)
+                    fetches.append(Fetch(source, name, str(fetch.part), is_blocked))
         self._windows = windows
         self._tables = tuple(read_znodes(tree, table, self._owners, window) for table, window in windows.items())
         replicas = tuple(self._replica(name, tables.get(name), faults(name)) for name in self._world.images)
-        return Picture(self._tables, replicas, self._requests.multis(), tuple(fetches))
+        abandoned = (
+            Request(client, server, is_abandoned=True)
+            for client, server in self._world.network.served_requests()
+            if client not in self._world.images and server in tables and Request(client, server) not in waiting
+        )
+        return Picture(self._tables, replicas, self._requests.multis(), tuple(fetches), (*waiting, *abandoned))
 
     def _replica(self, name: str, table: StoredTable | None, more_faults: Iterable[Fault]) -> Replica:
         service = self._world.service
         sessions = [session_id for session_id in service.session_ids() if self._owners.get(session_id) == name]
         replicated = table if isinstance(table, TableState) else None
-        faults = (*self._faults(name), *more_faults)
+        faults = (*self._faults(name, table), *more_faults)
         replica = Replica(name, self._state(name, table), max(sessions, default=0), faults)
         if znodes := self._replicas.get(name):
             replica = replica._replace(queue=self._watcher(name).queue(service.processor.tree, znodes, replicated))
@@ -143,7 +152,7 @@ class Camera:
             return "no table" if self._world.life(name).server.started.is_set() else "starting"
         return "read-only" if isinstance(table, TableState) and table.is_readonly else "active"
 
-    def _faults(self, name: str) -> list[Fault]:
+    def _faults(self, name: str, table: StoredTable | None) -> list[Fault]:
         faults = [Fault("cut", other) for other in self._world.network.cut_off_from(name)]
         if self._world.network.will_lose_reply(name):
             faults.append(Fault("reply"))
@@ -152,4 +161,6 @@ class Camera:
             faults.append(Fault("slow fetches", f"{machine.fetch_seconds:g}"))
         if machine is not None and machine.merge_seconds:
             faults.append(Fault("slow merges", f"{machine.merge_seconds:g}"))
+        if table is not None:
+            faults += [Fault("stopped", str(action)) for action in Action if table.blockers.is_stopped(action)]
         return faults

@@ -115,23 +115,23 @@ class Entry(NamedTuple):
 
 
 class Pool(NamedTuple):
-    """`used` counts the work of all tables, and `parts` names that of the shown one."""
+    """`used` counts the slots of all tables, and `work` says what they are used for."""
 
     name: str
     used: int
     size: int
-    parts: tuple[str, ...]
+    work: tuple[str, ...]
 
 
 class Part(NamedTuple):
-    """`state` is `active`, `committing` or `registered`; of a virtual part, `present` or `expected`."""
+    """`state` is `active`, `empty`, `committing` or `registered`; of a virtual part, `present` or `expected`."""
 
     name: str
     state: str
 
 
 class Fault(NamedTuple):
-    """A lasting fault. `detail` is the other machine, the seconds or the fault point."""
+    """A lasting fault. `detail` is the other machine, the seconds, the fault point or the stopped action."""
 
     kind: str
     detail: str = ""
@@ -168,16 +168,20 @@ class Multi(NamedTuple):
 
 
 class Fetch(NamedTuple):
+    """`is_blocked` if the source is down or cut off."""
+
     source: str
     target: str
     part: str
+    is_blocked: bool
 
 
 class Request(NamedTuple):
-    """A client waits for a replica's response."""
+    """A client's open request. One that `is_abandoned` still runs on the replica after the client's timeout."""
 
     client: str
     replica: str
+    is_abandoned: bool = False
 
 
 class RowCheck(NamedTuple):

@@ -59,9 +59,11 @@ class FrameRecorder:
         self.steps += 1
         self.has_violation = self.is_stopped = any(change.kind is Kind.VIOLATION for change in changes)
         if len(self.frames) < MOST_FRAMES or self.has_violation:
-            picture = Picture() if self.camera is None else self.camera.picture(self.script.faults)
+            picture = Picture()
+            if self.camera is not None:
+                picture = self.camera.picture(self.script.faults, list(self.waiting.values()))
             row_check, alarms = self.script.check_rows()
-            picture = picture._replace(requests=tuple(self.waiting.values()), row_check=row_check)
+            picture = picture._replace(row_check=row_check)
             self.frames.append(Frame(seconds, (*changes, *alarms), picture, events, self.script.place))
         self.script.after_step()
 

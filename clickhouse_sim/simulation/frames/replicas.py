@@ -16,7 +16,7 @@ from replica.protocol.znodes import ReplicaZnodes
 from replica.scheduling.queue import QueuedEntry
 from replica.state.replicated import TableState
 from replica.state.stored_table import StoredTable
-from replica.storage.part_store import PartState
+from replica.storage.part_store import PartState, StoredPart
 from replica.telemetry.running_operations import RunningFetch, RunningMerge
 
 _SHOWN_PARTS = 2 * SHOWN_ROWS
@@ -98,7 +98,7 @@ class ReplicaWatcher:
     def _begun(self, running: RunningFetch | RunningMerge) -> Change:
         name = self._name
         if isinstance(running, RunningFetch):
-            return Change(Kind.FETCHES, name, f"{name} fetches {running.part} from {running.replica.name}.")
+            return Change(Kind.FETCHES, name, f"{name} begins to fetch {running.part} from {running.replica.name}.")
         if running.is_mutation:
             return Change(Kind.MERGES, name, f"{name} mutates {running.sources[0].name} into {running.part}.")
         sources = "part" if len(running.sources) == 1 else f"{len(running.sources)} parts"
@@ -170,18 +170,25 @@ def read_pools(table: StoredTable) -> tuple[Pool, ...]:
             work.get(_pool_of(table, queued), []).append(queued.new_part_name)
     else:
         work[PoolKind.MERGE] = [str(merge.part) for merge in table.running.merges]
-    return tuple(
-        Pool(str(kind), pool.running, pool.capacity, tuple(work[kind]))
-        for kind, pool in table.server.pools.by_kind.items()
-        if kind in work
-    )
+    pools = []
+    for kind in (PoolKind.FETCH, PoolKind.MERGE):
+        pool = table.server.pools.by_kind[kind]
+        if pool.running > len(work[kind]):  # an entry keeps its slot until its znode is removed
+            work[kind].append("finishing" if len(table.server.tables) == 1 else "other work")
+        pools.append(Pool(str(kind), pool.running, pool.capacity, tuple(work[kind])))
+    return tuple(pools)
 
 
 def read_parts(table: StoredTable) -> Rows[Part]:
     """Return the active parts and those whose commit is not decided yet; of many, the last by name."""
-    parts = [part for part in table.store.parts() if part.state in _PART_STATES]
-    shown = (Part(str(part.name), _PART_STATES[part.state]) for part in parts[-_SHOWN_PARTS:])
-    return Rows(len(parts), tuple(shown))
+    last = list(islice((part for part in reversed(table.store) if part.state in _PART_STATES), _SHOWN_PARTS))
+    total = len(table.store.active) + sum(part.state is PartState.PRE_ACTIVE for part in last)
+    return Rows(total, tuple(map(_part, reversed(last))))
+
+
+def _part(part: StoredPart) -> Part:
+    is_empty = part.state is PartState.ACTIVE and not part.rows
+    return Part(str(part.name), "empty" if is_empty else _PART_STATES[part.state])
 
 
 def read_registered_parts(tree: Tree, znodes: ReplicaZnodes) -> Rows[Part]:
@@ -191,8 +198,6 @@ def read_registered_parts(tree: Tree, znodes: ReplicaZnodes) -> Rows[Part]:
 
 
 def read_virtual_parts(table: TableState) -> Rows[Part]:
-    parts = list(table.queue.virtual_parts)
-    shown = (
-        Part(str(part), "present" if part in table.store.active else "expected") for part in parts[-_SHOWN_PARTS:]
-    )
-    return Rows(len(parts), tuple(shown))
+    last = list(islice(reversed(table.queue.virtual_parts), _SHOWN_PARTS))
+    shown = (Part(str(part), "present" if part in table.store.active else "expected") for part in reversed(last))
+    return Rows(len(table.queue.virtual_parts), tuple(shown))

@@ -41,10 +41,9 @@ class RequestWatcher:
         return self._latest, *(multi for multi in self._in_flight.values() if multi is not self._latest)
 
     def end_session(self, session_id: int) -> None:
-        """What a broken connection has not delivered is no longer in flight."""
-        for key in [key for key in self._in_flight if key[0] == session_id]:
-            if self._in_flight.pop(key) is self._latest:
-                self._latest = self._latest._replace(state="lost")
+        """Forget what the session's broken connection has not delivered. No request has caused this step."""
+        self._in_flight = {key: multi for key, multi in self._in_flight.items() if key[0] != session_id}
+        self._latest = next(iter(self._in_flight.values()), None)
 
     def travels(self, message: Message, is_lost: bool) -> Iterator[Change]:
         """Fits `Network.on_multi`."""

@@ -27,6 +27,7 @@ from replica.protocol.plurals import counted
 from replica.protocol.znodes import sequence_number
 
 _QUEUE_ENTRY = re.compile(r".*/replicas/[^/]+/queue/queue-\d*")
+_LOST_PART_COUNT = re.compile(r".*/lost_part_count")
 _WRITTEN_LOG_ENTRY = re.compile(r".*/log/log-\d+")
 
 
@@ -72,6 +73,11 @@ def _refused(request: TracedRequest, stored_ids: Mapping[str, str]) -> tuple[Kin
         )
     if failed.error == "ZNODEEXISTS" and PARTITION.fullmatch(failed.path):
         return Kind.IS_REFUSED, f"{start}: the counter of partition {znode_name(failed.path)} exists already."
+    if failed.error == "ZNODEEXISTS" and PART.fullmatch(failed.path):
+        replica, _, part = failed.path.split("/")[-3:]
+        return Kind.IS_REFUSED, f"{start}: {replica} has registered {part} meanwhile. This race is normal."
+    if failed.error == "ZBADVERSION" and znode_name(failed.path) == "log":
+        return Kind.IS_REFUSED, f"{start}: the log has changed since {request.server} read it. This race is normal."
     if table := TABLE_PATH.match(f"{failed.path}/-"):
         return Kind.IS_REFUSED, f"{start}: {failed.error} at {failed.path.removeprefix(f'{table[1]}/')}."
     return None
@@ -90,6 +96,12 @@ def _accepted(request: TracedRequest, stored_ids: Mapping[str, str]) -> tuple[Ki
             return Kind.COPIES, f"{name} copies {_entries(copied)} from the log into its queue, {moved}."
         return Kind.OTHER, f"{name} adds {_entries(copied)} to its queue."
     if parts := _registered(request):
+        if matching(request, _LOST_PART_COUNT, "Set"):
+            ending = ", and removes its block id" if stored_ids else ""
+            return (
+                Kind.REGISTERS,
+                f"No replica has {_names(parts)}, so {name} replaces it with an empty part{ending}.",
+            )
         return Kind.REGISTERS, f"{name} now has {_names(parts)}, and registers it in the coordinator."
     if done := matching(request, _QUEUE_ENTRY, "Remove"):
         return Kind.FINISHES, f"{name} is done with {_names(done)}, and removes it from its queue."

@@ -90,10 +90,10 @@ async function act(route, parameters) {
   if (player.step < player.steps.length - 1) play();
 }
 
-async function openScenario(scenario) {
+async function openScenario(scenario, step = 0) {
   const story = await request("run", {scenario});
   if (!story) return;
-  replaceStory(story, 0);
+  replaceStory(story, step);
   byId("menu").close();
   document.activeElement.blur();  // so that the space bar plays
 }
@@ -149,4 +149,12 @@ byId("open").onchange = async ({target}) => {
 player.replicaActions = replicaActions;
 seek(player.step);
 listTargets();
-if (menu.is_open) byId("menu").showModal();
+
+// A reload keeps what was played.
+const reloaded = JSON.parse(sessionStorage.getItem(location.pathname));
+window.addEventListener("pagehide", () => {
+  if (earlier.length) sessionStorage.setItem(location.pathname, JSON.stringify([player.story.scenario, player.step]));
+  else sessionStorage.removeItem(location.pathname);
+});
+if (reloaded) openScenario(...reloaded);
+else if (menu.is_open) byId("menu").showModal();

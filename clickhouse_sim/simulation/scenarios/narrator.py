@@ -55,7 +55,7 @@ class Narrator(Script):
         """Record step 0."""
         self._recording.recorder.begin(self)
         servers = counted(len(self._cluster.replicas), "replica")
-        self._say(Kind.OTHER, "", f"The table {table} is empty, and has {servers}.")
+        self._say(Kind.OTHER, "", f"The cluster is ready: {servers} with the table {table}.")
         self._recording.end_step()
 
     def begin_line(self, step: Step) -> None:
@@ -68,13 +68,14 @@ class Narrator(Script):
     def end_line(self, step: Step) -> None:
         """End the step. A line whose effects have no sentence of their own is quoted."""
         self.place = Place(step.line)
-        if not self._recording.recorder.changes and step.kind not in ("note", "answer"):
+        is_described = bool(self._recording.recorder.changes) and step.kind != "lose disk"
+        if not is_described and step.kind not in ("note", "answer"):
             self._say(Kind.OTHER, step.values.get("who", ""), _sentence(step))
         self._recording.end_step()
 
     def answered(self, step: Step, result: Result | ClickHouseError) -> None:
         client = step.values["who"]
-        self._say(Kind.IS_ANSWERED, client, abbreviated(_answer(client, step.values["replica"], result), 400))
+        self._say(Kind.IS_ANSWERED, client, abbreviated(_answer(client, step.values["replica"], result), 600))
 
     def add_note(self, step: Step) -> bool:
         """Attach a note to the latest step, or to the first one of its kind from the previous note on.
@@ -132,6 +133,8 @@ def _sentence(step: Step) -> str:
             return "Everything is done: all queues are empty."
         case "restart" | "slow":
             return f"{step.sentence[0].upper()}{step.sentence[1:]}."
+        case "lose disk":
+            return f"The disk of {step.values['who']} is wiped: its parts are gone, though still registered."
         case "expire":
             return f"{step.values['who']} has no connected session that could expire."
     return f"{step.sentence}."

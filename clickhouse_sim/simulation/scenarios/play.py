@@ -35,7 +35,7 @@ from replica.api.errors import ClickHouseError, NetworkError
 from replica.protocol.topology import Shard, Topology
 from replica.sql_engine.syntax import parse, settings_of
 
-EXPECTED = INVARIANTS.add("what the scenario expects", "the scenario's expectations hold")
+EXPECTED = INVARIANTS.add("what the scenario expects", "an expectation of the scenario")
 _LONGEST_WAIT_SECONDS = 3600
 _PRINTED_MARKS = frozenset(
     {Mark.LOG_WRITTEN, Mark.CONFLICT, Mark.LOST, Mark.CLONED, Mark.PART_REGISTERED, Mark.SESSION_EXPIRED}
@@ -113,7 +113,6 @@ class _Play:
         self._last_runner: asyncio.Future[asyncio.Task[str]] = asyncio.get_running_loop().create_future()
         self._start_runner()
         (await self._last_runner).result()
-        self._recording.recorder.is_stopped = True
         async for loss in self._tables.losses(self._cluster):
             self._print(f"LOST: {loss}")
         is_open_ended = bool(scenario.steps) and scenario.steps[-1].kind == "run on"
@@ -152,6 +151,7 @@ class _Play:
             self._tables.check()
             if not is_expected:
                 raise PropertyBroken(EXPECTED, f"line {step.line}: {step.text!r}, but it was {outcome}")
+        self._recording.recorder.is_stopped = True
         return ""
 
     def _after_step(self) -> None:

@@ -15,6 +15,7 @@ import pyarrow as pa
 from clickhouse_sim.simulation.frames.frame import Change, Kind, RowCheck
 from clickhouse_sim.simulation.harness.cluster import SimulatedCluster
 from clickhouse_sim.simulation.world.disk_image import DiskImage
+from clickhouse_sim.simulation.world.peers import table_to_bytes
 from replica.api.commands import (
     AlterSettings,
     Command,
@@ -48,7 +49,8 @@ class RowLedger:
         self.definition: CreateTable | None = None
         self._schema: TableSchema | None = None
         self._why_not_checked = ""
-        self._blocks: list[tuple[pa.Table, str, int]] = []  # each with its token and its number in the statement
+        self._sent: set[tuple[bytes, str, int]] = set()  # each block, its token and its number in the statement
+        self._blocks: list[pa.Table] = []
         self._acknowledged: list[pa.Table] = []
         self._columns: list[str] = []
         self._expected: Counter[str] = Counter()
@@ -76,9 +78,13 @@ class RowLedger:
         return not isinstance(command, SystemCommand | AlterSettings)
 
     def sent(self, block: pa.Table, token: str, number: int) -> None:
-        if not any(block.equals(other) and [token, number] == rest for other, *rest in self._blocks):
-            self._blocks.append((block, token, number))
-        if sum(block.num_rows for block, _, _ in self._blocks) > MOST_ROWS:
+        if self._why_not_checked:
+            return
+        key = table_to_bytes(block), token, number  # as bytes, because NaN differs from itself
+        if key not in self._sent:
+            self._sent.add(key)
+            self._blocks.append(block)
+        if sum(block.num_rows for block in self._blocks) > MOST_ROWS:
             self._why_not_checked = f"beyond {MOST_ROWS:,} rows"
 
     def acknowledged(self, block: pa.Table) -> None:
@@ -93,7 +99,7 @@ class RowLedger:
                 if (table.database, table.name) == name:
                     self._look_at(server, table, cluster)
         if self._why_not_checked:
-            return RowCheck(f"Rows are not checked {self._why_not_checked}."), []
+            return self._not_checked()
         folder, images = table_folder(*name), cluster.world.images
         on_disk = {server: image.names(folder) if image.exists(folder) else [] for server, image in images.items()}
         state = on_disk, dict(self._visible), cluster.world.running, len(self._blocks), len(self._acknowledged)
@@ -110,6 +116,9 @@ class RowLedger:
             for server, names in on_disk.items()
         }
         return self._judge(self.definition.table, stored)
+
+    def _not_checked(self) -> tuple[RowCheck, list[Change]]:
+        return RowCheck(f"Rows are not checked {self._why_not_checked}."), []
 
     def _look_at(self, server: str, table: StoredTable, cluster: SimulatedCluster) -> None:
         """Note the parts that queries read. A committed part counts even before its replica gets the reply."""
@@ -130,14 +139,14 @@ class RowLedger:
             return
         columns = [
             column
-            for column in self._blocks[0][0].column_names
-            if all(column in block.column_names for block, _, _ in self._blocks)
+            for column in self._blocks[0].column_names
+            if all(column in block.column_names for block in self._blocks)
         ]
         if columns != self._columns:
             self._columns, self._counted = columns, (0, 0)
             self._expected, self._needed, self._parts = Counter(), set(), {}
         blocks, acknowledged = self._counted
-        self._expected.update(row for block, _, _ in self._blocks[blocks:] for row in self._block_rows(block))
+        self._expected.update(row for block in self._blocks[blocks:] for row in self._block_rows(block))
         self._needed.update(row for block in self._acknowledged[acknowledged:] for row in self._block_rows(block))
         self._counted = len(self._blocks), len(self._acknowledged)
 
@@ -159,10 +168,14 @@ class RowLedger:
 
     def _texts(self, rows: pa.Table) -> list[str]:
         columns = [rows.column(name).to_pylist() for name in self._columns if name in rows.column_names]
-        return [f"({', '.join(map(_literal, row))})" for row in zip(*columns, strict=True)]
+        return [f"({', '.join(_literal(column[row]) for column in columns)})" for row in range(rows.num_rows)]
 
     def _judge(self, table: str, stored: dict[str, dict[PartName, list[str]]]) -> tuple[RowCheck, list[Change]]:
-        lost = self._needed.difference(*(rows for parts in stored.values() for rows in parts.values()))
+        found = {row for parts in stored.values() for rows in parts.values() for row in rows}
+        if not found <= self._expected.keys():
+            self._why_not_checked = "in a table that also gets them through another one"
+            return self._not_checked()
+        lost = self._needed - found
         extra: dict[str, Counter[str]] = {}
         for server, parts in stored.items():
             copies = Counter(row for part in self._visible.get(server, ()) for row in parts.get(part, ()))

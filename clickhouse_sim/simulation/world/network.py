@@ -271,6 +271,10 @@ class Network:
         task.add_done_callback(done)
         return task
 
+    def served_requests(self) -> list[tuple[str, str]]:
+        """Return the client and the machine of each request that a server is working on."""
+        return [(asker, address.rpartition(":")[0]) for asker, address in self._answering.values()]
+
     def cancel_requests_of(self, asker: str) -> None:
         """Cancel the requests of a client that servers are working on."""
         for task, (owner, _) in self._answering.items():

@@ -71,10 +71,10 @@ def test_time_is_controlled_by_keys_and_buttons_without_the_server(page):
 
     page.fill("#slider", "9")
     page.keyboard.press("Space")
-    page.clock.run_for(1500)
+    page.clock.run_for(1100)
     assert (position(page), page.inner_text("#play")) == (11, "Pause")
     page.keyboard.press("+")
-    page.clock.run_for(1500)
+    page.clock.run_for(1100)
     page.keyboard.press("Space")
     page.clock.run_for(10_000)
     assert (position(page), page.inner_text("#play")) == (13, "Play")
@@ -104,6 +104,9 @@ def test_act_in_the_past_then_save_and_replay(page, tmp_path):
         page.click("#show-menu")
         page.set_input_files("#open", scenario)
         page.locator("#menu").wait_for(state="hidden")
+        assert sentences(page) == played
+        page.reload()
+        page.locator("#undo:enabled").wait_for()
         assert sentences(page) == played
 
     assert Chsim(tmp_path).run("simulate", "--scenario", str(scenario), "--runs", str(tmp_path)).returncode == 0
@@ -149,8 +152,8 @@ def test_markup_stays_text_and_a_mistake_changes_nothing(page):
         assert len(sentences(page)) == 1
         page.fill("#sql", f"SELECT '{MARKUP}'")
         act(page, page.get_by_role("button", name="Run SQL"))
-        page.click("#next")
-        assert f"rows ('{MARKUP}')" in page.inner_text("#narration")
+        page.keyboard.press("End")
+        assert f"Last answer: r1 answers alice: rows ('{MARKUP}')" in page.inner_text("#narration")
         assert page.is_hidden("#problem")
 
 

@@ -4,14 +4,16 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections import defaultdict
+from collections.abc import Iterator
 from typing import Any, NamedTuple
 
-from clickhouse_sim.simulation.frames.frame import Change, Frame, Kind, Picture
+from clickhouse_sim.simulation.frames.frame import Change, Kind, Picture
 from clickhouse_sim.simulation.harness.recording import Recording
 from clickhouse_sim.simulation.model.names import display
 from clickhouse_sim.simulation.reports.story.lanes import lanes_of
 from clickhouse_sim.simulation.reports.story.steps import REQUEST_MARKS, event_text, fault_label
 from clickhouse_sim.simulation.reports.story.subjects import Subject, Subjects, parts_in
+from clickhouse_sim.simulation.world.world import COORDINATOR
 
 Document = dict[str, Any]
 
@@ -26,7 +28,7 @@ class Alarm(NamedTuple):
 
 
 class Step(NamedTuple):
-    """`who` made the first of the `sentences`."""
+    """`who` made the first of the `sentences`. `answer` is the latest that a scenario's client has got."""
 
     seconds: float
     who: str
@@ -34,14 +36,14 @@ class Step(NamedTuple):
     alarms: tuple[Alarm, ...]
     notes: tuple[str, ...]
     picture: Picture
+    answer: str = ""
 
 
 def story_document(
     title: str, ending: str, failure: str, replay: str, recording: Recording, success: str = HELD
 ) -> Document:
     """See `story_page`."""
-    steps = [step_of(frame, recording) for frame in recording.recorder.frames]
-    steps = steps or [Step(0, "", ("The run has recorded no step.",), (), (), Picture())]
+    steps = list(_steps(recording)) or [Step(0, "", ("The run has recorded no step.",), (), (), Picture())]
     table, ends = _ValueTable(), [frame.events.stop for frame in recording.recorder.frames]
     return {
         "title": title,
@@ -70,18 +72,23 @@ def story_document(
     }
 
 
-def step_of(frame: Frame, recording: Recording) -> Step:
+def _steps(recording: Recording) -> Iterator[Step]:
     def text(change: Change) -> str:
         return change.text if change.event is None else event_text(recording.events[change.event], recording)
 
-    return Step(
-        round(frame.seconds, 6),
-        frame.changes[0].who,
-        tuple(text(change) for change in frame.changes if change.kind not in _ALARMS),
-        tuple(Alarm(_ALARMS[change.kind], text(change)) for change in frame.changes if change.kind in _ALARMS),
-        tuple(note.text for note in frame.notes),
-        frame.picture,
-    )
+    answer = ""
+    for frame in recording.recorder.frames:
+        first = frame.changes[0]
+        answer = next((change.text for change in frame.changes if change.kind is Kind.IS_ANSWERED), answer)
+        yield Step(
+            round(frame.seconds, 6),
+            COORDINATOR if first.kind is Kind.LOSES_SESSION else first.who,
+            tuple(text(change) for change in frame.changes if change.kind not in _ALARMS),
+            tuple(Alarm(_ALARMS[change.kind], text(change)) for change in frame.changes if change.kind in _ALARMS),
+            tuple(note.text for note in frame.notes),
+            frame.picture,
+            answer,
+        )
 
 
 def _subjects(recording: Recording, failure: str, steps: list[Step]) -> list[Subject]:

@@ -10,7 +10,7 @@ const MULTI_STATES = {
 };
 const FAULT_TEXTS = {
   "cut": other => `cut off from ${other}`, "held": point => `held at ${point}`, "armed": fault => `armed: ${fault}`,
-  "reply": () => "will lose a reply", "slow fetches": seconds => `fetches take ${seconds} s`, "slow merges": seconds => `merges take ${seconds} s`,
+  "stopped": action => `STOP ${action}`, "reply": () => "will lose a reply", "slow fetches": seconds => `fetches take ${seconds} s`, "slow merges": seconds => `merges take ${seconds} s`,
 };
 
 const rowKey = item => `${item.partition} ${item.name ?? item.id}`;
@@ -56,8 +56,9 @@ const panel = (selector, title, hint, ...children) =>
   element(`div.panel${selector}`, element("h3", title, " ", element("small", hint)), scrolling(title, children));
 
 function flightPanel({multis: [multi, ...others], requests}, before) {
-  const waiting = [...new Set(requests.map(({client, replica}) => `${client} waits for ${replica}`))];
-  const clients = element("small", waiting.length > 2 ? `${counted(requests.length, "request")} of clients wait` : waiting.join(", "));
+  const waiting = [...new Set(requests.map(({client, replica, is_abandoned: isAbandoned}) =>
+    isAbandoned ? `${client} has given up, but ${replica} still tries` : `${client} waits for ${replica}`))];
+  const clients = element("small", waiting.length > 2 ? `${counted(requests.length, "open request")} of clients` : waiting.join(", "));
   if (!multi) return element("section#flight", element("h2", "In flight", element("span"), clients));
   const [tone, text] = MULTI_STATES[multi.state];
   const isCurrent = multi !== before?.multis[0] || multi.state === "in flight";
@@ -75,11 +76,12 @@ function fetchArrows(fetches, before, names) {
     pairs.set(key, [...pairs.get(key) ?? [], fetch]);
   }
   const arrows = [...pairs].map(([key, parts]) => {
-    const [{source, target, part}, ...more] = parts;
+    const [{source, target, part, is_blocked: isBlocked}, ...more] = parts;
     const from = Math.max(names.indexOf(source), 0), to = names.indexOf(target);
-    const text = `${key}: ${part}${more.length ? ` and ${more.length} more` : ""}`;
+    const text = `${isBlocked ? "✗ no connection " : ""}${key}: ${part}${more.length ? ` and ${more.length} more` : ""}`;
     const arrow = withProperties(element(`div.arrow.${from < to ? "right" : "left"}`, element("span", text)), {title: text});
     arrow.classList.toggle("changed", parts.some(fetch => !before?.includes(fetch)));
+    arrow.classList.toggle("blocked", isBlocked);
     arrow.style.gridColumn = `${2 * Math.min(from, to) + 2} / span ${2 * Math.max(Math.abs(to - from), 1)}`;
     return keyed(key, arrow);
   });
@@ -91,8 +93,9 @@ function fetchArrows(fetches, before, names) {
 function poolRow(pool, before) {
   const slots = Array.from({length: Math.min(pool.size, MOST_SLOTS)}, (_, index) => element(index < pool.used ? "i.used" : "i"));
   const count = `${pool.name} pool ${pool.used}/${pool.size}${pool.used >= pool.size ? " full" : ""}`;
-  const node = element(before && before !== pool ? "div.pool.changed" : "div.pool", element("span", count), element("span.slots", slots));
-  return keyed(pool.name, withProperties(node, {title: pool.parts.join(", ")}));
+  const node = element(before && before !== pool ? "div.pool.changed" : "div.pool", element("span", count), element("span.slots", slots),
+    element("small", pool.work.join(", ")));
+  return keyed(pool.name, withProperties(node, {title: pool.work.join(", ")}));
 }
 
 function queueEntries({list, marked}) {
@@ -111,7 +114,7 @@ function partChips({list, marked}, label) {
 const titled = (title, {total}) => total ? `${title} (${number(total)})` : title;
 
 function replicaPanel(replica, before, actions) {
-  const parts = partChips(compared(replica.parts, before?.parts), part => part.state === "committing" && " committing");
+  const parts = partChips(compared(replica.parts, before?.parts), part => ["committing", "empty"].includes(part.state) && ` ${part.state}`);
   const virtual = partChips(compared(replica.virtual_parts, before?.virtual_parts), part => part.state === "expected" && " to come");
   const tone = {"active": "active", "down": "error", "read-only": "error"}[replica.state] ?? "warning";
   const hasTable = replica.pools.length > 0;
@@ -122,7 +125,7 @@ function replicaPanel(replica, before, actions) {
       element("div.pools", replica.pools.map((pool, index) => poolRow(pool, before?.pools[index]))),
       panel(".queue", titled("Queue", replica.queue), hasTable ? "in the order of selection" : "in the coordinator", queueEntries(compared(replica.queue, before?.queue))),
       panel(".parts", titled(hasTable ? "Parts" : "Registered parts", replica.parts), "", parts),
-      hasTable && panel(".virtual", titled("Virtual parts", replica.virtual_parts), "after the queue", virtual)),
+      hasTable && panel(".virtual", titled("Virtual parts", replica.virtual_parts), "planned", virtual)),
     actions));
 }
 
@@ -134,7 +137,7 @@ export function drawPicture({picture, who, sentences}, before, replicaActions) {
   if (!replicas.length) return [note("This run has no replicas to draw.")];
   const rowCheck = rows.text && element(rows.is_alarm ? "p#rows.alarm" : "p#rows.note", rows.is_alarm && "⚠ ", rows.text);
   return [
-    section("#coordinator", "Coordinator", tables.length === 1 && tables[0].path,
+    section(who === "coordinator" ? "#coordinator.acting" : "#coordinator", "Coordinator", tables.length === 1 && tables[0].path,
       element("div.body", tables.length
         ? tables.map(table => coordinatorPanels(table, before?.tables.find(other => other.path === table.path), tables.length > 1, sentences))
         : note("There is no replicated table.")),

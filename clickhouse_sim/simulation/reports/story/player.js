@@ -3,7 +3,7 @@ import {badge, counted, element, number, patch, withProperties} from "../../../w
 import {drawPicture, shortNames} from "./picture.js";
 import {drawTimeline, markMoment} from "./timeline.js";
 
-const STEP_MS = 1400, NOTE_MS_PER_LETTER = 45;
+const STEP_MS = 1000, NOTE_MS_PER_LETTER = 45;
 
 export const byId = id => document.getElementById(id);
 
@@ -26,12 +26,13 @@ function decodeSteps({values, shapes, steps}) {
 const stepTexts = step => [...step.sentences, ...step.alarms.map(alarm => `⚠ ${alarm.text}`)].map(shortNames);
 const nextNote = () => player.shown.find(step => step > player.step && player.steps[step].notes.length);
 
-function narration({sentences, alarms, notes}) {
+function narration({sentences, alarms, notes, answer}) {
   const [first, ...others] = sentences.map(shortNames);
   return [
     first && element("p#sentence", first, others.length > 0 && element("span", others.map(text => ` · ${text}`))),
     ...alarms.map(alarm => element("p.alarm", `⚠ ${alarm.text}`)),
     ...notes.map(text => element("p.lesson", element("b", "Note: "), text)),
+    !notes.length && !sentences.includes(answer) && answer && element("p#answer", element("b", "Last answer: "), answer),
   ].filter(Boolean);
 }
 
@@ -107,7 +108,7 @@ function chooseSubject(key, step) {
   player.shown = steps;
   byId("subject").value = key;
   byId("steps").replaceChildren(...steps.map(shown => withProperties(
-    element("li", element("small", `${player.steps[shown].seconds.toFixed(4)} s`), " ", stepTexts(player.steps[shown]).join(" ")), {value: shown})));
+    element("li", element("small", `${player.steps[shown].seconds.toFixed(4)} s`), " ", stepTexts(player.steps[shown]).join(" · ")), {value: shown})));
   jump(step ?? (key === "violation" ? steps.at(-1) : steps[0]));
 }
 
@@ -121,7 +122,10 @@ function drawHeader({title, ending, failure, success, replay, omitted}) {
   withProperties(document.querySelector("h1"), {textContent: title, title});
   const firstAlarms = new Map();
   player.steps.forEach(({alarms}, step) => { for (const {label} of alarms) firstAlarms.set(label, firstAlarms.get(label) ?? step); });
-  byId("verdict").replaceChildren(badge(failure ? "error" : "done", ending), ...[...firstAlarms].map(([label, step]) =>
+  // Lost and duplicated rows violate no invariant, but must not stand beside a green badge.
+  let verdict = badge(failure ? "error" : "done", ending);
+  if (!failure && firstAlarms.size) verdict = element("small", `${ending}, but`);
+  byId("verdict").replaceChildren(verdict, ...[...firstAlarms].map(([label, step]) =>
     withProperties(element("button.alarm", `⚠ ${label} at step ${step}`), {onclick: () => reveal("all", step)})));
   withProperties(byId("failure"), {textContent: failure, hidden: !failure});
   byId("summary").replaceChildren(element("span", !failure && `${success} `, replay && element("code", replay),

@@ -110,5 +110,6 @@ def _request_text(event: Event, operation: Operation) -> str:
         answer = "queued for an asynchronous insert, so the rows may or may not be stored later"
     elif event.mark is Mark.UNKNOWN:
         return f"{client} does not know the outcome of {number}: {answer}"
+    number += f" ({request_name(operation)})"
     verb = "rejects" if event.mark is Mark.FAILED else "responds to"
     return f"{server} {verb} {number}: {answer}"

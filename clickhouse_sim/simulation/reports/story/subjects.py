@@ -64,7 +64,7 @@ class Subjects:
         if failure:
             path = set(path_to(failure, self._events))
             steps = [index for index, event in enumerate(self._events) if event in path]
-            yield Subject("Run", "violation", "Steps leading to the violation", steps)
+            yield Subject("Run", "violation", "Steps to the violation", steps)
         requests = {index for steps in self._by_request.values() for index in steps}
         yield Subject("Run", "summary", "Requests and faults", sorted({*requests, *self._faults}))
         yield Subject("Run", "faults", "Faults", self._faults)

@@ -67,7 +67,7 @@ def state_in(picture):
         "pointers": [replica["pointer"] for replica in table["pointers"]],
         "locks": [(f"{lock['partition']}/{lock['name']}", lock["session"]) for lock in table["locks"]["rows"]],
         "ids": sorted(row["part"] for row in table["ids"]["rows"]),
-        "fetches": [tuple(fetch.values()) for fetch in picture["fetches"]],
+        "fetches": [(fetch["source"], fetch["target"], fetch["part"]) for fetch in picture["fetches"]],
     }
     for replica in picture["replicas"]:
         if replica["pools"]:
@@ -85,9 +85,9 @@ def state_in(picture):
 def test_every_picture_of_a_lesson_is_the_state_of_the_simulator(name, monkeypatch):
     states, take_picture = [], Camera.picture
 
-    def picture(camera, faults):
+    def picture(camera, *arguments):
         states.append(state_of(camera._world))
-        return take_picture(camera, faults)
+        return take_picture(camera, *arguments)
 
     monkeypatch.setattr(Camera, "picture", picture)
     run = run_scenario.__wrapped__(LESSONS[name])
@@ -111,7 +111,7 @@ def test_a_multi_is_shown_in_the_words_of_trace_before_and_after_it_arrives():
 
 def test_a_waiting_entry_has_its_reason():
     run = lesson("full-pool")
-    r2 = run.frames[step_with(run, "r2 fetches 1_2_2_0")].picture.replicas[1]
+    r2 = run.frames[step_with(run, "r2 begins to fetch 1_2_2_0")].picture.replicas[1]
     assert [(entry.type, entry.state, entry.reason) for entry in r2.queue.rows] == [
         ("MERGE_PARTS", "running", ""),
         ("GET_PART", "running", ""),
@@ -121,6 +121,29 @@ def test_a_waiting_entry_has_its_reason():
     assert {entry.reason for entry in stopped.frames[-1].picture.replicas[1].queue.rows} == {
         "replicated fetches are cancelled now"
     }
+
+
+def test_a_lost_part_is_not_shown_as_fetched_or_intact():
+    lines = (
+        "replicas r1 r2\nr2 is cut off from r1\nalice inserts block 1 into r1\n1 s pass\nr1 loses its disk\nr1 starts"
+    )
+    run = run_scenario(f"Title\n{lines}\n600 s pass")
+    assert [fetch.is_blocked for fetch in run.frames[step_with(run, "r2 begins to fetch")].picture.fetches] == [True]
+    assert "The disk of r1 is wiped" in texts(run)[step_with(run, "LOST")]
+    assert "so r1 replaces it with an empty part" in texts(run)[step_with(run, "No replica has 0_0_0_0")]
+    assert {part.state for part in run.frames[-1].picture.replicas[0].parts.rows} == {"empty"}
+
+
+def test_a_request_is_shown_while_its_replica_retries_after_the_clients_timeout():
+    run = run_scenario("Title\nr1 is cut off from coordinator\nalice inserts block 1 into r1 -> unknown\n1 s pass")
+    assert run.frames[-1].picture.requests == (("alice", "r1", True),)
+    assert steps_in(run.document)[-1]["answer"].startswith("alice gets no response from r1")
+
+
+def test_the_coordinator_is_who_removes_the_lock_of_an_expired_session():
+    run = lesson("dead-session")
+    step = steps_in(run.document)[step_with(run, "the coordinator removes the lock block-0000000000")]
+    assert (step["who"], step["picture"]["multis"]) == ("coordinator", [])
 
 
 def test_heartbeats_are_not_steps():

@@ -90,10 +90,10 @@ def test_the_reply_to_a_commit_can_be_lost_while_the_commit_is_on_its_way():
 
 def test_a_running_fetch_can_be_slowed_and_fails_if_its_source_dies_meanwhile():
     run = lesson("lost-reply")
-    run = act(run, step := step_with(run, "r2 fetches"), "fetches of r2 take 30 s")
+    run = act(run, step := step_with(run, "r2 begins to fetch"), "fetches of r2 take 30 s")
     assert 30 < run.frames[step_with(run, "r2 now has all_0_0_0")].seconds < 31
     run = act(run, step_with(run, "Fetches of r2 take 30 s", step), "r1 is killed")
-    assert parts_of(run) == [[], []]
+    assert parts_of(run)[1] == []
 
 
 def test_an_interrupted_request_can_still_be_awaited():

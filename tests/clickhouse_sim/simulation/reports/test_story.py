@@ -24,6 +24,7 @@ from coordinator.core.requests import ErrorCode, Reply
 from replica.api import commands
 from replica.api.commands import DropTable
 from replica.protocol.znodes import TableZnodes
+from tests.support.stories import document_in
 
 TABLE = TableZnodes("/t")
 PART = "/t/replicas/r2/parts/p_1_1_0"
@@ -97,6 +98,19 @@ def test_messages_are_written_with_the_names_of_what_they_hold(tmp_path: Path) -
     assert reply["message"] == {"record": "Reply", "zxid": 5, "error": "NO_NODE", "body": None}
 
 
+@pytest.mark.parametrize(
+    ("verdict", "ending", "failure"),
+    [
+        (Verdict(Ending.HELD), "all invariants held", ""),
+        (Verdict(Ending.BROKEN, "a promise", "not kept"), "invariant violated", "a promise: not kept"),
+    ],
+)
+def test_the_page_has_the_verdict_also_without_steps(verdict, ending, failure, tmp_path):
+    write_run(tmp_path / "run", "seed 1", (1, "standard"), Tape(1), verdict, Recording(TABLE))
+    document = document_in((tmp_path / "run" / "story.html").read_text())
+    assert (document["ending"], document["failure"], len(document["steps"])) == (ending, failure, 1)
+
+
 async def test_who_stops_waiting_has_not_been_answered() -> None:
     class Silent:
         async def ask(self, *arguments: object, **more: object) -> bytes:
@@ -164,5 +178,5 @@ def test_a_queued_insert_is_shown_as_a_response() -> None:
     recording.end(operation, "unknown", "any text", commands.InsertStatus.QUEUED)
     assert [event_text(event, recording) for event in recording.events] == [
         'Client "partitions" sends #0 to r1: insert',
-        "r1 responds to #0: queued for an asynchronous insert, so the rows may or may not be stored later",
+        "r1 responds to #0 (insert): queued for an asynchronous insert, so the rows may or may not be stored later",
     ]

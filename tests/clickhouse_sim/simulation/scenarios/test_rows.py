@@ -20,6 +20,39 @@ def alarms(run):
     return [text for text in texts(run) if "LOST" in text or "DUPLICATED" in text]
 
 
+def test_rows_of_many_types_are_recognized():
+    values = {
+        "id UInt64": "1",
+        "day Date": "'2027-01-04'",
+        "at DateTime64(3, 'Europe/Berlin')": "'2027-01-04 10:00:00.123'",
+        "kind LowCardinality(String)": "'é'",
+        "state Enum8('a' = 1)": "'a'",
+        "price Decimal(10, 2)": "1.5",
+        "ratio Float32": "nan",
+        "gone Nullable(String)": "NULL",
+        "tags Array(String)": "['x']",
+        "labels Map(String, UInt8)": "{'k': 1}",
+        "pair Tuple(UInt8, String)": "(1, 'a')",
+        "user UUID": "'00000000-0000-4000-8000-000000000001'",
+        "address IPv4": "'10.0.0.1'",
+        "fallback UInt8 DEFAULT 7": "NULL",
+    }
+    columns = f"{', '.join(values)}, double UInt64 MATERIALIZED id * 2, loaded DateTime DEFAULT now()"
+    table = f"table CREATE TABLE e ({columns}) ENGINE = ReplicatedMergeTree PARTITION BY toYYYYMM(day) ORDER BY id"
+    names = ", ".join(column.split()[0] for column in values)
+    insert = f"{INSERT} ({names}) SETTINGS deduplicate_insert = 'disable' VALUES ({', '.join(values.values())})"
+    run = run_lines(f"{insert} -> stored", "everything is done", f"{insert} -> stored", table=table)
+    (alarm,) = alarms(run)
+    assert "r1 commits 202701_1_1_0" in alarm
+    assert "DUPLICATED: the row (1, 2027-01-04," in alarm
+
+
+def test_rows_that_come_through_a_distributed_table_get_no_all_clear():
+    table = f"table CREATE TABLE d (id UInt8) ENGINE = Distributed(default, default, e)\n{TABLE}"
+    run = run_lines("alice asks r1: INSERT INTO d VALUES (1)", "everything is done", table=table)
+    assert run.frames[-1].picture.row_check.text.startswith("Rows are not checked")
+
+
 def test_a_duplicate_shows_at_its_commit_and_stays():
     run = lesson("window")
     commit = step_with(run, "r1 commits all_3_3_0")
