@@ -167,7 +167,8 @@ def read_pools(table: StoredTable) -> tuple[Pool, ...]:
     work: dict[PoolKind | None, list[str]] = {PoolKind.FETCH: [], PoolKind.MERGE: []}
     if isinstance(table, TableState):
         for queued in dict.fromkeys(table.queue.future_parts.values()):
-            work.get(_pool_of(table, queued), []).append(queued.new_part_name)
+            part = str(queued.actual_new_parts[-1]) if queued.actual_new_parts else queued.new_part_name
+            work.get(_pool_of(table, queued), []).append(part)
     else:
         work[PoolKind.MERGE] = [str(merge.part) for merge in table.running.merges]
     pools = []

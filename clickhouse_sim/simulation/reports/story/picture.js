@@ -63,7 +63,7 @@ function flightPanel({multis: [multi, ...others], requests}, before) {
   const [tone, text] = MULTI_STATES[multi.state];
   const isCurrent = multi !== before?.multis[0] || multi.state === "in flight";
   return element(`section#flight.${isCurrent ? "current" : "past"}`,
-    element("h2", "In flight", element("span", !isCurrent && "Earlier: ", element("b", `${multi.server} → coordinator`), ` ${multi.title} `, badge(tone, text),
+    element("h2", "In flight", element("span", !isCurrent && "Earlier: ", element("b", `${multi.server} → coordinator`), " ", badge(tone, text), ` ${multi.title}`,
       others.length > 0 && [" ", badge("pending", `also on its way from ${others.map(other => other.server).join(", ")}`)]), clients),
     scrolling("Operations", element("table", multi.operations.rows.map(({action, result}) => row(action, result))), listNote(multi.operations)));
 }
@@ -78,7 +78,7 @@ function fetchArrows(fetches, before, names) {
   const arrows = [...pairs].map(([key, parts]) => {
     const [{source, target, part, is_blocked: isBlocked}, ...more] = parts;
     const from = Math.max(names.indexOf(source), 0), to = names.indexOf(target);
-    const text = `${isBlocked ? "✗ no connection " : ""}${key}: ${part}${more.length ? ` and ${more.length} more` : ""}`;
+    const text = `${isBlocked ? "✗ " : ""}${key}: ${part}${more.length ? ` and ${more.length} more` : ""}${isBlocked ? ", no connection" : ""}`;
     const arrow = withProperties(element(`div.arrow.${from < to ? "right" : "left"}`, element("span", text)), {title: text});
     arrow.classList.toggle("changed", parts.some(fetch => !before?.includes(fetch)));
     arrow.classList.toggle("blocked", isBlocked);
