@@ -134,9 +134,6 @@ class World(Generic[S]):
             transfer=SimulatedTransfer(name, self.network, gate, self.machine_faults[name]),
             codec=ArrowCodec(),
             workers=SimulatedWorkers(name, gate, self._tape, self.trace, self.machine_faults[name]),
-            merge_workers=SimulatedWorkers(
-                name, gate, self._tape, self.trace, self.machine_faults[name], for_merges=True
-            ),
             clock=self.clocks[name],
             chance=self._tape,
             query_engine=self._query_engine,
