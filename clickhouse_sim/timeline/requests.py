@@ -119,6 +119,17 @@ def matching(request: TracedRequest, path: re.Pattern[str], *op_nums: str) -> li
     return [operation for operation in found if not op_nums or operation.op_num in op_nums]
 
 
+def registered_parts(request: TracedRequest) -> list[TracedOperation]:
+    """Return the parts that the request registers. A znode without data only checks that there is no such part."""
+    return [operation for operation in matching(request, PART, "Create") if operation.data]
+
+
+def table_path_of(request: TracedRequest) -> str:
+    """Return the path of the first table that the request touches, or an empty string."""
+    matches = (TABLE_PATH.fullmatch(operation.path) for operation in request.operations)
+    return next((found[1] for found in matches if found), "")
+
+
 def is_write(request: TracedRequest) -> bool:
     return any(operation.op_num not in _READS for operation in request.operations)
 

@@ -11,15 +11,15 @@ from clickhouse_sim.timeline.requests import (
     BLOCK_ID,
     HOST,
     LOG_POINTER,
-    PART,
     QUORUM,
-    TABLE_PATH,
     action_text,
     has_failed,
     is_write,
     matching,
+    registered_parts,
     request_title,
     result_text,
+    table_path_of,
     znode_name,
 )
 from replica.api.commands.traces import EntryProgress, EntryState, TracedOperation, TracedRequest
@@ -59,9 +59,8 @@ class TraceText:
 
     def _request_lines(self, request: TracedRequest) -> Iterator[str]:
         title = f"  {request.server}  {request_title(request)}"
-        tables = [found[1] for operation in request.operations if (found := TABLE_PATH.fullmatch(operation.path))]
-        if tables and tables[0] != self._table_path:
-            self._table_path = tables[0]
+        if (path := table_path_of(request)) and path != self._table_path:
+            self._table_path = path
             title += f", in {self._table_path}"
         yield from wrapped(title, WIDTH)
         shown = [
@@ -106,9 +105,7 @@ def _execution(progress: EntryProgress) -> str:
     succeeded = [request for request in progress.requests if request.is_ok]
     # A replica reads the `host` of another only to download from it.
     sources = [found.path.split("/")[-2] for request in succeeded for found in matching(request, HOST, "Get")]
-    parts = [
-        znode_name(found.path) for request in succeeded for found in matching(request, PART, "Create") if found.data
-    ]
+    parts = [znode_name(found.path) for request in succeeded for found in registered_parts(request)]
     actions = []
     if parts and sources:
         actions += [f"fetched {', '.join(parts)} from {sources[-1]}", "registered it"]

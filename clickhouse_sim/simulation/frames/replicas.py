@@ -34,7 +34,7 @@ class ReplicaWatcher:
 
     def __init__(self, name: str) -> None:
         self._name = name
-        self._is_writable: bool | None = None  # None until it has been writable
+        self._is_writable = False
         self._progress: dict[str, _Progress] = {}
         self._work: list[RunningFetch | RunningMerge] = []
         self._loaded: set[str] = set()  # the queue entries that have been in memory

@@ -10,11 +10,11 @@ from clickhouse_sim.simulation.frames.sentences import applied, sent
 from clickhouse_sim.simulation.frames.znodes import SHOWN_ROWS, text_of
 from clickhouse_sim.timeline.requests import (
     BLOCK_ID,
-    TABLE_PATH,
     action_text,
     has_failed,
     request_title,
     result_text,
+    table_path_of,
 )
 from coordinator.clients.delivery import Message
 from coordinator.clients.local_service import Exchange, LocalService
@@ -33,6 +33,7 @@ class RequestWatcher:
         self._is_shown = is_shown
         self._in_flight: dict[tuple[int, int], Multi] = {}  # by session and xid
         self._latest: Multi | None = None
+        self._answered: dict[tuple[int, int], Multi] = {}  # the latest answer that was a step
         self._arrived: tuple[TracedRequest, dict[str, str]] | None = None
 
     def multis(self) -> tuple[Multi, ...]:
@@ -51,8 +52,8 @@ class RequestWatcher:
         name = message.client
         if message.comes_back:
             if is_lost:
-                if self._latest is not None and self._latest.server == name:
-                    self._latest = self._latest._replace(state="reply lost")
+                if multi := self._answered.get((message.session_id, message.xid)):
+                    self._latest = multi._replace(state="reply lost")
                 yield Change(
                     Kind.LOSES_MESSAGE, name, f"The reply to a multi is lost: {name} does not learn the result."
                 )
@@ -78,10 +79,11 @@ class RequestWatcher:
                 request = _answered(request, reply)
                 if change := applied(request, stored_ids):
                     self._latest = _drawn(request, "applied" if request.is_ok else "refused")
+                    self._answered = {(exchange.session_id, exchange.xid): self._latest}
                     yield self._naming_table(change, request)
 
     def _naming_table(self, change: Change, request: TracedRequest) -> Change:
-        path = _table_path(request)
+        path = table_path_of(request)
         if not path or self._is_shown(path):
             return change
         return change._replace(text=f"In {path}: {change.text}")
@@ -123,13 +125,8 @@ def _answered(request: TracedRequest, reply: Reply) -> TracedRequest:
     return replace(request, operations=tuple(operations))
 
 
-def _table_path(request: TracedRequest) -> str:
-    matches = (TABLE_PATH.fullmatch(operation.path) for operation in request.operations)
-    return next((found[1] for found in matches if found), "")
-
-
 def _drawn(request: TracedRequest, state: str) -> Multi:
-    table = _table_path(request)
+    table = table_path_of(request)
     shown = [
         Operation(action_text(operation, table), result_text(operation, request))
         for index, operation in enumerate(request.operations)

@@ -19,6 +19,7 @@ from clickhouse_sim.timeline.requests import (
     TABLE_PATH,
     has_failed,
     matching,
+    registered_parts,
     short_ids,
     znode_name,
 )
@@ -38,7 +39,7 @@ def sent(request: TracedRequest) -> Change | None:
         purpose = "checks the block id and takes" if matching(request, BLOCK_ID) else "takes"
         return Change(Kind.ASKS_FOR_NUMBER, name, f"{name} sends a multi that {purpose} a block number.")
     if entries := matching(request, LOG_ENTRY, "Create"):
-        if parts := _registered(request):
+        if parts := registered_parts(request):
             return Change(Kind.SENDS_ENTRY, name, f"{name} sends the multi that commits {_names(parts)}.")
         return Change(Kind.SENDS_ENTRY, name, f"{name} sends a multi that logs {_entries(entries)}.")
     return None
@@ -67,10 +68,7 @@ def _refused(request: TracedRequest, stored_ids: Mapping[str, str]) -> tuple[Kin
     start = f"The coordinator refuses the multi of {request.server}"
     if failed.error == "ZNODEEXISTS" and failed.path in stored_ids:
         block_id, part = short_ids(znode_name(failed.path)), stored_ids[failed.path]
-        return (
-            Kind.FINDS_DUPLICATE,
-            f"{start}: block id {block_id} exists, so these rows are already stored as {part}.",
-        )
+        return Kind.FINDS_DUPLICATE, f"{start}: {part} has the block id {block_id}, so this is a duplicate."
     if failed.error == "ZNODEEXISTS" and PARTITION.fullmatch(failed.path):
         return Kind.IS_REFUSED, f"{start}: the counter of partition {znode_name(failed.path)} exists already."
     if failed.error == "ZNODEEXISTS" and PART.fullmatch(failed.path):
@@ -95,7 +93,7 @@ def _accepted(request: TracedRequest, stored_ids: Mapping[str, str]) -> tuple[Ki
             moved = f"and moves its log pointer to {pointers[0].data}"
             return Kind.COPIES, f"{name} copies {_entries(copied)} from the log into its queue, {moved}."
         return Kind.OTHER, f"{name} adds {_entries(copied)} to its queue."
-    if parts := _registered(request):
+    if parts := registered_parts(request):
         if matching(request, _LOST_PART_COUNT, "Set"):
             ending = ", and removes its block id" if stored_ids else ""
             return (
@@ -122,7 +120,7 @@ def _accepted(request: TracedRequest, stored_ids: Mapping[str, str]) -> tuple[Ki
 
 
 def _logged(request: TracedRequest, entries: list[TracedOperation]) -> tuple[Kind, str]:
-    name, parts = request.server, _registered(request)
+    name, parts = request.server, registered_parts(request)
     if not parts:
         return Kind.APPENDS, f"{name} appends {_names(entries)} to the log: {_entries(entries)}."
     effects = [f"appends {_names(entries)}"]
@@ -131,11 +129,6 @@ def _logged(request: TracedRequest, entries: list[TracedOperation]) -> tuple[Kin
     if matching(request, BLOCK_ID, "Create"):
         effects.append("stores the block id")
     return Kind.COMMITS, f"{name} commits {_names(parts)}: one multi {', '.join(effects)} and registers the part."
-
-
-def _registered(request: TracedRequest) -> list[TracedOperation]:
-    """A part's znode without data is created and removed only to check that it does not exist."""
-    return [operation for operation in matching(request, PART, "Create") if operation.data]
 
 
 def _names(operations: list[TracedOperation]) -> str:

@@ -63,7 +63,11 @@ def run_scenario(text: str) -> Run:
     except UnicodeEncodeError as problem:  # JSON can carry half of a surrogate pair
         raise ScenarioError(f"The scenario is not UTF-8 text: {problem.reason}.") from None
     scenario = Scenario.parse(text)
-    _check_replicas(len(scenario.replicas))
+    if len(scenario.replicas) > MOST_REPLICAS:
+        raise ScenarioError(
+            f"chsim play shows at most {MOST_REPLICAS} replicas, not {len(scenario.replicas)}. Use chsim simulate "
+            "--scenario, which also writes a recording."
+        )
     if sum(step.seconds for step in scenario.steps if step.until is None) > MOST_HOURS * 3600:
         raise ScenarioError(
             f"chsim play lets at most {MOST_HOURS} hours of virtual time pass. Act at an earlier step, or run the "
@@ -77,11 +81,3 @@ def run_scenario(text: str) -> Run:
     script = recording.recorder.script
     table = script.rows.definition if isinstance(script, Narrator) else None
     return Run(text, scenario, verdict, recording.recorder.frames, table, document)
-
-
-def _check_replicas(replicas: int) -> None:
-    if replicas > MOST_REPLICAS:
-        raise ScenarioError(
-            f"chsim play shows at most {MOST_REPLICAS} replicas, not {replicas}. Use chsim simulate --scenario, "
-            "which also writes a recording."
-        )

@@ -43,9 +43,7 @@ class _Handler(PageHandler):
             run = run_scenario(self.server.scenario or free_cluster(_DEFAULT_REPLICAS))
         menu = {
             "is_open": self.server.scenario is None,
-            "lessons": [
-                {"number": lesson.number, "title": lesson.title, "text": lesson.text} for lesson in lessons()
-            ],
+            "lessons": [{"title": lesson.title, "text": lesson.text} for lesson in lessons()],
             "free": {count: free_cluster(count) for count in range(2, MOST_REPLICAS + 1)},
         }
         self.send_text(200, document_page(_document(run) | {"menu": menu}, _FILES), "text/html")

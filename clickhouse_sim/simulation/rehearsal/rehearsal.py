@@ -49,7 +49,7 @@ from replica.protocol.znodes import checked_replica_name, checked_table_path
 _SIZES = ("too-many-parts", "znode-growth")
 # It reports the past. A new loss shows in the rows.
 _HISTORY = "parts-were-lost"
-# Steps leave copies in detached/, which the inspector cannot tell from lost rows. The rehearsal counts the rows.
+# Remedies leave copies in detached/, which look like lost rows to the inspector. The rehearsal counts the rows.
 _LEFTOVERS = "rows-detached"
 # These follow from waiting entries and mutations, which are compared one by one.
 _CONSEQUENCES = ("mutation-stuck", "replica-lagging")

@@ -1,13 +1,13 @@
 """Finds the step at which a row of a scenario's first table is lost or duplicated.
 
 A block that is sent again with the same rows and token is a retry, so its rows are expected once. A row is duplicated
-if one replica has more copies of it than all distinct blocks together. It is lost if its insert was acknowledged and
-no replica has it in a part on its disk, whether that replica runs or not.
+if a query that reads one replica of each shard can get more copies of it than all distinct blocks have together. It
+is lost if its insert was acknowledged and no replica has it in a part on its disk, whether that replica runs or not.
 """
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterable
 
 import pyarrow as pa
@@ -57,6 +57,7 @@ class RowLedger:
         self._needed: set[str] = set()
         self._parts: dict[Files, list[str]] = {}
         self._visible: dict[str, list[PartName]] = {}  # kept while a server is down
+        self._shards: dict[str, str] = {}  # of each server: its table's path, or else the name of its shard
         self._compared: object = None
         self._counted = 0, 0
         self._found = 0, 0
@@ -126,7 +127,9 @@ class RowLedger:
         if table.definition.merging_mode or table.definition.ttl:
             self._why_not_checked = "in a table whose merges change them"
         visible, tree = list(table.store.active), cluster.world.service.processor.tree
+        self._shards[server] = cluster.config(server).shard
         if isinstance(table, TableState):
+            self._shards[server] = table.znodes.table.root
             for part in table.store.parts():
                 is_committed = part.state is PartState.PRE_ACTIVE and tree.node(table.znodes.part(str(part.name)))
                 if is_committed and all(part.name.is_disjoint(other) for other in visible):
@@ -176,12 +179,8 @@ class RowLedger:
             self._why_not_checked = "in a table that also gets them through another one"
             return self._not_checked()
         lost = self._needed - found
-        extra: dict[str, Counter[str]] = {}
-        for server, parts in stored.items():
-            copies = Counter(row for part in self._visible.get(server, ()) for row in parts.get(part, ()))
-            if surplus := Counter({row: copies[row] for row in self._expected}) - self._expected:
-                extra[server] = surplus
-        duplicated = {row for surplus in extra.values() for row in surplus}
+        extra = self._surplus(stored)
+        duplicated = {row for rows in extra.values() for row in rows}
         texts, alarms = [], []
         if lost:
             texts.append(f"LOST: {_described(lost)}, acknowledged but on no replica's disk.")
@@ -194,6 +193,24 @@ class RowLedger:
         self._found = len(lost), len(duplicated)
         self._result = RowCheck(" ".join(texts) or f"No lost or duplicated rows in {table}.", is_alarm=bool(texts))
         return self._result, alarms
+
+    def _surplus(self, stored: dict[str, dict[PartName, list[str]]]) -> dict[str, list[str]]:
+        """Return the duplicated rows of each server that has any."""
+        copies = {
+            server: Counter(row for part in self._visible[server] for row in parts.get(part, ()))
+            for server, parts in stored.items()
+            if server in self._visible
+        }
+        in_shard: defaultdict[str, Counter[str]] = defaultdict(Counter)
+        for server, counts in copies.items():
+            in_shard[self._shards[server]] |= counts
+        total = sum(in_shard.values(), Counter[str]())
+        surplus = {}
+        for server, counts in copies.items():
+            elsewhere = total - in_shard[self._shards[server]]
+            if rows := [row for row, count in counts.items() if count + elsewhere[row] > self._expected[row]]:
+                surplus[server] = rows
+        return surplus
 
 
 def _literal(value: object) -> str:

@@ -94,13 +94,12 @@ class Detail(NamedTuple):
     """What a timeline shows of an event. Unlike the event's text, it is not part of the trace hash.
 
     `label` replaces that of the mark, and `ends_fault` removes it. `wording` replaces the text; there, `{multi}`
-    stands for the name of the operations in `multi`. `link` has the sender and the receiver of a message.
+    stands for the name of the operations in `multi`.
     """
 
     label: Label | None = None
     wording: str = ""
     multi: str = ""
-    link: tuple[str, str] | None = None
     ends_fault: bool = False
 
 

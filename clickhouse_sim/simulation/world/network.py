@@ -90,7 +90,7 @@ class Network:
         if multi is not None and self.on_multi is not None:
             self.on_multi(multi, lost)
         if lost:
-            detail = Detail(wording=f"from {source} to {target} ({what})", link=(source, target))
+            detail = Detail(wording=f"from {source} to {target} ({what})")
             self._trace.note("network", f"lost {source} {target} {what}", Mark.MESSAGE_LOST, detail)
             return None
         share = self._chance.choose("message delay", _SHARES) / 1000

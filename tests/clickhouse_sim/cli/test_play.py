@@ -1,12 +1,15 @@
 """The lessons, through `chsim play --record` and `chsim simulate`."""
 
+import queue
 import re
+import webbrowser
 
 import pytest
 from click.testing import CliRunner
 
 from clickhouse_sim.cli.main import main
 from clickhouse_sim.simulation.playground.runs import run_scenario
+from clickhouse_sim.simulation.playground.server import PlayServer
 from replica.sql_engine.engine import ENGINE
 from tests.support.paths import ROOT
 from tests.support.stories import LESSONS, document_in, steps_in
@@ -51,6 +54,16 @@ def test_the_example_in_the_help_of_simulate_runs_outside_a_checkout():
     (example,) = re.findall(r"chsim (simulate --scenario .*)", chsim("simulate", "--help").output)
     result = chsim(*example.split())
     assert (result.exit_code, "-> duplicate" in result.stdout) == (0, True)
+
+
+def test_the_page_opens_on_a_desktop_and_sql_has_a_time_limit(monkeypatch):
+    opened = queue.Queue()
+    monkeypatch.setenv("DISPLAY", ":0")
+    monkeypatch.setattr(webbrowser, "open", opened.put)
+    monkeypatch.setattr(PlayServer, "serve_forever", lambda server: None)
+    url = chsim("play").stdout.strip()
+    assert url.startswith("http://127.0.0.1:")
+    assert (opened.get(timeout=60), ENGINE.limits.seconds) == (url, 10)
 
 
 def test_simulate_names_the_step_of_a_duplicate():

@@ -108,7 +108,7 @@ def _subjects(recording: Recording, failure: str, steps: list[Step]) -> list[Sub
         shown = {numbers[event] for event in subject.steps if event in numbers} | mentions[subject.key]
         if shown or subject.repeats:
             subjects.append(subject._replace(steps=sorted(shown)))
-    position = sum(subject.key == "violation" for subject in subjects)
+    position = 1 if subjects and subjects[0].key == "violation" else 0
     subjects.insert(position, Subject("Run", "all", "All steps", list(range(len(steps)))))
     return subjects
 

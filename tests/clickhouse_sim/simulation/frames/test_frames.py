@@ -146,6 +146,19 @@ def test_the_coordinator_is_who_removes_the_lock_of_an_expired_session():
     assert (step["who"], step["picture"]["multis"]) == ("coordinator", [])
 
 
+def test_a_lost_reply_does_not_mark_an_earlier_multi():
+    run = run_scenario("""Title
+        alice asks r1: SYSTEM STOP PULLING REPLICATION LOG
+        r2 is killed
+        r3 is killed
+        alice inserts block 1 into r1 -> stored
+        r1 gets no replies to multis
+        alice begins to ask r1: CREATE TABLE other (id UInt8) ENGINE = ReplicatedMergeTree ORDER BY id
+        1 s pass""")
+    (multi,) = run.frames[step_with(run, "The reply to a multi is lost")].picture.multis
+    assert (multi.title, multi.state) == ("multi: commit", "applied")
+
+
 def test_heartbeats_are_not_steps():
     assert texts(run_scenario("Title\n600 s pass"))[1:] == ["The clock has advanced by 600 s."]
 

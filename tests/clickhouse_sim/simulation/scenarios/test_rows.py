@@ -62,6 +62,25 @@ def test_a_duplicate_shows_at_its_commit_and_stays():
     assert run.frames[-1].picture.row_check.text.endswith("on r1, r2.")
 
 
+@pytest.mark.parametrize(
+    ("path", "second", "verdict"),
+    [
+        ("/e/{shard}", 1, "DUPLICATED: the row (1), on r1, r2, r3."),
+        ("/e/{shard}", 2, "No lost or duplicated rows in e."),
+        ("/e/on_every_shard", 1, "No lost or duplicated rows in e."),
+    ],
+)
+def test_a_retry_in_another_shard_is_a_duplicate(path, second, verdict):
+    run = run_scenario(f"""Title
+        shard r1 r2
+        shard r3
+        table CREATE TABLE e (id UInt8) ENGINE = ReplicatedMergeTree('{path}', '{{replica}}') ORDER BY id
+        alice asks r1: INSERT INTO e VALUES (1)
+        alice asks r3: INSERT INTO e VALUES ({second})
+        everything is done""")
+    assert (run.verdict.failure_text(), run.frames[-1].picture.row_check.text) == ("", verdict)
+
+
 def test_a_row_is_lost_with_its_last_disk_and_not_with_its_server():
     run = run_lines("r2 is killed", f"{INSERT} VALUES (1, 'a')", "r1 is killed", "1 s pass", "r1 loses its disk")
     assert alarms(run) == texts(run)[-1:]
