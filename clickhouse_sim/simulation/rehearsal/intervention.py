@@ -10,7 +10,7 @@ from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.diagnosis.steps import Action, Step
 from clickhouse_sim.inspector.diagnosis.wording import listed, mutation_label
 from clickhouse_sim.inspector.model.entries import decode_part
-from clickhouse_sim.inspector.sources.discovery import is_below
+from clickhouse_sim.inspector.sources.discovery import is_below, sql_name
 from clickhouse_sim.simulation.rehearsal.facts import Fact, Unknown
 from clickhouse_sim.simulation.rehearsal.operations import operate
 from clickhouse_sim.simulation.rehearsal.outcome import Outcome
@@ -85,6 +85,8 @@ class Intervention:
             case Action.SQL if step in self._proposed and step.value.startswith("CREATE DATABASE "):
                 pass  # every server of the stage has it
             case Action.SQL if step in self._proposed and step.value.startswith("CREATE TABLE "):
+                if not step.value.startswith(f"CREATE TABLE IF NOT EXISTS {sql_name(self._incident.name)} "):
+                    raise NotRehearsed(f"it creates another table than {'.'.join(self._incident.name)}")
                 await self._create_table(name)
             case Action.SQL if step in self._proposed and " MODIFY COLUMN " in step.value:
                 self._restore_type()

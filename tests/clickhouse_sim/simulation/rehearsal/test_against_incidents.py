@@ -55,6 +55,12 @@ def test_no_verdict_contradicts_the_executed_remedy():
     assert len(cured) >= 25
 
 
+def test_a_backup_table_is_not_taken_for_the_table_itself():
+    (report,) = rehearsed("rows-detached:merged_part_overlaps:alternative")
+    assert report.verdict == "no-verdict"
+    assert "Step 2 cannot be rehearsed: it creates another table than default.t." in report.reasons
+
+
 def test_a_part_move_gets_no_verdict():
     reports = rehearsed("part-move-replica-inactive:destination_is_down")
     assert {each.verdict for each in reports} == {"no-verdict"}
