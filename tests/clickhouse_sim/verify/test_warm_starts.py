@@ -217,7 +217,9 @@ def test_sigterm_from_verify_is_not_passed_on_a_second_time(warm):
 
 
 def test_a_wrappers_signal_reaches_the_fork(warm):
-    wait = 'until [ -e ready ] || [ "$RECORDS" ]; do sleep 0.01; done'
+    # The fork can be ready before its proxy, which sets O_ASYNC on its socket once it passes signals on.
+    is_following = "grep -qs '^flags:.*24002$' /proc/$!/fdinfo/3"
+    wait = f'until [ -e ready ] && {is_following} || [ "$RECORDS" ]; do sleep 0.01; done'
     command = f'{PYTHON} load.py & {wait}; [ "$RECORDS" ] || kill $!; wait $!'
     exit = warm.prepare(HANDLES_SIGTERM + "sys.exit(3)", command).program().run()
     assert (exit.status, exit.output.split()[0]) == (3, "True")
