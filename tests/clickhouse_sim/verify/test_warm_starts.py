@@ -1,6 +1,7 @@
 """A warm start must be like a cold one in everything but its time."""
 
 import json
+import os
 import shlex
 import signal
 import sys
@@ -210,16 +211,18 @@ print(is_warm, signal.sigwaitinfo([signal.SIGTERM]).si_pid, flush=True)
 """
 
 
-def test_sigterm_from_verify_is_not_passed_on_a_second_time(warm):
+@pytest.mark.parametrize("start", ["exec {}", "{}; true", "setsid {} &"])
+def test_sigterm_from_verify_reaches_the_fork_once(warm, start):
     second = "print(signal.sigtimedwait([signal.SIGTERM], 0.1))"
-    exit = warm.prepare(HANDLES_SIGTERM + second).when_ready(Program.stop_and_restart)
-    assert (exit.output.split(), exit.restarts) == (["True", str(psutil.Process().pid), "None"], 1)
+    warm.prepare(HANDLES_SIGTERM + second, start.format(f"{PYTHON} load.py"))
+    exit = warm.when_ready(Program.stop_and_restart)
+    is_warm, sender, again = exit.output.split()
+    assert (is_warm, again, exit.restarts) == ("True", "None", 1)
+    assert int(sender) != os.getpid()  # only the proxy signals it, or two signals could merge into one
 
 
 def test_a_wrappers_signal_reaches_the_fork(warm):
-    # The fork can be ready before its proxy, which sets O_ASYNC on its socket once it passes signals on.
-    is_following = "grep -qs '^flags:.*24002$' /proc/$!/fdinfo/3"
-    wait = f'until [ -e ready ] && {is_following} || [ "$RECORDS" ]; do sleep 0.01; done'
+    wait = 'until [ -e ready ] || [ "$RECORDS" ]; do sleep 0.01; done'
     command = f'{PYTHON} load.py & {wait}; [ "$RECORDS" ] || kill $!; wait $!'
     exit = warm.prepare(HANDLES_SIGTERM + "sys.exit(3)", command).program().run()
     assert (exit.status, exit.output.split()[0]) == (3, "True")

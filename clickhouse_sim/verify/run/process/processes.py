@@ -50,15 +50,6 @@ class ProcessFinder:
                 with suppress(psutil.Error):
                     each.kill()
 
-    def terminate(self, session: int) -> None:
-        """Send SIGTERM to each of the program's processes once, since a second one often aborts a shutdown."""
-        for each in self.running(session):
-            with suppress(OSError, psutil.Error):
-                if os.getpgid(each.pid) != session:
-                    each.terminate()
-        with suppress(ProcessLookupError, PermissionError):
-            os.killpg(session, signal.SIGTERM)
-
     def running(self, session: int | None) -> list[psutil.Process]:
         """Return the running processes of the program whose first process leads `session`."""
         found = []

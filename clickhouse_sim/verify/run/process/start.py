@@ -16,6 +16,7 @@ import psutil
 
 from clickhouse_sim.verify.history.observation import Exit
 from clickhouse_sim.verify.run.process.processes import ProcessFinder
+from clickhouse_sim.verify.run.process.shutdown import Shutdown
 
 CHECK_SECONDS = 0.1
 
@@ -50,6 +51,7 @@ class Start:
     is_terminated: bool = False
     is_interrupted: bool = False  # by a fault
     is_killed: bool = False  # likewise
+    _shutdown: Shutdown | None = None
 
     def wait(self) -> Exit:
         self.deadline = time.monotonic() + self.timeout
@@ -59,7 +61,7 @@ class Start:
         while (status := self.process.poll()) is None:
             if time.monotonic() > self.deadline:
                 return Exit(None)
-            self.on_poll()
+            self._poll()
             waiter.join(self.poll_seconds)
             self.check()
         if status not in (_TERMINATED if self.is_terminated else (0,)):
@@ -89,13 +91,20 @@ class Start:
         return self.finder.running(self.process.pid)
 
     def terminate(self) -> None:
-        """Send SIGTERM only once, since a second one often aborts a shutdown."""
+        """Begin the shutdown, unless it has begun."""
         if not self.is_terminated:
             self.is_terminated = True
-            self.finder.terminate(self.process.pid)
+            shutdown = Shutdown(self.finder, self.process.pid, self.timeout, is_fault=self.is_interrupted)
+            shutdown.begin()
+            self._shutdown = shutdown  # only now, since another thread may be polling
+
+    def _poll(self) -> None:
+        self.on_poll()
+        if self._shutdown:
+            self._shutdown.advance()
 
     def _sleep(self, seconds: float) -> None:
-        self.on_poll()
+        self._poll()
         time.sleep(seconds)
         self.check()
 

@@ -424,6 +424,7 @@ def _start(path: str) -> None:
     """Return only if the start must be cold."""
     import _socket
 
+    signal = __import__("_signal")  # `signal` would import `enum`
     # One descriptor is that of the listing. A fork would lack any further one.
     if sorted(os.listdir("/proc/self/fd")) != ["0", "1", "2", "3"]:
         return
@@ -431,6 +432,7 @@ def _start(path: str) -> None:
     request = {"identity": _identity(), "environment": dict(os.environ), "arguments": sys.argv, "umask": umask}
     streams = b"".join(number.to_bytes(4, sys.byteorder) for number in range(3))
     parent = _socket.socket(_socket.AF_UNIX, _socket.SOCK_SEQPACKET)
+    usual_mask = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())  # the fork may be ready first
     try:
         _with_short_path(parent.connect, path)
         parent.sendmsg(
@@ -439,16 +441,15 @@ def _start(path: str) -> None:
         pid = int(parent.recv(32))
     except (OSError, ValueError):
         parent.close()
+        signal.pthread_sigmask(signal.SIG_SETMASK, usual_mask)
         return
-    _follow(parent, pid)
+    _follow(parent, pid, signal)
 
 
-def _follow(parent: Any, pid: int) -> None:
-    """End as the fork ends. Pass on a wrapper's signals, but not those of verify, which also reach the fork."""
+def _follow(parent: Any, pid: int, signal: Any) -> None:
+    """Pass all signals on to the fork, and end as it ends."""
     import fcntl
 
-    signal = __import__("_signal")  # `signal` would import `enum`
-    signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
     fcntl.fcntl(parent.fileno(), fcntl.F_SETOWN, os.getpid())
     fcntl.fcntl(parent.fileno(), fcntl.F_SETFL, os.O_NONBLOCK | os.O_ASYNC)
     while True:
@@ -457,7 +458,7 @@ def _follow(parent: Any, pid: int) -> None:
             break
         except BlockingIOError:
             received = signal.sigwaitinfo(signal.valid_signals())
-        if received.si_signo != signal.SIGIO and _is_from_wrapper(received.si_pid):
+        if received.si_signo != signal.SIGIO:
             try:  # noqa: SIM105
                 os.kill(pid, received.si_signo)
             except ProcessLookupError:
@@ -468,13 +469,6 @@ def _follow(parent: Any, pid: int) -> None:
         signal.pthread_sigmask(signal.SIG_UNBLOCK, [-status])
         os.kill(os.getpid(), -status)
     os._exit(status)
-
-
-def _is_from_wrapper(sender: int) -> bool:
-    try:
-        return os.getsid(sender) == os.getsid(0)
-    except ProcessLookupError:  # such as `kill`
-        return True
 
 
 if __name__ == "sitecustomize":
