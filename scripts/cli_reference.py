@@ -28,13 +28,18 @@ def commands(command: click.Command, path: tuple[str, ...]) -> Iterator[tuple[tu
 
 
 def help_page(command: click.Command, path: tuple[str, ...], width: int = _WIDTH) -> str:
-    """What `--help` prints."""
+    """What `--help` prints, or `--help-all` if the command has it."""
+    from clickhouse_sim.cli.commands.options import GroupedCommand
+
     parent: click.Context | None = None
     for word in path[:-1]:
         parent = click.Context(click.Group(), info_name=word, parent=parent)
     settings = {**command.context_settings, "help_option_names": ["-h", "--help"]}
     settings |= {"terminal_width": width, "max_content_width": width}
-    return click.Context(command, info_name=path[-1], parent=parent, **settings).get_help() + "\n"
+    context = click.Context(command, info_name=path[-1], parent=parent, **settings)
+    if isinstance(command, GroupedCommand):
+        return command.full_help(context) + "\n"
+    return context.get_help() + "\n"
 
 
 def reference(main: click.Command) -> str:

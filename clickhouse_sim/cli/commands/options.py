@@ -53,11 +53,47 @@ class Duration(click.ParamType[float]):
 
 
 class GroupedCommand(click.Command):
-    """Lists its options under the headings of `groups`, which have the flags in order. The last gets all others."""
+    """A command with too many options for one screen.
 
-    def __init__(self, *arguments: Any, groups: Mapping[str, str], **settings: Any) -> None:
+    `--help` prints `summary` and `first_options`, which maps the usage of a few options to one line each.
+    `--help-all` prints the docstring, and every option under the headings of `groups`, which have the flags in order.
+    The last heading also gets the options that none names.
+    """
+
+    def __init__(
+        self,
+        *arguments: Any,
+        summary: str,
+        first_options: Mapping[str, str],
+        groups: Mapping[str, str],
+        **settings: Any,
+    ) -> None:
         super().__init__(*arguments, **settings)
-        self.groups = groups
+        self.summary, self.first_options, self.groups = summary, first_options, groups
+        # An eager option runs before a missing argument is noticed, and is not a key of a configuration file.
+        help_all = click.Option(
+            ["--help-all"],
+            is_flag=True,
+            is_eager=True,
+            expose_value=False,
+            callback=self._show_full_help,
+            help="Show all options and exit.",
+        )
+        self.params.append(help_all)
+
+    def format_help(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        self.format_usage(ctx, formatter)
+        formatter.write_paragraph()
+        with formatter.indentation():
+            formatter.write_text(self.summary)
+        with formatter.section("Options"):
+            formatter.write_dl(list(self.first_options.items()))
+
+    def full_help(self, context: click.Context) -> str:
+        """Return what `--help-all` prints."""
+        formatter = context.make_formatter()
+        super().format_help(context, formatter)
+        return formatter.getvalue().rstrip("\n")
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         options = {option.opts[0]: option for option in self.get_params(ctx) if isinstance(option, click.Option)}
@@ -66,6 +102,11 @@ class GroupedCommand(click.Command):
         for heading, section in zip(self.groups, sections, strict=True):
             with formatter.section(heading):
                 formatter.write_dl([record for option in section if (record := option.get_help_record(ctx))])
+
+    def _show_full_help(self, context: click.Context, option: click.Parameter, is_given: bool) -> None:
+        if is_given and not context.resilient_parsing:
+            click.echo(self.full_help(context), color=context.color)
+            context.exit()
 
 
 class _Seconds(click.ParamType[float]):

@@ -27,6 +27,30 @@ _INPUT_FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
 _OUTPUT_FILE = click.Path(dir_okay=False, writable=True, path_type=Path)
 _TOML_FILE = "verify.toml"
 _REPORT_OPTIONS = ("output", "junit", "html", "verbose")
+# These two are `--help`, which must fit a terminal of 80 columns and 24 lines.
+_SUMMARY = """\
+Check whether a program loses or duplicates rows. It runs many times, with faults, against a throwaway cluster that
+it finds in CLICKHOUSE_URL.
+
+\b
+chsim verify --schema schema.sql -- python loader.py
+
+Warning: the program's connections to other services on this machine, such as its broker, database or API, are
+faulted too. They must be test instances.
+
+Exit codes: 0 passed, 1 wrong rows, 2 usage error, 3 not fully checked."""
+_FIRST_OPTIONS = {
+    "--schema FILE": "SQL that creates the tables before each run.",
+    "--key TABLE=COLUMN,...": "Compare only these columns of a table.",
+    "--restart": "State that a scheduler restarts a failed program.",
+    "--until-idle SECONDS": "Stop a daemon that has written nothing for so long.",
+    "--setup COMMAND": "Shell command that refills the source for each run.",
+    "--source HOST:PORT=off": "Do not fault the connections to this service.",
+    "--fail-fast": "Stop at the first wrong rows.",
+    "--budget DURATION": "Stop after this time, such as 90s or 5m.",
+    "--verbose": "Print the coverage, notes and assumptions in full.",
+    "--help-all": "Show all options and environment variables.",
+}
 _OPTION_GROUPS = {
     "Common options": "--schema --key --restart --fail-fast --budget",
     "The program": "--setup --workdir --timeout --until-idle --until --linger --jobs --cold",
@@ -181,7 +205,13 @@ def _apply_stored(values: dict[str, Any], stored: set[str], folder: Path) -> Non
             return
 
 
-@click.command(cls=GroupedCommand, groups=_OPTION_GROUPS, context_settings={"allow_interspersed_args": False})
+@click.command(
+    cls=GroupedCommand,
+    summary=_SUMMARY,
+    first_options=_FIRST_OPTIONS,
+    groups=_OPTION_GROUPS,
+    context_settings={"allow_interspersed_args": False},
+)
 @click.argument("command", nargs=-1, required=True, metavar="-- COMMAND...")
 @click.option(
     "--schema",
@@ -438,8 +468,10 @@ def verify(
     The program runs many times, each time against an empty throwaway cluster: twice without faults, then until
     each fault has hit each insert and statement. It finds the cluster in CLICKHOUSE_URL, or in CLICKHOUSE_HOST and
     CLICKHOUSE_PORT (HTTP) or CLICKHOUSE_NATIVE_PORT. CLICKHOUSE_URLS lists the replicas, and CHSIM_STATE_DIR is an
-    empty folder for its checkpoints. Its connections to other services on this machine, such as its broker or
-    database, fail too. CHSIM_RUN_ID is a name for each run's own topic, group or schema.
+    empty folder for its checkpoints. CHSIM_RUN_ID is a name for each run's own topic, group or schema.
+
+    Warning: the program's connections to other services on this machine, such as its broker, database or API, are
+    faulted too. They must be test instances.
 
     Options and the command can be stored under [verify] in chsim.toml, or under [tool.chsim.verify] in
     pyproject.toml. The command line wins.

@@ -70,7 +70,7 @@ def defaults_of(values: Mapping[str, Any], parameters: Sequence[click.Parameter]
         if (parameter := known.get(key.replace("_", "-"))) is None:
             similar = difflib.get_close_matches(key.lower().replace("_", "-"), known, 1)
             similar += [known[each].name or "" for each in similar if keyword.iskeyword(each)]
-            advice = f"Did you mean {' or '.join(map(repr, similar))}?" if similar else "See chsim verify --help."
+            advice = f"Did you mean {' or '.join(map(repr, similar))}?" if similar else "See chsim verify --help-all."
             raise click.UsageError(f"Unknown option {key!r}. {advice}")
         if parameter.name in defaults:
             raise click.UsageError(f"{key!r} is also set under another name. Keep one of them.")

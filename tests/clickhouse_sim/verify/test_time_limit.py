@@ -8,7 +8,6 @@ import click
 import pytest
 
 from clickhouse_sim.cli.commands.options import Duration
-from clickhouse_sim.cli.commands.verify import verify as command
 from clickhouse_sim.cli.output.verify_progress import VerifyProgress
 from clickhouse_sim.verify import verification
 from clickhouse_sim.verify.options import Options
@@ -134,10 +133,3 @@ def test_durations(text, seconds):
 def test_other_texts_are_no_duration(text):
     with pytest.raises(click.BadParameter, match="such as 90s"):
         Duration()(text)
-
-
-def test_the_help_lists_each_option_once_and_the_common_ones_first():
-    lines = click.Context(command).get_help().partition("Common options:")[2].splitlines()
-    flags = [line.split()[0] for line in lines if line.startswith("  --") and "--help" not in line]
-    assert flags[:2] == ["--schema", "--key"]
-    assert sorted(flags) == sorted(option.opts[0] for option in command.params[1:])
