@@ -14,7 +14,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from functools import lru_cache
 from itertools import islice, pairwise, takewhile
 from typing import NamedTuple
-from urllib.parse import quote_plus
+from urllib.parse import quote_plus, unquote
 
 HIDDEN = "[HIDDEN]"
 
@@ -34,21 +34,46 @@ _OPTION = re.compile(rf"[\w.-]*{_NAME}", re.IGNORECASE)
 _QUOTED = r"""'(?>[^'\\\n]|\\.|'')*+'|"(?:[^"\\\n]|\\.)*\""""
 _BARE = r"""[^\s'"]+"""
 _VARIABLE = r"\$\{?(?-i:[A-Z]+_[A-Z_]+)\}?"  # as a shell command names a port or a password
-# What precedes a credential, and the credential.
-_FORMS = [
-    re.compile(f"({before})({credential})", re.IGNORECASE)
-    for before, credential in (
-        (rf"://[^\s:/@]*:(?!(?:@[^\s:/@]+:)?(?:\d+|{_VARIABLE})[/?,;'])", r"\S{1,1024}(?=@)"),
-        (r"(?<![\w.:/-])[\w.-]+:(?!//|\d+[,;'])", r"[^\s/]{1,1024}(?=@(?!sha256:)[\w\[])"),  # user:password@host
-        (rf"[?&](?:\w*{_NAME}|sig|(?:X-\w+-)?(?:Signature|Credential|Security-Token))=", r"[^\s&]*[^\s&'\",)]"),
-        (r"AccountKey=|SharedAccessSignature=", r"""[^\s;'"]+"""),
-        (rf"(?<!\?)(?<!&)\b\w*{_NAME}=|--(?:\w+-)*{_NAME} +(?!-)", rf"{_QUOTED}|(?!\\'){_BARE}"),
-        (rf"""{_NAME}['"]? *[:= ] *|\bIDENTIFIED(?: +WITH +\w+)? +BY +""", _QUOTED),
-        (rf"""--(?:\w+-)*{_NAME}['"], +(?!['"]--)""", _QUOTED),  # a command as a list
-        (rf"(?m:^) *\w*{_NAME}: +|(?<!\S)(?:-u|--user) +['\"]?[a-z_][\w.-]*:", _BARE),  # YAML, and curl
-        (r"""Authorization['"]?: *['"]?(?:Basic|Bearer) +|X-ClickHouse-Key['"]?: *['"]?""", _BARE),
-    )
-]
+_SCHEME = r"(?:jdbc:)?[a-z][\w+.-]{0,30}://"
+_URL_USER = r"[^\s:/@]*:"
+# A password may contain `@`. It ends at the last one, unless an earlier one is followed by a host and then by a port
+# and a path, by a query, or by the next URL of a list.
+_PATH = r"/[\w/.%-]*+"
+_NEXT_URL = rf"""[,;'"][\w'":=,]{{0,60}}?{_SCHEME}"""
+_ADDRESS = rf"@[\w.:\[\]-]{{1,255}}?(?::\d+[/?]|{_PATH}\?\w+=|(?:{_PATH})?{_NEXT_URL})"
+_URL_PASSWORD = rf"\S{{1,4096}}?(?={_ADDRESS})|\S{{1,4096}}(?=@)"
+_QUERY_VALUE = r"""[^\s&]*[^\s&'",)]"""
+# `-u` takes a URL in redis-cli and others, and USER:PASSWORD in curl.
+_LOGIN = r"""['"]?[a-z_][\w.-]*:"""
+_CURL = r"\bcurl\b(?:(?!&&)[^\n|;]){0,500}?"
+
+
+def _forms(*pairs: tuple[str, str]) -> list[re.Pattern[str]]:
+    """Each pair is what precedes a credential, and the credential."""
+    return [re.compile(f"({before})({credential})", re.IGNORECASE) for before, credential in pairs]
+
+
+_URL_FORMS = _forms(
+    # After `-u`, all before the host is a login: also a password without a user, with a space, or like a port.
+    (rf"""(?<!\S)-u +['"]{_SCHEME}(?>{_URL_USER})?+(?=[^\s'"]* )""", r"""[^'"\n]{1,4096}(?=@)"""),
+    (rf"""(?<!\S)-u +['"]?{_SCHEME}(?![^\s@]*\?\w+=)(?>{_URL_USER})?+""", _URL_PASSWORD),
+    (rf"://{_URL_USER}(?!(?:@[^\s:/@]+:)?(?:\d+|{_VARIABLE})[/?,;'])", rf"(?:{_QUOTED})(?=@)|{_URL_PASSWORD}"),
+    (r"\b(?:rediss?|valkeys?|nats)://", r"[^\s:/]{1,4096}(?=@[^\s@]*(?!\S))"),  # these take a password alone
+)
+_FORMS = _URL_FORMS + _forms(
+    (r"(?<![\w.:/-])[\w.-]+:(?!//|\d+[,;'])", r"[^\s/]{1,1024}(?=@(?!sha256:)[\w\[])"),  # user:password@host
+    (rf"[?&](?:\w*{_NAME}|sig|(?:X-\w+-)?(?:Signature|Credential|Security-Token))=", _QUERY_VALUE),
+    (r"AccountKey=|SharedAccessSignature=", r"""[^\s;'"]+"""),
+    (rf"(?<!\?)(?<!&)\b\w*{_NAME}=|--(?:\w+-)*{_NAME} +(?!-)", rf"{_QUOTED}|(?!\\'){_BARE}"),
+    (rf"""{_NAME}['"]? *[:= ] *|\bIDENTIFIED(?: +WITH +\w+)? +BY +""", _QUOTED),
+    (rf"""--(?:\w+-)*{_NAME}['"], +(?!['"]--)""", _QUOTED),  # a command as a list
+    (rf"(?m:^) *\w*{_NAME}: +", _BARE),  # YAML
+    (rf"""(?<!\S)(?:--user +|-u +(?!['"]?{_SCHEME})){_LOGIN}""", _BARE),
+    (rf"{_CURL} -u +{_LOGIN}(?=//)", _BARE),  # a password that begins with two slashes
+    (r"""Authorization['"]?: *['"]?(?:Basic|Bearer) +|X-ClickHouse-Key['"]?: *['"]?""", _BARE),
+)
+# Such a parameter may also select a page, so `without_passwords`, whose results are compared, keeps it.
+[_API_KEY] = _forms((r"[?&](?:pass|pwd|auth|api[-_]?key|(?:(?:access|api|auth)[-_]?)?token)=", _QUERY_VALUE))
 
 # A string of SQL: plain, within another string, cut off, or a heredoc. A quote within a word has lost its escape.
 _STRING = (
@@ -120,23 +145,38 @@ def hide(password: str) -> None:
 
 
 def learn(sql: str) -> None:
-    """Hide the credentials of these statements from now on, since an error can quote them without their context.
+    """Hide the credentials of SQL or of a script from now on, since an error can quote them without their context.
 
-    A password that is also the name of one of their tables stays visible as that name.
+    A password that is also the name of one of its tables stays visible as that name.
     """
     _TABLES.update(name for table in _TABLE.findall(sql) for name in re.findall(r"\w+", table))
-    if values := {_value(sql[each.start : each.end]) for each in _secrets(sql) if each.is_certain}:
+    values = {_value(sql[each.start : each.end]) for each in _secrets(sql) if each.is_certain}
+    values.update(_url_passwords(sql))
+    if values:
         _KNOWN.update(sought(values, without_passwords(sql)))
 
 
 def learn_command(words: Sequence[str]) -> None:
     """Hide the credentials of a command line from now on, since the program can print them without their options."""
-    values = set()
+    values: set[str] = set()
     for word, shown in zip(words, shlex.split(command := redacted_command(words)), strict=True):
+        values.update(_url_passwords(word))
         before, hidden, after = shown.partition(HIDDEN)
         if hidden and word.startswith(before) and word.endswith(after):
             values.add(word.removeprefix(before).removesuffix(after))
     _KNOWN.update(sought(values, command))
+
+
+def _url_passwords(text: str) -> Iterator[str]:
+    """Yield the password of each URL as it is written, and as a client decodes it."""
+    if "://" not in text:
+        return
+    for form in _URL_FORMS:
+        for found in form.finditer(text):
+            if _hidden(found) != found[0]:  # otherwise it is a variable, or already hidden
+                password = found[2].strip("'\"")
+                yield password
+                yield unquote(password)
 
 
 def sought(values: Iterable[str], shown: str) -> set[str]:
@@ -155,7 +195,7 @@ def redacted(text: str, passwords: Iterable[str] = ()) -> str:
                 text = re.sub(_pattern(value), HIDDEN, text)
             else:
                 text = text.replace(value, HIDDEN).replace(quote_plus(os.fsencode(value)), HIDDEN)
-    text = without_passwords(text)
+    text = _API_KEY.sub(_hidden, without_passwords(text))
     for password in sorted(_KNOWN.union(passwords), key=len, reverse=True):
         text = re.sub(_pattern(password), HIDDEN, text)
     return text
@@ -169,6 +209,7 @@ def _holds_credential(variable: str) -> bool:
 def redacted_command(words: Sequence[str]) -> str:
     """Return a command line for a shell, without credentials."""
     shown: list[str] = []
+    is_curl = any(os.path.basename(word) == "curl" for word in words)
     for previous, word in pairwise(("", *words)):
         name, _, value = word.partition("=")
         is_password = _OPTION.fullmatch(previous) or (word in _KNOWN and previous in ("-p", "--pass", "--pwd"))
@@ -176,6 +217,8 @@ def redacted_command(words: Sequence[str]) -> str:
             shown.append(word)
         elif previous.startswith("-") and is_password and not word.startswith("--"):
             shown.append(HIDDEN)
+        elif previous == "-u" and not is_curl and re.fullmatch(rf"{_SCHEME}\S*", word, re.IGNORECASE):
+            shown.append(redacted(f"-u {word}").removeprefix("-u "))
         elif previous in ("-u", "--user") and re.match(r"\D[\w.-]*:.", word):
             shown.append(f"{word.partition(':')[0]}:{HIDDEN}")
         else:

@@ -94,6 +94,72 @@ def test_a_password_of_the_command_is_hidden_in_its_output(option):
     assert redacted("connecting to events as ann/Zebra51") == "connecting to events as ann/[HIDDEN]"
 
 
+URLS = [
+    "redis://default:{}@127.0.0.1:21379/0",
+    "redis://:{}@localhost",
+    "rediss://ann:{}@[::1]:6380",
+    "amqp+ssl://ann:{}@broker/%2f",
+    "jdbc:postgresql://ann:{}@db:5432/shop",
+    "postgresql://ann:{}@db/shop?application_name=ann@laptop",
+    "mqtt://ann:{}@broker:1883/ann@home",
+    "nats://ann:{0}@a:4222,nats://ann:{0}@b:4222",
+]
+
+
+def repeated(**options):
+    return shlex.split(Options(**{"command": ("load",), **options}).repeat_command("", 0))
+
+
+@pytest.mark.parametrize("password", ["redis-Sekr3t", "p@ss@word", "p%40ss%2Fword", "a:b/c#d?e", "x" * 2000], ids=len)
+@pytest.mark.parametrize("url", URLS)
+def test_a_url_loses_its_password_and_keeps_its_address(url, password):
+    given, shown = url.format(password), url.format("[HIDDEN]")
+    for script in ("redis-cli -u {} PING", "redis-cli -u '{}' PING", 'curl x && tool -u "{}"', "URL={} fill"):
+        for option in ("setup", "teardown", "driver", "more_input"):
+            assert script.format(shown) in repeated(**{option: script.format(given)})
+        assert repeated(command=("sh", "-c", script.format(given)))[-1] == script.format(shown)
+    for flag in ("-u", "--url"):
+        assert repeated(command=("load", flag, given))[-1] == shown
+    for output in ("connecting to {} now", "Command '['redis-cli', '-u', '{}']' failed", '{{"a":"{0}","b":"{0}"}}'):
+        assert redacted(output.format(given)) == output.format(shown)
+
+
+@pytest.mark.parametrize(
+    ("text", "secret"),
+    [
+        ("redis-cli -u redis://{}@host:6379/0", "Sekr3t"),
+        ("tool -u any://{}@host:6379/0", "Sek/r3t"),
+        ("connecting to nats://{}@host:4222", "Sekr3t"),
+        ("redis-cli -u redis://default:{}@host", "2024/Sekr3t"),
+        ("redis-cli -u 'redis://default:{}@host' SET a b@c", "Sek r3t"),
+        ("redis-cli -u redis://default:'{}'@host", "Sek r3t"),
+        ("tool -u https://host/events?page=2&token={}", "Sekr3t"),
+        ("tool -u redis://host:6379?auth={}", "Sekr3t"),
+        ("curl -s -u ann:{} http://host", "//Sekr3t"),
+        ("tool --user ann:{}", "//Sekr3t"),
+    ],
+)
+def test_a_secret_is_hidden_although_it_is_not_a_usual_password_of_a_url(text, secret):
+    assert redacted(text.format(secret)) == text.format("[HIDDEN]")
+    assert "r3t" not in redacted_command(shlex.split(text.format(secret)))
+
+
+@pytest.mark.parametrize(
+    "url", ["redis://127.0.0.1:6379/0", "redis://ann:$REDIS_PASSWORD@host", "http://host:80/?to=ann@example.com"]
+)
+def test_a_url_without_a_password_is_unchanged(url):
+    assert redacted(f"tool -u {url} PING") == f"tool -u {url} PING"
+    assert shlex.split(redacted_command(["tool", "-u", url])) == ["tool", "-u", url]
+
+
+@pytest.mark.parametrize("learn", [redaction.learn, lambda script: redaction.learn_command(["sh", "-c", script])])
+def test_the_password_of_a_url_is_hidden_where_the_program_prints_it_alone(learn):
+    learn("redis-cli -u redis://default:Sek%40r3t@127.0.0.1:6379/0 PING; fill amqp://guest:Zebra51@broker")
+    assert (
+        redacted("AUTH Sek@r3t at 127.0.0.1:6379, guest/Zebra51") == "AUTH [HIDDEN] at 127.0.0.1:6379, guest/[HIDDEN]"
+    )
+
+
 def test_a_command_keeps_its_other_words():
     assert redacted_command(["curl", "-u", "ann:a b"]) == "curl -u 'ann:[HIDDEN]'"
     words = ["env", "DB_PASSWORD=a b", "load", "--password", "-c'd", "--password", "--url", "tcp://u:e@h", "x y"]
