@@ -21,8 +21,8 @@ from tests.verdicts.sources.case import SourceCase
 
 @click.command()
 @click.argument("names", nargs=-1)
-@click.option("--sources", is_flag=True, help="Use the loaders that read Redis or PostgreSQL.")
-@click.option("--loaders", "count", type=click.IntRange(1), help="How many. Default: 300, or 60 with --sources.")
+@click.option("--sources", is_flag=True, help="Use the loaders that read Redis, PostgreSQL or an HTTP API.")
+@click.option("--loaders", "count", type=click.IntRange(1), help="How many. Default: 300, or 80 with --sources.")
 @click.option("--skip", type=click.IntRange(0), default=0, help="Begin after this many generated loaders.")
 @click.option("--seed", type=int, default=0, show_default=True, help="Chooses the loaders.")
 @click.option("--jobs", type=click.IntRange(1), default=2, show_default=True, help="Verifications at once.")
@@ -84,7 +84,7 @@ def main(
 
 def _judged(name: str, has_source: bool) -> tuple[Case | SourceCase, Judgement]:
     if has_source:
-        case = SourceCase.named(name)
+        case = source_generator.case_named(name)
         return case, case.judgement
     case = Case.named(name)
     return case, judge(case)

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from abc import ABC, abstractmethod
 from dataclasses import dataclass
+from typing import ClassVar, Self
 
 from tests.verdicts.loader import parts_named
 from tests.verdicts.reference import Judgement, Truth
@@ -24,48 +26,74 @@ _PROGRESS = {
 _RECOVER = {"queue": ("requeue", "none"), "stream": ("claim", "none")}
 
 
-@dataclass(frozen=True, slots=True)
-class SourceCase:
+@dataclass(frozen=True)
+class SourceCase(ABC):
+    """A value for each of `known_parts`, which are the PARTS of a loader."""
+
+    known_parts: ClassVar[dict[str, tuple[str, ...]]]
     parts: dict[str, str]
 
     @classmethod
-    def named(cls, name: str) -> SourceCase:
+    def named(cls, name: str) -> Self:
         """Raises ValueError for an unknown part, and for one that does not fit the others."""
-        parts = parts_named(name, PARTS)
+        parts = parts_named(name, cls.known_parts)
         case = cls.fitted(parts)
         if unfit := [f"{part}={value}" for part, value in parts.items() if value != case.parts[part]]:
             raise ValueError(f"{unfit[0]} does not fit the other parts of {name}. Leave it out.")
         return case
 
     @classmethod
-    def fitted(cls, parts: dict[str, str]) -> SourceCase:
+    @abstractmethod
+    def fitted(cls, parts: dict[str, str]) -> Self:
         """Reset the parts that have no effect, or whose effect would depend on timing."""
-        case, flow = cls(dict(parts)), parts["flow"]
 
-        def reset(part: str) -> None:
-            case.parts[part] = PARTS[part][0]
-
-        if parts["progress"] not in _PROGRESS[flow]:
-            reset("progress")
-        if parts["recover"] not in _RECOVER.get(flow, ()):
-            reset("recover")
-        has_timer = case.parts["progress"] in TIMERS
-        if case.has_lease:  # which rows share a batch depends on when the lease ends
-            reset("table")
-        if not case.uses_redis:
-            reset("retry")
-        if parts["errors"] == "empty-read" and flow != "window":
-            reset("errors")
-        if parts["errors"] == "ignore-ack" and (has_timer or (flow, parts["progress"]) == ("list", "before")):
-            reset("errors")
-        if parts["token"] == "batch" and (flow != "watermark" or has_timer):
-            reset("token")
-        return case
+    @property
+    @abstractmethod
+    def mistakes(self) -> list[str]:
+        """Describe each mistake of the design by a single fault that shows it."""
 
     @property
     def name(self) -> str:
-        chosen = self.parts.items()
-        return ",".join(f"{part}={value}" for part, value in chosen if part == "flow" or value != PARTS[part][0])
+        chosen = [part for part, value in self.parts.items() if part == "flow" or value != self.known_parts[part][0]]
+        return ",".join(f"{part}={self.parts[part]}" for part in chosen)
+
+    @property
+    def judgement(self) -> Judgement:
+        if mistakes := self.mistakes:
+            return Judgement(Truth.UNSAFE, mistakes[0])
+        return Judgement(Truth.SAFE)
+
+    def has(self, **wanted: str) -> bool:
+        return all(self.parts[part] == value for part, value in wanted.items())
+
+    def reset(self, part: str) -> None:
+        self.parts[part] = self.known_parts[part][0]
+
+
+class DatabaseCase(SourceCase):
+    """A loader that reads Redis or PostgreSQL."""
+
+    known_parts = PARTS
+
+    @classmethod
+    def fitted(cls, parts: dict[str, str]) -> DatabaseCase:
+        case, flow = cls(dict(parts)), parts["flow"]
+        if parts["progress"] not in _PROGRESS[flow]:
+            case.reset("progress")
+        if parts["recover"] not in _RECOVER.get(flow, ()):
+            case.reset("recover")
+        has_timer = case.parts["progress"] in TIMERS
+        if case.has_lease:  # which rows share a batch depends on when the lease ends
+            case.reset("table")
+        if not case.uses_redis:
+            case.reset("retry")
+        if parts["errors"] == "empty-read" and flow != "window":
+            case.reset("errors")
+        if parts["errors"] == "ignore-ack" and (has_timer or (flow, parts["progress"]) == ("list", "before")):
+            case.reset("errors")
+        if parts["token"] == "batch" and (flow != "watermark" or has_timer):
+            case.reset("token")
+        return case
 
     @property
     def uses_redis(self) -> bool:
@@ -83,15 +111,12 @@ class SourceCase:
     def right_ids(self) -> list[int]:
         return [*FIRST_INPUT, *MORE_INPUT] if self.grows else [*FIRST_INPUT]
 
-    def has(self, **wanted: str) -> bool:
-        return all(self.parts[part] == value for part, value in wanted.items())
-
     @property
     def mistakes(self) -> list[str]:
-        """Describe each mistake of the design by a single fault that shows it.
+        """A design without these is safe.
 
-        A design without these is safe. The source keeps every row until its insert has succeeded, and a row that is
-        sent again is absorbed by a Replacing table, or is in an equal batch, which ClickHouse deduplicates.
+        The source keeps every row until its insert has succeeded, and a row that is sent again is absorbed by a
+        Replacing table, or is in an equal batch, which ClickHouse deduplicates.
         """
         # These read the unacknowledged entries by themselves, so new input cannot join them.
         repeats_batches = self.has(flow="queue", recover="own") or self.has(flow="stream", recover="own")
@@ -122,9 +147,3 @@ class SourceCase:
             ),
         }
         return [witness for witness, applies in rules.items() if applies]
-
-    @property
-    def judgement(self) -> Judgement:
-        if mistakes := self.mistakes:
-            return Judgement(Truth.UNSAFE, mistakes[0])
-        return Judgement(Truth.SAFE)

@@ -15,10 +15,14 @@ from pathlib import Path
 
 from benchmarks.postgres_server import postgres_binaries
 from tests.support.sources import running_postgres, running_redis
-from tests.verdicts.sources import loader
-from tests.verdicts.sources.case import FIRST_INPUT, MORE_INPUT, SourceCase
+from tests.verdicts.sources import api_loader, loader
+from tests.verdicts.sources.api import running_api
+from tests.verdicts.sources.api_case import ApiCase
+from tests.verdicts.sources.case import FIRST_INPUT, MORE_INPUT, DatabaseCase, SourceCase
+from tests.verdicts.sources.generator import case_named
 
 ROOT = Path(__file__).parents[3]
+OUTAGE_ATTEMPTS = 4  # redis-py makes up to three attempts, as does a loader with few retries
 _KEYS = "$CHSIM_RUN_ID:input $CHSIM_RUN_ID:processing $CHSIM_RUN_ID:offset"
 _DROP_SCHEMA = "DROP SCHEMA IF EXISTS $CHSIM_RUN_ID CASCADE"
 
@@ -26,7 +30,10 @@ _DROP_SCHEMA = "DROP SCHEMA IF EXISTS $CHSIM_RUN_ID CASCADE"
 @contextmanager
 def running_source(case: SourceCase) -> Iterator[dict[str, str]]:
     """Start a server for one verification, and yield the environment that names it. Raises NotInstalled."""
-    if case.uses_redis:
+    if isinstance(case, ApiCase):
+        with running_api() as api:
+            yield {**os.environ, "API_URL": api.url}
+    elif case.uses_redis:
         with running_redis() as url:
             yield {**os.environ, "REDIS_URL": url}
     else:
@@ -38,9 +45,12 @@ def verify_command(case: SourceCase, *options: str) -> list[str]:
     """Return a command with the default faults, to run in ROOT with the environment of `running_source`."""
     command = [sys.executable, "-m", "clickhouse_sim", "verify", "--no-config", "--restart", "--isolated"]
     command += ["--schema", str(Path(__file__).with_name(f"{case.parts['table']}.sql"))]
+    command += ["--delay", "0.01", "--outage-attempts", str(OUTAGE_ATTEMPTS)]
+    # The timer must fire while an insert hangs for 0.6 of an outage.
+    command += ["--outage-seconds", str(3 * loader.TIMER_SECONDS)]
+    if isinstance(case, ApiCase):
+        return [*command, *options, "--", sys.executable, "-m", api_loader.__name__, case.name]
     command += ["--setup", setup(case), "--teardown", teardown(case)]
-    # The timer must fire while an insert hangs for 0.6 of an outage. redis-py makes up to three attempts.
-    command += ["--delay", "0.01", "--outage-seconds", str(3 * loader.TIMER_SECONDS), "--outage-attempts", "4"]
     if case.grows:
         command += ["--more-input", more_input(case)]
     if case.has_lease:
@@ -48,7 +58,7 @@ def verify_command(case: SourceCase, *options: str) -> list[str]:
     return [*command, *options, "--", sys.executable, "-m", loader.__name__, case.name]
 
 
-def setup(case: SourceCase) -> str:
+def setup(case: DatabaseCase) -> str:
     if case.uses_redis:
         commands = [f"DEL {_KEYS}"]
         if case.has(flow="stream"):
@@ -61,15 +71,15 @@ def setup(case: SourceCase) -> str:
     return _shell(case, commands + _additions(case, FIRST_INPUT))
 
 
-def more_input(case: SourceCase) -> str:
+def more_input(case: DatabaseCase) -> str:
     return _shell(case, _additions(case, MORE_INPUT))
 
 
-def teardown(case: SourceCase) -> str:
+def teardown(case: DatabaseCase) -> str:
     return _shell(case, [f"DEL {_KEYS}" if case.uses_redis else _DROP_SCHEMA])
 
 
-def _additions(case: SourceCase, ids: Sequence[int]) -> list[str]:
+def _additions(case: DatabaseCase, ids: Sequence[int]) -> list[str]:
     if case.has(flow="stream"):
         return [f"XADD $CHSIM_RUN_ID:input * id {each}" for each in ids]
     if case.uses_redis:
@@ -77,7 +87,7 @@ def _additions(case: SourceCase, ids: Sequence[int]) -> list[str]:
     return [f"INSERT INTO $CHSIM_RUN_ID.input (id) VALUES {', '.join(f'({each})' for each in ids)}"]
 
 
-def _shell(case: SourceCase, commands: list[str]) -> str:
+def _shell(case: DatabaseCase, commands: list[str]) -> str:
     """Return a shell command that sends these to the source with one process. The shell expands CHSIM_RUN_ID."""
     if case.uses_redis:
         lines = " ".join(f'"{each}"' for each in commands)
@@ -87,7 +97,7 @@ def _shell(case: SourceCase, commands: list[str]) -> str:
 
 
 def main(name: str, *options: str) -> int:
-    case = SourceCase.named(name)
+    case = case_named(name)
     with running_source(case) as environment:
         return subprocess.run(verify_command(case, *options), cwd=ROOT, env=environment).returncode
 

@@ -316,6 +316,34 @@ class GaveUp(Exception):
     pass
 
 
+def insert(parts, clickhouse, batch):
+    if not batch.ids:
+        return
+    sql = "INSERT INTO events VALUES " + ", ".join(f"({each}, 'new')" for each in batch.ids)
+    for _ in range(ATTEMPTS):
+        try:
+            status, problem = clickhouse.send(sql, insert_settings(parts, batch), None)
+            if status == 200:
+                return
+        except OSError as error:
+            problem = repr(error)
+        if parts["insert"] == "exit":
+            break
+        time.sleep(BACKOFF_SECONDS)
+    raise GaveUp(problem)
+
+
+def insert_settings(parts, batch):
+    settings = {"async_insert": "0"}
+    if parts["token"] != "none":
+        settings["insert_deduplication_token"] = {
+            "rows": f"{batch.ids[0]}-{batch.ids[-1]}",
+            "attempt": os.urandom(8).hex(),
+            "batch": f"batch{batch.number}",
+        }[parts["token"]]
+    return settings
+
+
 class Program:
     """One start of the loader. `clickhouse` has the `send` of `Http`."""
 
@@ -344,9 +372,9 @@ class Program:
         while batch := self.flow.read():
             if self.parts["progress"] == "before":
                 self.acknowledge(batch)
-                self.insert(batch)
+                insert(self.parts, self.clickhouse, batch)
             else:
-                self.insert(batch)
+                insert(self.parts, self.clickhouse, batch)
                 self.acknowledge(batch)
         self.flow.commit()
 
@@ -356,32 +384,6 @@ class Program:
         except self.source.Error:
             if self.parts["errors"] != "ignore-ack":
                 raise
-
-    def insert(self, batch):
-        if not batch.ids:
-            return
-        sql = "INSERT INTO events VALUES " + ", ".join(f"({each}, 'new')" for each in batch.ids)
-        for _ in range(ATTEMPTS):
-            try:
-                status, problem = self.clickhouse.send(sql, self.insert_settings(batch), None)
-                if status == 200:
-                    return
-            except OSError as error:
-                problem = repr(error)
-            if self.parts["insert"] == "exit":
-                break
-            time.sleep(BACKOFF_SECONDS)
-        raise GaveUp(problem)
-
-    def insert_settings(self, batch):
-        settings = {"async_insert": "0"}
-        if self.parts["token"] != "none":
-            settings["insert_deduplication_token"] = {
-                "rows": f"{batch.ids[0]}-{batch.ids[-1]}",
-                "attempt": os.urandom(8).hex(),
-                "batch": f"batch{batch.number}",
-            }[self.parts["token"]]
-        return settings
 
     def tick(self):
         """Do the timer's work once. The next tick repeats a commit that fails."""

@@ -20,7 +20,7 @@ import redis
 
 from tests.verdicts.faults import Killed
 from tests.verdicts.sources import deployment
-from tests.verdicts.sources.case import SourceCase
+from tests.verdicts.sources.case import DatabaseCase, SourceCase
 from tests.verdicts.sources.loader import LEASE_SECONDS, TIMERS, Program
 
 
@@ -31,7 +31,26 @@ class Fault(StrEnum):
     LATE_KILL = "a kill after the timer has fired"  # only at an insert
 
 
-def first_wrong_run(case: SourceCase, environment: dict[str, str]) -> str | None:
+class Table:
+    """Stands in for the table in ClickHouse."""
+
+    def __init__(self, case: SourceCase) -> None:
+        self._is_replacing = case.has(table="replacing")
+        self._ids: list[int] = []
+        self._block_ids: set[str] = set()
+
+    def insert(self, sql: str, settings: dict[str, str]) -> tuple[int, str]:
+        block_id = settings.get("insert_deduplication_token", sql)
+        if block_id not in self._block_ids:
+            self._block_ids.add(block_id)
+            self._ids += map(int, re.findall(r"\d+", sql))
+        return 200, ""
+
+    def ids(self) -> list[int]:
+        return sorted(set(self._ids) if self._is_replacing else self._ids)
+
+
+def first_wrong_run(case: DatabaseCase, environment: dict[str, str]) -> str | None:
     """Describe the first run that leaves wrong rows, or return None if there is none."""
     plain = _Run(case, environment, None, 0)
     assert plain.final_ids() == case.right_ids, "the loader is wrong without a fault"
@@ -48,12 +67,11 @@ def first_wrong_run(case: SourceCase, environment: dict[str, str]) -> str | None
 class _Run:
     """One run, in which `fault` hits the request with the number `place`."""
 
-    def __init__(self, case: SourceCase, environment: dict[str, str], fault: Fault | None, place: int) -> None:
+    def __init__(self, case: DatabaseCase, environment: dict[str, str], fault: Fault | None, place: int) -> None:
         self._case, self._fault, self._place = case, fault, place
         self._environment = environment | {"CHSIM_RUN_ID": f"r{uuid4().hex}"}
         self._program: Program | None = None
-        self._ids: list[int] = []
-        self._block_ids: set[str] = set()
+        self._table = Table(case)
         self.requests: list[str] = []  # the target of each
 
     def final_ids(self) -> list[int]:
@@ -66,23 +84,15 @@ class _Run:
             if not has_finished:
                 # The fault may hit the start that follows more input, and then a third is needed.
                 assert self._start() or self._start(), "the loader fails without a fault"
-            if self._case.has_lease and sorted(set(self._ids)) != self._case.right_ids:
+            if self._case.has_lease and sorted(set(self._table.ids())) != self._case.right_ids:
                 time.sleep(LEASE_SECONDS)  # the source's clock ends a lease
                 self._start()
         self._shell(deployment.teardown(self._case))
-        return sorted(set(self._ids) if self._case.has(table="replacing") else self._ids)
+        return self._table.ids()
 
     def send(self, sql: str, settings: dict[str, str], _timeout: None) -> tuple[int, str]:
         """Stand in for `Http.send`."""
-
-        def insert() -> tuple[int, str]:
-            block_id = settings.get("insert_deduplication_token", sql)
-            if block_id not in self._block_ids:
-                self._block_ids.add(block_id)
-                self._ids += map(int, re.findall(r"\d+", sql))
-            return 200, ""
-
-        return self._request("ClickHouse", insert, ConnectionResetError)
+        return self._request("ClickHouse", lambda: self._table.insert(sql, settings), ConnectionResetError)
 
     def _start(self) -> bool:
         """Run the program once, and return whether it exits with 0."""

@@ -11,20 +11,20 @@ from click.testing import CliRunner
 from tests.verdicts import command
 from tests.verdicts.reference import Truth
 from tests.verdicts.sources import deployment
-from tests.verdicts.sources.case import SourceCase
-from tests.verdicts.sources.generator import COUNT, generate
-from tests.verdicts.sources.loader import PARTS
+from tests.verdicts.sources.api_case import ApiCase
+from tests.verdicts.sources.generator import COUNT, DATABASE_COUNT, case_named, generate
 
 GENERATED = list(islice(generate(seed=0), COUNT))
 CASES = [case for case, _ in GENERATED]
+DATABASE_CASES, API_CASES = CASES[:DATABASE_COUNT], CASES[DATABASE_COUNT:]
 
 
 def test_the_generator_repeats_its_loaders_and_half_are_safe():
     assert list(islice(generate(seed=0), COUNT)) == GENERATED
     assert list(islice(generate(seed=1), COUNT)) != GENERATED
-    assert len({case.name for case in CASES}) == 60
-    assert [judgement.truth for _, judgement in GENERATED] == [Truth.SAFE, Truth.UNSAFE] * 30
-    assert all(SourceCase.named(case.name) == case for case in CASES)
+    assert len({case.name for case in CASES}) == 80
+    assert [judgement.truth for _, judgement in GENERATED] == [Truth.SAFE, Truth.UNSAFE] * 40
+    assert all(case_named(case.name) == case for case in CASES)
 
 
 def test_an_unsafe_loader_differs_from_a_safe_one_in_one_part():
@@ -32,12 +32,13 @@ def test_an_unsafe_loader_differs_from_a_safe_one_in_one_part():
         assert len(safe.parts.items() - unsafe.parts.items()) == 1
 
 
-def test_every_value_of_every_part_is_used():
-    for part, values in PARTS.items():
-        assert {case.parts[part] for case in CASES} == set(values)
+@pytest.mark.parametrize("cases", [DATABASE_CASES, API_CASES], ids=["database", "api"])
+def test_every_value_of_every_part_is_used(cases):
+    for part, values in cases[0].known_parts.items():
+        assert {case.parts[part] for case in cases} == set(values)
 
 
-@pytest.mark.parametrize("name", ["flow=direct", "flow=outbox,retry=yes"])
+@pytest.mark.parametrize("name", ["flow=direct", "flow=outbox,retry=yes", "flow=inbox,status=end"])
 def test_a_bad_name_is_a_usage_error(name):
     assert CliRunner().invoke(command.main, ["--sources", name]).exit_code == 2
 
@@ -58,7 +59,7 @@ def test_each_loader_of_a_range_gets_a_line(monkeypatch):
 
 @pytest.mark.slow
 @pytest.mark.sample(10)
-@pytest.mark.parametrize("case", CASES, ids=lambda case: case.name)
+@pytest.mark.parametrize("case", DATABASE_CASES, ids=lambda case: case.name)
 def test_a_single_fault_leaves_wrong_rows_only_in_an_unsafe_loader(case, request):
     from tests.verdicts.sources.reference import first_wrong_run  # its clients would slow down every collection
 
@@ -68,3 +69,30 @@ def test_a_single_fault_leaves_wrong_rows_only_in_an_unsafe_loader(case, request
         address = {"PG_DSN": request.getfixturevalue("postgres_dsn")}
     wrong_run = first_wrong_run(case, {**os.environ, **address})
     assert bool(wrong_run) == bool(case.mistakes), wrong_run
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("case", API_CASES, ids=lambda case: case.name)
+def test_a_single_fault_of_an_api_leaves_wrong_rows_only_in_an_unsafe_loader(case):
+    from tests.verdicts.sources.api_reference import harmful_faults
+
+    assert bool(harmful_faults(case)) == bool(case.mistakes)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("client", ApiCase.known_parts["client"])
+@pytest.mark.parametrize(
+    ("mistake", "faults"),
+    [
+        ("status=end", {"503", "429", "503 outage", "429 outage"}),
+        ("status=retry,throttled=end", {"429", "429 outage"}),
+        ("status=skip,throttled=retry", {"503", "503 outage"}),
+        ("status=retry,throttled=raise,retries=few-then-end", {"503 outage"}),
+        ("throttled=retry,retries=few-then-skip", {"429 outage"}),
+        ("connection=retry,refused=end", {"outage"}),
+    ],
+)
+def test_a_wrong_reaction_needs_its_own_faults(client, mistake, faults):
+    from tests.verdicts.sources.api_reference import harmful_faults
+
+    assert harmful_faults(ApiCase.named(f"client={client},{mistake}")) == faults
