@@ -107,6 +107,42 @@ def test_exits(warm, script, status, output):
     assert (exit.status, exit.output.splitlines()[-1], "sitecustomize" in exit.output) == (status, output, False)
 
 
+HOLDER = f"{LIBRARY}\ndef cycle(): pass\nclass Last:\n    def __del__(self, write=os.write): write(1, b'kept')\n"
+AT_EXIT = {
+    "a file": "out = open('/dev/stdout', 'a'); out.write('kept')",
+    "a file in a library": "library.OUT = open('/dev/stdout', 'a'); library.OUT.write('kept')",
+    "a finalizer in a library": "library.LAST = library.Last()",
+    "a generator in a library": (
+        "def rows(write=os.write):\n    try: yield\n    finally: write(1, b'kept')\n"
+        "library.ROWS = rows(); next(library.ROWS)"
+    ),
+    "a file of C code": (
+        "library.CALLBACK = lambda: 0\n"
+        "out = pyarrow.output_stream(pyarrow.OSFile('/dev/stdout', 'a'), buffer_size=99); out.write(b'kept')"
+    ),
+    "a buffer of the C library": "ctypes.CDLL(None).printf(b'kept')",
+    "an exit handler that imports": "import atexit; atexit.register(lambda: print(__import__('library').WORD)); "
+    "library.WORD = 'kept'",
+    "a thread": "threading.Thread(target=lambda: threading.main_thread().join() or print('kept')).start()",
+}
+
+
+@pytest.mark.parametrize("script", AT_EXIT.values(), ids=AT_EXIT)
+def test_the_exit_loses_nothing(warm, monkeypatch, script):
+    monkeypatch.delenv("PYTHONUNBUFFERED", raising=False)
+    imports = "import pyarrow" if "pyarrow" in script else "import ctypes, threading"
+    assert warm.prepare(f"assert is_warm\n{script}", imports=imports, library=HOLDER).output() == "kept"
+
+
+def test_the_exit_finalizes_what_an_import_has_created(warm):
+    assert warm.prepare("assert is_warm", library=f"{HOLDER}LAST = Last()").output() == "kept"
+
+
+def test_the_exit_does_not_empty_the_preloaded_modules(warm):
+    script = "library.SET = {1}; seen = weakref.ref(library.SET, lambda _, write=os.write: write(1, b'emptied'))"
+    assert warm.prepare(f"{script}; library.SEEN = [seen]", imports="import weakref").output() == ""
+
+
 def test_a_restart_has_another_hash_seed_and_other_ids(warm):
     script = "print(is_warm, hash('a'), library.ID, numpy.random.random()); sys.exit(1)"
     restarts = iter([True, True, False])

@@ -141,12 +141,15 @@ class _Recorder:
 
 def _serve(path: str, own_environment: dict[str, str]) -> None:
     """Return only in a fork."""
+    import atexit
     import gc
     import socket
 
     identity, before = _identity(), dict(os.environ)
     imports = _Imports(os.path.dirname(path), own_environment)
+    earlier = set(sys.modules)
     imports.run()
+    preloaded = _Preloaded(sys.modules.keys() - earlier)
     changed = dict(os.environ.items() - before.items())
     gc.freeze()  # a collection would copy every page
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
@@ -167,6 +170,7 @@ def _serve(path: str, own_environment: dict[str, str]) -> None:
             for inherited in (listener, proxy, forks):
                 inherited.close()
             _become_program(streams, request["environment"] | changed, request["arguments"], request["umask"])
+            atexit.register(id, _AfterExitHandlers(preloaded.leave_intact))
             return
         for stream in streams:
             os.close(stream)
@@ -390,6 +394,58 @@ def _other_threads() -> list[str]:
         except OSError:  # it has ended
             continue
     return [name for name in names if name not in _FORK_SAFE_THREADS]
+
+
+class _Preloaded:
+    """The modules that a parent has imported. Emptying them at a fork's exit takes a third of a short start."""
+
+    def __init__(self, names: set[str]) -> None:
+        self._names = names
+        self._has_finalizer = _needs_finalizers()  # a fork cannot list the frozen objects
+        self._kept: list[object] = [self, *map(sys.modules.get, names)]  # a frozen cycle is never freed
+
+    def leave_intact(self) -> None:
+        """Hide them from Python, which then empties only the program's own modules.
+
+        Any of them may hold an object whose finalizer has work left, so such an object means the usual exit.
+        """
+        has_daemon_thread = len(sys._current_frames()) > 1  # it may still import
+        if has_daemon_thread or self._has_finalizer or _needs_finalizers():
+            return
+        for name in self._names:
+            sys.modules.pop(name, None)
+        self._kept += sys.modules.values()  # so they are emptied even if a library refers to their functions
+
+
+class _AfterExitHandlers:
+    """`atexit` releases the arguments of its handlers after the last one, when non-daemon threads have ended."""
+
+    def __init__(self, action: Callable[[], None]) -> None:
+        self._action = action
+
+    def __del__(self) -> None:
+        self._action()
+
+
+def _needs_finalizers() -> bool:
+    import gc
+
+    objects = gc.get_objects()
+    kinds = {kind for kind in set(map(type, objects)) if hasattr(kind, "__del__")} - {_AfterExitHandlers}
+    return any(_has_work_left(each) for each in objects if type(each) in kinds)
+
+
+def _has_work_left(each: Any) -> bool:
+    """Return False if the object's finalizer is known to do nothing that the end of the process would not."""
+    kind = type(each)
+    if kind.__name__ == "generator":
+        return bool(each.gi_frame and each.gi_code.co_name != "<genexpr>")
+    if kind.__module__ != "_io":
+        return kind.__module__ != "socket"
+    try:  # Python flushes the standard streams anyway
+        return bool(each.writable() and each.fileno() > 2)
+    except ValueError:  # it is closed, or in memory
+        return False
 
 
 def _become_program(streams: list[int], environment: dict[str, str], arguments: list[str], umask: int) -> None:
