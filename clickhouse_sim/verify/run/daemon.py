@@ -26,6 +26,7 @@ LATER_STOP_SECONDS = _BACKOFF_SECONDS + _LINGER_SECONDS  # after a failure witho
 _QUIET_SECONDS = 1.0
 _QUERY_SECONDS = 0.2
 _LONGEST_QUERY_PAUSE_SECONDS = 2.0
+_QUERY_PAUSE_IN_WRITE_SECONDS = 5.0
 _USUAL_IDLE_SECONDS = 2.0  # without --until-idle: after the driver, and after the first part of the input
 
 
@@ -105,18 +106,20 @@ class _Goal:
         self._ended_writes = 0
         self.holds_since = math.inf
 
-    def check(self, now: float, last_write: float, ended_writes: int) -> None:
-        """Run the query if it is due. While it is false and no write ends, as during a lease, its pauses double."""
+    def check(self, now: float, last_write: float, writes: Sequence[Statement]) -> None:
+        """Run the query if it is due. While no write ends, as during a lease or `--linger`, its pauses double."""
+        ended_writes = sum(write.ended is not None for write in writes)
         if ended_writes != self._ended_writes:
             self._ended_writes, self._pause = ended_writes, _QUERY_SECONDS
-        if now < self._queried + self._pause:
+        due = self._queried + self._pause
+        if ended_writes < len(writes):  # the stop must wait anyway, and the answer matters only if writes overlap
+            due = max(self._queried, writes[0].started) + _QUERY_PAUSE_IN_WRITE_SECONDS
+        if now < due:
             return
         holds = self._backend.holds(self._sql)
         self._queried = time.monotonic()
         self.holds_since = min(self.holds_since, self._queried) if holds else math.inf
-        if holds:
-            self._pause = _QUERY_SECONDS
-        elif self._caught_up_with < last_write <= now - _QUIET_SECONDS:
+        if not holds and self._caught_up_with < last_write <= now - _QUIET_SECONDS:
             self._caught_up_with, self._pause = last_write, _QUERY_SECONDS
             self._backend.catch_up()
         else:
@@ -191,7 +194,7 @@ class _Finished:
             return True
         if self.goal is None:
             return False
-        self.goal.check(now, last_write, sum(write.ended is not None for write in writes))
+        self.goal.check(now, last_write, writes)
         return self._has_settled(self.goal.holds_since)
 
     def _has_settled(self, goal_since: float) -> bool:

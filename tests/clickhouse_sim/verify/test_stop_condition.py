@@ -131,7 +131,7 @@ UNTIL = {
     "a lost response is retried first": ([failed(1), write(6)], 1, (7, [])),
     "a queued retry is awaited": ([failed(1), write(2, rows=(2,)), write(6)], 1, (7, [])),
     "a slow response is awaited": ([write(1, 6)], 1, (6, [])),
-    "writes always overlap": ([write(at, at + 2) for at in range(1, 60)], 5, (16, [])),
+    "writes always overlap": ([write(at, at + 2) for at in range(1, 60)], 5, (17, [])),
     "one catch-up for each quiet period": ([write(1), write(5)], 9, (9, [2, 6])),
     "no catch-up during a backoff": ([failed(1), write(6)], 9, (9, [7])),
 }
@@ -164,6 +164,26 @@ def test_a_false_query_is_repeated_less_often_until_the_next_write(monkeypatch):
     statements.append(write(clock.now))
     clock.now += 0.25
     assert should_stop(0)
+
+
+def test_a_true_query_is_repeated_less_often_but_again_after_a_write(monkeypatch):
+    clock, statements, queries = SimpleNamespace(now=0.0), [write(0.01)], []
+    monkeypatch.setattr(daemon, "time", SimpleNamespace(monotonic=lambda: clock.now))
+    backend = SimpleNamespace(holds=lambda _: queries.append(clock.now) or len(statements) == 1)
+    should_stop = stop_condition(Options(("daemon",), until="SELECT 1", linger=45), backend, statements)
+    for tick in range(1, 450):
+        clock.now = tick / 10
+        assert not should_stop(0)
+    assert 20 < len(queries) < 30
+    statements.append(write(clock.now))
+    clock.now += 0.25
+    assert (should_stop(0), queries[-1]) == (False, clock.now)
+
+
+def test_the_query_waits_for_the_end_of_a_write():
+    statements = [replace(write(time.monotonic()), ended=None)]
+    backend = SimpleNamespace(holds=pytest.fail)
+    assert not stop_condition(Options(("daemon",), until="SELECT 1"), backend, statements)(0)
 
 
 def test_a_write_that_fails_during_the_query_is_retried_first():
