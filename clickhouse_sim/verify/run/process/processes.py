@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import signal
+import sys
 import time
 from collections.abc import Iterable
 from contextlib import suppress
@@ -71,9 +72,20 @@ class ProcessFinder:
         own_session = os.getsid(process.pid)
         if own_session in (session, os.getsid(0), 0):  # kernel threads have 0
             return own_session == session
-        if not process.cmdline():  # during exec, the arguments and the environment are empty for a moment
-            time.sleep(_EXEC_SECONDS)
         variables = process.environ()
+        if not (variables or process.cmdline()):  # during exec, both are empty for a moment
+            time.sleep(_EXEC_SECONDS)
+        variables = variables or process.environ()
         if variables.get(STATE_VARIABLE) == self._state:
             return self._role in (None, variables.get(ROLE_VARIABLE, ""))
-        return any(file.fd in (1, 2) and file.path == self._output for file in process.open_files())
+        return self._output in _output_paths(process)
+
+
+def _output_paths(process: psutil.Process) -> list[str]:
+    if sys.platform != "linux":
+        return [file.path for file in process.open_files() if file.fd in (1, 2)]
+    paths = []
+    for number in (1, 2):  # `open_files` would examine every descriptor of every concurrent run
+        with suppress(OSError):
+            paths.append(os.readlink(f"/proc/{process.pid}/fd/{number}"))
+    return paths
