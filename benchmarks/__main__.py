@@ -39,7 +39,7 @@ _NAMES = (
     "coordinator",
     "memory",
 )
-_LONG = ("verify-times", "verify-ratios", "verify-batches")
+_LONG = ("verify-times", "verify-cpu", "verify-until", "verify-api", "verify-batches")
 
 
 @click.command()
@@ -63,10 +63,17 @@ _LONG = ("verify-times", "verify-ratios", "verify-batches")
     is_flag=True,
     help="insert, http, catch-up: run both systems on Apache ZooKeeper instead of the built-in coordinator.",
 )
-def main(names: tuple[str, ...], inserts: int, absent_for: int, zookeeper: bool) -> None:
+@click.option(
+    "--passes",
+    type=click.IntRange(min=1),
+    default=3,
+    show_default=True,
+    help="verify-cpu, verify-until, verify-api: passes of each command, whose median counts.",
+)
+def main(names: tuple[str, ...], inserts: int, absent_for: int, zookeeper: bool, passes: int) -> None:
     """Run the named benchmarks, or all of them, against their baselines.
 
-    verify-times, verify-ratios and verify-batches are slow, and run only if they are named.
+    Those that begin with "verify-" are slow, and run only if they are named.
 
     Missing baselines are reported with an install command. Servers listen on loopback, use temporary directories,
     and are stopped and removed on exit.
@@ -80,7 +87,7 @@ def main(names: tuple[str, ...], inserts: int, absent_for: int, zookeeper: bool)
         for name in names or _NAMES:
             click.echo(f"{name} …", err=True)
             try:
-                rows += _bench(name, inserts, absent_for, zookeeper)()
+                rows += _bench(name, inserts, absent_for, zookeeper, passes)()
             except NotMeasured as problem:
                 rows.append(Row(name, "failed", str(problem)))
                 status = 1
@@ -92,7 +99,7 @@ def main(names: tuple[str, ...], inserts: int, absent_for: int, zookeeper: bool)
     sys.exit(status)
 
 
-def _bench(name: str, inserts: int, absent_for: int, on_zookeeper: bool) -> Callable[[], list[Row]]:
+def _bench(name: str, inserts: int, absent_for: int, on_zookeeper: bool, passes: int) -> Callable[[], list[Row]]:
     """Each is imported when it runs: a bench measures no import of another."""
     match name:
         case "hash":
@@ -171,10 +178,22 @@ def _bench(name: str, inserts: int, absent_for: int, on_zookeeper: bool) -> Call
             from benchmarks.verification import verification
 
             return verification
-        case "verify-times" | "verify-ratios":
+        case "verify-times":
             from benchmarks.verify_times import verify_times
 
-            return partial(verify_times, with_release=name == "verify-ratios")
+            return verify_times
+        case "verify-cpu":
+            from benchmarks.verify_costs import verify_cpu
+
+            return partial(verify_cpu, passes)
+        case "verify-until":
+            from benchmarks.verify_costs import verify_until
+
+            return partial(verify_until, passes)
+        case "verify-api":
+            from benchmarks.verify_costs import verify_api
+
+            return partial(verify_api, passes)
         case "verify-batches":
             from benchmarks.verification import many_batches
 

@@ -14,7 +14,7 @@ from benchmarks.processes import NotInstalled, NotMeasured
 
 FIRST_RELEASE = "9ab3d30"
 RELEASE_0_4 = "c567d96"
-RELEASE_0_5 = "123838c"
+RELEASE_0_6 = "3412c19"
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,6 +39,9 @@ class Tree:
         if done.returncode:
             raise NotMeasured(f"a command failed in {self.root}: {done.stderr[-500:]}")
         return done.stdout
+
+    def compile(self) -> None:
+        self.python("-m", "compileall", "-q", "clickhouse_sim", "replica", "coordinator")
 
 
 WORKING_TREE = Tree(ROOT)

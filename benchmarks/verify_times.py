@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ctypes
 import json
 import os
 import shutil
@@ -20,60 +21,49 @@ import psutil
 
 from benchmarks.our_services import ROOT
 from benchmarks.processes import NotInstalled, NotMeasured
-from benchmarks.releases import RELEASE_0_5, WORKING_TREE, Tree, release
-from benchmarks.report import Row, compared
+from benchmarks.releases import WORKING_TREE, Tree, release
+from benchmarks.report import Row
+from clickhouse_sim.verify.run.process.processes import STATE_VARIABLE
 
 SECONDS = "{:,.1f} s"
 
-_FOLDER = ROOT / "build/loaders"
+LOADERS = ROOT / "build/loaders"
 _PYTHON_PACKAGES = (
     *("clickhouse-connect==1.14.0", "clickhouse-driver==0.2.11"),
-    *("aiohttp", "backoff", "pandas", "pyarrow", "tenacity"),
+    *("aiohttp", "backoff", "pandas", "pyarrow", "requests", "tenacity"),
 )
 _SAMPLE_SECONDS = 1.0
+_PR_SET_CHILD_SUBREAPER = 36
 
-
-@dataclass(frozen=True, slots=True)
-class _Program:
-    """`target` is a share of the time of release 0.5.0."""
-
-    name: str
-    arguments: str
-    target: float = 1.15
-
-
-_PROGRAMS = (
-    _Program("node_async_wait", "--deployment cloud node node_async_wait.mjs"),
-    _Program("kafka_offsets", "--until-idle 2 --restart python kafka_offsets.py"),
-    _Program("cdc_upsert", "python cdc_upsert.py"),
-    _Program("airflow_swap", "--restart --routing sticky python airflow_swap.py"),
-    _Program("usage_rollups", "--deployment cloud python usage_rollups.py", 0.6),
-    _Program("visit_buffers", "python visit_buffers.py", 0.6),
-)
+_PROGRAMS = {
+    "node_async_wait": "--deployment cloud node node_async_wait.mjs",
+    "kafka_offsets": "--until-idle 2 --restart python kafka_offsets.py",
+    "cdc_upsert": "python cdc_upsert.py",
+    "airflow_swap": "--restart --routing sticky python airflow_swap.py",
+    "usage_rollups": "--deployment cloud python usage_rollups.py",
+    "visit_buffers": "python visit_buffers.py",
+}
 
 
 @dataclass(frozen=True, slots=True)
 class Measured:
     seconds: float
-    megabytes: float  # the peak of verify and all its child processes
+    cpu_seconds: float  # of verify and all its child processes
+    own_cpu_seconds: float  # without the program, as of each process's last sample
+    megabytes: float  # the peak of all processes
     report: dict[str, Any]
 
 
-def verify_times(*, with_release: bool = False) -> list[Row]:
-    """Verify each program once. With `with_release`, release 0.5.0 verifies it next."""
-    path, rows = _install_loaders(), []
-    with compiled_release(RELEASE_0_5) as earlier:
-        for program in _PROGRAMS:
-            arguments = ["--schema", f"{program.name}.sql", *program.arguments.split()]
-            ours, seconds, runs = measure(WORKING_TREE, arguments, _FOLDER, path), None, None
-            if with_release:
-                before = measure(earlier, arguments, _FOLDER, path)
-                seconds, runs = before.seconds, before.report["executions"]
-            what = f"verify {program.name}"
-            rows.append(compared(what, ours.seconds, "0.5.0", seconds, SECONDS, False, program.target))
-            rows.append(compared(f"{what}, runs", ours.report["executions"], "0.5.0", runs, "{:,.0f}", False))
-            rows.append(Row(f"{what}, starts", f"{ours.report['starts']:,}"))
-            rows.append(Row(f"{what}, peak memory", f"{ours.megabytes:,.0f} MB"))
+def verify_times() -> list[Row]:
+    """Verify each program once."""
+    path, rows = install_loaders(), []
+    for name, arguments in _PROGRAMS.items():
+        ours = measure(WORKING_TREE, ["--schema", f"{name}.sql", *arguments.split()], LOADERS, path)
+        what = f"verify {name}"
+        rows.append(Row(what, SECONDS.format(ours.seconds)))
+        rows.append(Row(f"{what}, runs", f"{ours.report['executions']:,}"))
+        rows.append(Row(f"{what}, starts", f"{ours.report['starts']:,}"))
+        rows.append(Row(f"{what}, peak memory", f"{ours.megabytes:,.0f} MB"))
     return rows
 
 
@@ -84,7 +74,7 @@ def compiled_release(commit: str) -> Iterator[Tree]:
             tree = release(commit, Path(folder))
         except NotInstalled as problem:
             raise NotMeasured(str(problem)) from None
-        tree.python("-m", "compileall", "-q", "clickhouse_sim", "replica", "coordinator")
+        tree.compile()
         yield tree
 
 
@@ -92,8 +82,9 @@ def measure(tree: Tree, arguments: Sequence[str | Path], folder: Path | None = N
     """Measure the whole command. `path` precedes the PATH of its program. Raises NotMeasured."""
     command = [sys.executable, "-m", "clickhouse_sim", "verify", "--format", "json", *map(str, arguments)]
     environment = tree.environment() | {"PATH": os.pathsep.join(filter(None, (path, os.environ["PATH"])))}
-    started = time.perf_counter()
+    started, earlier_cpu = time.perf_counter(), _cpu_of_ended_children()
     with (
+        _adopting_orphans(),
         ThreadPoolExecutor(1) as pool,
         subprocess.Popen(
             command,
@@ -104,7 +95,7 @@ def measure(tree: Tree, arguments: Sequence[str | Path], folder: Path | None = N
             text=True,
         ) as process,
     ):
-        peak = pool.submit(_peak_bytes, psutil.Process(process.pid))
+        samples = pool.submit(_sample, psutil.Process(process.pid))
         try:
             output, errors = process.communicate()
         finally:
@@ -112,26 +103,48 @@ def measure(tree: Tree, arguments: Sequence[str | Path], folder: Path | None = N
         seconds = time.perf_counter() - started
     if process.returncode:
         raise NotMeasured(f"verify exited with {process.returncode}: {errors[-500:]}")
-    return Measured(seconds, peak.result() / 1e6, json.loads(output))
+    peak, own_cpu = samples.result()
+    return Measured(seconds, _cpu_of_ended_children() - earlier_cpu, own_cpu, peak / 1e6, json.loads(output))
 
 
-def _peak_bytes(process: psutil.Process) -> int:
-    """The proportional set size counts a page that several processes share only once."""
-    peak = 0
+def _cpu_of_ended_children() -> float:
+    times = os.times()
+    return times.children_user + times.children_system
+
+
+@contextmanager
+def _adopting_orphans() -> Iterator[None]:
+    """A process's CPU time counts only for ancestors that wait for it, and an SQL engine outlives its parent."""
+    if sys.platform != "linux":
+        raise NotMeasured("the benchmarks of verify need Linux")
+    prctl, earlier = ctypes.CDLL(None).prctl, set(psutil.Process().children())
+    prctl(_PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
+    try:
+        yield
+    finally:
+        psutil.wait_procs(set(psutil.Process().children()) - earlier, timeout=10)
+        prctl(_PR_SET_CHILD_SUBREAPER, 0, 0, 0, 0)
+
+
+def _sample(process: psutil.Process) -> tuple[int, float]:
+    """Return the peak of the proportional set size, which counts a shared page once, and verify's own CPU time."""
+    peak, own_cpu = 0, {}
     with suppress(psutil.NoSuchProcess):
         while process.is_running():
             total = 0
             for member in (process, *process.children(recursive=True)):
                 with suppress(psutil.Error):
                     total += member.memory_full_info().pss
+                    if (variables := member.environ()) and STATE_VARIABLE not in variables:
+                        own_cpu[member] = sum(member.cpu_times()[:2])
             peak = max(peak, total)
             time.sleep(_SAMPLE_SECONDS)
-    return peak
+    return peak, sum(own_cpu.values())
 
 
-def _install_loaders() -> str:
+def install_loaders() -> str:
     """The loaders use clients that the project does not depend on. Return the folder of their Python."""
-    shutil.copytree(ROOT / "examples/ordinary", _FOLDER, dirs_exist_ok=True)
+    shutil.copytree(ROOT / "examples/ordinary", LOADERS, dirs_exist_ok=True)
     npm_options = ("--silent", "--no-audit", "--no-fund", "--no-update-notifier", "--ignore-scripts", "--prefix", ".")
     for command in (
         (sys.executable, "-m", "venv", "venv"),
@@ -139,9 +152,9 @@ def _install_loaders() -> str:
         ("npm", "install", *npm_options, "@clickhouse/client"),
     ):
         try:
-            subprocess.run(command, cwd=_FOLDER, check=True, stdout=sys.stderr)
+            subprocess.run(command, cwd=LOADERS, check=True, stdout=sys.stderr)
         except (OSError, subprocess.CalledProcessError) as problem:
             raise NotMeasured(
                 f"cannot install the clients of the loaders, which needs pip and npm: {problem}"
             ) from None
-    return str(_FOLDER / "venv/bin")
+    return str(LOADERS / "venv/bin")
