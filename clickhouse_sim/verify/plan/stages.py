@@ -1,4 +1,22 @@
-"""Choose the runs of a plan in stages, each from what the earlier ones have shown."""
+"""Choose the runs of a plan in stages, each from what the earlier ones have shown.
+
+| Stage          | Runs                                      | Shows                                          |
+|----------------|-------------------------------------------|------------------------------------------------|
+| first faults   | closed connections, lag and long waits    | most wrong places, and the site of each place  |
+| leading faults | one fault of each family                  | most other findings                            |
+| chained probes | each error once at each site, in few runs | the reaction to each error                     |
+| other probes   | the errors that are left, and outages     | the same                                       |
+| comparisons    | each error at the places of threads       | which of those react as their site does        |
+| other faults   | the cells that no reaction makes alike    |                                                |
+| stalls         | `stalled-request`                         | whether slow responses need runs               |
+| rest           | `slow-response`, and combinations         |                                                |
+| single runs    | the cells that a sweep may have masked    |                                                |
+
+The order is safe because it decides only how many runs are needed. A cell leaves `_open` in one of two ways: it is
+planned, or it gets a leader with the same outcome key, which only recorded reactions can give it. If a reaction has
+not arrived when a stage is planned, the cell runs itself. The rest takes every cell that is still open, and one that
+never runs stays a gap. Only the single runs depend on earlier results to exist, so the rest awaits all of those.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +40,7 @@ _PLACES_PER_CHAIN = 12  # a wrong run is divided, which takes longer the more fa
 _PLACES_PER_SITE = _PLACES_PER_CHAIN - 1  # so that a loop and its last batch share a chain
 # These find most losses at a source, and a lease makes them long.
 _FIRST_WITH_A_SOURCE = ("kill-program-before-insert", "kill-program-after-insert", "kill-program-in-outage")
-_LATER_DELAYS = ("stalled-request", "slow-response")  # each is usually alike to an earlier one
+_STALL, _SLOW_RESPONSE = "stalled-request", "slow-response"  # each is usually alike to an earlier one
 
 
 class Purpose(IntEnum):
@@ -91,25 +109,46 @@ class Stages:
 
     def __iter__(self) -> Iterator[Stage]:
         if self._options.runs_every_cell:
-            yield Stage([*self._cells(lambda cell: True), *self.combinations])
+            yield self._rest()
             return
-        first = self._cells(lambda cell: self._is_first(cell) or self._waits_beside_others(cell))
-        self._expect(has_probes=True)
-        yield Stage(first, lambda group: not (group.is_delay or _may_await_lease(group.cells[0])))
-        leading = self._cells(lambda cell: cell.fault.name in LEADING)
-        self._expect(has_probes=True)
-        yield Stage(leading)
-        yield Stage(self._chains(), _are_probes)
+        yield self._first_faults()
+        yield self._leading_faults()
+        yield Stage(self._chained_probes(), _are_probes)
         self._expect(has_probes=False)
         yield Stage(self._other_probes(), _are_probes)
         yield Stage(self._comparisons(), _are_probes)
-        others = [*self._whole_outages(), *self._cells(lambda cell: cell.fault.name not in _LATER_DELAYS)]
+        yield self._other_faults()
+        yield self._stalls()
+        yield self._rest()
+        yield self._single_runs()
+
+    def _first_faults(self) -> Stage:
+        """Probes are placed by site, and a site includes the reaction to a closed connection, so that is awaited."""
+        groups = self._cells(lambda cell: self._is_first(cell) or self._waits_beside_others(cell))
+        self._expect(has_probes=True)
+        return Stage(groups, lambda group: not (group.is_delay or _may_await_lease(group.cells[0])))
+
+    def _leading_faults(self) -> Stage:
+        groups = self._cells(lambda cell: cell.fault.name in LEADING)
+        self._expect(has_probes=True)
+        return Stage(groups)
+
+    def _other_faults(self) -> Stage:
+        groups = [*self._whole_outages(), *self._cells(lambda cell: cell.fault.name not in (_STALL, _SLOW_RESPONSE))]
         self._expect(has_probes=False)
-        yield Stage(others)
-        yield Stage(self._cells(lambda cell: cell.fault.name == _LATER_DELAYS[0]))
+        return Stage(groups)
+
+    def _stalls(self) -> Stage:
+        return Stage(self._cells(lambda cell: cell.fault.name == _STALL))
+
+    def _rest(self) -> Stage:
         self.expected = []
-        yield Stage([*self._cells(lambda cell: True), *self.combinations], awaits_all=True)
-        yield Stage(self._cells(lambda cell: True))  # the single runs that the last sweeps have called for
+        groups = [*self._cells(lambda cell: True), *self.combinations]
+        return Stage(groups, awaits_all=not self._options.runs_every_cell)
+
+    def _single_runs(self) -> Stage:
+        """No cell is open by now. `_cells` adds those that the last sweeps have entangled."""
+        return Stage(self._cells(lambda cell: False))
 
     def _is_first(self, cell: Injection) -> bool:
         """These find most wrong places, and the sites. A swap is the riskiest statement, so it waits for no probe."""
@@ -174,7 +213,7 @@ class Stages:
     def _key(self, cell: Injection) -> Hashable:
         return cell if self._options.runs_every_cell else self._record.outcome_key(cell) or cell
 
-    def _chains(self) -> list[Group]:
+    def _chained_probes(self) -> list[Group]:
         """A program that exits at a probe gets the next one at that place after its restart, in the same run.
 
         So many failures in a row must not exceed an outage.
@@ -238,8 +277,10 @@ class Stages:
                 wanted[record.site(cell), record.signal(cell)].append(cell)
         probes: dict[Place, list[Injection]] = defaultdict(list)
         for (_, signal), cells in wanted.items():
-            # At the first batch, starting over looks like a retry. That place is left to the outages.
-            choices = cells if signal.lasts else cells[:0:-1][:_PLACES_PER_SITE] or cells
+            choices = cells
+            if len(cells) > 1 and not signal.lasts:
+                # At the first batch, starting over looks like a retry. That place is left to the outages.
+                choices = list(reversed(cells[1:]))[:_PLACES_PER_SITE]
             cell = min(choices, key=lambda cell: len(probes[cell.place]))
             probes[cell.place].append(cell)
         return {place: cells for place, cells in sorted(probes.items()) if cells}
