@@ -43,6 +43,7 @@ class Effect(Enum):
     LOSE_SOURCE_REPLY = auto()
     LOSE_SOURCE_REQUEST = auto()
     SOURCE_OUTAGE = auto()
+    SOURCE_ERROR = auto()  # with the fault's `status`
     KILL_BEFORE_SOURCE_REQUEST = auto()
 
 
@@ -50,6 +51,7 @@ _AT_SOURCE = (
     Effect.LOSE_SOURCE_REPLY,
     Effect.LOSE_SOURCE_REQUEST,
     Effect.SOURCE_OUTAGE,
+    Effect.SOURCE_ERROR,
     Effect.KILL_BEFORE_SOURCE_REQUEST,
 )
 _ENDING_PROGRAM = (
@@ -99,6 +101,7 @@ class Fault:
     needs_retry: bool = False
     is_default: bool = True
     rows: int = 0
+    status: int = 0  # another service answers with it, instead of refusing connections
     pause_share: float = 0.0  # it fires after this share of the program's pause before its next statement
 
     def __hash__(self) -> int:
@@ -530,7 +533,23 @@ FAULTS = {
             "source-outage",
             _AFTER,
             Effect.SOURCE_OUTAGE,
-            "All connections to another service close, for several attempts",
+            "All connections to another service close, and it refuses new ones for several attempts",
+        ),
+        Fault("source-503", _AFTER, Effect.SOURCE_ERROR, "An HTTP source answers one request with 503", status=503),
+        Fault("source-429", _AFTER, Effect.SOURCE_ERROR, "An HTTP source answers one request with 429", status=429),
+        Fault(
+            "source-503-outage",
+            _AFTER,
+            Effect.SOURCE_OUTAGE,
+            "An HTTP source answers with 503, for several attempts",
+            status=503,
+        ),
+        Fault(
+            "source-429-outage",
+            _AFTER,
+            Effect.SOURCE_OUTAGE,
+            "An HTTP source answers with 429, for several attempts",
+            status=429,
         ),
         Fault(
             "kill-program-before-source-request",

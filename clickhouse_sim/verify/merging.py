@@ -106,7 +106,7 @@ def _joined_runs(reports: Sequence[Report]) -> list[Run]:
 def _joined_services(reports: Sequence[Report]) -> list[Service]:
     """Return each service once. It counts as faulted if it was in any part."""
     services = [service for report in reports for service in report.services]
-    services.sort(key=lambda service: service.faulted)
+    services.sort(key=lambda service: (service.faulted, service.error_responses))
     return list({service.address: service for service in services}.values())
 
 

@@ -20,11 +20,12 @@ PROGRAM, COORDINATOR = "program", "coordinator"  # the actors of a step, besides
 
 @dataclass(frozen=True, slots=True)
 class Cause:
-    """`kind` is a stable name for programs."""
+    """`kind` is a stable name for programs. With `may_be_lease`, the source may still deliver the lost rows."""
 
     kind: str
     explanation: str
     remedy: str
+    may_be_lease: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,6 +100,20 @@ class StatementSummary:
     fault: str = ""
     stale: tuple[str, ...] = ()
     inserts: tuple[int, ...] = ()
+    start: int = 0  # the number of restarts before it
+
+
+@dataclass(frozen=True, slots=True)
+class RequestSummary:
+    """A request to another service, which followed the statement `after`. `left_out` more are not listed."""
+
+    after: int
+    service: str
+    request: str
+    outcome: str
+    fault: str = ""
+    start: int = 0
+    left_out: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,7 +122,7 @@ class Run:
 
     A fault is at the insert `position`, at `statement`, in the whole run, or at several `places` of a sweep. With
     other combinations, `schedule` lists the faults as `--schedule` does. `gap` is the name that `--accept` takes.
-    `statements` and `steps` are empty after a pass.
+    `statements`, `requests` and `steps` are empty after a pass.
     """
 
     fault: str
@@ -128,6 +143,8 @@ class Run:
     gap: str = ""
     confirm: str = ""  # the command that repeats a finding of the model on real servers
     renumbered: tuple[str, ...] = ()  # the places of the faults, if this run numbers them differently
+    requests: tuple[RequestSummary, ...] = ()
+    settle: str = ""  # the command that repeats the run with a long wait for the source's lease
 
     @property
     def name(self) -> str:
@@ -185,6 +202,7 @@ class Service:
     address: str
     faulted: bool
     reason: str = ""
+    error_responses: bool = False  # it has also answered with error statuses; otherwise only its connections failed
 
 
 @dataclass(slots=True)

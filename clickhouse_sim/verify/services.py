@@ -35,9 +35,10 @@ def services_of(
     for result in results:
         obstacles |= result.services
     faulted = {name for result in results for name in result.faulted_services}
+    answering = {name for result in results for name in result.answering_services}
     for name, obstacle in obstacles.items():
         if name in faulted:
-            yield Service(name, True)
+            yield Service(name, True, error_responses=name in answering)
         elif obstacle or why_unwatched:
             yield Service(name, False, obstacle or why_unwatched)
         elif name not in usual:

@@ -255,7 +255,10 @@ class _Verification:
 
     def _observe(self, backend: Backend, first: Stated | None) -> Observation:
         launcher = self.shortcuts.launcher(is_first=first is None)
-        return self.work.counted(observe(backend, self.options, Conditions(), first, launcher=launcher))
+        seen = observe(backend, self.options, Conditions(), first, launcher=launcher)
+        if launcher.monitor:
+            launcher.monitor.check()
+        return self.work.counted(seen)
 
     def count_work(self) -> None:
         report, work = self.report, self.work
@@ -288,8 +291,8 @@ class _Verification:
         plan = Plan(options, baseline.clean, baseline.again, baseline.places)
         if options.faults:
             self.fixed += [self._without_place(fault) for fault, cells in plan.own.items() if not cells]
-        for service in sorted(plan.turns.sessions.intersection(plan.turns.services)):
-            report.assumed.insert(1, f"faults around each insert stand for all requests to {service}, which vary")
+        for service in plan.turns.in_background:
+            report.assumed.insert(1, f"the requests to {service} that recur stand for the others, which vary")
         with self.backends.borrowed() as backend:
             mode = self.shortcuts.choose(baseline, backend, sum(map(len, plan.own.values())))
         report.hint = self.shortcuts.hint
@@ -319,6 +322,8 @@ class _Verification:
         where = "no statement can be affected by it"
         if fault.needs_sent_status:
             where = "the client asks for no progress headers, so every error has its own status"
+        elif fault.status:
+            where = self.shortcuts.why_unwatched or "no service that verify can fault gets requests in plain HTTP/1.1"
         elif fault.hits_source:
             where = self.shortcuts.why_unwatched or "no request to another service can have it"
         elif fault.point:

@@ -68,10 +68,10 @@ class VerifyProgress(Watcher):
             f"Found after {_duration(self._clock() - self._started)}: {run.verdict} under {run.heading}",
             *(f"  {difference.summary}" for difference in run.differences),
             f"  Cause:  {run.cause.explanation}",
-            f"  Remedy: {run.cause.remedy}",
-            f"  Repeat: {run.repeat}",
-            "",
         ]
+        if run.settle:
+            lines.append(f"  Settle: {run.settle}")
+        lines += [f"  Remedy: {run.cause.remedy}", f"  Repeat: {run.repeat}", ""]
         write("".join(f"{printable(line)}\n" for line in lines), err=True)
 
 

@@ -26,7 +26,7 @@ from clickhouse_sim.verify.explain.removal_causes import cancelled_rows, deleted
 from clickhouse_sim.verify.explain.session_causes import refilled_temporary_table
 from clickhouse_sim.verify.explain.shard_causes import scattered_rows, shared_flush
 from clickhouse_sim.verify.explain.sharding_keys import key_changes
-from clickhouse_sim.verify.explain.source_causes import source_cause
+from clickhouse_sim.verify.explain.source_causes import source_cause, with_lease
 from clickhouse_sim.verify.explain.stale_causes import stale_cause, stale_lookup
 from clickhouse_sim.verify.explain.statement_causes import repeated_statement, started_over, updated_own_rows
 from clickhouse_sim.verify.explain.value_causes import repeated_update, restamped_retry
@@ -80,7 +80,9 @@ def cause_of(seen: Observation, clean: Observation, judgement: Judgement) -> Cau
         cause = _after_faults(seen, clean, judgement.reason, found)
         if judgement.is_due_to_lag:
             cause = _with_lag(cause, seen, clean, judgement)
-    return _with_timing(cause, seen) if judgement.is_due_to_clock else cause
+    if judgement.is_due_to_clock:
+        cause = _with_timing(cause, seen)
+    return cause if judgement.gap else with_lease(cause, seen, clean, found)
 
 
 def _without_faults(seen: Observation, found: Sequence[Difference]) -> Cause:
@@ -270,7 +272,7 @@ def _fatal_refusal(seen: Observation) -> Statement | None:
 def _before_exit(seen: Observation, refused: Statement | None) -> str:
     """Return the end of a sentence that names the event before the exit, or "" if none is known."""
     if source_hits := seen.history.traffic.hits:
-        return f" after {source_hits[-1].injection.fault.name} at {source_hits[-1].turn.service}"
+        return f" after {source_hits[-1].injection.fault.name} at {source_hits[-1].service}"
     if refused:
         return f" after the server refused {refused.label}: {refused.summary().error} ({refused.error})"
     if hits := seen.hits[: min(seen.history.exits, default=0)]:  # those before the first exit

@@ -15,6 +15,10 @@ from clickhouse_sim.verify.report import Cause
 from replica.api.commands import RowSource
 from replica.api.errors import QueryWithSameIdIsAlreadyRunning, SessionIsLocked, UnknownStatusOfInsert
 
+SAVED_POSITION = (
+    "A saved position must not pass any row that is not stored. It does if saved before the insert, or if threads or "
+    "the input's order put later rows first."
+)
 _BY_ACKNOWLEDGEMENT = "Count progress by acknowledged batches, not by attempts or by the rows that a SELECT finds."
 _RETRY = "Retry the same insert until it succeeds."
 _STILL_RUNNING = (QueryWithSameIdIsAlreadyRunning.name, SessionIsLocked.name)
@@ -175,7 +179,7 @@ class _Aftermath:
         return Cause(
             "early-checkpoint",
             f"After its restart, the program did not repeat {self._hit.place}, which had not been acknowledged.",
-            "Record progress only after the insert has succeeded. With threads, wait for all earlier ones too.",
+            SAVED_POSITION,
         )
 
 

@@ -15,6 +15,7 @@ from replica.api.errors import BadArguments
 
 MOST_MUTATED_PARTS = 8  # max_replicated_mutations_in_queue; each takes a run
 MOST_FILE_CHANGES = 16  # after one write, of files whose names differ only in numbers; each takes a run
+_VARYING_BYTES, _VARYING_SHARE = 2, 0.1  # of one request in two runs, as by the digits of an id or a time
 
 Place = tuple[int, int]
 """The number of a statement in the run without faults, and that of one of its inserts or 0."""
@@ -37,13 +38,24 @@ class FileChange:
 
 @dataclass(frozen=True, slots=True)
 class Turn:
-    """A request to another service. See `traffic.py`."""
+    """A request to another service. See `traffic.py`.
+
+    Another run finds it as the `occurrence`-th request that it `resembles`, so that a health check or a heartbeat
+    does not displace it.
+    """
 
     service: str
     after: int  # the number of the latest statement, or 0
     number: int  # from 1; 0 stands for the moment before that statement's response
-    word: str = ""
-    occurrence: int = 1  # its number among the turns with that word, or without any
+    word: str = ""  # only for its name
+    occurrence: int = 1
+    size: int = 0  # in bytes; if 0, it resembles any request
+    endpoint: str = ""  # the method and path of a request of HTTP
+
+    def resembles(self, size: int, endpoint: str) -> bool:
+        if self.endpoint or endpoint:
+            return self.endpoint == endpoint or not self.size
+        return not self.size or abs(size - self.size) <= _VARYING_BYTES + _VARYING_SHARE * self.size
 
 
 @dataclass(frozen=True, slots=True)
@@ -175,9 +187,9 @@ class Conditions:
 
     # --- the source of its input; see `Redelivery` ---
     has_service: bool = False  # it uses a service other than ClickHouse
-    has_session: bool = False  # it is a daemon, and a session may outlive it; see `Traffic`
     has_driver: bool = False  # --driver was given
     has_lease: bool = False  # --redelivery was given
+    is_refilled: bool = False  # --setup was given, so reading may use up the source
     usual_rows: UsualRows | None = None  # None unless a run can wait for its source to deliver them
     longest_pause: float = 0.0  # the most seconds before a write in the runs without faults
     awaits_source: bool = False  # a daemon keeps running while usual rows are missing

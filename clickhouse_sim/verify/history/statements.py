@@ -259,7 +259,15 @@ class Statement:
         inserts = tuple(each.number for each in self.attempts)
         refusal = redacted(self.refusal)
         return StatementSummary(
-            self.number, self.replica, self.text, self.outcome, refusal, self.fault, tuple(self.stale), inserts
+            self.number,
+            self.replica,
+            self.text,
+            self.outcome,
+            refusal,
+            self.fault,
+            tuple(self.stale),
+            inserts,
+            self.start,
         )
 
 
@@ -323,7 +331,6 @@ class History:
         self.traffic = Traffic()
         self.first_part = 0  # the number of statements before --more-input ran
         self.waited_since = 0.0  # the time.monotonic() from which a daemon only waited for missing rows
-        self.was_locked_out = False  # a restart got its first rows only after the session of the last one had ended
         self.missing_rows = 0  # those of `Conditions.usual_rows` that were not acknowledged in the end
         self.vocabulary = vocabulary
 

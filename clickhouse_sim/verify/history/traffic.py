@@ -1,7 +1,7 @@
 """What a program exchanged with services other than ClickHouse in one run, such as its broker or database.
 
-verify knows none of their protocols. It sees *turns*: a turn is the first request of a connection, or one that
-follows a reply. The turns with each service are counted from the latest ClickHouse statement:
+A *turn* is a request of the program: a message of HTTP/1.1, or in any other protocol one write. The turns with each
+service are counted from the latest ClickHouse statement:
 
     turn 1 before any statement    LRANGE
     statement 1                    INSERT
@@ -12,40 +12,66 @@ follows a reply. The turns with each service are counted from the latest ClickHo
 from __future__ import annotations
 
 import math
-import time
-from collections import Counter
-from dataclasses import dataclass, field
+from collections import Counter, defaultdict
+from dataclasses import dataclass, field, replace
 
+from clickhouse_sim.access.redaction import redacted
 from clickhouse_sim.verify.history.schedule import Injection, Turn
+from clickhouse_sim.verify.report import RequestSummary
+from replica.protocol.plurals import counted
 
 MOST_TURNS = 16  # with one service, between two statements; each takes several runs
 MOST_TURNS_OF_A_KIND = 3  # such as polls, or one acknowledgement for each message
 
 
-@dataclass(slots=True)
+@dataclass(eq=False, slots=True)
 class Exchange:
-    """One turn, and what became of it."""
+    """One turn, and what became of it. With the turn number 0, it is a fault between requests."""
 
     turn: Turn
     start: int  # the number of restarts before it
-    size: int  # of its first packet
-    started: float = field(default_factory=time.monotonic)
-    has_reply: bool = False
+    label: str = ""
+    reply_bytes: int = 0
+    status: int = 0  # of a reply of HTTP
+    fault: str = ""
+    failure: str = ""  # what that fault did to it
+    is_repetition: bool = False  # it has the bytes of the request that the latest fault hit, in the same start
+    left_out: int = 0  # the turns with its service that follow it, and are not recorded
 
     @property
-    def kind(self) -> str | int:
-        """What distinguishes it from other requests. Under TLS and in binary protocols, that is only its size."""
-        return self.turn.word or self.size
+    def has_reply(self) -> bool:
+        return bool(self.reply_bytes)
+
+    def summary(self) -> RequestSummary:
+        turn = self.turn
+        outcome = f"status {self.status}, " if self.status else ""
+        outcome += f"{counted(self.reply_bytes, 'byte')} received" if self.has_reply else "no reply"
+        request = redacted(self.label) or counted(turn.size, "byte")
+        if self.is_repetition:
+            request += " (sent again)"
+        return RequestSummary(
+            turn.after, turn.service, request, self.failure or outcome, self.fault, self.start, self.left_out
+        )
 
 
 @dataclass(slots=True)
 class SourceHit:
-    """A fault that fired at a turn. With `is_repeated`, the same start has sent the same bytes again."""
+    """A fault that fired at a turn."""
 
     injection: Injection
-    turn: Turn
-    start: int
-    is_repeated: bool = False
+    exchange: Exchange
+
+    @property
+    def service(self) -> str:
+        return self.exchange.turn.service
+
+
+@dataclass(slots=True)
+class _Window:
+    """The turns with one service since the latest statement, restart or failure."""
+
+    sent: Counter[tuple[int, str]] = field(default_factory=Counter)  # by size and endpoint
+    recorded: list[Exchange] = field(default_factory=list)
 
 
 @dataclass(slots=True)
@@ -56,44 +82,48 @@ class Traffic:
     services: dict[str, str] = field(default_factory=dict)
     # The services whose turns overlapped each other or a statement, as with heartbeats and long polls.
     concurrent: set[str] = field(default_factory=set)
-    exchanges: list[Exchange] = field(default_factory=list)  # within the limits above
-    is_sampled: bool = False  # a limit has left out a turn before a later statement
+    exchanges: list[Exchange] = field(default_factory=list)  # within the limits above, and those with a fault
 
     hits: list[SourceHit] = field(default_factory=list)
-    failures: int = 0  # the hits, and the connections that an outage has closed
+    failures: int = 0  # the hits, and the later attempts of outages
     # Times of time.monotonic(): the latest failure, and the first reply of that service afterwards.
     failed_at: float = -math.inf
     recovered_at: float = -math.inf
 
-    _latest: int = 0  # the statement that `_kinds` and `_counts` follow
-    _kinds: Counter[tuple[str, str | int]] = field(default_factory=Counter)
-    _counts: Counter[tuple[str, str]] = field(default_factory=Counter)  # by service and word
-    _has_left_out: bool = False
+    _moment: tuple[int, int, int] = (0, 0, 0)  # the statements, restarts and failures before `_windows`
+    _windows: dict[str, _Window] = field(default_factory=lambda: defaultdict(_Window))
 
-    def add(self, service: str, statements: int, start: int, word: str, size: int) -> Exchange:
+    def add(self, service: str, statements: int, start: int, label: str, size: int, endpoint: str = "") -> Exchange:
         """Number the next turn, and record it unless it is beyond a limit. `statements` have arrived so far."""
-        if statements != self._latest:
-            self.is_sampled |= self._has_left_out
-            self._latest, self._kinds, self._counts = statements, Counter(), Counter()
-        self._counts[service, word] += 1
-        number = sum(count for (other, _), count in self._counts.items() if other == service)
-        exchange = Exchange(Turn(service, statements, number, word, self._counts[service, word]), start, size)
-        recorded = sum(count for (other, _), count in self._kinds.items() if other == service)
-        if recorded < MOST_TURNS and self._kinds[service, exchange.kind] < MOST_TURNS_OF_A_KIND:
-            self._kinds[service, exchange.kind] += 1
+        if self._moment != (statements, start, self.failures):
+            self._moment = (statements, start, self.failures)
+            self._windows.clear()
+        window = self._windows[service]
+        window.sent[size, endpoint] += 1
+        turn = Turn(service, statements, window.sent.total(), label.partition(" ")[0], 1, size, endpoint)
+        exchange = Exchange(turn, start, label)
+        alike = sum(_kind(other.turn) == _kind(turn) for other in window.recorded)
+        if len(window.recorded) < MOST_TURNS and alike < MOST_TURNS_OF_A_KIND:
+            occurrence = sum(count for sent, count in window.sent.items() if turn.resembles(*sent))
+            exchange.turn = replace(turn, occurrence=occurrence)
+            window.recorded.append(exchange)
             self.exchanges.append(exchange)
         else:
-            self._has_left_out = True
+            window.recorded[-1].left_out += 1
         return exchange
 
-    def readable(self) -> set[str]:
-        """Return the services that got a request with a known first word."""
-        return {exchange.turn.service for exchange in self.exchanges if exchange.turn.word}
-
-    def sessions(self) -> set[str]:
-        """Return the services that get binary requests in the background, as Kafka gets heartbeats."""
-        return self.concurrent - self.readable()
+    def add_failure(self, exchange: Exchange, fault: str, failure: str) -> None:
+        exchange.fault, exchange.failure = fault, failure
+        self.failures += 1
+        if exchange not in self.exchanges:
+            self.exchanges.append(exchange)
+            if exchange.turn.number and (recorded := self._windows[exchange.turn.service].recorded):
+                recorded[-1].left_out = max(0, recorded[-1].left_out - 1)
 
     def between(self, first: int, last: int) -> list[Exchange]:
         """Return the turns after the statement `first` and before the statement `last`."""
         return [exchange for exchange in self.exchanges if first <= exchange.turn.after < last]
+
+
+def _kind(turn: Turn) -> str | int:
+    return turn.endpoint or turn.size

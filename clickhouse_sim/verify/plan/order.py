@@ -14,6 +14,7 @@ LEADING = (
     "kill-program-after-insert",
     "kill-program-before-insert",
     "source-lost-reply",
+    "source-503",
     "kill-program-in-outage",
     "kill-between-partitions",
     "kill-between-table-and-view",
@@ -30,6 +31,8 @@ LIKELY = (
     "error-under-200",
     "proxy-502",
     "source-lost-request",
+    "source-429",
+    "source-503-outage",
     "kill-program-before-source-request",
 )
 _SWAP, _CHANGE, _INSERT, _OTHER = range(4)

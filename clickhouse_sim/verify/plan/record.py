@@ -174,7 +174,7 @@ class Record:
         if self.is_threaded(cell):
             return None
         is_last = cell.statement in self._last_batches or cell.statement > self._last_write
-        turn = cell.turn and (cell.turn.service, bool(cell.turn.after), cell.turn.number, cell.turn.word)
+        turn = cell.turn and (cell.turn.service, bool(cell.turn.after), cell.turn.number, cell.turn.endpoint)
         return cell.fault, self._loops[cell.statement], cell.table, is_last, turn
 
     def _situation(self, cell: Injection) -> Situation:

@@ -22,7 +22,6 @@ from clickhouse_sim.verify.history.attempts import Attempt
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.schedule import Injection, Place, Schedule, parse_schedule
 from clickhouse_sim.verify.history.statements import Statement
-from clickhouse_sim.verify.history.words import TAKING
 from clickhouse_sim.verify.options import BadOptions, Options
 from clickhouse_sim.verify.plan.places import Places
 from clickhouse_sim.verify.plan.turns import Turns
@@ -194,7 +193,7 @@ class Plan:
         if fault.effect is Effect.KILL_IN_CHECKPOINT:
             return [cell for write in self._clean.statements for cell in self._in_checkpoint(fault, write)]
         if fault.hits_source:
-            return list(self._at_turns(fault))
+            return [cell for cell in self._at_turns(fault) if cell.turn and self.turns.is_planned(fault, cell.turn)]
         cells = [*self._cells_at_inserts(fault), *self._cells_at_statements(fault)]
         if fault.pause_share:
             return [cell for cell in map(self._in_pause, cells) if cell.seconds]
@@ -263,7 +262,7 @@ class Plan:
 
     def _given_event(self, entry: Injection) -> Injection:
         """Return the cell at a turn or at a change of a file."""
-        cells = self._cells_of(entry.fault)
+        cells = list(self._at_turns(entry.fault)) if entry.fault.hits_source else self._cells_of(entry.fault)
         for cell in cells:
             is_at_place = cell.position == entry.position if entry.position else cell.statement == entry.statement
             if str(cell) == str(entry) or (is_at_place and cell.skip == entry.skip and not entry.turn_name):
@@ -347,11 +346,8 @@ class Plan:
             if sent.error or sent.number in self.places.polls:
                 continue
             cell = self._at_insert(fault, sent.attempts[-1]) if sent.attempts else self._at_statement(fault, sent)
-            # A client may send its other requests together, as in a handshake, and they then make one turn.
-            is_certain = (turn.service in self.turns.regular and turn.word in TAKING) or not turn.number
-            is_last_poll = self._options.is_daemon and turn.after == len(statements) and turn.number > 1
-            by_chance = cell.is_by_chance or is_last_poll or not is_certain
-            name = turn.word or "request"
+            by_chance = cell.is_by_chance or not self.turns.is_certain(turn)
+            name = turn.word or ("request" if turn.number else "idle")
             namesakes[turn.after, name] += 1
             if (count := namesakes[turn.after, name]) > 1:
                 name += f".{count}"

@@ -1,60 +1,80 @@
 """Choose the turns with other services at which faults fire. See `history/traffic.py`.
 
-Each turn of the run without faults is a place. It is found again by its first word, so that a pool's health check
-does not displace it. A Kafka consumer is the exception: its turns are mostly heartbeats and fetches, which cannot be
-told apart. Its places follow the inserts alone: the moment before the insert's response, and the first turn
-afterwards, which is usually the commit.
+Each turn of the run without faults is a place, except among the requests that a daemon sends in the background, such
+as heartbeats and fetches. Those vary between runs, and each kill may have to wait for a lease.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 
 from clickhouse_sim.faults.catalog import Effect, Fault
 from clickhouse_sim.verify.history.schedule import Turn
 from clickhouse_sim.verify.history.statements import History
-from clickhouse_sim.verify.history.traffic import Exchange
+from clickhouse_sim.verify.history.traffic import MOST_TURNS_OF_A_KIND
 
 
 class Turns:
     """Takes both runs without faults."""
 
     def __init__(self, clean: History, again: History, *, is_daemon: bool) -> None:
-        self._clean = clean
+        self._clean, self._again, self._is_daemon = clean, again, is_daemon
         ours, theirs = clean.traffic, again.traffic
+        self._concurrent = ours.concurrent | theirs.concurrent
+        self._inserts = [statement.number for statement in clean.statements if statement.attempts]
         # Those that can be faulted.
         self.services = [name for name, obstacle in ours.services.items() if not obstacle and name in theirs.services]
-        # Those whose places follow the inserts.
-        self.sessions = ours.sessions() | theirs.sessions() if is_daemon else set()
-        # Those that had the same turns in both runs, so that a request which can take rows must come again.
-        self.regular = {
-            service
-            for service in self.services
-            if service not in ours.concurrent | theirs.concurrent and _kinds(clean, service) == _kinds(again, service)
-        }
+        # Those that a daemon also uses in the background.
+        self.in_background = [name for name in self.services if is_daemon and name in self._concurrent]
 
     def of(self, fault: Fault) -> Iterator[Turn]:
+        """Yield every turn at which the fault can fire."""
         for service in self.services:
-            if service in self.sessions:
-                yield from self._after_inserts(fault, service)
-                continue
+            if self._is_daemon and _closes_all(fault):  # a source that pushes its rows may get no request
+                yield from (Turn(service, insert, 0) for insert in self._inserts)
             for exchange in self._clean.traffic.exchanges:
-                if exchange.turn.service == service and _can_fire(fault, exchange):
-                    yield exchange.turn
+                turn = exchange.turn
+                if turn.service != service or (fault.status and not turn.endpoint):
+                    continue
+                if fault.effect is Effect.LOSE_SOURCE_REPLY and not exchange.has_reply:
+                    continue
+                # If its size varies, only its number can find it.
+                yield turn if self._recurs(turn) else replace(turn, occurrence=turn.number, size=0, endpoint="")
 
-    def _after_inserts(self, fault: Fault, service: str) -> Iterator[Turn]:
-        for insert in (statement for statement in self._clean.statements if statement.attempts):
-            if fault.effect in (Effect.LOSE_SOURCE_REQUEST, Effect.SOURCE_OUTAGE):
-                yield Turn(service, insert.number, 0)
-            if fault.effect in (Effect.LOSE_SOURCE_REQUEST, Effect.LOSE_SOURCE_REPLY):
-                yield Turn(service, insert.number, 1)
+    def is_planned(self, fault: Fault, turn: Turn) -> bool:
+        """Return False for a turn that runs only if `--schedule` names it."""
+        if turn.service not in self.in_background or not self._inserts:
+            return True
+        if _closes_all(fault):
+            return not turn.number
+        if turn.after < self._inserts[0]:  # the last ones have read the first batch
+            before = self._clean.traffic.between(0, self._inserts[0])
+            turns = [exchange.turn for exchange in before if exchange.turn.service == turn.service]
+            return turn in turns[-MOST_TURNS_OF_A_KIND:]
+        return bool(turn.size) or turn.number == 1
+
+    def is_certain(self, turn: Turn) -> bool:
+        """Return True if every run has the turn, so that a fault which does not fire there leaves a gap.
+
+        Others can be absent: a client may send several requests as one, and a daemon polls as often as time allows.
+        """
+        if not turn.number:
+            return True
+        if turn.service in self._concurrent or not turn.size:
+            return False
+        if turn.endpoint and not self._is_daemon:
+            return True
+        return turn.number == 1 and turn.after in self._inserts
+
+    def _recurs(self, turn: Turn) -> bool:
+        """Return True if the second run has as many requests that the turn resembles, after the same statement."""
+        others = [exchange.turn for exchange in self._again.traffic.between(turn.after, turn.after + 1)]
+        alike = [other for other in others if other.service == turn.service]
+        return any(
+            turn.resembles(other.size, other.endpoint) and other.occurrence >= turn.occurrence for other in alike
+        )
 
 
-def _can_fire(fault: Fault, exchange: Exchange) -> bool:
-    return exchange.has_reply or fault.effect is not Effect.LOSE_SOURCE_REPLY
-
-
-def _kinds(history: History, service: str) -> list[tuple[int, str | int]]:
-    """Leave out the turns after the last statement, since a daemon polls until it is stopped."""
-    exchanges = history.traffic.between(0, len(history.statements))
-    return [(exchange.turn.after, exchange.kind) for exchange in exchanges if exchange.turn.service == service]
+def _closes_all(fault: Fault) -> bool:
+    return fault.effect is Effect.SOURCE_OUTAGE and not fault.status

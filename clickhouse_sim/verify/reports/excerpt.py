@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from bisect import bisect_left
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Sequence, Set
 from dataclasses import dataclass
 from itertools import groupby
 
@@ -78,13 +78,16 @@ class Gap:
         return text
 
 
-def excerpt(statements: Sequence[StatementSummary], limit: int) -> list[Repeats | Gap]:
+def excerpt(
+    statements: Sequence[StatementSummary], limit: int, before_requests: Set[int] = frozenset()
+) -> list[Repeats | Gap]:
     """Return all statements in order, with at most `limit` entries outside the gaps.
 
     Faults come first, then their neighbors, errors and statements that remove rows, stale reads, and copies of
-    rows, each by their distance from a fault. Others are shown only in a run of up to half the limit.
+    rows, each by their distance from a fault. Others are shown only in a run of up to half the limit. The
+    statements with the numbers in `before_requests` are not joined with the next.
     """
-    groups = _grouped(statements)
+    groups = _grouped(statements, before_requests)
     if len(groups) <= limit // 2:
         return list(groups)
     shown = set(_by_importance(groups)[:limit])
@@ -150,11 +153,20 @@ def shortened(text: str, width: int) -> str:
     return text if len(text) <= width else f"{text[: width - 1]}…"
 
 
-def _grouped(statements: Iterable[StatementSummary]) -> list[Repeats]:
+def _grouped(statements: Iterable[StatementSummary], before_requests: Set[int]) -> list[Repeats]:
+    ends = sorted(before_requests)
+
+    def likeness(statement: StatementSummary) -> tuple[object, ...]:
+        stretch = bisect_left(ends, statement.number)
+        return statement.sql, statement.outcome, statement.fault, statement.stale, stretch
+
     groups = []
-    for _, equal in groupby(statements, lambda each: (each.sql, each.outcome, each.fault, each.stale)):
+    for _, equal in groupby(statements, likeness):
         repeats = tuple(equal)
-        groups += [Repeats(repeats)] if len(repeats) >= _FEWEST_REPEATS else [Repeats((each,)) for each in repeats]
+        if len(repeats) >= _FEWEST_REPEATS:
+            groups.append(Repeats(repeats))
+        else:
+            groups += [Repeats((statement,)) for statement in repeats]
     return groups
 
 

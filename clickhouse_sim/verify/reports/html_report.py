@@ -13,6 +13,7 @@ from clickhouse_sim.timeline import sequence
 from clickhouse_sim.verify.coverage import Cells
 from clickhouse_sim.verify.report import PROGRAM, Difference, Report, Run, StatementSummary, Step
 from clickhouse_sim.verify.reports.excerpt import Gap, excerpt, one_line, shortened
+from clickhouse_sim.verify.reports.history import history_lines
 from clickhouse_sim.verify.reports.text_report import conclusion, coverage_lines, ending, headline, remarks
 from clickhouse_sim.verify.reports.tracebacks import error_lines
 from replica.protocol.plurals import counted
@@ -115,12 +116,15 @@ def _details(run: Run, anchor: str, verdict: str, *, is_open: bool) -> str:
         cause = (
             f"<p><b>Cause.</b> {_prose(run.cause.explanation)}</p><p><b>Remedy.</b> {_prose(run.cause.remedy)}</p>"
         )
+    if run.settle:
+        cause += f"<p><b>Settle.</b></p><pre>{escape(run.settle)}</pre>"
+    requests = _each("pre", ["\n".join(history_lines(run))]) if run.requests else ""
     restarts = f"<p>The program was restarted {counted(run.restarts, 'time')}.</p>" if run.restarts else ""
     confirm = f"<h3>Confirm on ClickHouse</h3><pre>{escape(run.confirm)}</pre>" if run.confirm else ""
     diagram = sequence.sequence_html(list(_diagram(run)), PROGRAM)
     return f"""<details{" open" if is_open else ""}><summary>{escape(run.heading)}: {verdict}</summary>
 <div id="{anchor}">{cause}{restarts}</div>
-{"".join(map(_difference, run.differences))}{diagram}{_statements(run)}{_output(run.output)}
+{"".join(map(_difference, run.differences))}{requests}{diagram}{_statements(run)}{_output(run.output)}
 <h3>Repeat this run</h3><pre>{escape(run.repeat)}</pre>{confirm}</details>
 """
 

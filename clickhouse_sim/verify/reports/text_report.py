@@ -17,7 +17,8 @@ from clickhouse_sim.verify.coverage import (
     Cells,
 )
 from clickhouse_sim.verify.report import EARLIER_VERSION, SEVERAL, Report, Run, StatementSummary, Verdict
-from clickhouse_sim.verify.reports.excerpt import Gap, Repeats, excerpt, short_sql, shortened
+from clickhouse_sim.verify.reports.excerpt import short_sql, shortened
+from clickhouse_sim.verify.reports.history import MESSAGE_WIDTH, SQL_WIDTH, history_lines
 from clickhouse_sim.verify.reports.tracebacks import error_lines
 from replica.protocol.plurals import counted
 
@@ -26,10 +27,7 @@ _CONFIRM = "Confirm on ClickHouse:"
 _PASS_ASSUMPTIONS = 3
 _PASS_REMARKS = 3  # with the forecast on stderr, a pass then has ten lines
 _LISTED_FAULTS = 8
-_STATEMENTS = 24
 _REFUSALS = 5
-_SQL_WIDTH = 90
-_MESSAGE_WIDTH = 400
 _LINE_WIDTH = 110
 
 
@@ -151,7 +149,13 @@ def _service_lines(report: Report) -> Iterator[str]:
     """Report which other services were inside the test. Those with the same status share a line."""
     addresses: dict[str, list[str]] = defaultdict(list)
     for service in report.services:
-        addresses["faulted" if service.faulted else f"not faulted, because {service.reason}"].append(service.address)
+        if service.error_responses:
+            answer = "faulted, including HTTP error responses"
+        elif service.faulted:
+            answer = "faulted, but only connections failed. No error response was tested"
+        else:
+            answer = f"not faulted, because {service.reason}"
+        addresses[answer].append(service.address)
     for answer, names in addresses.items():
         yield f"Other service{'s' if names[1:] else ''} {', '.join(names)}: {answer}."
     if report.why_unwatched:
@@ -220,7 +224,7 @@ def refusals(report: Report) -> Iterator[str]:
     for statement in report.refused:
         distinct.setdefault((statement.sql, statement.outcome), statement)
     for statement in list(distinct.values())[:_REFUSALS]:
-        sql, error = short_sql(statement.sql, _SQL_WIDTH), shortened(statement.error, _MESSAGE_WIDTH)
+        sql, error = short_sql(statement.sql, SQL_WIDTH), shortened(statement.error, MESSAGE_WIDTH)
         if statement.outcome not in error:
             error += f" ({statement.outcome})"
         yield f"Refused without a fault: statement {statement.number}, {sql} -> {error}"
@@ -250,14 +254,16 @@ def run_lines(run: Run) -> Iterator[str]:
                 yield f"  {label}: {', '.join(f'{name}={value}' for name, value in values)}"
     if run.cause is not None:
         yield f"Cause:  {run.cause.explanation}"
+        if run.settle:
+            yield f"Settle: {run.settle}"
         yield f"Remedy: {run.cause.remedy}"
-    yield from _statement_lines(run.statements)
+    yield from history_lines(run)
     if run.renumbered:
         yield "This run numbers its statements and inserts differently. Repeat counts as in the run without faults."
     if run.restarts:
         yield f"The program was restarted {counted(run.restarts, 'time')}."
     if run.verdict in (Verdict.GAVE_UP, Verdict.INCONCLUSIVE):
-        yield from (f"Output: {shortened(line, _MESSAGE_WIDTH)}" for line in error_lines(run.output))
+        yield from (f"Output: {shortened(line, MESSAGE_WIDTH)}" for line in error_lines(run.output))
     elif run.restarts:  # the statements already show the errors
         yield from (f"Output: {shortened(line, _LINE_WIDTH)}" for line in error_lines(run.output)[-1:])
     if run.gap in GAPS:
@@ -265,19 +271,3 @@ def run_lines(run: Run) -> Iterator[str]:
     yield f"Repeat: {run.repeat}"
     if run.confirm:
         yield f"{_CONFIRM} {run.confirm}"
-
-
-def _statement_lines(statements: Sequence[StatementSummary]) -> Iterator[str]:
-    entries = excerpt(statements, _STATEMENTS)
-    if not (shown := [each for each in entries if isinstance(each, Repeats)]):
-        return
-    numbers, replicas = max(len(each.numbers) for each in shown), max(len(each.replicas) for each in shown)
-    yield "Statements:"
-    for each in entries:
-        if isinstance(each, Gap):
-            yield f"  {'…':>{numbers}}  {each.text}"
-            continue
-        sql = short_sql(each.first.sql, _SQL_WIDTH)
-        yield f"  {each.numbers:>{numbers}}  {each.replicas:<{replicas}}  {sql} -> {each.result}"
-        if each.first.error:
-            yield f"  {'':{numbers + replicas + 4}}Refused: {shortened(each.first.error, _MESSAGE_WIDTH)}"

@@ -30,7 +30,6 @@ from clickhouse_sim.verify.oracle.limits import is_sequential, later_statements
 from clickhouse_sim.verify.oracle.table_choice import selected, without_scratch
 from clickhouse_sim.verify.plan.places import Places
 from clickhouse_sim.verify.plan.traits import Traits
-from clickhouse_sim.verify.plan.turns import Turns
 from clickhouse_sim.verify.run.daemon import longest_backoff
 from clickhouse_sim.verify.run.observe import Work, observe
 from clickhouse_sim.verify.run.process.launcher import Launcher
@@ -62,7 +61,6 @@ class Baseline:
         has_clock = any(CURRENT_TIME.fullmatch(function) for facts in described for function in facts.functions)
         may_hide_time = has_clock and not traits.only_appends
         self.waits_for_clock = may_hide_time or traits.sends_vary or any(differences(*tables, {}))
-        self.has_session = bool(Turns(first.history, second.history, is_daemon=options.is_daemon).sessions)
         has_service, usual_rows = bool(first.history.traffic.services), None
         if (has_service and options.is_daemon) or options.driver or options.redelivery:
             usual_rows = UsualRows.of(first.history.statements, second.history.statements)
@@ -81,9 +79,9 @@ class Baseline:
             usual_rows=usual_rows,
             longest_pause=max(map(_longest_pause, (first, second))),
             has_service=has_service,
-            has_session=self.has_session,
             has_driver=bool(options.driver),
             has_lease=bool(options.redelivery),
+            is_refilled=bool(options.setup),
         )
 
     def judgements(self, backend: Backend, launcher: Launcher) -> tuple[Judgement, Judgement]:

@@ -19,7 +19,7 @@ from clickhouse_sim.verify.run.jobs import Backends, ForkedJobs, Link, OneJob
 from clickhouse_sim.verify.run.machine import MachineLoad
 from clickhouse_sim.verify.run.observe import Work
 from clickhouse_sim.verify.run.process.shared_files import SharedFiles
-from clickhouse_sim.verify.run.redelivery import LEASE_SECONDS, USUAL_SESSION_SECONDS
+from clickhouse_sim.verify.run.redelivery import USUAL_LEASE_SECONDS, WAIT_SECONDS
 from clickhouse_sim.verify.run.scheduling.ports import Disturbed, Jobs, Ports, Pulse
 from clickhouse_sim.verify.run.scheduling.scheduler import Workload
 from clickhouse_sim.verify.run.search.knowledge import Patience
@@ -42,9 +42,9 @@ class Execution:
         # A reaction shows whether a retry takes a new timestamp only if the fault has waited.
         records_clock = traits.sends_vary and not self.options.runs_every_cell
         server_seconds = sum(sent.ended - sent.started for sent in baseline.again.history.statements if sent.ended)
-        lease = self.options.redelivery or (USUAL_SESSION_SECONDS if baseline.has_session else 0.0)
-        may_wait = is_consumer(self.options, baseline.clean.history)
-        source_wait = self.options.redelivery or (LEASE_SECONDS if may_wait else 0.0)
+        lease = source_wait = self.options.redelivery or 0.0
+        if not lease and is_consumer(self.options, baseline.clean.history):
+            lease, source_wait = USUAL_LEASE_SECONDS, WAIT_SECONDS
         return Workload(
             baseline.clean.history,
             Durations(self.options, mode.run_seconds, baseline.waits_for_clock, server_seconds, lease),
@@ -54,7 +54,6 @@ class Execution:
             mode.cores,
             mode.has_shortcuts,
             source_wait,
-            baseline.has_session,
         )
 
     def ports(self, backends: Backends) -> Ports:
@@ -108,6 +107,8 @@ class _Sharing:
         return self._is_concurrent and bool(self._monitor.shared(is_isolated=self._is_isolated))
 
     def check(self, *, is_thorough: bool) -> None:
+        if self._monitor:
+            self._monitor.check()
         if self._files is None:
             if (
                 self._is_concurrent

@@ -33,9 +33,6 @@ class Feed:
     def missing_rows(self) -> int:
         return self._redelivery.missing_rows() if self._redelivery else 0
 
-    def was_locked_out(self) -> bool:
-        return bool(self._redelivery and self._redelivery.end_of_lockout())
-
     def on_fault(self) -> None:
         if self._redelivery:
             self._redelivery.on_disturbance()

@@ -115,7 +115,6 @@ class _Supervisor:
         with closing(self._relay):
             exit = self._program.run(self._start, self._count_restart)
         self._history.missing_rows = self._feed.missing_rows()
-        self._history.was_locked_out = self._feed.was_locked_out()
         if self._last_write:
             self._last_write.file_changes = self._program.last_changes
         return replace(exit, restarts=self._history.restarts)

@@ -17,11 +17,8 @@ from clickhouse_sim.verify.history.usual_rows import UsualRows
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.run.daemon import longest_backoff, retries
 
-USUAL_SESSION_SECONDS = 45.0
-
-# The waits without --redelivery.
-LEASE_SECONDS = 40.0  # most leases last 30 s
-_SESSION_SECONDS = 2 * USUAL_SESSION_SECONDS + 15  # a session that ends during a rebalance causes another
+USUAL_LEASE_SECONDS = 45.0  # for estimates
+WAIT_SECONDS = 105.0  # without --redelivery; in Kafka, a session that ends during a rebalance causes another
 _MARGIN_SECONDS = 10.0
 
 
@@ -52,8 +49,6 @@ class Redelivery:
     def deadline(self) -> float:
         """Return the time.monotonic() until which rows may still come."""
         seconds = self.seconds()
-        if (admitted := self.end_of_lockout()) and not self._may_be_backing_off():
-            return admitted + _MARGIN_SECONDS  # it now has all that the source will give
         if not seconds:
             return -math.inf
         failures = (statement.ended or 0.0 for statement in list(self._history.statements) if statement.error)
@@ -68,7 +63,7 @@ class Redelivery:
             return options.redelivery or 0.0
         seconds = 0.0
         if self._conditions.has_service and not options.redelivery:
-            seconds = _SESSION_SECONDS if self._conditions.has_session else LEASE_SECONDS
+            seconds = WAIT_SECONDS
         if self._may_be_backing_off():
             seconds = max(seconds, longest_backoff(options))
         if not self._conditions.awaits_source:
@@ -83,16 +78,6 @@ class Redelivery:
             return False
         self._final_starts.add(state)
         return True
-
-    def end_of_lockout(self) -> float | None:
-        """Return the time of the first insert after the last disturbance, if a session seems to have delayed it."""
-        if self._options.redelivery or not (self._conditions.has_session and self._history.restarts):
-            return None
-        since = max(self._disturbed_at, self._history.traffic.failed_at)
-        inserts = (sent.started for sent in list(self._history.statements) if sent.has_rows and sent.started > since)
-        first = next(inserts, None)
-        is_late = first is not None and first - since > _MARGIN_SECONDS + 2 * self._conditions.longest_pause
-        return first if is_late else None
 
     def _may_be_unacknowledged(self) -> bool:
         """Return True if a fault came after an insert had succeeded, so that the source may not know of it."""

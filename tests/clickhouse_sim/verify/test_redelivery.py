@@ -73,11 +73,10 @@ def test_the_rows_may_come_again_in_other_batches(run):
 @pytest.mark.parametrize(
     ("conditions", "options", "stopped"),
     [
-        ({}, {}, 42),
-        ({"has_session": True}, {}, 107),
+        ({}, {}, 107),
         ({}, {"redelivery": 200}, 202),
         ({}, {"redelivery": 20}, 22),
-        ({}, {"until_idle": None, "until": "SELECT 0"}, 42),
+        ({}, {"until_idle": None, "until": "SELECT 0"}, 107),
         ({"awaits_source": False}, {}, 4),
         ({"awaits_source": False, "late_rows": 5}, {}, 22),
         ({"awaits_source": False}, {"redelivery": 20}, 22),
@@ -96,13 +95,13 @@ def test_rows_that_come_after_the_lease_end_the_wait(run, timeout_starts):
     assert timeout_starts[-1] == 31
 
 
-def test_a_restart_that_was_locked_out_gets_a_short_time_after_its_first_insert(run):
-    statements = [write(1, rows=(1, 2), **FAULT), write(46, rows=(3,))]
-    assert run(statements, restart=1, conditions={"has_session": True}) == (56,)
+def test_some_late_rows_do_not_end_the_wait_for_the_others(run):
+    statements = [write(1, rows=(1, 2), **FAULT), write(46, rows=(3,)), write(90, rows=(1, 2))]
+    assert run(statements, restart=1) == (92,)
 
 
 def test_a_batch_that_the_same_process_has_not_retried_gets_the_longest_backoff(run):
-    assert run(KILLED) == (82,)
+    assert (run(KILLED, conditions={"has_service": False}), run(KILLED, timeout=300)) == ((82,), (202,))
 
 
 def test_a_stalled_handshake_is_no_silence(run):

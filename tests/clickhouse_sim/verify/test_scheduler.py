@@ -213,9 +213,9 @@ def test_an_outage_of_a_consumer_counts_as_a_wait_until_its_backoff_is_measured(
 
 
 @pytest.mark.parametrize(
-    ("has_session", "first"), [(False, "kill-program-before-insert"), (True, "kill-program-in-outage")]
+    ("source_wait", "first"), [(0, "kill-program-before-insert"), (105, "kill-program-in-outage")]
 )
-def test_with_a_session_a_kill_after_a_hang_is_confirmed_first(monkeypatch, has_session, first):
+def test_with_a_lease_a_kill_after_a_hang_is_confirmed_first(monkeypatch, source_wait, first):
     class Hanging(VirtualMachine):
         def _take_time(self, seen, check):
             is_hang = seen.conditions.schedule[0].fault.name == "kill-program-in-outage"
@@ -228,7 +228,7 @@ def test_with_a_session_a_kill_after_a_hang_is_confirmed_first(monkeypatch, has_
 
     workload = execution.Execution.workload
     monkeypatch.setattr(
-        execution.Execution, "workload", lambda self: workload(self)._replace(has_session=has_session)
+        execution.Execution, "workload", lambda self: workload(self)._replace(source_wait=source_wait)
     )
     faults = ("kill-program-before-insert", "kill-program-in-outage")
     report = Hanging(Costs(request=1)).verify(monkeypatch, consumer, faults=faults, fail_fast=True)

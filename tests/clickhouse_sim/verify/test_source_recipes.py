@@ -88,7 +88,7 @@ RECIPES = {
         source=("KAFKA_BROKERS", "kafka_brokers"),
         options="--schedule kill-program-in-outage@insert:1 --redelivery 10s",
         mistake={'"enable.auto.commit": False,': "", "consumer.commit(asynchronous=False)": ""},
-        cause="early-checkpoint",
+        cause="not-redelivered",
     ),
     "postgres": Recipe(
         program="outbox.py",
@@ -96,7 +96,7 @@ RECIPES = {
         source=("POSTGRES_URL", "postgres_dsn"),
         options="--faults kill-program-before-insert,source-lost-reply --position 2",
         mistake={'["POSTGRES_URL"])': '["POSTGRES_URL"], autocommit=True)'},
-        cause="early-checkpoint",
+        cause="not-redelivered",
     ),
     "redis": Recipe(
         program="worker.py",
@@ -104,7 +104,7 @@ RECIPES = {
         source=("REDIS_URL", "redis_url"),
         options="--schedule kill-program-before-insert@insert:2",
         mistake={"abandoned_entries() or ": ""},
-        cause="unread-pending",
+        cause="not-redelivered",
     ),
     "web": Recipe(
         program="service.py",
@@ -168,6 +168,25 @@ def test_its_usual_mistake_loses_rows(name, folder):
     assert finding(verify_recipe(folder, recipe.options)) == ("lost", recipe.cause)
 
 
+@pytest.mark.parametrize("name", ["nats"])
+@pytest.mark.parametrize(("engine", "verdict"), [("MergeTree", "duplicated"), ("ReplacingMergeTree", "exactly once")])
+def test_a_kill_between_acknowledgements_without_replies_brings_part_of_a_batch_again(name, folder, engine, verdict):
+    program, schema = folder / "consumer.py", folder.parent / "schema.sql"
+    program.write_text(program.read_text().replace("ack_sync()", "ack()"))
+    schema.write_text(schema.read_text().replace("ReplacingMergeTree", engine))
+    result = verify_recipe(folder, "--schedule kill-program-before-source-request@insert:3+PUB.2")
+    assert json.loads(result.stdout)["verdict"] == verdict
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize("name", ["kafka"])
+def test_a_client_id_does_not_shorten_the_wait_for_a_session(name, folder, monkeypatch):
+    monkeypatch.delenv("KAFKA_SESSION_MS")
+    program = folder / "consumer.py"
+    program.write_text(program.read_text().replace("CONFIG = {", 'CONFIG = {"client.id": "client",'))
+    assert finding(verify_recipe(folder, "--schedule kill-program-before-insert@insert:1")) == PASSED
+
+
 @pytest.mark.exhaustive
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("name", IN_GUIDE)
@@ -182,4 +201,3 @@ def test_the_recipe_passes_its_complete_plan(name, folder):
 def test_the_guide_shows_the_recipe(name):
     section = (ROOT / "docs/guides/sources.md").read_text().partition(f"/sources/{name}/")[2].partition("\n## ")[0]
     assert f"```toml\n{(EXAMPLES / 'sources' / name / 'chsim.toml').read_text()}```" in section
-    assert f"the cause `{RECIPES[name].cause}`" in section

@@ -1,5 +1,6 @@
 """Verifications of programs that keep their progress in Redis, get more input, or are a service."""
 
+import re
 import shlex
 import socket
 import sys
@@ -10,6 +11,8 @@ import pytest
 from clickhouse_sim.testing import BadOptions
 from clickhouse_sim.testing import verify as run_verify
 from clickhouse_sim.verify import options as verify_options
+from clickhouse_sim.verify.reports.history import history_lines
+from clickhouse_sim.verify.reports.text_report import run_lines
 from clickhouse_sim.verify.run import observe, shortcuts
 from clickhouse_sim.verify.run.process import sharing
 from tests.clickhouse_sim.verify.programs import PRELUDE, events
@@ -86,7 +89,7 @@ def test_a_safe_consumer_survives_every_fault_of_its_source(verify, service, cap
     assert {cells.fault: cells.count for cells in report.coverage if cells.fault and not cells.gap} == dict.fromkeys(
         faults.split(","), 5
     )
-    assert f"Other service {service}: faulted." in capsys.readouterr().out
+    assert f"Other service {service}: faulted, but only connections failed." in capsys.readouterr().out
 
 
 SAFE = LIST.format("ask")
@@ -98,24 +101,34 @@ while batch := ask('LRANGE', KEY, 0, 1):
 TWO_STEPS = "ask('LTRIM', KEY, len(batch), -1); ask('INCR', KEY + 'n')"
 ONE_STEP = "ask('MULTI'); " + TWO_STEPS + "; ask('EXEC')"
 KILL, KILL_AT_SOURCE = "kill-program-before-insert", "kill-program-before-source-request"
-# For each cause: a fault, a program with that mistake, and the program after its remedy.
+IGNORING = f"try:\n{indent(SAFE, '  ')}\nexcept OSError: pass"
+# For each mistake: a fault, a program with it, the program after its remedy, and what shows it in the report.
 MISTAKES = {
-    "repeated-acknowledgement": ("source-lost-reply", LIST.format("ask_again"), SAFE),
-    "early-checkpoint": (KILL, POP, SAFE),
-    "not-redelivered": (KILL, POP.replace("LPOP", "lPoP"), SAFE),  # as unreadable as a request under TLS
-    "unread-pending": (KILL, MOVE.format(""), MOVE.format(REQUEUE)),
-    "ignored-source-error": ("source-lost-reply", f"try:\n{indent(SAFE, '  ')}\nexcept OSError: pass", SAFE),
-    "torn-checkpoint": (KILL_AT_SOURCE, NUMBERED.format(TWO_STEPS), NUMBERED.format(ONE_STEP)),
+    "repeated acknowledgement": ("source-lost-reply", LIST.format("ask_again"), SAFE, "LTRIM (sent again)"),
+    "early removal": (KILL, POP, SAFE, "LPOP -> "),
+    "unreadable removal": (KILL, POP.replace("LPOP", "lPoP"), SAFE, " bytes -> "),  # as under TLS
+    "unread pending rows": (KILL, MOVE.format(""), MOVE.format(REQUEUE), "LMOVE -> "),
+    "ignored error": ("source-lost-reply", IGNORING, SAFE, "LRANGE -> executed, but the connection closed"),
+    "two steps": (KILL_AT_SOURCE, NUMBERED.format(TWO_STEPS), NUMBERED.format(ONE_STEP), "INCR -> not delivered"),
 }
+CAUSES = {"ignored error": "ignored-source-error", "two steps": "reused-token"}
 
 
-@pytest.mark.parametrize("kind", MISTAKES)
-def test_each_mistake_with_a_source_has_its_own_cause_and_remedy(verify, kind):
-    fault, mistaken, corrected = MISTAKES[kind]
+@pytest.mark.parametrize("mistake", MISTAKES)
+def test_each_mistake_with_a_source_shows_among_the_requests(verify, service, mistake):
+    fault, mistaken, corrected, shown = MISTAKES[mistake]
     report = verify(mistaken, faults=fault, restart=True, fail_fast=True)
-    assert finding(report) == ("lost", kind)
-    assert words(report.findings()[0][0].cause.remedy) <= MOST_WORDS
+    run = report.findings()[0][0]
+    assert finding(report) == ("lost", CAUSES.get(mistake, "not-redelivered"))
+    assert any(f"to {service}: " in line and shown in line for line in run_lines(run))
+    assert words(run.cause.remedy) <= MOST_WORDS
     assert verify(corrected, faults=fault, restart=True).passed
+
+
+def test_requests_statements_and_restarts_are_listed_in_their_order(verify, service):
+    run = verify(SAFE.replace("store(batch)", "ask('LPOP', KEY); store(batch)"), schedule=f"{KILL}@insert:1").runs[-1]
+    listed = re.findall(r"LRANGE|LPOP|LTRIM|INSERT|restart 1", "\n".join(history_lines(run)))
+    assert listed[:8] == ["LRANGE", "LPOP", "INSERT", "restart 1", "LRANGE", "LPOP", "INSERT", "LTRIM"]
 
 
 def test_the_remedy_names_the_table_with_wrong_rows(verify):
@@ -140,7 +153,6 @@ def test_a_batch_that_is_dropped_in_an_outage_is_not_blamed_on_a_later_start(ver
     schedule = f"too-many-parts-outage@insert:{batch}"
     report = verify(LIMITED_DELIVERIES, schedule=schedule, restart=True, redelivery=0.1)
     assert finding(report) == ("lost", "dropped-in-outage")
-    assert "a limit on deliveries" in report.findings()[0][0].cause.explanation
 
 
 WATERMARK = """
@@ -168,6 +180,13 @@ def test_a_watermark_from_the_table_skips_the_rest_of_a_partial_insert(verify):
     assert "only some of its partitions" in report.findings()[0][0].cause.explanation
     corrected = WATERMARK.format("ask('INCRBY', KEY + 'done', 0)", "ask('SET', KEY + 'done', batch[-1])")
     assert verify(corrected, schema, faults="outage-midway", **options).passed
+
+
+def test_a_job_that_resumes_from_its_own_table_is_not_blamed_on_its_source(verify):
+    program = WATERMARK.format("sql('SELECT max(id) FROM events')", "pass")
+    run = verify(program, setup=push(2, 3, 4, 1), schedule=f"{KILL}@insert:2").findings()[0][0]
+    assert (run.cause.kind, run.settle) == ("skipped-insert", "")
+    assert run.cause.explanation.endswith("It had read their table in statement 4 (SELECT max(id) FROM events).")
 
 
 RECORDED_RANGE = """
@@ -199,7 +218,7 @@ def test_the_repeat_command_names_the_turn(verify):
     command = shlex.split(run.repeat)
     schedule = command[command.index("--schedule") + 1]
     assert schedule == "source-lost-reply@insert:1+LTRIM"
-    assert finding(verify(LIST.format("ask_again"), schedule=schedule)) == ("lost", "repeated-acknowledgement")
+    assert finding(verify(LIST.format("ask_again"), schedule=schedule)) == ("lost", "not-redelivered")
     assert verify(POP, schedule="source-lost-reply@start+LPOP", restart=True).verdict == "lost"
 
 
@@ -209,7 +228,9 @@ def test_a_program_with_a_service_is_killed_by_default_and_the_pass_says_what_wa
     report = verify(LIST.format("ask"), faults="lost-request", source=f"{service}=off")
     assert any(cells.fault == "kill-program-after-insert" for cells in report.coverage)
     assert not any(cells.fault.startswith("source-") for cells in report.coverage)
-    assert report.record()["services"] == [{"address": service, "faulted": False, "reason": "--source excludes it"}]
+    assert report.record()["services"] == [
+        {"address": service, "faulted": False, "reason": "--source excludes it", "error_responses": False}
+    ]
     assert f"Other service {service}: not faulted, because --source excludes it." in capsys.readouterr().out
 
 
@@ -239,7 +260,11 @@ def test_redelivery_starts_a_job_again_after_the_lease(verify):
     """The lease here is over after one further start."""
     recover = f"if int(ask('INCR', KEY + 'starts')) > 2:\n    {REQUEUE}"
     options = {"schedule": "kill-program-before-insert@insert:2", "restart": True}
-    assert verify(MOVE.format(recover), **options).verdict == "lost"
+    run = verify(MOVE.format(recover), **options).findings()[0][0]
+    assert (run.verdict, run.cause.explanation[:20]) == ("lost", "This may be no loss,")
+    assert run.settle.replace("--redelivery 300.0 ", "") == run.repeat != run.settle
+    assert f"Settle: {run.settle}" in run_lines(run)
+    assert not verify(MOVE.format(""), redelivery=0.1, **options).findings()[0][0].settle
     assert verify(MOVE.format(recover), redelivery=0.1, **options).passed
 
 

@@ -8,8 +8,8 @@ from clickhouse_sim.verify.plan.turns import Turns
 from tests.clickhouse_sim.verify.test_stop_condition import write
 
 
-def traffic(script, *, is_concurrent=False):
-    """`|` is an insert, `?` a request that cannot be read, and `!` one without a reply."""
+def traffic(script, *, is_concurrent=False, label=""):
+    """`|` is an insert, a number the size of a request, and a path one of HTTP. With `!`, it has no reply."""
     history = History()
     history.traffic.services["source"] = ""
     history.traffic.concurrent.update(["source"] if is_concurrent else [])
@@ -18,46 +18,63 @@ def traffic(script, *, is_concurrent=False):
             history.statements.append(insert := write(0))
             insert.number = len(history.statements)
         else:
-            exchange = history.traffic.add("source", len(history.statements), 0, word.strip("?!"), 10)
-            exchange.has_reply = word != "!"
+            size, endpoint = (99, f"GET {word}") if word.startswith("/") else (int(word.strip("!")), "")
+            exchange = history.traffic.add("source", len(history.statements), 0, label, size, endpoint)
+            exchange.reply_bytes = int("!" not in word)
     return history
 
 
-def places(fault, clean, again=None, *, is_daemon=True):
-    turns = Turns(clean, again or clean, is_daemon=is_daemon)
-    return [(turn.after, turn.number) for turn in turns.of(FAULTS[fault])]
+def planned(name, clean, again=None, *, is_daemon=True):
+    turns, fault = Turns(clean, again or clean, is_daemon=is_daemon), FAULTS[name]
+    return [turn for turn in turns.of(fault) if turns.is_planned(fault, turn)]
+
+
+def places(*arguments, **options):
+    return [(turn.after, turn.number) for turn in planned(*arguments, **options)]
 
 
 def test_each_turn_is_a_place():
-    clean = traffic("LRANGE | LTRIM LRANGE | LTRIM !")
+    clean = traffic("40 | 30 40 | 21! 21!")
     assert places("source-lost-request", clean) == [(0, 1), (1, 1), (1, 2), (2, 1), (2, 2)]
-    assert places("source-lost-reply", clean) == [(0, 1), (1, 1), (1, 2), (2, 1)]
+    assert places("source-lost-reply", clean) == [(0, 1), (1, 1), (1, 2)]
 
 
-@pytest.mark.parametrize(("again", "regular"), [("XREAD | XREAD XREAD", {"source"}), ("PING XREAD | XREAD", set())])
-def test_only_the_last_polls_of_a_regular_service_vary(again, regular):
-    assert Turns(traffic("XREAD | XREAD"), traffic(again), is_daemon=True).regular == regular
+def test_only_requests_of_http_get_error_statuses():
+    assert places("source-503", traffic("/pages | 30 /pages")) == [(0, 1), (1, 2)]
+
+
+def test_each_endpoint_is_sampled_on_its_own():
+    assert places("source-429", traffic("/list /list /list /list /details |")) == [(0, 1), (0, 2), (0, 3), (0, 5)]
+
+
+def test_a_request_is_found_by_its_size_unless_that_varies():
+    steady, varying = planned("source-lost-request", traffic("| 100 300"), traffic("| 14 103 500"))
+    assert [steady.resembles(size, "") for size in (14, 97, 103, 300)] == [False, True, True, False]
+    assert (varying.occurrence, varying.resembles(14, "")) == (2, True)
 
 
 @pytest.mark.parametrize(
-    ("clean", "again", "is_daemon"),
+    ("clean", "is_daemon", "certain"),
     [
-        (traffic("SELECT | UPDATE"), traffic("PING SELECT | UPDATE"), True),
-        (traffic("SELECT | UPDATE", is_concurrent=True), None, True),
-        (traffic("? | ?", is_concurrent=True), None, False),
+        (traffic("40 | 30 40"), False, [False, True, False]),
+        (traffic("40 | 30 40", is_concurrent=True), False, [False, False, False]),
+        (traffic("/a | /a /b"), False, [True, True, True]),
+        (traffic("/a | /a /b"), True, [False, True, False]),
     ],
-    ids=["a health check", "threads", "a job under TLS"],
 )
-def test_turns_that_vary_still_include_the_first_read(clean, again, is_daemon):
-    assert places("source-lost-request", clean, again, is_daemon=is_daemon) == [(0, 1), (1, 1)]
+def test_the_turns_at_which_a_fault_must_fire(clean, is_daemon, certain):
+    turns = Turns(clean, clean, is_daemon=is_daemon)
+    assert [turns.is_certain(turn) for turn in turns.of(FAULTS["source-lost-request"])] == certain
 
 
-def test_the_places_of_a_session_follow_the_inserts():
-    clean = traffic("? | ? ? | ?", is_concurrent=True)
-    assert places("source-lost-request", clean) == [(1, 0), (1, 1), (2, 0), (2, 1)]
-    assert places("source-lost-reply", clean) == [(1, 1), (2, 1)]
-    assert places("source-outage", clean) == [(1, 0), (2, 0)]
+@pytest.mark.parametrize("label", ["", "CLIENT", "XACK"])
+def test_of_requests_in_the_background_only_those_that_recur_are_places_whatever_their_label(label):
+    clean = traffic("10 20 30 40 50 | 130 50 90 | 200 50", is_concurrent=True, label=label)
+    again = traffic("10 20 30 40 50 | 50 130 | 130 50", label=label)
+    assert places("source-lost-request", clean, again) == [(0, 3), (0, 4), (0, 5), (1, 1), (1, 2), (2, 1), (2, 2)]
+    assert places("source-outage", clean, again) == [(1, 0), (2, 0)]
+    assert len(places("source-lost-request", clean, again, is_daemon=False)) == 10
 
 
 def test_a_service_that_only_one_run_uses_has_no_places():
-    assert places("source-outage", traffic("GET |"), History()) == []
+    assert places("source-outage", traffic("40 |"), History()) == []

@@ -53,8 +53,10 @@ class Address(NamedTuple):
         """Return the bytes that make the same call reach this port of 127.0.0.1 or ::1."""
         head = self.family.to_bytes(_FAMILY_BYTES, "little") + port.to_bytes(2, "big")
         if self.family == socket.AF_INET:
-            return head + socket.inet_pton(self.family, host)
-        return head + bytes(4) + socket.inet_pton(self.family, host if ":" in host else _MAPPED + host)
+            data = head + socket.inet_pton(self.family, host)
+        else:
+            data = head + bytes(4) + socket.inet_pton(self.family, host if ":" in host else _MAPPED + host)
+        return data.ljust(self.size, b"\0")
 
     def new_abstract_name(self) -> bytes:
         """Return a name of a Unix socket that fills the call's address, whose size cannot be changed."""

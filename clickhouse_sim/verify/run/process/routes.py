@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import socket
 import threading
 from collections.abc import Callable, Iterable, Iterator
@@ -9,9 +10,10 @@ from contextlib import contextmanager, suppress
 from multiprocessing.connection import Connection
 
 from clickhouse_sim.verify.run.process.addresses import Address
+from clickhouse_sim.verify.run.process.seccomp import Call
 
 Route = Callable[[Address], bytes | None]
-"""Returns the bytes to write over an address, none to keep it, or None to keep it and be asked again next time."""
+"""Returns the address to connect to instead, no bytes to keep this one, or None to refuse the connection."""
 
 
 @contextmanager
@@ -38,23 +40,30 @@ def served(route: Route) -> Iterator[int]:
 
 
 class RemoteRoute:
-    """The monitor's end, which owns the descriptor. It does not ask about the run's `own_ports`."""
+    """The monitor's end, which owns the descriptor. The run's `own_ports` need no route."""
 
     def __init__(self, descriptor: int, own_ports: Iterable[int]) -> None:
         self._connection = Connection(descriptor)
         self._own_ports = set(own_ports)
-        self._answers: dict[Address, bytes] = {}
+        self._asking = threading.Lock()
 
     def close(self) -> None:
-        self._connection.close()
+        """Call after the hangup, which ends any question."""
+        with self._asking:
+            self._connection.close()
 
-    def replacement(self, address: Address) -> bytes:
-        """Return no bytes if the address stays, or the run has ended."""
-        if address.port in self._own_ports and address.is_local:
-            return b""
-        if address not in self._answers:
-            with suppress(EOFError, OSError):
+    def is_own(self, address: Address) -> bool:
+        return address.port in self._own_ports and address.is_local
+
+    def direct(self, call: Call, address: Address) -> None:
+        """Apply the route to a `connect`. That can take seconds. Raises OSError."""
+        try:
+            with self._asking:
                 self._connection.send(address)
-                if (answer := self._connection.recv()) is not None:
-                    self._answers[address] = answer
-        return self._answers.get(address, b"")
+                replacement = self._connection.recv()
+        except EOFError:  # the run has ended
+            return
+        if replacement is None:
+            call.finish(errno.ECONNREFUSED)
+        elif replacement:
+            call.connect_to(replacement)

@@ -15,9 +15,10 @@ import fcntl
 import os
 import re
 import struct
-from collections.abc import Iterator
+import threading
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from typing import NamedTuple
+from dataclasses import dataclass, replace
 
 _ARCHITECTURES = {"x86_64": 0xC000003E, "aarch64": 0xC00000B7}
 _SECCOMP = {"x86_64": 317, "aarch64": 277}
@@ -67,15 +68,11 @@ _NUMBER_OFFSET, _ARCHITECTURE_OFFSET, _ARGUMENTS_OFFSET = 0, 4, 16
 _ALLOW, _NOTIFY, _FAIL = 0x7FFF0000, 0x7FC00000, 0x00050000
 _SET_MODE_FILTER, _SPEC_ALLOW, _NEW_LISTENER, _WAIT_KILLABLE_RECV = 1, 4, 8, 32
 _RECEIVE, _SEND, _CONTINUE = 0xC0502100, 0xC0182101, 1
+_ID_VALID = 0x80082102  # its first number, which is the only one that Linux 5.8 knows
+_PIDFD_OPEN, _PIDFD_GETFD = 434, 438
 _NOTIFICATION = struct.Struct("=QIIiIQ6Q")
 _PR_SET_NO_NEW_PRIVS = 38
 _LIBC = ctypes.CDLL(None, use_errno=True)
-
-
-class Call(NamedTuple):
-    thread: int
-    name: str
-    arguments: tuple[int, ...]
 
 
 def filter_this_thread() -> int:
@@ -134,15 +131,111 @@ def _instructions(machine: str) -> Iterator[tuple[int, int, int, int]]:
     yield _RETURN, 0, 0, _ALLOW
 
 
+@dataclass(slots=True)
+class Call:
+    """A call that waits for its answer. Methods raise OSError once its thread has ended.
+
+    Another thread can then get the same id. So what was read about `thread` counts only after a `check`.
+    """
+
+    thread: int
+    name: str
+    arguments: tuple[int, ...]
+    _listener: int
+    _identifier: int
+    _is_answered: bool = False
+
+    def check(self) -> None:
+        fcntl.ioctl(self._listener, _ID_VALID, struct.pack("=Q", self._identifier))
+
+    def read(self, address: int, size: int) -> bytes:
+        with self._memory(os.O_RDONLY) as memory:
+            data = os.pread(memory, size, ctypes.c_long(address).value)
+        self.check()
+        return data
+
+    def connect_to(self, address: bytes) -> None:
+        """Let a `connect` reach another address of the same family and size.
+
+        This connects a duplicate of the caller's socket. A new socket, as from SECCOMP_IOCTL_NOTIF_ADDFD, would lack
+        the caller's options and its registration with epoll.
+        """
+        try:
+            duplicate = self._duplicate(self.arguments[0])
+        except PermissionError:  # Docker allows that only with CAP_SYS_PTRACE
+            with self._memory(os.O_WRONLY) as memory:
+                os.pwrite(memory, address, ctypes.c_long(self.arguments[1]).value)
+            return
+        try:
+            error = ctypes.get_errno() if _LIBC.connect(duplicate, address, len(address)) else 0
+        finally:
+            os.close(duplicate)
+        self.finish(error)
+
+    def finish(self, error: int) -> None:
+        """End the call with this errno or 0, without executing it."""
+        self._answer(-error, 0)
+
+    def resume(self) -> None:
+        """Execute the call, unless it has an answer."""
+        if not self._is_answered:
+            with suppress(OSError):
+                self._answer(0, _CONTINUE)
+
+    def hand_over(self, answer: Callable[[Call], None]) -> None:
+        """Let another thread take its time to `answer`. Unless that finishes the call, it is then executed."""
+        call = replace(self, _listener=os.dup(self._listener))
+
+        def run() -> None:
+            try:
+                answer(call)
+            finally:
+                call.resume()
+                os.close(call._listener)
+
+        threading.Thread(target=run, name="chsim call", daemon=True).start()
+        self._is_answered = True
+
+    def _answer(self, error: int, flags: int) -> None:
+        self._is_answered = True
+        fcntl.ioctl(self._listener, _SEND, struct.pack("=QqiI", self._identifier, 0, error, flags))
+
+    @contextmanager
+    def _memory(self, mode: int) -> Iterator[int]:
+        descriptor = os.open(f"/proc/{self.thread}/mem", mode)
+        try:
+            self.check()
+            yield descriptor
+        finally:
+            os.close(descriptor)
+
+    def _duplicate(self, descriptor: int) -> int:
+        with open(f"/proc/{self.thread}/status", "rb") as status:
+            pid = next(int(line.split()[1]) for line in status if line.startswith(b"Tgid:"))
+        process = _system_call(_PIDFD_OPEN, pid, 0)
+        try:
+            self.check()
+            return _system_call(_PIDFD_GETFD, process, descriptor, 0)
+        finally:
+            os.close(process)
+
+
+def _system_call(*arguments: int) -> int:
+    result = int(_LIBC.syscall(*map(ctypes.c_long, arguments)))
+    if result < 0:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+    return result
+
+
 @contextmanager
 def held_call(listener: int) -> Iterator[Call]:
-    """Yield the next call, which continues after the `with` block. Raises OSError if a signal has ended it."""
+    """Yield the next call, and `resume` it after the `with` block. Raises OSError if a signal has ended it."""
     notification = bytearray(_NOTIFICATION.size)
     fcntl.ioctl(listener, _RECEIVE, notification)
     identifier, thread, _, number, _, _, *arguments = _NOTIFICATION.unpack(notification)
+    name = next(name for name, known in _NUMBERS[os.uname().machine].items() if known == number)
+    call = Call(thread, name, tuple(arguments), listener, identifier)
     try:
-        name = next(name for name, known in _NUMBERS[os.uname().machine].items() if known == number)
-        yield Call(thread, name, tuple(arguments))
+        yield call
     finally:
-        with suppress(OSError):
-            fcntl.ioctl(listener, _SEND, struct.pack("=QqiI", identifier, 0, 0, _CONTINUE))
+        call.resume()

@@ -7,6 +7,7 @@ The same watch sends a run's connections where its `Route` says.
 from __future__ import annotations
 
 import ctypes
+import errno
 import json
 import os
 import select
@@ -16,9 +17,11 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple, TypeVar
 
+from clickhouse_sim.verify.options import BadOptions
 from clickhouse_sim.verify.run.process.addresses import Address
 from clickhouse_sim.verify.run.process.housekeeping import is_housekeeping
 from clickhouse_sim.verify.run.process.processes import STATE_VARIABLE
@@ -61,7 +64,7 @@ class SharingMonitor:
         self._lock = threading.Lock()
         self._runs: dict[str, set[str]] = defaultdict(set)  # by path or use of a socket
         self._addresses: list[str] = []
-        self.has_timer = self.has_hidden_process = False
+        self.has_timer = self.has_hidden_process = self._has_lacked_descriptor = False
         self._routes: dict[str, RemoteRoute] = {}  # by run
         self._first_states: dict[str, object] = {}
         self._suspects: list[str] = []  # the paths that two runs have used
@@ -75,6 +78,11 @@ class SharingMonitor:
         self._thread.join()
         self._sender.close()
         self._receiver.close()
+
+    def check(self) -> None:
+        """Raise BadOptions if a program may have gone unwatched, or failed, for lack of a file descriptor."""
+        if self._has_lacked_descriptor:
+            raise BadOptions("verify has reached its limit of open files. Raise it with ulimit -n, or lower --jobs")
 
     def start(self, spawn: Callable[[], T], run: str = "", ports: Iterable[int] = ()) -> T:
         """Watch the processes that `spawn` starts. `run` is their state folder, and `ports` are their own."""
@@ -139,8 +147,11 @@ class SharingMonitor:
                 for descriptor, events in descriptors.poll():
                     if (message := received.get(descriptor)) is None:
                         data, passed, *_ = socket.recv_fds(self._receiver, 65_536, 1)
-                        if not passed:
+                        if not data:
                             return
+                        if not passed:  # at RLIMIT_NOFILE, the kernel drops the descriptor (unix(7))
+                            self._has_lacked_descriptor = True
+                            continue
                         message = received[passed[0]] = _Message(*json.loads(data))
                         self._ports.update(message.ports)
                         if message.is_route:
@@ -163,8 +174,8 @@ class SharingMonitor:
             os.close(descriptor)
 
     def _inspect(self, call: Call, started_by: str) -> None:
-        """`started_by` is the run of a cold start. Raises OSError if the process has ended."""
-        try:
+        """`started_by` is the run of a cold start."""
+        with self._noting_errors():
             if call.name in _TIMERS:
                 self.has_timer |= _is_periodic(call)
             elif call.name in _PATHS:
@@ -172,13 +183,21 @@ class SharingMonitor:
                     self._add_file(path, call)
             else:
                 self._add_socket(call, started_by)
+
+    @contextmanager
+    def _noting_errors(self) -> Iterator[None]:
+        """Any error but these two means that the caller has ended, or that its call is invalid."""
+        try:
+            yield
         except PermissionError:
             self.has_hidden_process = True
+        except OSError as error:
+            self._has_lacked_descriptor |= error.errno in (errno.EMFILE, errno.ENFILE)
 
     def _is_used_twice(self, use: str, call: Call) -> bool:
         runs = self._runs[use]
         if len(runs) < 2:
-            runs.add(_run_of(call.thread))
+            runs.add(_run_of(call))
         return len(runs) > 1
 
     def _is_public(self, path: str) -> bool:
@@ -195,11 +214,18 @@ class SharingMonitor:
         address = self._public_address(call)
         if address is None:
             return
-        route = self._routes.get(_run_of(call.thread)) or self._routes.get(started_by)
-        if route and call.name == "connect" and (replacement := route.replacement(address)):
-            _write_memory(call.thread, call.arguments[1], replacement)
-        if address.port in self._ports and address.is_local:
-            return
+        route = self._routes.get(_run_of(call)) or self._routes.get(started_by)
+        if not (address.port in self._ports and address.is_local):
+            self._add_use(call, address)
+        if route and call.name == "connect" and not route.is_own(address):
+            # The route connects to the service, and other runs must not wait for that.
+            call.hand_over(partial(self._direct, route, address))
+
+    def _direct(self, route: RemoteRoute, address: Address, call: Call) -> None:
+        with self._noting_errors():
+            route.direct(call, address)
+
+    def _add_use(self, call: Call, address: Address) -> None:
         if call.name == "bind":
             use = f"listens on {address}" if address.is_unix else f"listens on port {address.port}"
         else:
@@ -214,7 +240,7 @@ class SharingMonitor:
     def _public_address(self, call: Call) -> Address | None:
         """Return the address of a `bind` or `connect`, unless it is one that runs cannot share."""
         descriptor, pointer, length = call.arguments[:3]
-        address = Address.parse(_memory(call.thread, pointer, min(length, _ADDRESS_BYTES)))
+        address = Address.parse(call.read(pointer, min(length, _ADDRESS_BYTES)))
         if address is None:
             return None
         if call.name == "connect":
@@ -226,6 +252,7 @@ class SharingMonitor:
         if not address.host or address.host.startswith("@"):  # it has no file
             return address if address.host else None
         path = os.path.join(os.readlink(f"/proc/{call.thread}/cwd"), address.host)
+        call.check()
         is_missing = call.name == "connect" and not os.path.exists(path)
         if is_missing or not self._is_public(path) or path.startswith(_NAME_SERVICES):
             return None
@@ -246,48 +273,35 @@ def _in_new_thread(function: Callable[[], T]) -> T:
         return thread.submit(function).result()
 
 
-def _run_of(thread: int) -> str:
+def _run_of(call: Call) -> str:
     """Identify a run by its state folder. Its processes can have several sessions, as in a warm start."""
-    with open(f"/proc/{thread}/environ", "rb") as file:
+    with open(f"/proc/{call.thread}/environ", "rb") as file:
         variables = os.fsdecode(file.read()).split("\0")
+    session = os.getsid(call.thread)
+    call.check()
     folders = (line.partition("=")[2] for line in variables if line.startswith(f"{STATE_VARIABLE}="))
-    return next(folders, str(os.getsid(thread)))
+    return next(folders, str(session))
 
 
 def _is_periodic(call: Call) -> bool:
     pointer = call.arguments[_TIMERS[call.name]]
-    return bool(pointer) and any(_memory(call.thread, pointer, 16))
+    return bool(pointer) and any(call.read(pointer, 16))
 
 
 def _changed_paths(call: Call) -> Iterator[str]:
     if call.name == "openat2":
-        flags = int.from_bytes(_memory(call.thread, call.arguments[2], 8), "little")
+        flags = int.from_bytes(call.read(call.arguments[2], 8), "little")
         if not opens_for_writing(flags):
             return
     for argument, folder_argument in _PATHS[call.name].items():
-        path = os.fsdecode(_memory(call.thread, call.arguments[argument], _PATH_MAX).partition(b"\0")[0])
+        path = os.fsdecode(call.read(call.arguments[argument], _PATH_MAX).partition(b"\0")[0])
         if not os.path.isabs(path):
             folder = _AT_FDCWD if folder_argument is None else ctypes.c_int(call.arguments[folder_argument]).value
             link = "cwd" if folder == _AT_FDCWD else f"fd/{folder}"
             path = os.path.join(os.readlink(f"/proc/{call.thread}/{link}"), path)
+            call.check()
         if not (call.name.startswith("mkdir") and os.path.exists(path)):
             yield os.path.normpath(path)
-
-
-def _memory(thread: int, address: int, size: int) -> bytes:
-    descriptor = os.open(f"/proc/{thread}/mem", os.O_RDONLY)
-    try:
-        return os.pread(descriptor, size, ctypes.c_long(address).value)
-    finally:
-        os.close(descriptor)
-
-
-def _write_memory(thread: int, address: int, data: bytes) -> None:
-    descriptor = os.open(f"/proc/{thread}/mem", os.O_WRONLY)
-    try:
-        os.pwrite(descriptor, data, ctypes.c_long(address).value)
-    finally:
-        os.close(descriptor)
 
 
 def _state(path: str) -> object:

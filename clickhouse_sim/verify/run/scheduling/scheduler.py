@@ -52,7 +52,6 @@ class Workload(NamedTuple):
     cores: float
     has_shortcuts: bool  # with concurrent runs or warm starts, a finding needs a confirmation
     source_wait: float = 0.0  # any run may wait so long for missing rows, which is no sign of a stall
-    has_session: bool = False  # see `Conditions`
 
 
 class _Unconfirmed(NamedTuple):
@@ -198,7 +197,7 @@ class Scheduler:
         between the read and the kill, so the finding may not repeat, and each attempt to confirm it waits for the
         dead consumer's session to expire. A kill after a hang gives the timer time to fire, and so is preferred.
         """
-        return self.workload.has_session and task.cells[0].fault.ends_program and not _kills_after_hang(task)
+        return bool(self.workload.source_wait) and task.cells[0].fault.ends_program and not _kills_after_hang(task)
 
     def _foregone(self, task: Task) -> Result | None:
         """Return the result of a task that needs no run."""

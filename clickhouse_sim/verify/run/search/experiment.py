@@ -54,8 +54,6 @@ class Experiment:
             fault.name == "lost-response" or fault.ends_program or fault.effect is Effect.DELAY for fault in faults
         ):
             conditions = replace(conditions, fixed_tokens=frozenset())
-        if conditions.has_session and any(fault.ends_program for fault in faults):
-            conditions = replace(conditions, is_cold=True)  # a repetition with cold starts would wait for it again
         if not is_probe:
             return self._search_until_fired(conditions)
         return self._search(

@@ -10,6 +10,7 @@ from itertools import combinations, pairwise
 from clickhouse_sim.access.redaction import redacted
 from clickhouse_sim.verify.coverage import NO_RESTART, Verdict
 from clickhouse_sim.verify.explain.findings import cause_of, renumbered
+from clickhouse_sim.verify.explain.source_causes import LONG_LEASE_SECONDS
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.reactions import PRESUMED, Reaction, reactions
 from clickhouse_sim.verify.history.schedule import Injection, Schedule
@@ -78,6 +79,7 @@ class Result:
     work: Work = field(default_factory=Work)
     services: dict[str, str] = field(default_factory=dict)  # as in `Traffic`
     faulted_services: set[str] = field(default_factory=set)
+    answering_services: set[str] = field(default_factory=set)  # those that have answered with an error status
 
     @classmethod
     def interim(cls, seen: Observation, patience: Patience) -> Result:
@@ -232,7 +234,8 @@ class Worker:
     def _note(self, seen: Observation, judgement: Judgement) -> None:
         result, traffic = self._result, seen.history.traffic
         result.services |= traffic.services
-        result.faulted_services.update(hit.turn.service for hit in traffic.hits)
+        result.faulted_services.update(hit.service for hit in traffic.hits)
+        result.answering_services.update(hit.service for hit in traffic.hits if hit.injection.fault.status)
         is_up_to_source = seen.conditions.usual_rows and seen.exit.restarts  # the cause names --redelivery
         if seen.exit.stopped_at and judgement.verdict is Verdict.LOST and not is_up_to_source:
             result.notes.append(
@@ -295,5 +298,9 @@ def run_entry(
         run = replace(run, renumbered=renumbered(cells, seen))
     if judgement.verdict.exit_code == 1 and (urls := confirming_servers(options, cells, judgement, seen)):
         run = replace(run, confirm=options.on_servers(urls).repeat_command(fault, position, statement, exact))
+    if cause and cause.may_be_lease:
+        patient = replace(options, redelivery=LONG_LEASE_SECONDS)
+        run = replace(run, settle=patient.repeat_command(fault, position, statement, exact))
     statements = tuple(statement.summary() for statement in history.statements)
+    run = replace(run, requests=tuple(exchange.summary() for exchange in history.traffic.exchanges))
     return replace(run, output=redacted(exit.output), steps=tuple(history.steps), statements=statements)

@@ -2,15 +2,22 @@
 
 from __future__ import annotations
 
+import os
 import socket
 import threading
-from collections.abc import Callable
+from array import array
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 
-_BUFFER_BYTES = 2**18
+from clickhouse_sim.verify.run.services.requests import Request, Requests
 
-Gate = Callable[["Connection", memoryview], bool]
-"""Takes the packet that begins a turn or its reply, and returns True if it may pass."""
+_BUFFER_BYTES = 2**18
+_DESCRIPTOR_BYTES = 253 * 4  # SCM_MAX_FD
+
+Ancillary = list[tuple[int, int, bytes]]
+RequestGate = Callable[["Connection", Request], bool]
+ReplyGate = Callable[["Connection", memoryview], bool]
+"""A gate returns False to stop what it was given, and everything after it."""
 
 
 class Connection:
@@ -18,7 +25,6 @@ class Connection:
 
     def __init__(self, service: str, client: socket.socket, server: socket.socket) -> None:
         self.service = service
-        self.awaits_reply = False
         self.is_closed = threading.Event()
         self._client, self._server = client, server
         self._closing = threading.Lock()  # so that `cut` cannot reach a descriptor that has been reused
@@ -27,16 +33,20 @@ class Connection:
                 with suppress(OSError):
                     side.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
 
-    def run(self, on_request: Gate, on_reply: Gate) -> None:
+    def run(self, on_request: RequestGate, on_reply: ReplyGate) -> None:
         """Return when both sides have closed the connection, or it has been cut."""
-        replies = threading.Thread(target=self._copy, args=(self._server, self._client, on_reply), daemon=True)
+        replies = threading.Thread(target=self._copy_replies, args=(on_reply,), daemon=True)
         replies.start()
-        self._copy(self._client, self._server, on_request)
+        self._copy_requests(on_request)
         replies.join()
         with self._closing:
             self._client.close()
             self._server.close()
         self.is_closed.set()
+
+    def answer(self, response: bytes) -> None:
+        """Respond in place of the service. Call from the gate, which must then stop the request."""
+        self._client.sendall(response)
 
     def cut(self) -> None:
         """Any thread may call this. Both sides see the connection close."""
@@ -45,16 +55,52 @@ class Connection:
                 with suppress(OSError):
                     side.shutdown(socket.SHUT_RDWR)
 
-    def _copy(self, source: socket.socket, target: socket.socket, gate: Gate) -> None:
-        is_request = source is self._client
-        buffer = memoryview(bytearray(_BUFFER_BYTES))
+    def _copy_requests(self, gate: RequestGate) -> None:
+        requests, is_open = Requests(), True
         try:
-            while size := source.recv_into(buffer):
-                if self.awaits_reply != is_request:
-                    self.awaits_reply = is_request
-                    if not gate(self, buffer[:size]):
-                        break
-                target.sendall(buffer[:size])
-            target.shutdown(socket.SHUT_WR)
+            # A stopped client is still read, since unread bytes would turn the close after an answer into a reset.
+            for packet, ancillary in _packets(self._client):
+                for piece, request in requests.divide(bytes(packet)):
+                    if is_open and request and not gate(self, request):
+                        is_open = False
+                        self._server.shutdown(socket.SHUT_WR)
+                    if is_open:
+                        _send(self._server, piece, ancillary)
+                        ancillary = []
+            if is_open:
+                self._server.shutdown(socket.SHUT_WR)
         except OSError:
             self.cut()
+
+    def _copy_replies(self, gate: ReplyGate) -> None:
+        try:
+            for packet, ancillary in _packets(self._server):
+                if not gate(self, packet):
+                    break
+                _send(self._client, packet, ancillary)
+            self._client.shutdown(socket.SHUT_WR)
+        except OSError:
+            self.cut()
+
+
+def _packets(source: socket.socket) -> Iterator[tuple[memoryview, Ancillary]]:
+    """Yield what arrives, with any descriptors that a Unix socket passes. Both are valid until the next one."""
+    buffer = memoryview(bytearray(_BUFFER_BYTES))
+    space = socket.CMSG_SPACE(_DESCRIPTOR_BYTES) if source.family == socket.AF_UNIX else 0
+    while True:
+        size, ancillary, _, _ = source.recvmsg_into([buffer], space, socket.MSG_CMSG_CLOEXEC)
+        if not size:
+            return
+        try:
+            yield buffer[:size], ancillary
+        finally:
+            for _, _, descriptors in ancillary:
+                for descriptor in array("i", descriptors):
+                    os.close(descriptor)
+
+
+def _send(target: socket.socket, data: bytes | memoryview, ancillary: Ancillary) -> None:
+    if ancillary:
+        data = data[target.sendmsg([data], ancillary) :]
+    if data:
+        target.sendall(data)

@@ -6,14 +6,15 @@ import threading
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
+from http import HTTPStatus
 
-from clickhouse_sim.faults.catalog import Effect
+from clickhouse_sim.faults.catalog import Effect, Fault
 from clickhouse_sim.verify.history.schedule import Injection, Outage, Turn
 from clickhouse_sim.verify.history.statements import History
 from clickhouse_sim.verify.history.traffic import Exchange, SourceHit
-from clickhouse_sim.verify.history.words import first_word
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.run.services.connection import Connection
+from clickhouse_sim.verify.run.services.requests import Request, error_response, response_status
 
 _STARTS_IN_OUTAGE = 2  # the one that it interrupts, and one that begins in it
 
@@ -22,7 +23,7 @@ _STARTS_IN_OUTAGE = 2  # the one that it interrupts, and one that begins in it
 class _Armed:
     injection: Injection
     turn: Turn
-    remaining: int  # the turns with its word until it fires
+    remaining: int  # the requests that the turn resembles, until it fires
 
 
 class SourceFaults:
@@ -36,9 +37,9 @@ class SourceFaults:
         self._lock = threading.RLock()
         self._latest: dict[Connection, Exchange | None] = {}  # the open connections, each with its last turn
         self._armed: _Armed | None = None
-        self._losing: dict[Connection, Injection] = {}  # those whose next reply is lost
+        self._losing: dict[Connection, tuple[Injection, Exchange]] = {}  # those whose next reply is lost
         self._outage: Outage | None = None  # of the service of the last hit
-        self._failed_request = 0  # the hash of the last hit's request
+        self._failed_request = b""  # that of the last hit
 
     def arm(self, injection: Injection) -> None:
         """Count from now. The injection is among the `missed` until it fires, and replaces one that still waits."""
@@ -48,19 +49,17 @@ class SourceFaults:
             if injection.turn.number:
                 self._armed = _Armed(injection, injection.turn, injection.turn.occurrence)
             elif injection.turn.service in self._traffic.services:
-                self._fire(injection, injection.turn)
+                self._fire(injection, self._event(injection.turn.service, "its connections"), "closed")
                 self._cut_all(injection.turn.service)
 
-    def is_down(self, service: str) -> bool:
+    def refuses(self, service: str) -> bool:
         """Count an attempt to connect, and return True if an outage refuses it."""
         with self._lock:
-            if self._outage is None or (hit := self._traffic.hits[-1]).turn.service != service:
+            fault = self._outage_of(service)
+            if fault is None or fault.status or not self._outage_lasts():
                 return False
-            if self._history.restarts - hit.start < _STARTS_IN_OUTAGE and self._outage.fails_attempt():
-                self._count_failure()
-                return True
-            self._outage = None
-            return False
+            self._count_failure(self._event(service, "a new connection"), fault, "refused")
+            return True
 
     def follow(self, connection: Connection) -> None:
         """Run the connection until it closes."""
@@ -76,69 +75,136 @@ class SourceFaults:
         with self._lock:
             return list(self._latest)
 
-    def _on_request(self, connection: Connection, packet: memoryview) -> bool:
-        request = bytes(packet)
+    def _on_request(self, connection: Connection, request: Request) -> bool:
         with self._lock:
-            turn = self._count(connection, request)
-            armed = self._armed
-            if armed is None or (armed.turn.service, armed.turn.word) != (turn.service, turn.word):
-                return True
-            armed.remaining -= 1
-            if armed.remaining:
-                return True
-            self._armed, self._failed_request = None, hash(request)
-            effect = armed.injection.fault.effect
-            if effect is Effect.LOSE_SOURCE_REPLY:
-                self._losing[connection] = armed.injection
-                return True
-            self._fire(armed.injection, turn)
-            if effect is Effect.SOURCE_OUTAGE:
-                self._cut_all(turn.service)
-            elif effect is Effect.LOSE_SOURCE_REQUEST:
-                connection.cut()
-        if effect is Effect.KILL_BEFORE_SOURCE_REQUEST:
-            self._kill()  # outside the lock, since a restart waits for the connections
+            fault = self._fault_at(connection, request)
+        if fault is None:
+            return True
+        # Outside the lock, since a restart waits for the connections, and a client may be slow to read.
+        if fault.status:
+            connection.answer(error_response(request, fault.status))
+        elif fault.ends_program:
+            self._kill()
+        elif fault.effect is Effect.SOURCE_OUTAGE:
+            self._cut_all(connection.service)
+        else:
+            connection.cut()
         return False
 
-    def _count(self, connection: Connection, request: bytes) -> Turn:
+    def _fault_at(self, connection: Connection, request: Request) -> Fault | None:
+        """Record the request, and return the fault that keeps it from the service."""
+        exchange = self._count(connection, request)
+        fault = self._outage_of(connection.service)
+        if fault and fault.status and request.endpoint and self._outage_lasts():
+            self._count_failure(exchange, fault, _failure(fault))
+            return fault
+        injection = self._take_due(connection.service, request)
+        if injection is None:
+            return None
+        self._failed_request = request.data
+        if injection.fault.effect is Effect.LOSE_SOURCE_REPLY:
+            self._losing[connection] = injection, exchange
+            return None
+        self._fire(injection, exchange, _failure(injection.fault))
+        return injection.fault
+
+    def _count(self, connection: Connection, request: Request) -> Exchange:
         history, traffic, service = self._history, self._traffic, connection.service
-        if any(other is not connection and other.service == service and other.awaits_reply for other in self._latest):
-            traffic.concurrent.add(service)
-        if traffic.hits and traffic.hits[-1].start == history.restarts and hash(request) == self._failed_request:
-            traffic.hits[-1].is_repeated = True
-        exchange = traffic.add(service, len(history.statements), history.restarts, first_word(request), len(request))
+        for other, latest in self._latest.items():
+            if other is not connection and other.service == service and latest and _awaits_reply(latest):
+                traffic.concurrent.add(service)
+        exchange = traffic.add(
+            service, len(history.statements), history.restarts, request.label, len(request.data), request.endpoint
+        )
+        if traffic.hits and traffic.hits[-1].exchange.start == history.restarts:
+            exchange.is_repetition = request.data == self._failed_request
+        if exchange.is_repetition and not request.endpoint:
+            self._failed_request = b""  # a later poll or acknowledgement can have the same bytes
         self._latest[connection] = exchange
-        return exchange.turn
+        return exchange
+
+    def _take_due(self, service: str, request: Request) -> Injection | None:
+        armed = self._armed
+        if armed is None or armed.turn.service != service:
+            return None
+        if armed.injection.fault.status and not request.endpoint:
+            return None
+        if armed.turn.resembles(len(request.data), request.endpoint):
+            armed.remaining -= 1
+        if armed.remaining:
+            return None
+        self._armed = None
+        return armed.injection
 
     def _on_reply(self, connection: Connection, packet: memoryview) -> bool:
         traffic = self._traffic
         with self._lock:
-            if (exchange := self._latest[connection]) is None:  # a greeting has crossed the first request
+            if (exchange := self._latest[connection]) is None:  # a greeting
                 return True
-            exchange.has_reply = True
+            if exchange.fault:
+                return False
+            is_first = not exchange.has_reply
+            if is_first and exchange.turn.endpoint:
+                exchange.status = response_status(packet)
+                if exchange.status == HTTPStatus.CONTINUE:  # the service has yet to get the body
+                    return True
+            exchange.reply_bytes += len(packet)
+            if not is_first:
+                return True
             if exchange.turn.after != len(self._history.statements):
                 traffic.concurrent.add(connection.service)
-            if injection := self._losing.pop(connection, None):
-                self._fire(injection, exchange.turn)
+            if losing := self._losing.pop(connection, None):
+                self._fire(*losing, _failure(losing[0].fault))
                 connection.cut()
                 return False
-            if traffic.recovered_at < traffic.failed_at and traffic.hits[-1].turn.service == connection.service:
+            if traffic.recovered_at < traffic.failed_at and traffic.hits[-1].service == connection.service:
                 traffic.recovered_at = time.monotonic()
             return True
 
-    def _fire(self, injection: Injection, turn: Turn) -> None:
+    def _event(self, service: str, label: str) -> Exchange:
+        return Exchange(Turn(service, len(self._history.statements), 0), self._history.restarts, label)
+
+    def _fire(self, injection: Injection, exchange: Exchange, failure: str) -> None:
         self._history.missed.remove(injection)
-        self._traffic.hits.append(SourceHit(injection, turn, self._history.restarts))
-        self._count_failure()
+        self._traffic.hits.append(SourceHit(injection, exchange))
+        self._count_failure(exchange, injection.fault, failure)
         self._outage = None
         if injection.fault.effect is Effect.SOURCE_OUTAGE:
             self._outage = Outage(self._options.outage_attempts, self._options.outage_seconds, 1)
 
-    def _count_failure(self) -> None:
-        self._traffic.failures += 1
+    def _count_failure(self, exchange: Exchange, fault: Fault, failure: str) -> None:
+        self._traffic.add_failure(exchange, fault.name, failure)
         self._traffic.failed_at = time.monotonic()
 
+    def _outage_of(self, service: str) -> Fault | None:
+        if self._outage is None or self._traffic.hits[-1].service != service:
+            return None
+        return self._traffic.hits[-1].injection.fault
+
+    def _outage_lasts(self) -> bool:
+        """Count an attempt, and return True if the outage fails it. Otherwise the outage ends."""
+        starts = self._history.restarts - self._traffic.hits[-1].exchange.start
+        if self._outage and starts < _STARTS_IN_OUTAGE and self._outage.fails_attempt():
+            return True
+        self._outage = None
+        return False
+
     def _cut_all(self, service: str) -> None:
-        for connection in self._latest:
+        for connection in self.connections():
             if connection.service == service:
                 connection.cut()
+
+
+def _awaits_reply(exchange: Exchange) -> bool:
+    return not (exchange.has_reply or exchange.fault)
+
+
+def _failure(fault: Fault) -> str:
+    """Describe what the fault does to a request."""
+    if fault.status:
+        return f"status {fault.status}"
+    if fault.effect is Effect.LOSE_SOURCE_REPLY:
+        return "executed, but the connection closed before its reply"
+    if fault.ends_program:
+        return "not delivered, because the program was killed"
+    return "not delivered, because the connection closed"

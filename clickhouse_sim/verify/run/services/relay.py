@@ -1,8 +1,8 @@
 """The relay of one run: a listener on this machine for each service that the program connects to.
 
-The monitor asks `route` while it holds the program's `connect`, and writes the answer over the address. A client may
-keep that address and use it again, so a listener lives as long as its run. It connects only to the address that the
-program asked for.
+The monitor asks `route` while it holds the program's `connect`. A client may read the listener's address from its
+socket and use it again, so a listener lives as long as its run. It connects only to the address that the program
+asked for.
 """
 
 from __future__ import annotations
@@ -49,10 +49,11 @@ class Relay:
         self._traffic = traffic
         self._faults = faults
         self._processes = processes
-        self._listeners: list[_Listener] = []
+        self._listeners: dict[Address, _Listener] = {}
+        self._direct: set[Address] = set()  # those that are not relayed
 
     def close(self) -> None:
-        for listener in self._listeners:
+        for listener in self._listeners.values():
             listener.close()
         self.await_closed_connections()
         for connection in self._faults.connections():
@@ -65,30 +66,39 @@ class Relay:
             connection.is_closed.wait(max(0.0, deadline - time.monotonic()))
 
     def route(self, address: Address) -> bytes | None:
-        """Return the address to use instead, no bytes to keep it, or None to keep it only for this call."""
+        """See `Route`."""
         if address.is_local and address.port in self._fixed_ports:
             return address.on_loopback(_LOOPBACK, self._fixed_ports[address.port])
-        if address.port == _DNS_PORT or any(listener.is_at(address) for listener in self._listeners):
+        if address.port == _DNS_PORT or address in self._direct:
             return b""
+        listener = next((known for known in self._listeners.values() if known.is_at(address)), None)
+        replacement = b""
+        if listener is None:
+            listener = self._listeners.get(address) or self._new_listener(address)
+            if listener is None:
+                return b""
+            replacement = listener.replacement
+        return None if self._faults.refuses(listener.name) else replacement
+
+    def _new_listener(self, address: Address) -> _Listener | None:
         if address.is_local and self._is_served_by_program(address):
-            return b""
-        name, obstacle = name_and_obstacle(address, self._sources)
-        if obstacle:
-            self._traffic.services[name] = obstacle
-            return b""
-        try:
-            server = _connect(address)
-        except OSError:  # the program must get this error itself, as when it tries ::1 before 127.0.0.1
+            self._direct.add(address)
             return None
-        try:
-            listener = _Listener(name, address, server, self._faults)
-        except OSError as error:
-            server.close()
-            self._traffic.services[name] = f"verify cannot listen for it ({error.strerror})"
-            return b""
-        self._listeners.append(listener)
-        self._traffic.services[name] = ""
-        return listener.replacement
+        name, obstacle = name_and_obstacle(address, self._sources)
+        if not obstacle:
+            try:
+                server = _connect(address)
+            except OSError:  # the program must get this error itself, as when it tries ::1 before 127.0.0.1
+                return None
+            try:
+                self._listeners[address] = _Listener(name, address, server, self._faults)
+            except OSError as error:
+                server.close()
+                obstacle = f"verify cannot listen for it ({error.strerror})"
+        self._traffic.services[name] = obstacle
+        if obstacle:
+            self._direct.add(address)
+        return self._listeners.get(address)
 
     def _is_served_by_program(self, address: Address) -> bool:
         """A program's processes may talk to each other, as in multiprocessing or PySpark."""
@@ -108,7 +118,7 @@ class _Listener:
     """Stands in for one service. `server` is the connection for the first client. Raises OSError."""
 
     def __init__(self, name: str, address: Address, server: socket.socket, faults: SourceFaults) -> None:
-        self._name, self._address, self._faults = name, address, faults
+        self.name, self._address, self._faults = name, address, faults
         self._unused = [server]
         if address.is_unix:
             own_name = address.new_abstract_name()
@@ -135,7 +145,7 @@ class _Listener:
         with suppress(OSError):
             while True:
                 client = self._socket.accept()[0]
-                if not _is_own_user(client) or self._faults.is_down(self._name):
+                if not _is_own_user(client):
                     client.close()
                     continue
                 server = self._unused.pop() if self._unused else None
@@ -143,7 +153,7 @@ class _Listener:
 
     def _serve(self, client: socket.socket, server: socket.socket | None) -> None:
         with client, suppress(OSError):
-            self._faults.follow(Connection(self._name, client, server or _connect(self._address)))
+            self._faults.follow(Connection(self.name, client, server or _connect(self._address)))
 
 
 def _ipv6_listener() -> socket.socket:

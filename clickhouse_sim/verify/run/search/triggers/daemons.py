@@ -50,8 +50,6 @@ def later_stop(search: Search) -> Iterator[Conditions]:
         return
     if seen.conditions.backoff >= LATER_STOP_SECONDS and _not_retried(seen):
         return  # it has just waited as long
-    if seen.history.was_locked_out:
-        return  # likewise
     if seen.history.missing_rows and search.judgement.is_wrong and seen.conditions.has_service:
         return  # this run or another has waited longer, for the source
     if not has_lingered(search, search.patience_of_others):

@@ -20,14 +20,13 @@ def cold_start(search: Search) -> Iterator[Conditions]:
     seen, conditions = search.seen, search.conditions
     if not (search.passed and seen.exit.saved_seconds) or conditions.is_probe or conditions.variant:
         return
-    if conditions.has_session:
-        return  # the kills of such a program are cold anyway
     if len(search.patience.cold_restarts | search.patience_of_others.cold_restarts) >= _COLD_RESTARTS:
         return
     writes = [write for write in seen.history.statements if not write.is_read and write.start < seen.exit.restarts]
     ineffective = {hit.statement for hit in seen.hits if hit.is_without_effect}
     if any(write not in ineffective and (write.fault or not write.error) for write in writes):
-        yield replace(conditions, schedule=conditions.schedule[-_COLD_FAULTS:], is_cold=True)
+        faults = 1 if seen.history.waited_since else _COLD_FAULTS  # each would wait for the source's lease again
+        yield replace(conditions, schedule=conditions.schedule[-faults:], is_cold=True)
 
 
 def lesson_of_cold_start(search: Search, other: Outcome) -> Lesson:

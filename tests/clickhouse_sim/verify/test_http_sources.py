@@ -1,0 +1,118 @@
+"""Verifications of jobs that read an HTTP API."""
+
+import json
+import sys
+import threading
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+import pytest
+
+from clickhouse_sim.testing import verify as run_verify
+from tests.clickhouse_sim.verify.programs import PRELUDE, events
+from tests.clickhouse_sim.verify.test_sources import finding
+
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("no_clock_tick")]
+
+JOB = """
+import http.client
+state = os.environ["CHSIM_STATE_DIR"] + "/state"
+def get(path):
+    api = http.client.HTTPConnection("127.0.0.1", int(os.environ["API_PORT"]))
+    api.request("GET", path)
+    response = api.getresponse()
+    return response.status, json.load(response)
+def store(ids): retry([{{"id": n, "name": "n"}} for n in ids])
+def page(after):
+{}
+"""
+EXPORT = """
+after = 0
+while not os.path.exists(state) and (ids := page(after)):
+    store(ids)
+    after = ids[-1]
+open(state, "w").close()
+"""
+RAISES = "    status, ids = get(f'/events?after={after}')\n    assert status == 200\n    return ids"
+STOPS = "    status, ids = get(f'/events?after={after}')\n    return ids if status == 200 else []"
+TRIES_TWICE = """
+    for status, ids in (get(f'/events?after={after}') for _ in range(2)):
+        if status == 200: return ids
+"""
+STOPS_IF_REFUSED = """
+    while True:
+        try: return get(f'/events?after={after}')[1]
+        except ConnectionRefusedError: return []
+        except OSError: pass
+"""
+
+
+class Api(BaseHTTPRequestHandler):
+    protocol_version = "HTTP/1.1"
+
+    def do_GET(self):
+        after = int(self.path.partition("=")[2])
+        body = json.dumps(list(range(after + 1, 5))[:2]).encode()
+        self.send_response(200)
+        self.send_header("Content-Length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body)
+
+    def log_message(self, *arguments):
+        pass
+
+
+@pytest.fixture
+def verify(tmp_path, monkeypatch):
+    def verify(page, job=EXPORT, **options):
+        (tmp_path / "schema.sql").write_text(events("ReplacingMergeTree"))
+        command = [sys.executable, "-c", PRELUDE + "import json" + JOB.format(page) + job]
+        return run_verify(command, tmp_path / "schema.sql", restart=True, isolated=True, **options)
+
+    with ThreadingHTTPServer(("127.0.0.1", 0), Api) as server:
+        threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
+        monkeypatch.setenv("API_PORT", str(server.server_port))
+        yield verify
+        server.shutdown()
+
+
+def test_a_job_that_fails_with_its_source_passes_the_default_plan(verify, capsys):
+    report = verify(RAISES)
+    faults = {cells.fault for cells in report.coverage if not cells.gap}
+    assert report.passed
+    assert faults >= {"source-503", "source-429", "source-503-outage", "source-429-outage", "source-outage"}
+    assert ": faulted, including HTTP error responses." in capsys.readouterr().out
+
+
+@pytest.mark.parametrize("fault", ["source-503", "source-429"])
+def test_a_job_that_takes_an_error_for_the_last_page_loses_rows(verify, fault):
+    report = verify(STOPS, schedule=f"{fault}@insert:1+GET")
+    run = report.findings()[0][0]
+    assert (finding(report), run.differences[0].lost, run.settle) == (("lost", "ignored-source-error"), 2, "")
+    assert [(request.after, request.request, request.outcome[:10]) for request in run.requests] == [
+        (0, "GET /events?after=0", "status 200"),
+        (1, "GET /events?after=2", f"status {fault[-3:]}"),
+    ]
+
+
+def test_a_job_that_retries_is_not_told_to_retry(verify):
+    assert verify(TRIES_TWICE, faults="source-503,source-429").passed
+    cause = verify(TRIES_TWICE, faults="source-503-outage", fail_fast=True).findings()[0][0].cause
+    assert cause.remedy == "A limit on attempts must end the program with an error."
+
+
+def test_the_handler_of_a_refused_connection_runs(verify):
+    assert verify(STOPS_IF_REFUSED, faults="source-lost-request,source-lost-reply").passed
+    assert finding(verify(STOPS_IF_REFUSED, faults="source-outage")) == ("lost", "ignored-source-error")
+
+
+def test_a_position_that_is_saved_after_the_newest_page_is_not_blamed_on_a_lease(verify):
+    job = """
+since = int(open(state).read()) if os.path.exists(state) else 0
+for ids in (page(2), page(0)):
+    if ids[0] > since:
+        store(ids)
+        open(state, "w").write("4")
+"""
+    run = verify(RAISES, job, schedule="kill-program-before-insert@insert:2", setup="true").findings()[0][0]
+    assert (run.cause.kind, run.settle) == ("early-checkpoint", "")
+    assert "the input's order" in run.cause.remedy
