@@ -22,8 +22,8 @@ LONG_LEASE_SECONDS = 300.0
 _NOT_SENT = ("early-checkpoint", "skipped-insert", "dropped-in-outage", "unexplained")
 _LEFT_TO_SOURCE = (*_NOT_SENT, "ignored-error", "ignored-source-error", "not-redelivered")
 _LEASE = (
-    "This may be no loss, if the source keeps unacknowledged rows until a lease ends. The Settle command waits for "
-    "that with --redelivery."
+    "This may be no loss, if the source keeps unacknowledged rows until a lease ends. The Settle command waits five "
+    "minutes for that; raise its --redelivery if the lease is longer."
 )
 _SAME_RANGE = (
     "Record the range of each batch before its insert, and resend exactly that range with the same "

@@ -354,6 +354,17 @@ def test_the_relay_answers_in_place_of_an_http_source(serve, fault, method, body
     assert (seen.words, first.label, first.status) == ([method] * 5, f"{method} /1", 200)
 
 
+def test_the_reply_that_is_lost_is_the_final_one(serve):
+    server = serve(handler=_Api)
+    code = """
+api = socket.create_connection(address)
+api.sendall(b"POST /done HTTP/1.1\\r\\nHost: api\\r\\nContent-Length: 2\\r\\nExpect: 100-continue\\r\\n\\r\\n")
+print(api.recv(99)[9:12].decode(), api.send(b"{}"), api.recv(99))
+"""
+    seen = run(code, socket.AF_INET, server.server_address, "source-lost-reply")
+    assert (seen.output, server.executed) == ("100 2 b''", ["/done"])
+
+
 def test_another_protocol_gets_no_status(serve):
     seen = run(THREE, socket.AF_INET, serve().server_address, "source-503")
     assert (seen.output, seen.traffic.hits) == ("['GET a', 'SET b', 'DEL c']", [])
