@@ -56,6 +56,7 @@ REVIEWED: dict[str, list[tuple[str, str]]] = {
     "clickhouse_sim/verify/backends/server/connection.py": [("run", "raised in the thread that uses the result")],
     "clickhouse_sim/verify/run/jobs.py": [("_run", "raised in the parent process")],
     "clickhouse_sim/verify/run/process/warm/hook/sitecustomize.py": [
+        ("_needs_finalizers", "a class of the program may raise anything, and the exit is then the usual one"),
         ("_main", "the parent exits, and all starts are cold"),
         ("run", "the program imports that module itself"),
     ],

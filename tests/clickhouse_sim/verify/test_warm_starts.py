@@ -111,6 +111,7 @@ HOLDER = f"{LIBRARY}\ndef cycle(): pass\nclass Last:\n    def __del__(self, writ
 AT_EXIT = {
     "a file": "out = open('/dev/stdout', 'a'); out.write('kept')",
     "a file in a library": "library.OUT = open('/dev/stdout', 'a'); library.OUT.write('kept')",
+    "a second stdout": "library.OUT = open(1, 'w'); library.OUT.write('kept')",
     "a finalizer in a library": "library.LAST = library.Last()",
     "a generator in a library": (
         "def rows(write=os.write):\n    try: yield\n    finally: write(1, b'kept')\n"
@@ -140,7 +141,8 @@ def test_the_exit_finalizes_what_an_import_has_created(warm):
 
 def test_the_exit_does_not_empty_the_preloaded_modules(warm):
     script = "library.SET = {1}; seen = weakref.ref(library.SET, lambda _, write=os.write: write(1, b'emptied'))"
-    assert warm.prepare(f"{script}; library.SEEN = [seen]", imports="import weakref").output() == ""
+    script += "; library.SEEN = [seen, response := http.client.HTTPResponse(socket.socket())]; response.close()"
+    assert warm.prepare(script, imports="import http.client, socket, weakref").output() == ""
 
 
 def test_a_restart_has_another_hash_seed_and_other_ids(warm):

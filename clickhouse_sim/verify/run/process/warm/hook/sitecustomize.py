@@ -431,21 +431,28 @@ def _needs_finalizers() -> bool:
     import gc
 
     objects = gc.get_objects()
-    kinds = {kind for kind in set(map(type, objects)) if hasattr(kind, "__del__")} - {_AfterExitHandlers}
-    return any(_has_work_left(each) for each in objects if type(each) in kinds)
+    try:
+        kinds = {kind for kind in set(map(type, objects)) if hasattr(kind, "__del__")} - {_AfterExitHandlers}
+        return any(_has_work_left(each) for each in objects if type(each) in kinds)
+    except Exception:  # from a class of the program
+        return True
 
 
 def _has_work_left(each: Any) -> bool:
     """Return False if the object's finalizer is known to do nothing that the end of the process would not."""
+    import io
+
     kind = type(each)
     if kind.__name__ == "generator":
         return bool(each.gi_frame and each.gi_code.co_name != "<genexpr>")
-    if kind.__module__ != "_io":
-        return kind.__module__ != "socket"
-    try:  # Python flushes the standard streams anyway
-        return bool(each.writable() and each.fileno() > 2)
-    except ValueError:  # it is closed, or in memory
+    if kind.__module__ == "socket" or kind in (io.FileIO, io.BytesIO, io.StringIO):  # these have no buffer to write
         return False
+    if kind.__del__ is not io.IOBase.__del__:
+        return True
+    flushed_by_python = (sys.stdout, sys.stderr)
+    if any(each is stream or each is getattr(stream, "buffer", None) for stream in flushed_by_python):
+        return False
+    return not each.closed and bool(each.writable())
 
 
 def _become_program(streams: list[int], environment: dict[str, str], arguments: list[str], umask: int) -> None:
