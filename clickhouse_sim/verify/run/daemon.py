@@ -26,7 +26,6 @@ LATER_STOP_SECONDS = _BACKOFF_SECONDS + _LINGER_SECONDS  # after a failure witho
 _QUIET_SECONDS = 1.0
 _QUERY_SECONDS = 0.2
 _LONGEST_QUERY_PAUSE_SECONDS = 2.0
-_QUERY_PAUSE_IN_WRITE_SECONDS = 5.0
 _USUAL_IDLE_SECONDS = 2.0  # without --until-idle: after the driver, and after the first part of the input
 
 
@@ -112,8 +111,8 @@ class _Goal:
         if ended_writes != self._ended_writes:
             self._ended_writes, self._pause = ended_writes, _QUERY_SECONDS
         due = self._queried + self._pause
-        if ended_writes < len(writes):  # the stop must wait anyway, and the answer matters only if writes overlap
-            due = max(self._queried, writes[0].started) + _QUERY_PAUSE_IN_WRITE_SECONDS
+        if now < last_write + _QUERY_SECONDS:  # a daemon that still writes has rarely finished, but may never pause
+            due = max(self._queried, writes[0].started) + _LONGEST_QUERY_PAUSE_SECONDS
         if now < due:
             return
         holds = self._backend.holds(self._sql)

@@ -127,11 +127,13 @@ def test_lingering(stops_at, monkeypatch, history, expected):
 
 
 UNTIL = {
-    "true at once": ([write(1)], 1, (1, [])),
+    "true at once": ([write(0.5)], 1, (1, [])),
+    "a short pause is awaited": ([write(1)], 1, (2, [])),
+    "writes never pause": ([write(at) for at in range(1, 60)], 1, (3, [])),
     "a lost response is retried first": ([failed(1), write(6)], 1, (7, [])),
     "a queued retry is awaited": ([failed(1), write(2, rows=(2,)), write(6)], 1, (7, [])),
     "a slow response is awaited": ([write(1, 6)], 1, (6, [])),
-    "writes always overlap": ([write(at, at + 2) for at in range(1, 60)], 5, (17, [])),
+    "writes always overlap": ([write(at, at + 2) for at in range(1, 60)], 5, (16, [])),
     "one catch-up for each quiet period": ([write(1), write(5)], 9, (9, [2, 6])),
     "no catch-up during a backoff": ([failed(1), write(6)], 9, (9, [7])),
 }
@@ -180,14 +182,8 @@ def test_a_true_query_is_repeated_less_often_but_again_after_a_write(monkeypatch
     assert (should_stop(0), queries[-1]) == (False, clock.now)
 
 
-def test_the_query_waits_for_the_end_of_a_write():
-    statements = [replace(write(time.monotonic()), ended=None)]
-    backend = SimpleNamespace(holds=pytest.fail)
-    assert not stop_condition(Options(("daemon",), until="SELECT 1"), backend, statements)(0)
-
-
 def test_a_write_that_fails_during_the_query_is_retried_first():
-    statements = [write(time.monotonic())]
+    statements = [write(time.monotonic() - 1)]
 
     def holds(sql):
         statements.append(failed(time.monotonic()))
