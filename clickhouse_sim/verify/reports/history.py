@@ -8,7 +8,7 @@ from dataclasses import replace
 from itertools import groupby
 from typing import NamedTuple
 
-from clickhouse_sim.verify.report import RequestSummary, Run
+from clickhouse_sim.verify.report import RequestSummary, Run, StatementSummary
 from clickhouse_sim.verify.reports.excerpt import Gap, Repeats, excerpt, short_sql, shortened
 from replica.protocol.plurals import counted
 
@@ -19,7 +19,7 @@ _REQUESTS = 30
 
 
 class _Line(NamedTuple):
-    """One line of the list. `requests` counts those that it stands for."""
+    """One line of the list. `requests` counts those that it stands for. Without `text`, it is left out."""
 
     text: str
     numbers: str = ""
@@ -27,6 +27,7 @@ class _Line(NamedTuple):
     start: int | None = None
     requests: int = 0
     has_fault: bool = False
+    omitted: StatementSummary | None = None
 
 
 def history_lines(run: Run) -> Iterator[str]:
@@ -53,20 +54,19 @@ def _lines(run: Run) -> Iterator[_Line]:
     at_requests = {request.fault for request in run.requests}
     yield from _request_lines(after.pop(0, []))
     for entry in excerpt(run.statements, _STATEMENTS, set(after)):
-        last = entry.statements[-1]
         if isinstance(entry, Gap):
-            yield _Line(entry.text, "…")
-            if last is run.statements[-1]:  # otherwise its requests lead to the next statement
-                break
-        else:
-            if entry.first.fault in at_requests:  # the statement only marks where verify began to count requests
-                entry = Repeats(tuple(replace(statement, fault="") for statement in entry.statements))
-            first = entry.first
-            text = f"{short_sql(first.sql, SQL_WIDTH)} -> {entry.result}"
-            yield _Line(text, entry.numbers, entry.replicas, first.start, has_fault=bool(first.fault))
-            if first.error:
-                yield _Line(f"Refused: {shortened(first.error, MESSAGE_WIDTH)}")
-        yield from _request_lines(after.get(last.number, []))
+            for statement in entry.statements:
+                yield _Line("", omitted=statement)
+                yield from _request_lines(after.get(statement.number, []))
+            continue
+        if entry.first.fault in at_requests:  # the statement only marks where verify began to count requests
+            entry = Repeats(tuple(replace(statement, fault="") for statement in entry.statements))
+        first = entry.first
+        text = f"{short_sql(first.sql, SQL_WIDTH)} -> {entry.result}"
+        yield _Line(text, entry.numbers, entry.replicas, first.start, has_fault=bool(first.fault))
+        if first.error:
+            yield _Line(f"Refused: {shortened(first.error, MESSAGE_WIDTH)}")
+        yield from _request_lines(after.get(entry.statements[-1].number, []))
 
 
 def _request_lines(requests: Sequence[RequestSummary]) -> Iterator[_Line]:
@@ -82,18 +82,23 @@ def _request_lines(requests: Sequence[RequestSummary]) -> Iterator[_Line]:
             text += f" [{'; '.join(remarks)}]"
         yield _Line(text, start=request.start, requests=len(repeats), has_fault=bool(request.fault))
         if left_out := sum(repeat.left_out for repeat in repeats):
-            yield _Line(f"{counted(left_out, 'more request')} to {request.service}", "…", requests=left_out)
+            yield _Line("", requests=left_out)
 
 
 def _near_faults(lines: Sequence[_Line]) -> Iterator[_Line]:
-    """Keep the requests that are nearest to a fault, and count the others."""
+    """Keep the requests that are nearest to a fault, and write one line for each stretch that is left out."""
     faults = [index for index, line in enumerate(lines) if line.has_fault] or [len(lines)]
-    requests = [index for index, line in enumerate(lines) if line.requests]
+    requests = [index for index, line in enumerate(lines) if line.requests and line.text]
     requests.sort(key=lambda index: min(abs(index - fault) for fault in faults))
-    hidden = set(requests[_REQUESTS:])
+    hidden = {*requests[_REQUESTS:], *(index for index, line in enumerate(lines) if not line.text)}
     for is_hidden, indexes in groupby(range(len(lines)), hidden.__contains__):
         group = [lines[index] for index in indexes]
-        if is_hidden:
-            yield _Line(f"{counted(sum(line.requests for line in group), 'request')} not shown", "…")
-        else:
+        if not is_hidden:
             yield from group
+            continue
+        counts = []
+        if statements := tuple(line.omitted for line in group if line.omitted):
+            counts.append(Gap(statements).text)
+        if count := sum(line.requests for line in group):
+            counts.append(f"{counted(count, 'request')} not shown")
+        yield _Line("; ".join(counts), "…")

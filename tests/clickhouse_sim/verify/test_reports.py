@@ -8,7 +8,8 @@ import pytest
 
 from clickhouse_sim.cli.actions.verify import report_text
 from clickhouse_sim.verify.coverage import Cells
-from clickhouse_sim.verify.report import Cause, Report, Run, StatementSummary, Step, Verdict
+from clickhouse_sim.verify.report import Cause, Report, RequestSummary, Run, StatementSummary, Step, Verdict
+from clickhouse_sim.verify.reports.history import history_lines
 from clickhouse_sim.verify.reports.html_report import html_page
 from clickhouse_sim.verify.reports.junit_report import junit_xml
 from clickhouse_sim.verify.reports.tracebacks import error_lines
@@ -314,3 +315,13 @@ def test_only_the_files_keep_the_frames():
     assert re.findall("Output: .*", report_text(whole)) == ["Output: LoadError: no connection"]
     assert "<samp>LoadError: no connection</samp></summary><pre>Traceback" in html_page(whole)
     assert "line 3, in" in junit_xml(whole)
+
+
+def test_requests_near_a_fault_are_shown_even_if_their_statements_are_not():
+    sent = [StatementSummary(number, "r1", f"SELECT {number}", "OK") for number in range(1, 61)]
+    sent[49] = replace(sent[49], fault="lost-request")
+    requests = [RequestSummary(number, "db", f"GET /{number}", "status 200") for number in range(1, 46)]
+    run = Run("lost-request", 0, Verdict.LOST, "", statements=tuple(sent), requests=tuple(requests))
+    lines = [line.strip() for line in history_lines(run)]
+    assert lines[1:3] == ["…  16 statements not shown; 15 requests not shown", "to db: GET /16 -> status 200"]
+    assert lines[-8:-6] == ["to db: GET /45 -> status 200", "…  2 statements not shown"]
