@@ -402,7 +402,8 @@ class _Preloaded:
     def __init__(self, names: set[str]) -> None:
         self._names = names
         self._has_finalizer = _needs_finalizers()  # a fork cannot list the frozen objects
-        self._kept: list[object] = [self, *map(sys.modules.get, names)]  # a frozen cycle is never freed
+        # A frozen cycle is never freed, and so neither are the modules, nor the listings of their folders.
+        self._kept: list[object] = [self, sys.path_importer_cache, *map(sys.modules.get, names)]
 
     def leave_intact(self) -> None:
         """Hide them from Python, which then empties only the program's own modules.
