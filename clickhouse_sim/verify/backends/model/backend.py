@@ -18,6 +18,7 @@ from clickhouse_sim.verify.backends.description import facts_of
 from clickhouse_sim.verify.backends.model.contents import Unused, read_definitions, read_tables
 from clickhouse_sim.verify.backends.model.declared import other_writers
 from clickhouse_sim.verify.backends.model.expectations import check_options, check_stated
+from clickhouse_sim.verify.backends.model.goal import goal_rows
 from clickhouse_sim.verify.backends.model.recording import RecordingServer, load_dictionaries, observed
 from clickhouse_sim.verify.backends.model.trial import Trial
 from clickhouse_sim.verify.backends.stated import as_usage_error, invalid_goal, is_reached
@@ -119,7 +120,8 @@ class ModelBackend:
 
     def holds(self, sql: str) -> bool:
         cluster = self._cluster
-        return any(is_reached(partial(cluster.sql, sql, replica)) for replica in list(cluster.replicas.running))
+        rows = cluster.sql if self._options.clickhouse_config else partial(goal_rows, cluster)
+        return any(is_reached(partial(rows, sql, replica)) for replica in list(cluster.replicas.running))
 
     def finish(self, exit: Exit, first: Stated | None) -> Observation:
         cluster, trial = self._cluster, self._trial
