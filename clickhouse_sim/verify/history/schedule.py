@@ -189,6 +189,7 @@ class Conditions:
     has_service: bool = False  # it uses a service other than ClickHouse
     has_driver: bool = False  # --driver was given
     has_lease: bool = False  # --redelivery was given
+    keeps_copies: bool = False  # a row that is inserted twice can change a compared table
     is_refilled: bool = False  # --setup was given, so reading may use up the source
     usual_rows: UsualRows | None = None  # None unless a run can wait for its source to deliver them
     longest_pause: float = 0.0  # the most seconds before a write in the runs without faults

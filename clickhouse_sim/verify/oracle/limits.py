@@ -194,7 +194,7 @@ def _about_services(clean: Observation) -> Iterator[str]:
     traffic = clean.history.traffic
     if traffic.services:
         yield "other services keep what they have confirmed, and one copy of the program reads its source"
-        yield "once all rows are stored, the source delivers none of them again (--redelivery waits for a lease)"
+        yield "once all rows are stored, the source delivers no batch again (--redelivery waits for a lease)"
     if any(exchange.left_out for exchange in traffic.between(0, len(clean.history.statements))):
         yield (
             f"between two statements, the first {MOST_TURNS} requests to a service, and the first "

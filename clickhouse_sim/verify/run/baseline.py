@@ -81,6 +81,7 @@ class Baseline:
             has_service=has_service,
             has_driver=bool(options.driver),
             has_lease=bool(options.redelivery),
+            keeps_copies=has_service and _keeps_copies(self.clean),
             is_refilled=bool(options.setup),
         )
 
@@ -156,6 +157,13 @@ class Baseline:
 def _longest_pause(seen: Observation) -> float:
     times = [seen.history.started, *(sent.started for sent in seen.history.statements if not sent.is_read)]
     return max((later - earlier for earlier, later in pairwise(times)), default=0.0)
+
+
+def _keeps_copies(clean: Observation) -> bool:
+    """Return True unless every table that the program fills replaces the copies of a row."""
+    written = clean.tables_written(clean.attempts)
+    tables = (table for name, table in clean.tables.contents.items() if name in written)
+    return any(not table.unmerged or table.roles.sums or table.roles.sign for table in tables)
 
 
 def _is_plainly_right(seen: Observation) -> bool:

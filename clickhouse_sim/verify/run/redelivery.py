@@ -11,6 +11,7 @@ import math
 import time
 from collections import Counter
 
+from clickhouse_sim.faults.catalog import Effect
 from clickhouse_sim.verify.history.schedule import Conditions
 from clickhouse_sim.verify.history.statements import History, Statement
 from clickhouse_sim.verify.history.usual_rows import UsualRows
@@ -31,6 +32,7 @@ class Redelivery:
         self._history = history
         self._usual = usual
         self._missing = Counter(usual.rows)
+        self._stored = 0  # the usual rows that have been acknowledged, with any repetitions
         self._acknowledged: set[Statement] = set()
         self._disturbed_at = time.monotonic()  # on a busy machine, rows can also be late before any fault
         self._final_starts: set[tuple[int, int]] = set()  # the state of the run before each
@@ -43,7 +45,9 @@ class Redelivery:
         for statement in list(self._history.statements):
             if statement.ended is not None and not statement.error and statement not in self._acknowledged:
                 self._acknowledged.add(statement)
-                self._missing -= self._usual.rows_in([statement])
+                rows = self._usual.rows_in([statement])
+                self._missing -= rows
+                self._stored += sum(count for row, count in rows.items() if row in self._usual.rows)
         return self._missing.total()
 
     def deadline(self) -> float:
@@ -58,7 +62,9 @@ class Redelivery:
         """Return the length of the wait that the run needs now."""
         options = self._options
         if not self.missing_rows():
-            return (options.redelivery or 0.0) if self._may_be_unacknowledged() else 0.0
+            if options.redelivery:
+                return options.redelivery if self._may_be_unacknowledged() else 0.0
+            return WAIT_SECONDS if self._awaits_part_of_batch() else 0.0
         if not options.is_daemon:
             return options.redelivery or 0.0
         seconds = 0.0
@@ -83,6 +89,23 @@ class Redelivery:
         """Return True if a fault came after an insert had succeeded, so that the source may not know of it."""
         faults = (hit.injection.fault for hit in list(self._history.hits))
         return any(fault.is_silent and (fault.hits_source or fault.ends_program) for fault in faults)
+
+    def _awaits_part_of_batch(self) -> bool:
+        """Return True if a fault came between two like requests after an insert, and no row has come again since.
+
+        If those acknowledge one message each, the rest of the batch returns after a lease, and no block id stops it.
+        A whole batch that returns needs no wait of its own, since the faults at its insert try that.
+        """
+        if not self._conditions.keeps_copies or self._stored > self._usual.rows.total():
+            return False
+        inserts = [statement.number for statement in list(self._history.statements) if statement.has_rows]
+        for hit in list(self._history.traffic.hits):
+            turn, effect = hit.exchange.turn, hit.injection.fault.effect
+            is_lost = effect in (Effect.LOSE_SOURCE_REQUEST, Effect.KILL_BEFORE_SOURCE_REQUEST)
+            # After the last of several batches, like requests are mostly polls.
+            if is_lost and turn.occurrence == 2 and turn.after in (inserts[:-1] or inserts):
+                return True
+        return False
 
     def _may_be_backing_off(self) -> bool:
         history = self._history

@@ -7,8 +7,9 @@ from types import SimpleNamespace
 import pytest
 
 from clickhouse_sim.faults.catalog import FAULTS
-from clickhouse_sim.verify.history.schedule import Conditions, Injection
+from clickhouse_sim.verify.history.schedule import Conditions, Injection, Turn
 from clickhouse_sim.verify.history.statements import History, Hit
+from clickhouse_sim.verify.history.traffic import Exchange, SourceHit
 from clickhouse_sim.verify.history.usual_rows import UsualRows
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.run import daemon, feed, redelivery
@@ -27,7 +28,7 @@ def timeout_starts():
 def run(monkeypatch, timeout_starts):
     """Return the second at which the daemon is stopped, and that at which more input was added."""
 
-    def run(statements, restart=None, *, driver_ends=None, source_fault=None, conditions=None, **options):
+    def run(statements, restart=None, *, driver_ends=None, source_fault=None, turn=None, conditions=None, **options):
         clock, history, added = SimpleNamespace(now=0), History(), []
         for module in (daemon, feed, redelivery):
             monkeypatch.setattr(module, "time", SimpleNamespace(monotonic=lambda: clock.now))
@@ -45,12 +46,15 @@ def run(monkeypatch, timeout_starts):
         for clock.now in range(300):
             while waiting and waiting[0].started <= clock.now:
                 history.statements.append(replace(waiting.pop(0), start=history.restarts))
+                history.statements[-1].number = len(history.statements)
                 if history.statements[-1].fault:
                     supply.on_fault()
             if clock.now == source_fault:
                 history.hits.append(
                     Hit(Injection(FAULTS["source-lost-request"]), history.statements[-1], None, 0, "")
                 )
+                if turn:
+                    history.traffic.hits.append(SourceHit(history.hits[-1].injection, Exchange(turn, 0)))
                 history.traffic.failed_at, history.traffic.recovered_at = clock.now, clock.now + 0.5
             if clock.now == restart:
                 history.restarts += 1
@@ -112,6 +116,22 @@ def test_a_stalled_handshake_is_no_silence(run):
 @pytest.mark.parametrize(("options", "stopped"), [({}, 5), ({"redelivery": 20}, 22)])
 def test_a_lost_acknowledgement_is_awaited_only_on_request(run, options, stopped):
     assert run(CLEAN, source_fault=2, **options) == (stopped,)
+
+
+@pytest.mark.parametrize(
+    ("after", "occurrence", "keeps_copies", "later", "stopped"),
+    [
+        (1, 2, True, [], 107),
+        (1, 2, True, [write(32, rows=(2,))], 34),
+        (1, 2, False, [], 5),
+        (1, 1, True, [], 5),
+        (2, 2, True, [], 5),
+    ],
+    ids=["in vain", "it returns", "the table replaces it", "the whole batch", "a poll"],
+)
+def test_the_rest_of_a_half_acknowledged_batch_is_awaited(run, after, occurrence, keeps_copies, later, stopped):
+    turn = Turn("broker", after, occurrence, occurrence=occurrence)
+    assert run([*CLEAN, *later], source_fault=2, turn=turn, conditions={"keeps_copies": keeps_copies}) == (stopped,)
 
 
 def test_a_service_is_idle_only_after_its_driver(run):

@@ -174,7 +174,10 @@ def test_a_kill_between_acknowledgements_without_replies_brings_part_of_a_batch_
     program, schema = folder / "consumer.py", folder.parent / "schema.sql"
     program.write_text(program.read_text().replace("ack_sync()", "ack()"))
     schema.write_text(schema.read_text().replace("ReplacingMergeTree", engine))
-    result = verify_recipe(folder, "--schedule kill-program-before-source-request@insert:3+PUB.2")
+    config = folder / "chsim.toml"
+    config.write_text(config.read_text().replace('redelivery = "4s"', ""))  # the lease outlasts --until-idle
+    (folder / "publish.py").write_text(NATS_FILES["publish.py"].replace("ack_wait=2", "ack_wait=8"))
+    result = verify_recipe(folder, "--schedule kill-program-before-source-request@insert:2+PUB.2")
     assert json.loads(result.stdout)["verdict"] == verdict
 
 
