@@ -181,7 +181,7 @@ class Conditions:
     reversal: Reversal = Reversal.REPEATED
 
     # --- starting and stopping the program ---
-    is_cold: bool = False  # no start is warm
+    has_cold_restarts: bool = False  # only the first start is warm
     backoff: float = 0.0  # a daemon gets at least so many seconds for a retry
     lingers: bool = False  # a daemon keeps running for a while after it counts as finished
 

@@ -55,7 +55,8 @@ def observe(
     launcher: Launcher = PLAIN,
 ) -> Observation:
     """Raises BadOptions if the schema, the setup or the command cannot run. See `Backend` and `Program`."""
-    launcher = launcher.cold() if conditions.is_cold else launcher
+    if conditions.has_cold_restarts:
+        launcher = replace(launcher, has_cold_restarts=True, saved_seconds=0.0)
     return backend.finish(_Supervisor(backend, options, conditions, places, check, launcher).run(), first)
 
 

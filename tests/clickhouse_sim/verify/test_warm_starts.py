@@ -6,6 +6,7 @@ import shlex
 import signal
 import sys
 from contextlib import ExitStack, closing
+from dataclasses import replace
 
 import psutil
 import pytest
@@ -143,6 +144,12 @@ def test_the_exit_does_not_empty_the_preloaded_modules(warm):
     script = "library.SET = {1}; seen = weakref.ref(library.SET, lambda _, write=os.write: write(1, b'emptied'))"
     script += "; library.SEEN = [seen, response := http.client.HTTPResponse(socket.socket())]; response.close()"
     assert warm.prepare(script, imports="import http.client, socket, weakref").output() == ""
+
+
+def test_cold_restarts_follow_a_warm_start(warm):
+    program = warm.prepare("print(is_warm); sys.exit(1)").program(should_restart=iter([True, True, False]).__next__)
+    program.launcher = replace(program.launcher, has_cold_restarts=True)
+    assert program.run().output.split() == ["True", "False", "False"]
 
 
 def test_a_restart_has_another_hash_seed_and_other_ids(warm):

@@ -27,6 +27,7 @@ class Launcher:
     monitor: SharingMonitor | None = None
     variables: Sequence[Mapping[str, str]] = ({},)
     saved_seconds: float = 0.0
+    has_cold_restarts: bool = False
 
     def cold(self) -> Launcher:
         return Launcher(self.monitor)
@@ -46,7 +47,9 @@ class Launcher:
         output: IO[bytes],
     ) -> subprocess.Popen[bytes]:
         """`number` counts the starts of the run. Raises OSError."""
-        variables = {**os.environ, **environment, **self.variables[number % len(self.variables)]}
+        variables = {**os.environ, **environment}
+        if number == 0 or not self.has_cold_restarts:
+            variables |= self.variables[number % len(self.variables)]
         return spawn(command, variables, folder, self.monitor, output=output)
 
 

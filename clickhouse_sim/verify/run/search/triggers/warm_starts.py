@@ -13,7 +13,7 @@ _COLD_FAULTS = 4
 
 
 def cold_start(search: Search) -> Iterator[Conditions]:
-    """Repeat the last faults of a right run with cold starts.
+    """Repeat the last faults of a right run with cold restarts.
 
     The parents of warm starts have two hash seeds, under which a small set has the same order by chance.
     """
@@ -26,7 +26,7 @@ def cold_start(search: Search) -> Iterator[Conditions]:
     ineffective = {hit.statement for hit in seen.hits if hit.is_without_effect}
     if any(write not in ineffective and (write.fault or not write.error) for write in writes):
         faults = 1 if seen.history.waited_since else _COLD_FAULTS  # each would wait for the source's lease again
-        yield replace(conditions, schedule=conditions.schedule[-faults:], is_cold=True)
+        yield replace(conditions, schedule=conditions.schedule[-faults:], has_cold_restarts=True)
 
 
 def lesson_of_cold_start(search: Search, other: Outcome) -> Lesson:
