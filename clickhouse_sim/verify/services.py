@@ -46,4 +46,4 @@ def services_of(
         elif name not in plan.turns.services:
             yield Service(name, False, "the program does not use it in every run")
         else:
-            yield Service(name, False, "no cell with a request to it has run")
+            yield Service(name, False, "none of its own faults has run")

@@ -16,8 +16,8 @@ from replica.api.commands import RowSource
 from replica.api.errors import QueryWithSameIdIsAlreadyRunning, SessionIsLocked, UnknownStatusOfInsert
 
 SAVED_POSITION = (
-    "A saved position must not pass any row that is not stored. It does if saved before the insert, or if threads or "
-    "the input's order put later rows first."
+    "The saved position must not pass a row that is not yet stored. That happens with input that comes newest first, "
+    "with threads, or if it is saved before the insert."
 )
 _BY_ACKNOWLEDGEMENT = "Count progress by acknowledged batches, not by attempts or by the rows that a SELECT finds."
 _RETRY = "Retry the same insert until it succeeds."

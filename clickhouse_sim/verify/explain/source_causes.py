@@ -22,8 +22,8 @@ LONG_LEASE_SECONDS = 300.0
 _NOT_SENT = ("early-checkpoint", "skipped-insert", "dropped-in-outage", "unexplained")
 _LEFT_TO_SOURCE = (*_NOT_SENT, "ignored-error", "ignored-source-error", "not-redelivered")
 _LEASE = (
-    "This may be no loss, if the source keeps unacknowledged rows until a lease ends. The Settle command waits five "
-    "minutes for that; raise its --redelivery if the lease is longer."
+    "If the source keeps unacknowledged rows under a lease, as Kafka, SQS and NATS do, these may still come: the "
+    "Settle command gives them five minutes with --redelivery. Otherwise they are lost."
 )
 _SAME_RANGE = (
     "Record the range of each batch before its insert, and resend exactly that range with the same "
@@ -131,7 +131,8 @@ def _ignored_error(seen: Observation, hit: SourceHit | None) -> Cause | None:
         return None
     if any(exchange.is_repetition for exchange in later):
         why = "Its retries failed too. The program then left out rows, and reported no failure."
-        return Cause("ignored-source-error", why, "A limit on attempts must end the program with an error.")
+        remedy = "A limit on attempts must end the program with an error. Do not catch that error and continue."
+        return Cause("ignored-source-error", why, remedy)
     return Cause(
         "ignored-source-error",
         "The program left out rows without an answer to that request, and reported no failure.",
@@ -176,16 +177,18 @@ def _not_redelivered(seen: Observation, hit: SourceHit | None, why: str, replay:
     """The rows are gone from the source or pending in it. Only the user can read the requests to tell which."""
     if hit is None or hit.injection.fault.effect is not Effect.LOSE_SOURCE_REPLY:
         remedy = (
-            "If a request removes, acknowledges or commits rows before their insert, even automatically, it must "
-            "come afterwards. If the source keeps them pending, the program must claim them again."
+            "Check whether a request removes the rows before their insert, or the client acknowledges or commits "
+            "them by itself (enable.auto.commit, auto_ack, task_acks_late, autocommit). If they stay pending, claim "
+            "them again."
         )
-        return Cause("not-redelivered", why, sentences(remedy, replay))
-    if any(later.is_repetition for later in _later_exchanges(seen, hit)):
+    elif any(later.is_repetition for later in _later_exchanges(seen, hit)):
         why = f"The client sent it again, so it was executed twice. {why}"
-    remedy = (
-        "If that request takes rows, they must stay pending, and be claimed again after an error. If it acknowledges "
-        "rows, it must name them by id or position, not by count."
-    )
+        remedy = (
+            "If that request acknowledges rows, it must name them by id or position, not by count. If it takes rows, "
+            "the program must get those of the lost reply again."
+        )
+    else:
+        remedy = "If that request takes rows, the program must get them again: claim them, or read without removing."
     return Cause("not-redelivered", why, sentences(remedy, replay))
 
 

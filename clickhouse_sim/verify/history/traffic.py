@@ -82,6 +82,7 @@ class Traffic:
     services: dict[str, str] = field(default_factory=dict)
     # The services whose turns overlapped each other or a statement, as with heartbeats and long polls.
     concurrent: set[str] = field(default_factory=set)
+    encrypted: set[str] = field(default_factory=set)  # the services with a connection that began with TLS
     exchanges: list[Exchange] = field(default_factory=list)  # within the limits above, and those with a fault
 
     hits: list[SourceHit] = field(default_factory=list)

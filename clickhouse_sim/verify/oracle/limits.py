@@ -58,10 +58,15 @@ def ended_lag(seen: Observation) -> Cause | None:
 
 
 def warnings(clean: Observation, keys: Keys) -> Iterator[str]:
-    """Name the tables that have other writers, and those that have a row twice without any fault.
+    """Name the services behind TLS, the tables that have other writers, and those that have a row twice.
 
     A comparison between runs takes both rows for right.
     """
+    for service in sorted(clean.history.traffic.encrypted):
+        yield (
+            f"{service} uses TLS, so verify cannot make it answer with errors. If it is an HTTPS API, a program that "
+            "ignores a 503 still passes: point the program at an http:// mock."
+        )
     yield from (f"{spot.explanation} {spot.remedy}" for spot in clean.blind_spots if spot.kind == OTHER_WRITER)
     for table in sorted(clean.tables_written(clean.attempts) & clean.tables.contents.keys() - clean.stated.tables):
         contents = clean.tables.contents[table]
@@ -94,7 +99,7 @@ def assumptions(clean: Observation, options: Options, version: str) -> Iterator[
     if options.against:
         yield from _behind_proxy(clean, options)
     yield from _about_faults(clean, options)
-    yield from _about_services(clean)
+    yield from _about_services(clean, options)
     if kills_program(options, clean):
         yield from _about_kills(clean, options)
     if any(isinstance(command, Mutate) for command in clean.history.commands()):
@@ -190,10 +195,11 @@ def _for_author(clean: Observation, options: Options) -> Iterator[str]:
     yield f"no outage or lag lasts longer than {limit} (--outage-attempts, --outage-seconds)"
 
 
-def _about_services(clean: Observation) -> Iterator[str]:
+def _about_services(clean: Observation, options: Options) -> Iterator[str]:
     traffic = clean.history.traffic
     if traffic.services:
         yield "other services keep what they have confirmed, and one copy of the program reads its source"
+    if traffic.services and not options.redelivery:
         yield "once all rows are stored, the source delivers no batch again (--redelivery waits for a lease)"
     if any(exchange.left_out for exchange in traffic.between(0, len(clean.history.statements))):
         yield (

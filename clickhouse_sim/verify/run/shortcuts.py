@@ -25,7 +25,7 @@ _COPIES_OF_ROWS = 20  # in replicas, histories and compared tables
 _ONE = Capacity(1, 1)
 _SMALL_PLAN = "the plan is small"
 _IF_HARMLESS = "If copies can run at once, add --jobs 8."
-_IF_PRIVATE = "Give each run a source of its own, named by $CHSIM_RUN_ID, and add --isolated."
+_IF_PRIVATE = "Give each run a source of its own, named by $CHSIM_RUN_ID, unless it only reads, and add --isolated."
 
 
 @dataclass(frozen=True, slots=True)

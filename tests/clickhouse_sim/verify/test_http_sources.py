@@ -1,11 +1,13 @@
 """Verifications of jobs that read an HTTP API."""
 
 import json
+import ssl
 import sys
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
+import trustme
 
 from clickhouse_sim.testing import verify as run_verify
 from tests.clickhouse_sim.verify.programs import PRELUDE, events
@@ -16,8 +18,9 @@ pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("no_clock_tick")]
 JOB = """
 import http.client
 state = os.environ["CHSIM_STATE_DIR"] + "/state"
+connect = http.client.HTTPConnection
 def get(path):
-    api = http.client.HTTPConnection("127.0.0.1", int(os.environ["API_PORT"]))
+    api = connect("127.0.0.1", int(os.environ["API_PORT"]))
     api.request("GET", path)
     response = api.getresponse()
     return response.status, json.load(response)
@@ -63,7 +66,9 @@ class Api(BaseHTTPRequestHandler):
 
 @pytest.fixture
 def verify(tmp_path, monkeypatch):
-    def verify(page, job=EXPORT, **options):
+    def verify(page, job=EXPORT, tls=None, **options):
+        if tls:
+            server.socket = tls.wrap_socket(server.socket, server_side=True)
         (tmp_path / "schema.sql").write_text(events("ReplacingMergeTree"))
         command = [sys.executable, "-c", PRELUDE + "import json" + JOB.format(page) + job]
         return run_verify(command, tmp_path / "schema.sql", restart=True, isolated=True, **options)
@@ -97,7 +102,24 @@ def test_a_job_that_takes_an_error_for_the_last_page_loses_rows(verify, fault):
 def test_a_job_that_retries_is_not_told_to_retry(verify):
     assert verify(TRIES_TWICE, faults="source-503,source-429").passed
     cause = verify(TRIES_TWICE, faults="source-503-outage", fail_fast=True).findings()[0][0].cause
-    assert cause.remedy == "A limit on attempts must end the program with an error."
+    assert cause.remedy.startswith("A limit on attempts must end the program with an error.")
+
+
+def test_a_pass_with_https_warns_that_no_error_response_was_tested(verify, capsys):
+    authority, context = trustme.CA(), ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+    authority.issue_cert("127.0.0.1").configure_cert(context)
+    page = (
+        STOPS
+        + f"""
+import functools, ssl
+trust = ssl.create_default_context(cadata={authority.cert_pem.bytes().decode()!r})
+connect = functools.partial(http.client.HTTPSConnection, context=trust)
+"""
+    )
+    report = verify(page, faults="source-lost-reply", position=1, tls=context)
+    [warning] = report.warnings
+    assert (report.passed, "point the program at an http:// mock" in warning) == (True, True)
+    assert ": faulted, but only connections failed." in capsys.readouterr().out
 
 
 def test_the_handler_of_a_refused_connection_runs(verify):
@@ -115,4 +137,4 @@ for ids in (page(2), page(0)):
 """
     run = verify(RAISES, job, schedule="kill-program-before-insert@insert:2", setup="true").findings()[0][0]
     assert (run.cause.kind, run.settle) == ("early-checkpoint", "")
-    assert "the input's order" in run.cause.remedy
+    assert "newest first" in run.cause.remedy

@@ -261,7 +261,7 @@ def test_redelivery_starts_a_job_again_after_the_lease(verify):
     recover = f"if int(ask('INCR', KEY + 'starts')) > 2:\n    {REQUEUE}"
     options = {"schedule": "kill-program-before-insert@insert:2", "restart": True}
     run = verify(MOVE.format(recover), **options).findings()[0][0]
-    assert (run.verdict, run.cause.explanation[:20]) == ("lost", "This may be no loss,")
+    assert (run.verdict, "lease" in run.cause.explanation.partition(",")[0]) == ("lost", True)
     assert run.settle.replace("--redelivery 300.0 ", "") == run.repeat != run.settle
     assert f"Settle: {run.settle}" in run_lines(run)
     assert not verify(MOVE.format(""), redelivery=0.1, **options).findings()[0][0].settle

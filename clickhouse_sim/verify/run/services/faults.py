@@ -17,6 +17,7 @@ from clickhouse_sim.verify.run.services.connection import Connection
 from clickhouse_sim.verify.run.services.requests import Request, error_response, response_status
 
 _STARTS_IN_OUTAGE = 2  # the one that it interrupts, and one that begins in it
+_TLS_HANDSHAKE = b"\x16\x03"
 
 
 @dataclass(slots=True)
@@ -110,6 +111,8 @@ class SourceFaults:
 
     def _count(self, connection: Connection, request: Request) -> Exchange:
         history, traffic, service = self._history, self._traffic, connection.service
+        if self._latest[connection] is None and request.data.startswith(_TLS_HANDSHAKE):
+            traffic.encrypted.add(service)
         for other, latest in self._latest.items():
             if other is not connection and other.service == service and latest and _awaits_reply(latest):
                 traffic.concurrent.add(service)
