@@ -590,7 +590,7 @@ CASES = [
         "early-checkpoint",
         "--faults lost-request --restart",
         STATE + f"if not os.listdir(): os.mkdir('done'); once({ALL})",
-        "only after the insert has succeeded",
+        "saved before the insert",
         STATE + f"if not os.listdir(): once({ALL}); os.mkdir('done')",
     ),
     Case(
