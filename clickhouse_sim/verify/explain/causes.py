@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import fields, replace
 
 from clickhouse_sim.faults.catalog import Effect
-from clickhouse_sim.verify.explain.remedies import safe_retry, sentences
+from clickhouse_sim.verify.explain.remedies import replace_copies, safe_retry, sentences
 from clickhouse_sim.verify.explain.session_causes import lost_session
 from clickhouse_sim.verify.explain.shard_causes import moved_retry, queue_duplicates, shared_flush
 from clickhouse_sim.verify.explain.statement_causes import swapped_between, was_emptied_between
@@ -219,7 +219,7 @@ def _longer_memory(seen: Observation, retry: Attempt, tables: set[str], *, is_la
     table = seen.tables.shown(retry.table)
     contents = seen.tables.contents.get(table)
     if is_late and tables == {table} and contents and not contents.unmerged:
-        return f"Make {table} a ReplacingMergeTree whose ORDER BY identifies each row, and read it with FINAL."
+        return replace_copies(seen, table)
     if is_replicated(seen, retry, table):
         return "Raise replicated_deduplication_window and its _seconds, so that ids outlast your longest retry."
     return "Raise non_replicated_deduplication_window, so that ids outlast your longest retry."

@@ -20,7 +20,12 @@ from clickhouse_sim.verify.explain.local_causes import (
     missed_local_write,
     unreplicated_source,
 )
-from clickhouse_sim.verify.explain.loss_causes import cause_of_loss, trusted_partial_insert, with_safe_retry
+from clickhouse_sim.verify.explain.loss_causes import (
+    cause_of_loss,
+    trusted_partial_insert,
+    unless_exited,
+    with_safe_retry,
+)
 from clickhouse_sim.verify.explain.remedies import sentences, start_over
 from clickhouse_sim.verify.explain.removal_causes import cancelled_rows, deleted_before_retry
 from clickhouse_sim.verify.explain.session_causes import refilled_temporary_table
@@ -230,6 +235,7 @@ def _loss(seen: Observation, clean: Observation, found: Sequence[Difference]) ->
         if cause := trusted_partial_insert(seen, clean, hit):
             return cause
         if cause := abandoned_statement(seen, hit) or cause_of_loss(seen, clean, hit):
+            cause = unless_exited(cause, seen, hit)
             if cause.kind == "ignored-error":
                 cause = unread_error(hit, cause)
             return with_safe_retry(cause, seen, clean, hit) if cause.kind in _MISSING_RETRY else cause

@@ -21,6 +21,7 @@ SAVED_POSITION = (
 )
 _BY_ACKNOWLEDGEMENT = "Count progress by acknowledged batches, not by attempts or by the rows that a SELECT finds."
 _RETRY = "Retry the same insert until it succeeds."
+_CONTINUED = ("dropped-in-outage", "ignored-error", "unknown-status")
 _STILL_RUNNING = (QueryWithSameIdIsAlreadyRunning.name, SessionIsLocked.name)
 
 
@@ -60,6 +61,18 @@ def trusted_partial_insert(seen: Observation, clean: Observation, hit: Hit) -> C
         "can be stored in only some of its partitions or views.",
         _BY_ACKNOWLEDGEMENT,
     )
+
+
+def unless_exited(cause: Cause, seen: Observation, hit: Hit) -> Cause:
+    """Replace a cause which says that the program continued, if it exited with an error before its next write."""
+    failed, history = hit.statement, seen.history
+    if cause.kind not in _CONTINUED or failed.is_swap or failed.start == history.restarts:
+        return cause
+    has_exited = max(history.exits, default=0) > history.hits.index(hit)
+    same_start = (later for later in history.statements[failed.number :] if later.start == failed.start)
+    if has_exited and all(later.error or later.is_read for later in same_start):
+        return _early_checkpoint(hit)
+    return cause
 
 
 def with_safe_retry(cause: Cause, seen: Observation, clean: Observation, hit: Hit) -> Cause:
@@ -119,7 +132,8 @@ class _Aftermath:
         blocked = next((later for later in self._later_statements if later.error in _STILL_RUNNING), None)
         if not (blocked and self._hit.injection.fault.outlasts_client):
             return None
-        if self._resent or self._has_repeated_select():
+        has_failed = self._hit.statement.is_dropped or self._target.error
+        if not has_failed or self._resent or self._has_repeated_select():
             return None
         why = f"Statement {blocked.number} got {blocked.error} while {self._hit.place} was running."
         return Cause("ignored-error", f"{why} The program continued, although that insert then failed.", _RETRY)
@@ -128,7 +142,7 @@ class _Aftermath:
         """Find a restart that skipped a hanging insert. Retries in the hang do not count as rows that were sent."""
         was_killed = self._hit.injection.fault.effect is Effect.KILL_AFTER_WAIT and self._seen.exit.restarts
         if was_killed and all(retry.error for retry in self._resent):
-            return self._early_checkpoint()
+            return _early_checkpoint(self._hit)
         return None
 
     def _has_repeated_select(self) -> bool:
@@ -152,7 +166,7 @@ class _Aftermath:
 
     def _skipped_after_restart(self) -> Cause | None:
         if self._hit.injection.fault.effect is Effect.KILL_PROGRAM or self._seen.exit.restarts:
-            return self._early_checkpoint()
+            return _early_checkpoint(self._hit)
         return None
 
     def _continued_without_it(self) -> Cause | None:
@@ -175,12 +189,10 @@ class _Aftermath:
             "Send the remaining batches. A time limit must end the program with an error.",
         )
 
-    def _early_checkpoint(self) -> Cause:
-        return Cause(
-            "early-checkpoint",
-            f"After its restart, the program did not repeat {self._hit.place}, which had not been acknowledged.",
-            SAVED_POSITION,
-        )
+
+def _early_checkpoint(hit: Hit) -> Cause:
+    why = f"After its restart, the program did not repeat {hit.place}, which had not been acknowledged."
+    return Cause("early-checkpoint", why, SAVED_POSITION)
 
 
 def _successes(seen: Observation, shape: str) -> int:

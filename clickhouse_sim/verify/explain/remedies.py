@@ -101,6 +101,12 @@ def fresh_subquery(seen: Observation, table: str) -> str:
     return f"{step}, and wait for the mutation with mutations_sync = 2 (lightweight_deletes_sync for DELETE FROM)."
 
 
+def replace_copies(seen: Observation, table: str) -> str:
+    """Return the step that makes a repeated row harmless. A replicated table must stay replicated."""
+    engine = "ReplacingMergeTree" if "" in seen.tables.contents[table].copies else "ReplicatedReplacingMergeTree"
+    return f"Make {table} a {engine} whose ORDER BY identifies each row, and read it with FINAL."
+
+
 def start_over(seen: Observation) -> str:
     """With a new name in each attempt, it does not matter whether the failed swap is executed, now or later."""
     statements, clauses = seen.history.statements, ""

@@ -11,7 +11,7 @@ from dataclasses import replace
 
 from clickhouse_sim.faults.catalog import Effect
 from clickhouse_sim.verify.explain.loss_causes import SAVED_POSITION, trusted_partial_insert
-from clickhouse_sim.verify.explain.remedies import sentences
+from clickhouse_sim.verify.explain.remedies import replace_copies, sentences
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.traffic import Exchange, SourceHit
 from clickhouse_sim.verify.report import Cause, Difference
@@ -130,12 +130,12 @@ def _ignored_error(seen: Observation, hit: SourceHit | None) -> Cause | None:
     if successes:
         return None
     if any(exchange.is_repetition for exchange in later):
-        why = "Its retries failed too. The program then left out rows, and reported no failure."
+        why = "Its retries failed too. The program then left out rows, and did not exit with an error."
         remedy = "A limit on attempts must end the program with an error. Do not catch that error and continue."
         return Cause("ignored-source-error", why, remedy)
     return Cause(
         "ignored-source-error",
-        "The program left out rows without an answer to that request, and reported no failure.",
+        "The program left out rows without an answer to that request, and did not exit with an error.",
         "Retry the request until it succeeds, or exit with an error. A failed read is not the end of the input.",
     )
 
@@ -177,9 +177,9 @@ def _not_redelivered(seen: Observation, hit: SourceHit | None, why: str, replay:
     """The rows are gone from the source or pending in it. Only the user can read the requests to tell which."""
     if hit is None or hit.injection.fault.effect is not Effect.LOSE_SOURCE_REPLY:
         remedy = (
-            "Check whether a request removes the rows before their insert, or the client acknowledges or commits "
-            "them by itself (enable.auto.commit, auto_ack, task_acks_late, autocommit). If they stay pending, claim "
-            "them again."
+            "Check whether rows are removed or acknowledged before their insert, as with autocommit, auto_ack, "
+            "Kafka's default enable.auto.commit, or Celery without task_acks_late. If they stay pending, claim them "
+            "again, as with XAUTOCLAIM."
         )
     elif any(later.is_repetition for later in _later_exchanges(seen, hit)):
         why = f"The client sent it again, so it was executed twice. {why}"
@@ -201,5 +201,5 @@ def _replacing_table(clean: Observation, wrong: set[str]) -> str:
     written = wrong & clean.tables_written(clean.attempts) & clean.tables.contents.keys()
     for table in sorted(written, key=lambda table: (table not in direct, table)):
         if not clean.tables.contents[table].unmerged:
-            return f"Make {table} a ReplacingMergeTree whose ORDER BY identifies each row, and read it with FINAL."
+            return replace_copies(clean, table)
     return ""

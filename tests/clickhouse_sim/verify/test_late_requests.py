@@ -292,3 +292,19 @@ def test_the_advice_to_retry_includes_missing_deduplication(verify, engine, sett
 def test_a_flush_of_the_logs_at_the_wrong_time_is_a_gap(verify, program):
     program = f"{PIPELINE}{program}\nrun('SELECT 1 FROM system.asynchronous_insert_log')"
     assert finding(verify("--faults lost-request --position 1 --replicas 1", program, STAGING)) == UNFLUSHED
+
+
+@pytest.mark.parametrize("fault", ["too-many-parts-outage", "late-request"])
+@pytest.mark.parametrize(("ending", "has_continued"), [("sys.exit(1)", False), ("pass", True)])
+def test_a_program_that_exited_is_not_said_to_have_continued(verify, fault, ending, has_continued):
+    program = f"""
+os.chdir(os.environ["CHSIM_STATE_DIR"])
+if not os.listdir():
+    os.mkdir("done")
+    if all(insert(EVENTS, session_id="job") for _ in range(2)): {ending}
+"""
+    result = verify(f"--faults {fault} --position 1 --restart", program)
+    verdict, kind = finding(result)
+    assert verdict == "lost"
+    assert (kind != "early-checkpoint") is has_continued
+    assert ("The program continued" in result.stdout) is has_continued

@@ -137,7 +137,7 @@ def test_the_remedy_names_the_table_with_wrong_rows(verify):
     log = "\nfrom urllib.request import urlopen\n"
     log += "urlopen(os.environ['CLICKHOUSE_URL'], b'INSERT INTO audit (id) VALUES (1)').read()\n"
     report = verify(POP + log, schema, schedule=f"{KILL}@insert:1", restart=True)
-    assert "Make default.events a ReplacingMergeTree" in report.findings()[0][0].cause.remedy
+    assert "Make default.events a ReplicatedReplacingMergeTree" in report.findings()[0][0].cause.remedy
 
 
 LIMITED_DELIVERIES = """
