@@ -66,13 +66,17 @@ def trusted_partial_insert(seen: Observation, clean: Observation, hit: Hit) -> C
 def unless_exited(cause: Cause, seen: Observation, hit: Hit) -> Cause:
     """Replace a cause which says that the program continued, if it exited with an error before its next write."""
     failed, history = hit.statement, seen.history
-    if cause.kind not in _CONTINUED or failed.is_swap or failed.start == history.restarts:
+    if cause.kind not in _CONTINUED or failed.start == history.restarts:
         return cause
     has_exited = max(history.exits, default=0) > history.hits.index(hit)
-    same_start = (later for later in history.statements[failed.number :] if later.start == failed.start)
-    if has_exited and all(later.error or later.is_read for later in same_start):
+    writes = [later for later in history.statements[failed.number :] if not (later.error or later.is_read)]
+    if not has_exited or any(write.start == failed.start for write in writes):
+        return cause
+    if not failed.is_swap:
         return _early_checkpoint(hit)
-    return cause
+    if any(write.is_swap for write in writes):  # the cause names the rename that undid it
+        return cause
+    return replace(_early_checkpoint(hit), remedy=cause.remedy)  # to repeat a swap is not safe
 
 
 def with_safe_retry(cause: Cause, seen: Observation, clean: Observation, hit: Hit) -> Cause:

@@ -308,3 +308,16 @@ if not os.listdir():
     assert verdict == "lost"
     assert (kind != "early-checkpoint") is has_continued
     assert ("The program continued" in result.stdout) is has_continued
+
+
+def test_a_swap_that_a_restart_skipped_keeps_its_own_remedy(verify):
+    program = f"""{PIPELINE}
+os.chdir(os.environ["CHSIM_STATE_DIR"])
+if not os.listdir():
+    put("stage", 1)
+    os.mkdir("done")
+    once("EXCHANGE TABLES events AND stage ON CLUSTER default")
+"""
+    result = verify("--faults lost-request --statement 2 --restart", program, STAGING)
+    assert finding(result) == ("lost", "early-checkpoint")
+    assert "do not retry the swap" in result.stdout
