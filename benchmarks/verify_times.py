@@ -100,6 +100,7 @@ def measure(tree: Tree, arguments: Sequence[str | Path], folder: Path | None = N
             output, errors = process.communicate()
         finally:
             process.terminate()
+            process.wait()  # Popen does not after an interrupt, and the sampler would follow the zombie forever
         seconds = time.perf_counter() - started
     if process.returncode:
         raise NotMeasured(f"verify exited with {process.returncode}: {errors[-500:]}")
