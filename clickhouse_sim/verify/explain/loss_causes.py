@@ -21,7 +21,7 @@ SAVED_POSITION = (
 )
 _BY_ACKNOWLEDGEMENT = "Count progress by acknowledged batches, not by attempts or by the rows that a SELECT finds."
 _RETRY = "Retry the same insert until it succeeds."
-_CONTINUED = ("dropped-in-outage", "ignored-error", "unknown-status")
+_CONTINUED = ("dropped-in-outage", "ignored-error")
 _STILL_RUNNING = (QueryWithSameIdIsAlreadyRunning.name, SessionIsLocked.name)
 
 
@@ -136,11 +136,12 @@ class _Aftermath:
         blocked = next((later for later in self._later_statements if later.error in _STILL_RUNNING), None)
         if not (blocked and self._hit.injection.fault.outlasts_client):
             return None
-        has_failed = self._hit.statement.is_dropped or self._target.error
-        if not has_failed or self._resent or self._has_repeated_select():
+        if self._resent or self._has_repeated_select():
             return None
         why = f"Statement {blocked.number} got {blocked.error} while {self._hit.place} was running."
-        return Cause("ignored-error", f"{why} The program continued, although that insert then failed.", _RETRY)
+        if self._hit.statement.is_dropped:
+            return Cause("ignored-error", f"{why} The program continued, although that insert then failed.", _RETRY)
+        return Cause("ignored-error", f"{why} The program continued without a successful retry.", _RETRY)
 
     def _killed_in_hang(self) -> Cause | None:
         """Find a restart that skipped a hanging insert. Retries in the hang do not count as rows that were sent."""

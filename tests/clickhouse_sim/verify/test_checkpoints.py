@@ -1,4 +1,4 @@
-"""Loaders whose checkpoint is wrong only after SIGTERM, or after a kill between two of its files."""
+"""Loaders whose checkpoint is wrong after an exit, after SIGTERM, or after a kill between two of its files."""
 
 import errno
 import json
@@ -155,3 +155,56 @@ def test_files_that_cannot_be_watched_are_a_gap(verify, monkeypatch, has_inotify
 )
 def test_a_place_that_the_fault_cannot_have_is_a_usage_error(verify, schedule):
     assert verify(f"--schedule {schedule}", f"{STATE}put('events', 1)", STAGING).exit_code == 2
+
+
+@pytest.mark.parametrize("fault", ["too-many-parts-outage", "late-request"])
+@pytest.mark.parametrize(("ending", "has_continued"), [("sys.exit(1)", False), ("pass", True)])
+def test_a_program_that_exited_is_not_said_to_have_continued(verify, fault, ending, has_continued):
+    program = f"""
+os.chdir(os.environ["CHSIM_STATE_DIR"])
+if not os.listdir():
+    os.mkdir("done")
+    if all(insert(EVENTS, session_id="job") for _ in range(2)): {ending}
+"""
+    result = verify(f"--faults {fault} --position 1 --restart", program)
+    verdict, kind = finding(result)
+    assert verdict == "lost"
+    assert (kind != "early-checkpoint") is has_continued
+    assert ("The program continued" in result.stdout) is has_continued
+
+
+def test_a_swap_that_a_restart_skipped_keeps_its_own_remedy(verify):
+    program = f"""{PIPELINE}
+os.chdir(os.environ["CHSIM_STATE_DIR"])
+if not os.listdir():
+    put("stage", 1)
+    os.mkdir("done")
+    once("EXCHANGE TABLES events AND stage ON CLUSTER default")
+"""
+    result = verify("--faults lost-request --statement 2 --restart", program, STAGING)
+    assert finding(result) == ("lost", "early-checkpoint")
+    assert "do not retry the swap" in result.stdout
+
+
+def test_a_program_that_wrote_before_its_exit_has_continued(verify):
+    program = f"""{STATE}
+if not load("done"):
+    save("done", 1)
+    try: put("stage", 1); once("ALTER TABLE events REPLACE PARTITION tuple() FROM stage"); put("events", 2)
+    except OSError: put("events", 2); sys.exit(1)
+"""
+    result = verify("--faults lost-request --statement 2 --restart --replicas 1", program, STAGING)
+    assert finding(result) == ("lost", "ignored-error")
+
+
+def test_a_restart_that_undoes_a_swap_is_reported_as_that(verify):
+    program = f"""{STATE}
+if load("started"):
+    once("RENAME TABLE events TO other, stage TO events, other TO stage")
+else:
+    put("stage", 1)
+    save("started", 1)
+    once("EXCHANGE TABLES events AND stage")
+"""
+    result = verify("--faults lost-response --statement 2 --restart --replicas 1 --tables events", program, STAGING)
+    assert "undid the swap" in result.stdout

@@ -3,7 +3,7 @@
 import pytest
 
 from clickhouse_sim.verify.backends.firing import Firing
-from tests.clickhouse_sim.verify.programs import PASSED, PIPELINE, STAGING, finding
+from tests.clickhouse_sim.verify.programs import PASSED, PIPELINE, STAGING, failures, finding
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("no_clock_tick")]
 
@@ -151,6 +151,7 @@ if insert(EVENTS, {identifier}="first"): {before_retry}; insert(EVENTS, {identif
     result = verify("--faults late-request", program)
     assert finding(result) == ("lost", "ignored-error")
     assert f"got {error} while insert 1 was running" in result.stdout
+    assert "although that insert then failed" in result.stdout
 
 
 def test_a_stalled_request_keeps_its_id_after_a_kill_without_sync(verify):
@@ -294,30 +295,11 @@ def test_a_flush_of_the_logs_at_the_wrong_time_is_a_gap(verify, program):
     assert finding(verify("--faults lost-request --position 1 --replicas 1", program, STAGING)) == UNFLUSHED
 
 
-@pytest.mark.parametrize("fault", ["too-many-parts-outage", "late-request"])
-@pytest.mark.parametrize(("ending", "has_continued"), [("sys.exit(1)", False), ("pass", True)])
-def test_a_program_that_exited_is_not_said_to_have_continued(verify, fault, ending, has_continued):
-    program = f"""
-os.chdir(os.environ["CHSIM_STATE_DIR"])
-if not os.listdir():
-    os.mkdir("done")
-    if all(insert(EVENTS, session_id="job") for _ in range(2)): {ending}
+def test_a_late_insert_that_was_stored_is_not_said_to_have_failed(verify):
+    program = """
+if insert(EVENTS[:1], session_id="job"): insert(EVENTS[:1], session_id="job")
+else: insert(EVENTS[1:])
 """
-    result = verify(f"--faults {fault} --position 1 --restart", program)
-    verdict, kind = finding(result)
-    assert verdict == "lost"
-    assert (kind != "early-checkpoint") is has_continued
-    assert ("The program continued" in result.stdout) is has_continued
-
-
-def test_a_swap_that_a_restart_skipped_keeps_its_own_remedy(verify):
-    program = f"""{PIPELINE}
-os.chdir(os.environ["CHSIM_STATE_DIR"])
-if not os.listdir():
-    put("stage", 1)
-    os.mkdir("done")
-    once("EXCHANGE TABLES events AND stage ON CLUSTER default")
-"""
-    result = verify("--faults lost-request --statement 2 --restart", program, STAGING)
-    assert finding(result) == ("lost", "early-checkpoint")
-    assert "do not retry the swap" in result.stdout
+    (run,) = failures(verify("--faults proxy-504-late --position 1", program))
+    assert run["verdict"] == "lost"
+    assert run["cause"]["explanation"].endswith("The program continued without a successful retry.")

@@ -140,6 +140,12 @@ def test_the_remedy_names_the_table_with_wrong_rows(verify):
     assert "Make default.events a ReplicatedReplacingMergeTree" in report.findings()[0][0].cause.remedy
 
 
+def test_the_remedy_keeps_a_table_without_replicas_as_it_is(verify):
+    schema = "CREATE TABLE events (id UInt64, name String) ENGINE = MergeTree ORDER BY id"
+    report = verify(POP, schema, schedule=f"{KILL}@insert:1", restart=True)
+    assert "Make default.events a ReplacingMergeTree" in report.findings()[0][0].cause.remedy
+
+
 LIMITED_DELIVERIES = """
 while batch := ask('LRANGE', KEY, 0, 1):
     has_failed = insert([{"id": int(n), "name": "n"} for n in batch])
