@@ -14,9 +14,11 @@ pytestmark = pytest.mark.parametrize(
 )
 
 
-def test_the_guide_shows_the_example_file(workflow):
-    guide = "sources.md" if workflow.stem == "github-actions-source" else "ci.md"
-    assert f"```yaml\n{workflow.read_text()}```" in (ROOT / "docs" / "guides" / guide).read_text()
+def test_the_guide_links_each_workflow_and_shows_the_first(workflow):
+    guide = (ROOT / "docs/guides/ci.md").read_text()
+    assert f"(../../examples/{workflow.name})" in guide
+    if workflow.stem == "github-actions":
+        assert f"```yaml\n{workflow.read_text()}```" in guide
 
 
 def test_the_workflow_passes_actionlint(workflow):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import ast
 import json
 import re
+import runpy
 from dataclasses import replace
 
 import pytest
@@ -38,7 +39,7 @@ SHORT = Plan(clients=1, blocks_per_client=1, optimizes=0, interventions=0, pause
 
 def declarations():
     """Yield the literal arguments of each declaration, including those inside functions."""
-    for path in (ROOT / "clickhouse_sim/simulation").rglob("*.py"):
+    for path in [*(ROOT / "clickhouse_sim/simulation").rglob("*.py"), ROOT / "clickhouse_sim/cli/actions/simulate.py"]:
         for arguments in re.findall(r'\b(?:named|[A-Z]+\.add)\(\s*("[^"]+"(?:,\s*"[^"]+")?)', path.read_text()):
             yield ast.literal_eval(f"({arguments},)")
 
@@ -57,14 +58,23 @@ def test_a_display_name_belongs_to_one_key():
         named("rot", "bit rot")
 
 
-def test_the_docs_give_names_and_keys():
-    invariants, simulation = (
-        (ROOT / f"docs/internals/{page}.md").read_text() for page in ("invariants", "simulation")
-    )
-    assert [key for key in INVARIANTS if f"`{display(key)}`" not in invariants] == []
+def test_the_docs_name_every_invariant():
+    page = (ROOT / "docs/internals/invariants.md").read_text()
+    assert [key for key in INVARIANTS if f"`{display(key)}`" not in page] == []
+
+
+def test_the_docs_give_every_key_that_differs_from_its_name():
+    pytest.importorskip("sphinx")
+    table = "".join(runpy.run_path(str(ROOT / "docs/conf.py"))["keys_table"](""))
     keys = [*INVARIANTS, *(kind.name for kind in KINDS), *sometimes.NAMES, *local_sometimes.NAMES]
     rows = [f"| `{display(key)}` | `{key}` |" for key in keys if display(key) != key]
-    assert [row for row in rows if row not in invariants + simulation] == []
+    assert [row for row in rows if row not in table] == []
+
+
+def test_every_key_is_declared_literally():
+    """docs/conf.py generates the table of keys from such declarations. This also holds without Sphinx."""
+    keys = [*INVARIANTS, *(kind.name for kind in KINDS), *sometimes.NAMES, *local_sometimes.NAMES]
+    assert {(key, display(key)) for key in keys if display(key) != key} - set(declarations()) == set()
 
 
 def test_a_failed_run_shows_names_and_stores_keys(monkeypatch, tmp_path, capsys):
