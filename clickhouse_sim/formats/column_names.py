@@ -18,6 +18,16 @@ def positional_name(position: int) -> str:
     return f"c{position + 1}"
 
 
+def named_columns(names: Sequence[str]) -> str:
+    """Return "column 'a'" or "columns 'a', 'b'", for a message."""
+    return f"{'column' if len(names) == 1 else 'columns'} {quoted_list(names)}"
+
+
+def quoted_list(names: Sequence[str]) -> str:
+    shown = ", ".join(repr(abbreviated(name)) for name in names[:_NAMES_SHOWN])
+    return f"{shown} and {len(names) - _NAMES_SHOWN} more" if len(names) > _NAMES_SHOWN else shown
+
+
 @dataclass(frozen=True)
 class Target:
     """The columns to read, and the callbacks that report where a file differs from them."""
@@ -64,6 +74,5 @@ class Target:
 
     def _listed(self, names: Sequence[str]) -> str:
         shown = [abbreviated(name) for name in names[:_NAMES_SHOWN]]
-        more = f" and {len(names) - len(shown)} more" if len(names) > len(shown) else ""
         hint = next(filter(None, (did_you_mean(name, self.schema.names) for name in shown)), "")
-        return f"{', '.join(map(repr, shown))}{more}.{hint}"
+        return f"{quoted_list(names)}.{hint}"

@@ -10,7 +10,8 @@ from typing import BinaryIO
 
 from clickhouse_sim.formats.batch import Batch, Records
 from clickhouse_sim.formats.column_names import Target
-from clickhouse_sim.formats.dialects import CSV_DIALECTS, MAX_RECORD_BYTES, TSV, Dialect
+from clickhouse_sim.formats.dialects import CSV_DIALECTS, MAX_RECORD_BYTES, TSV, Dialect, is_utf8
+from clickhouse_sim.formats.separators import DECIMAL_COMMA, THOUSANDS_POINT, has_number, point_warning
 from clickhouse_sim.formats.streams import as_utf8, prepended
 from replica.api.errors import CannotParseText
 from replica.protocol.plurals import counted
@@ -21,6 +22,11 @@ HEAD_BYTES = 1 << 20
 HEAD_LINES = 30
 _TEXT = (Kind.STRING, Kind.FIXED_STRING)
 _NO_HEADER = " If the file has no header, use --no-header."
+_QUOTES_IN_TSV = "Quotes in TSV are part of the value. If they enclose fields, use --input-format csv."
+_NOT_UTF8 = (
+    "The file is not UTF-8: values keep their bytes, and column names are read as Windows-1252. "
+    "If it is text, save it as UTF-8."
+)
 
 
 @dataclass(frozen=True)
@@ -37,7 +43,10 @@ class Lines(Batch):
     def cells(self) -> Iterator[tuple[str, str, Batch]]:
         dialect, fields = self.dialect, self.dialect.fields(self.rows[0])
         if len(fields) != len(self.columns):
-            raise CannotParseText(f" has {counted(len(fields), 'field')}, expected {len(self.columns)}.")
+            problem = f" has {counted(len(fields), 'field')}, expected {len(self.columns)}."
+            if not dialect.is_csv and any(field.startswith(b'"') for field in fields):
+                problem += f" {_QUOTES_IN_TSV}"
+            raise CannotParseText(problem)
         for name in dict.fromkeys(filter(None, self.columns)):
             cell = dialect.delimiter.join(f for f, each in zip(fields, self.columns, strict=True) if each == name)
             yield name, ",".join(dialect.names(cell)), replace(self, rows=[cell], header=dialect.header([name]))
@@ -67,6 +76,7 @@ def delimited_batches(
     for rows in records:
         rows = _with_nulls(_without_blanks(rows, layout, target), layout, target, null_texts)
         _warn_about_text(rows, dialect, target)
+        _warn_about_points(rows, layout, target)
         count += len(rows)
         yield replace(layout, rows=rows)
     if records.rest:
@@ -107,10 +117,11 @@ def _find_header(head: bytes, dialects: Sequence[Dialect], target: Target) -> tu
             raise CannotParseText(f"The header: {dialects[0].problem(head.lstrip())}.")
         raise target.no_match(_first_fields(head, dialects[0]), _NO_HEADER)
     dialect, names, start, end = found
-    try:
-        head[start:end].decode()
-    except UnicodeDecodeError:
-        raise CannotParseText("the header is not UTF-8: save the file as UTF-8") from None
+    if not is_utf8(head[start:end]):
+        unmatched = set(target.schema.names) - set(map(target.column_for, names))
+        if not all(name.isascii() for name in unmatched):  # another encoding might name them
+            raise CannotParseText("the header is not UTF-8: save the file as UTF-8")
+        target.warn(_NOT_UTF8)
     if title := head[:start].strip():
         target.warn(f"Skipped the text above the header: {abbreviated(title.decode('utf-8', 'replace'))!r}.")
     return dialect, names, head[end:].removeprefix(b"\r").removeprefix(b"\n")
@@ -183,8 +194,21 @@ def _with_nulls(rows: list[bytes], layout: Lines, target: Target, null_texts: Se
 def _warn_about_text(rows: list[bytes], dialect: Dialect, target: Target) -> None:
     data = b"\t".join([b"", *rows, b""])
     if not dialect.is_csv and re.search(rb'\t"[^\t]*"\t', data):
-        target.warn("Quotes in TSV are part of the value. If they enclose fields, use --input-format csv.")
-    try:
-        data.decode()
-    except UnicodeDecodeError:
-        target.warn("The file is not UTF-8, and its bytes are kept unchanged. If it is text, save it as UTF-8.")
+        target.warn(_QUOTES_IN_TSV)
+    if not is_utf8(data):
+        target.warn(_NOT_UTF8)
+
+
+def _warn_about_points(rows: list[bytes], layout: Lines, target: Target) -> None:
+    """Report a value such as 1.200 that is read as 1.2, although other fields have decimal commas."""
+    dialect, point = layout.dialect, re.compile(THOUSANDS_POINT.encode())
+    fractional = {each.name for each in target.schema.columns if each.type.kind in (Kind.FLOAT, Kind.DECIMAL)}
+    if not fractional or not has_number(DECIMAL_COMMA, rows, dialect):
+        return
+    doubtful = [
+        name
+        for name, fields in zip(layout.columns, zip(*map(dialect.fields, rows), strict=False), strict=False)
+        if name in fractional and any(point.fullmatch(dialect.text(field)) for field in fields)
+    ]
+    if doubtful:
+        target.warn(point_warning(doubtful))

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 
 from clickhouse_sim.formats.ranges import INTEGERS, MOMENTS
+from clickhouse_sim.formats.separators import SEPARATOR_ADVICE
 from replica.api.errors import CannotParseText, ClickHouseError, UnknownElementOfEnum, ValueIsOutOfRangeOfDataType
 from replica.protocol.quoting import abbreviated
 from replica.schema import Column, Kind
@@ -43,8 +44,8 @@ def value_error(number: int, column: Column, text: str, cause: ClickHouseError, 
 
 
 def _advice(text: str, column: Column) -> str:
-    if column.type.kind in MOMENTS and re.search(r"\d", text) and not re.match(r"\d{4}-\d\d-\d\d", text):
+    if column.type.kind in MOMENTS and re.search(r"\d", text) and not re.match(r"\d{4}\D\d\d?\D\d", text):
         return " Write dates as YYYY-MM-DD; other forms can be ambiguous."
     if (column.type.is_number or column.type.kind is Kind.DECIMAL) and re.search(r"\d[,'\s]\d", text):
-        return " Write numbers with a decimal point and no thousands separators."
+        return f" {SEPARATOR_ADVICE}"
     return ""

@@ -14,14 +14,16 @@ from pathlib import Path
 from typing import BinaryIO
 
 from clickhouse_sim.formats.batch import Warn
-from clickhouse_sim.formats.column_names import Target, positional_name
+from clickhouse_sim.formats.column_names import Target, named_columns, positional_name
 from clickhouse_sim.formats.columnar import opened_columnar
 from clickhouse_sim.formats.delimited import Lines, delimited_batches
 from clickhouse_sim.formats.files import Reading, format_of
 from clickhouse_sim.formats.inference.arrow_types import ArrowType
 from clickhouse_sim.formats.inference.header import header_names
+from clickhouse_sim.formats.inference.reasons import string_warnings
 from clickhouse_sim.formats.inference.text_types import InferredType, JsonNumber, field_types
 from clickhouse_sim.formats.json_rows import json_records
+from clickhouse_sim.formats.separators import DECIMAL_COMMA, THOUSANDS_COMMA, has_number, point_warning
 from clickhouse_sim.formats.streams import decompressed
 from replica.api.errors import BadArguments, CannotParseText, DuplicateColumn
 from replica.protocol.quoting import abbreviated
@@ -29,7 +31,6 @@ from replica.schema import Column, TableSchema, parse_type
 
 _BATCH_ROWS = 10_000
 _MAX_JSON_KEYS = 1000  # bounds memory when the keys are data, such as ids
-_USUAL_NULL_TEXTS = ("na", "n/a", "#n/a", "null", "none")
 _DECODER = json.JSONDecoder(
     object_pairs_hook=tuple, parse_int=JsonNumber, parse_float=JsonNumber, parse_constant=JsonNumber, strict=False
 )
@@ -56,7 +57,7 @@ def infer_schema(path: Path, reading: Reading, warn: Warn) -> TableSchema:
 
 def _delimited_types(path: Path, reading: Reading, warn: Warn, *, is_csv: bool) -> dict[str, str]:
     with path.open("rb") as file:
-        header = header_names(decompressed(file), is_csv=is_csv, has_header=bool(reading.header))
+        header = header_names(decompressed(file), warn, is_csv=is_csv, has_header=bool(reading.header))
     if not header:
         return {}
     if values := [name for name in header if field_types(name)]:
@@ -64,22 +65,33 @@ def _delimited_types(path: Path, reading: Reading, warn: Warn, *, is_csv: bool) 
     names = _column_names(header)
     as_text = Target(_schema(dict.fromkeys(names, "Nullable(String)")), lambda _: None, lambda _: None)
     columns: defaultdict[str, InferredType] = defaultdict(InferredType)
+    has_decimal_comma = may_have_decimal_comma = False
     with path.open("rb") as file:
         source, nulls = decompressed(file), reading.null_texts
         for lines in delimited_batches(
             source, as_text, _BATCH_ROWS, is_csv=is_csv, header=reading.header, null_texts=nulls
         ):
             _add_lines(lines, columns)
+            has_decimal_comma = has_decimal_comma or has_number(DECIMAL_COMMA, lines.rows, lines.dialect)
+            # Either sign alone leaves 1.200 in doubt. Spreadsheets write semicolons where the comma is decimal.
+            signs = [lines.dialect.delimiter == b";", has_number(THOUSANDS_COMMA, lines.rows, lines.dialect)]
+            has_decimal_comma |= all(signs)
+            may_have_decimal_comma |= any(signs)
     for name in set(columns) - set(header):
         if reading.header and columns[name].candidates is None:
             del columns[name]  # neither a name nor a value, as after a trailing delimiter
-    types = _type_names(columns, warn)
-    for name, column in columns.items():
-        if column.misfit and column.misfit.lower() in _USUAL_NULL_TEXTS:
-            warn(f"If {column.misfit!r} in column {name!r} is a missing value, use --null {column.misfit!r}.")
-        if column.has_escape:
-            warn(f"Column {name!r} has backslashes, which TSV reads as escapes. To keep them, save it as CSV.")
-    return types
+    unnamed = [name for name in names[1:] if name in columns and name not in header]  # the first may be an index
+    if reading.header and unnamed:
+        warn(f"The header has no name for {named_columns(unnamed)}. If it is a title, delete that line.")
+    doubtful = [name for name, column in columns.items() if column.may_have_thousands_points]
+    if has_decimal_comma:
+        for name in doubtful:
+            columns[name].candidates, columns[name].misfit = [], columns[name].thousands_point
+    elif may_have_decimal_comma and doubtful:
+        warn(point_warning(doubtful))
+    if escaped := [name for name, column in columns.items() if column.has_escape]:
+        warn(f"TSV reads the backslashes in {named_columns(escaped)} as escapes. To keep them, save the file as CSV.")
+    return _type_names(columns, warn, has_null_option=True)
 
 
 def _add_lines(lines: Lines, columns: defaultdict[str, InferredType]) -> None:
@@ -121,7 +133,7 @@ def _json_types(source: BinaryIO, warn: Warn) -> dict[str, str]:
             column.has_null = True
         if "." in key and column.elements:
             column.candidates = []  # arrays named n.a and n.b would form a Nested, and need equal lengths
-    return _type_names(columns, warn)
+    return _type_names(columns, warn, has_null_option=False)
 
 
 def _json_object(record: bytes, row: int) -> dict[str, object]:
@@ -149,9 +161,8 @@ def _columnar_types(source: BinaryIO, warn: Warn, *, is_parquet: bool) -> dict[s
                 if name not in columns:
                     columns[name] = ArrowType(values)
                 columns[name].add(values)
-    for name, column in columns.items():
-        if column.has_null_container:
-            warn(f"Column {name!r} has NULL for an Array, Map or Tuple, which is stored as an empty one.")
+    if emptied := [name for name, column in columns.items() if column.has_null_container]:
+        warn(f"In {named_columns(emptied)}, NULL for an Array, Map or Tuple is stored as an empty one.")
     return {name: column.to_sql() for name, column in columns.items()}
 
 
@@ -166,11 +177,11 @@ def _column_names(header: Sequence[str]) -> list[str]:
     return names
 
 
-def _type_names(columns: Mapping[str, InferredType], warn: Warn) -> dict[str, str]:
+def _type_names(columns: Mapping[str, InferredType], warn: Warn, *, has_null_option: bool) -> dict[str, str]:
     """Return each column's type, and explain those that are unexpectedly String."""
-    for name, column in columns.items():
-        if column.misfit is not None:
-            warn(f"Column {name!r} is a String, to keep {abbreviated(column.misfit, 40)!r} unchanged.")
+    misfits = {name: column.misfit for name, column in columns.items() if column.misfit is not None}
+    for sentence in string_warnings(misfits, has_null_option=has_null_option):
+        warn(sentence)
     return {name: column.to_sql() for name, column in columns.items()}
 
 

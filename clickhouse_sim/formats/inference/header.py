@@ -2,20 +2,23 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from statistics import mode
 from typing import BinaryIO
 
+from clickhouse_sim.formats.batch import Warn
 from clickhouse_sim.formats.delimited import HEAD_BYTES, HEAD_LINES
 from clickhouse_sim.formats.dialects import CSV_DIALECTS, TSV, Dialect
-from clickhouse_sim.formats.inference.text_types import field_types
+from clickhouse_sim.formats.inference.text_types import field_types, looks_typed
 from clickhouse_sim.formats.streams import as_utf8
 from replica.api.errors import CannotParseText
 
 _Rows = list[list[str]]
+_YEAR = re.compile(r"(19|20)\d\d")
 
 
-def header_names(source: BinaryIO, *, is_csv: bool, has_header: bool) -> list[str]:
+def header_names(source: BinaryIO, warn: Warn, *, is_csv: bool, has_header: bool) -> list[str]:
     """Return the name of each field, "" if it has none, and no names for an empty file. Raises CannotParseText."""
     head = as_utf8(source).read(HEAD_BYTES).lstrip(b"\r\n")
     if not head.strip():
@@ -31,7 +34,11 @@ def header_names(source: BinaryIO, *, is_csv: bool, has_header: bool) -> list[st
         raise CannotParseText(f"The first line: {dialects[0].problem(head)}.")
     if not rows:
         return []
-    return rows[0] if has_header else [""] * len(rows[0])
+    if not has_header:
+        return [""] * len(rows[0])
+    if len(rows[0]) == 1 and any(map(_may_have_title, samples)):
+        warn("The header has one name, but later lines have several fields. If it is a title, delete that line.")
+    return rows[0]
 
 
 def _sample(head: bytes, dialect: Dialect, has_header: bool) -> _Rows:
@@ -39,7 +46,7 @@ def _sample(head: bytes, dialect: Dialect, has_header: bool) -> _Rows:
     records, _ = dialect.records(head, True)
     rows = [[text.strip() for text in dialect.names(record)] for record in records[: 3 * HEAD_LINES]]
     if has_header:
-        rows = rows[_title_length(rows) :]
+        rows = rows[_title_length(rows) or _padded_title_length(rows) :]
     return [row for row in rows if any(row)]
 
 
@@ -50,10 +57,16 @@ def _has_several_columns(rows: _Rows) -> bool:
     return len(rows) == 1 or any(len(row) > 1 for row in rows[1:])
 
 
-def _regularity(rows: _Rows) -> tuple[int, int]:
-    """Rank a dialect by the rows that are as wide as the header, then by the names without leftover quotes."""
+def _may_have_title(rows: _Rows) -> bool:
+    """Return whether a later line could be the header of several columns."""
+    return any(len(row) > 1 and _can_be_header(row, rows[at + 1 :]) for at, row in enumerate(rows[:HEAD_LINES]))
+
+
+def _regularity(rows: _Rows) -> tuple[int, int, int]:
+    """Rank a dialect by how few rows differ in width from the header, then by rows and by names without quotes."""
     header = rows[0]
-    return sum(len(row) == len(header) for row in rows), sum(not name.startswith('"') for name in header)
+    irregular = sum(len(row) != len(header) for row in rows)
+    return -irregular, len(rows), sum(not name.startswith('"') for name in header)
 
 
 def _title_length(rows: _Rows) -> int:
@@ -73,7 +86,7 @@ def _title_length(rows: _Rows) -> int:
             is_wider = name_count >= 2 * widest_title
             is_separated = not any(above) or above[0].startswith("sep=")
             complete = [later for later in below if len(later) == len(row)]
-            has_typed_column = any(map(_is_typed, zip(*complete, strict=True)))
+            has_typed_column = any(map(_is_typed, row, zip(*complete, strict=True)))
             if sum([is_wider, is_separated, has_typed_column]) >= 2:
                 return position
         widest_title = max(widest_title, name_count)
@@ -86,8 +99,29 @@ def _title_length(rows: _Rows) -> int:
     return 0
 
 
-def _is_typed(fields: Sequence[str]) -> bool:
-    return any(fields) and all(field_types(text) for text in fields if text)
+def _padded_title_length(rows: _Rows) -> int:
+    """Count the lines above the header if the first is one text padded with empty fields, as spreadsheets save it.
+
+    Such a line is so unlike a header that no other sign is needed, and that years may name the columns below it.
+    """
+    if sum(map(bool, next(filter(any, rows), []))) != 1:
+        return 0
+    for position, row in enumerate(rows[:HEAD_LINES]):
+        below = [later for later in rows[position + 1 :] if any(later)]
+        names = row
+        if len(row) > 2:
+            names = row[:1] + ["year" if _YEAR.fullmatch(name) else name for name in row[1:]]
+        if sum(map(bool, row)) > 1 and _can_be_header(names, below):
+            return position
+        if row[-1]:
+            break
+    return 0
+
+
+def _is_typed(name: str, fields: Sequence[str]) -> bool:
+    """Return whether all fields are values, unlike their name. Below a plain word, 37% and 1,5 are values too."""
+    is_value = field_types if looks_typed(name) else looks_typed
+    return any(fields) and all(is_value(text) for text in fields if text)
 
 
 def _can_be_header(row: list[str], below: _Rows) -> bool:

@@ -14,20 +14,25 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass
-from datetime import datetime
+from datetime import date
 from decimal import Decimal
+
+from clickhouse_sim.formats.separators import THOUSANDS_POINT
 
 _INTEGER = re.compile(r"0|-?[1-9]\d{0,19}", re.ASCII)
 # An exponent needs a decimal point or a sign, because 1e5 may be a hexadecimal id.
-_FLOAT = re.compile(r"-?(0|[1-9]\d*)(\.\d+([eE][-+]?\d{1,3})?|[eE][-+]\d{1,3})", re.ASCII)
+_FLOAT = re.compile(r"-?(?!0\d)((\d+\.\d*|\.\d+)([eE][-+]?\d{1,3})?|\d+[eE][-+]\d{1,3})", re.ASCII)
+_THOUSANDS_POINT = re.compile(THOUSANDS_POINT)
 _JSON_EXPONENT = re.compile(r"-?\d+[eE]\d{1,3}")
 _NOT_FINITE = ("nan", "NaN", "inf", "-inf", "Infinity", "-Infinity")
 _BOOLEANS = ("true", "false", "True", "False", "TRUE", "FALSE")
-_ISO_DATE = re.compile(
-    r"\d{4}-\d\d-\d\d(?P<time>[ T]([01]\d|2[0-3]):\d\d:\d\d(\.(?P<fraction>\d{1,9}))?(Z|\+00:00)?)?", re.ASCII
+_YEAR_FIRST = re.compile(
+    r"(?P<year>\d{4})(?P<separator>[-/._ ])(?P<month>\d\d?)(?P=separator)(?P<day>\d\d?)"
+    r"(?P<time>[ T]([01]?\d|2[0-3]):[0-5]\d(:[0-5]\d(\.(?P<fraction>\d{1,9}))?)?(Z|\+00:00)?)?",
+    re.ASCII,
 )
-_SLASHED_DATE = re.compile(r"\d{4}/\d\d/\d\d")
-_LOOKS_TYPED = re.compile(r"\W*\d[\dTZ\W]*|\d\d?\W[A-Za-z]{3,9}\W\d{4}")  # such as $1,200 or 2 Jan 2024
+# Such as $1,200 or 2 Jan 2024 or 1/2/2024 3:04 PM.
+_LOOKS_TYPED = re.compile(r"(\W*\d[\dTZ\W]*|\d\d?\W[A-Za-z]{3,9}\W\d\d[\d :]*)([AP]M)?")
 _MAX_ARRAY_DEPTH = 8
 
 
@@ -46,6 +51,13 @@ class InferredType:
     elements: InferredType | None = None  # the type inside JSON arrays, if there were any
     misfit: str | None = None  # the value that forced String on a column that looks like numbers or dates
     leading_text: str | None = None  # a first value such as n/a, until the next one shows whether it is a misfit
+    thousands_point: str | None = None  # a value such as 1.200, which may mean 1200
+    has_decimal_point: bool = False  # a value such as 1.5 or 0.125, whose point cannot separate thousands
+
+    @property
+    def may_have_thousands_points(self) -> bool:
+        """Whether the values are numbers, and every point among them could separate thousands."""
+        return bool(self.candidates and self.thousands_point and not self.has_decimal_point)
 
     def add_field(self, text: str | None) -> None:
         """Add a CSV or TSV field without its quotes, or None for NULL."""
@@ -55,6 +67,11 @@ class InferredType:
             self.has_empty = True
         elif self.candidates != [] or self.leading_text:
             self._narrow(field_types(text), text)
+            if "." in text and not self.has_decimal_point:
+                if _THOUSANDS_POINT.fullmatch(text):
+                    self.thousands_point = self.thousands_point or text
+                else:
+                    self.has_decimal_point = True
 
     def add_json(self, value: object, depth: int = 0) -> None:
         """Add a decoded JSON value. A string may be a date, but never a number. An object is kept as text."""
@@ -113,6 +130,11 @@ def field_types(text: str) -> list[str]:
     return _date_types(text)
 
 
+def looks_typed(text: str) -> bool:
+    """Return whether a person would take a field for a number, date or boolean, even if no type holds it."""
+    return bool(field_types(text) or _LOOKS_TYPED.fullmatch(text))
+
+
 def _integer_types(number: int) -> list[str]:
     types = []
     if -(2**63) <= number < 2**63:
@@ -125,23 +147,31 @@ def _integer_types(number: int) -> list[str]:
 
 
 def _float_types(text: str) -> list[str]:
-    """Accept a number if the nearest Float64 prints as the same number."""
-    printed = repr(float(text))
-    return ["Float64"] if printed == text or Decimal(printed) == Decimal(text) else []
+    """Accept a number if the nearest Float64 prints as the same number, in its shortest form or with as many digits.
+
+    Thus 0.10000000000000001, which is how printf("%.17g") writes 0.1, is a Float64, but 0.10000000000000004 is not.
+    """
+    number = float(text)
+    if repr(number) == text:
+        return ["Float64"]
+    written = Decimal(text)
+    if written == Decimal(repr(number)):
+        return ["Float64"]
+    if abs(number) > 2**53 and "e" not in text.lower():
+        return []  # may be an id, and a query would print other digits
+    return ["Float64"] if written == Decimal(f"{number:.{len(written.as_tuple().digits) - 1}e}") else []
 
 
 def _date_types(text: str) -> list[str]:
-    """Accept a year-first date or an ISO time in the years that a type covers completely.
+    """Accept a year-first date, with or without a time, in the years that a type covers completely.
 
     Times are in UTC, because the server's time zone may skip an hour for daylight saving.
     """
-    if _SLASHED_DATE.fullmatch(text):
-        text = text.replace("/", "-")
-    match = _ISO_DATE.fullmatch(text)
+    match = _YEAR_FIRST.fullmatch(text)
     if match is None:
         return []
     try:
-        year = datetime.fromisoformat(text).year
+        year = date(int(match["year"]), int(match["month"]), int(match["day"])).year
     except ValueError:
         return []
     if match["time"]:

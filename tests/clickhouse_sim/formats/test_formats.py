@@ -112,6 +112,24 @@ def test_without_a_header_the_columns_are_the_tables(tmp_path: Path) -> None:
     assert rows(path, schema("a Int8", "b Int8"), header=False) == [{"a": 1, "b": 2}, {"a": 3, "b": 4}]
 
 
+def test_a_header_that_is_not_utf8_is_read_as_windows_1252(tmp_path: Path) -> None:
+    path = written(tmp_path, "a,straße\n1,x\n".encode("cp1252"))
+    assert rows(path, schema("a Int8", "straße String")) == [{"a": 1, "straße": b"x"}]
+    with pytest.raises(ClickHouseError, match="the header is not UTF-8"):
+        rows(written(tmp_path, "a,город\n1,x\n".encode("cp1251")), schema("a Int8", "город String"))
+
+
+def test_a_point_among_decimal_commas_gets_a_warning(tmp_path: Path) -> None:
+    path = written(tmp_path, "price;stock;share\n19,99;1.200;0.5\n")
+    with pytest.warns(UserWarning, match="In column 'stock', a value such as 1.200 is read as 1.2"):
+        rows(path, schema("price String", "stock Decimal(9, 3)", "share Float64"))
+
+
+def test_an_impossible_date_that_starts_with_the_year_is_not_called_ambiguous(tmp_path: Path) -> None:
+    with pytest.raises(ClickHouseError, match=r"cannot be parsed as a Date\.$"):
+        rows(written(tmp_path, "d\n2023/2/30\n"), schema("d Date"))
+
+
 def test_bytes_that_are_no_text_are_a_fine_string(tmp_path: Path) -> None:
     assert rows(written(tmp_path, b"s\n\xff\xfe\n"), schema("s String")) == [{"s": b"\xff\xfe"}]
 
@@ -125,7 +143,6 @@ def test_bytes_that_are_no_text_are_a_fine_string(tmp_path: Path) -> None:
         ("a,s\none,x\n", "CANNOT_PARSE_TEXT", "Row 1: 'one' in column 'a'"),
         ("y,z\n1,x\n", "NO_SUCH_COLUMN_IN_TABLE", "'z'"),
         ("a,a\n1,2\n", "CANNOT_PARSE_TEXT", "'a' twice"),
-        (b"a,stra\xdfe\n1,x\n", "CANNOT_PARSE_TEXT", "the header is not UTF-8"),
         ("a,s\n1,x\n2\n", "CANNOT_PARSE_TEXT", "Row 2 has 1 field, expected 2"),
         ("a,s\n1,x,y\n", "CANNOT_PARSE_TEXT", "Row 1 has 3 fields, expected 2"),
         ('a,s\n1,"x\n2,y\n', "CANNOT_PARSE_TEXT", 'Row 1: a quote (") is opened and never closed'),

@@ -14,14 +14,19 @@ from replica.api.errors import ClickHouseError
 
 
 @pytest.fixture
-def load(tmp_path):
+def warnings():
+    return []
+
+
+@pytest.fixture
+def load(tmp_path, warnings):
     """Return a function that gives a file's columns as {name: (type, values)}."""
 
     def load(data, extension="csv", **options):
         path, reading = tmp_path / f"rows.{extension}", Reading(100_000, **options)
         path.write_bytes(data.encode() if isinstance(data, str) else data)
-        schema = infer_schema(path, reading, lambda _: None)
-        rows = pa.concat_tables(read_blocks(path, schema, reading, warn=lambda _: None))
+        schema = infer_schema(path, reading, warnings.append)
+        rows = pa.concat_tables(read_blocks(path, schema, reading, warn=warnings.append))
         return {column.name: (column.type.text, rows[column.name].to_pylist()) for column in schema.columns}
 
     return load
@@ -38,7 +43,15 @@ def load(tmp_path):
         f"-1 {2**63}",
         f"0.5 {2**53 + 1}",
         "0.1234567890123456789",
+        "0.10000000000000004",
+        "12345678901234567.0",
+        f"{2**60}.0",
+        "00.5",
+        ". -.",
         "1.0e999",
+        "1.0e-999",
+        "2024.1-5",
+        "2024/2/30",
         "01/02/2024",
         "2023-02-30",
         "9999-12-31",
@@ -54,6 +67,8 @@ def test_values_that_another_type_would_change_stay_text(load, fields):
     [
         (["1", str(2**63)], "UInt64", [1, 2**63]),
         (["1", "2.50", "1e-05"], "Float64", [1, 2.5, 1e-5]),
+        ([".25", "-.5", "5.", "5.e3"], "Float64", [0.25, -0.5, 5, 5000]),
+        (["8.012160594895089", "0.10000000000000001"], "Float64", [8.012160594895089, 0.1]),
         (["-1", "", '""', "NA"], "Nullable(Int64)", [-1, None, None, None]),
         (["x", ""], "String", [b"x", b""]),
         (["x", "\\N"], "Nullable(String)", [b"x", None]),
@@ -67,30 +82,106 @@ def test_csv_types(load, fields, type_name, values):
     assert load(text, null_texts=["NA"])["a"] == (type_name, values)
 
 
-def test_a_warning_names_the_value_that_forced_string(tmp_path):
-    path, warnings = tmp_path / "rows.csv", []
-    path.write_text("a,b,c\nn/a,1,x\n2,?,y\n")
-    infer_schema(path, Reading(10), warnings.append)
+@pytest.mark.parametrize("separator", "-/._ ")
+@pytest.mark.parametrize("extension", ["csv", "jsonl"])
+def test_dates_that_start_with_the_year(load, separator, extension):
+    row = '{{"d": "{}", "t": "{}"}}\n' if extension == "jsonl" else "{},{}\n"
+    text = row.format("2024-1-2", "2024-1-2 3:04") + row.format("2024-11-03", "2024-11-03T13:04:05")
+    text = text.replace("-", separator)
+    assert load(text if extension == "jsonl" else f"d,t\n{text}", extension) == {
+        "d": ("Date", [date(2024, 1, 2), date(2024, 11, 3)]),
+        "t": ("DateTime('UTC')", [datetime(2024, 1, 2, 3, 4, 0, 0, UTC), datetime(2024, 11, 3, 13, 4, 5, 0, UTC)]),
+    }
+
+
+@pytest.mark.parametrize("form", ["{!r}", "{:.16g}", "{:.17g}", "{:.18e}"])
+def test_printed_doubles_are_numbers(load, form):
+    fields = [form.format((-7) ** power / 3) for power in range(-30, 15)]
+    assert load("\n".join(["a", *fields])) == {"a": ("Float64", list(map(float, fields)))}
+
+
+@pytest.mark.parametrize(
+    ("delimiter", "price"),
+    [(";", "19,99"), (";", "1,250"), (";", "1.200.000"), ("\t", "-1.234,5 €"), (",", '"0,250"'), ("|", "37,5%")],
+)
+def test_points_stay_text_in_a_file_with_decimal_commas(load, warnings, delimiter, price):
+    text = "stock;price\n1.200;none\n3;PRICE\n".replace(";", delimiter).replace("PRICE", price)
+    assert load(text)["stock"] == ("String", [b"1.200", b"3"])
+    assert any("'stock'" in each and "decimals or thousands" in each for each in warnings)
+
+
+def test_a_decimal_comma_in_a_later_batch_counts(load):
+    assert load("a;b\n" + f"1.200;{'x' * 100}\n" * 25_000 + "3;19,99\n")["a"][0] == "String"
+
+
+@pytest.mark.parametrize(
+    ("text", "is_doubtful"),
+    [
+        ("a,b\n1.200,x\n", False),
+        ('a,b,c,d,e\n1.200,"x",1,5,"y"\n', False),
+        ("a;b\n1.200;10.100.200.123\n0.125;x\n", False),
+        ("a;b\n1.200;x\n", True),
+        ('a,b\n1.200,"1,250"\n', True),
+        ("a;b\n1.200;19,99\n2.5;3\n", True),
+    ],
+)
+def test_a_decimal_point_in_doubt_gets_a_warning(load, warnings, text, is_doubtful):
+    assert load(text)["a"][1][0] == 1.2
+    assert sum("In column 'a', a value such as 1.200 is read as 1.2" in each for each in warnings) == is_doubtful
+
+
+def test_each_cause_gets_one_warning(load, warnings):
+    load(f"a;b;c;d;e;f;g;h;i\nn/a;1;x;1,5;2,5;1/2/2024;2 Jan 2024 10:00;{2**64};007\n2;n/a;y;1;1;;;1;1\n")
     assert warnings == [
-        "Column 'a' is a String, to keep 'n/a' unchanged.",
-        "Column 'b' is a String, to keep '?' unchanged.",
-        "If 'n/a' in column 'a' is a missing value, use --null 'n/a'.",
+        "Chose String for columns 'a', 'b', because of 'n/a'. If that is a missing value, use --null 'n/a'.",
+        "Chose String for columns 'd', 'e', because of '1,5', '2,5'. A comma or point in this file may separate "
+        "decimals or thousands. Write numbers with a decimal point and no thousands separators.",
+        "Chose String for columns 'f', 'g', because of '1/2/2024', '2 Jan 2024 10:00'. Dates must start with the "
+        "year, because other forms can be ambiguous. Write them as YYYY-MM-DD.",
+        f"Chose String for column 'h', because of '{2**64}'. A Float64 would lose digits. For a Decimal or Int128, "
+        "first create the table with chsim sql.",
+        "Chose String for column 'i', because of '007'. No other type holds every value unchanged. To choose one, "
+        "first create the table with chsim sql.",
     ]
 
 
 @pytest.mark.parametrize(
-    ("name", "text", "warning"),
+    ("extension", "text", "warning"),
     [
-        ("rows.tsv", "a\tb\n\\N\tC:\\temp\n", "Column 'b' has backslashes"),
-        ("rows.csv", "a,b\nC:\\temp,2024-01-05T10:00:00-05:00\n", "Column 'b' is a String"),
-        ("rows.json", '{"a": {"0": 1, "1": 2}}', "The file is one row"),
+        ("tsv", "a\tb\tc\n\\N\tC:\\temp\tC:\\new\n", "TSV reads the backslashes in columns 'b', 'c'"),
+        ("csv", "a,b\nC:\\temp,2024-01-05T10:00:00-05:00\n", "Chose String for column 'b'"),
+        ("csv", "Report,today,\na,b,c\nx,y,z\n", "The header has no name for column 'c3'"),
+        ("csv", "Report\na;b\nx;y\n", "The header has one name"),
+        ("json", '{"a": {"0": 1, "1": 2}}', "The file is one row"),
     ],
 )
-def test_a_surprising_reading_gets_a_warning(tmp_path, name, text, warning):
-    path, warnings = tmp_path / name, []
-    path.write_text(text)
-    infer_schema(path, Reading(10), warnings.append)
+def test_a_surprising_reading_gets_a_warning(load, warnings, extension, text, warning):
+    load(text, extension)
     assert [found[: len(warning)] for found in warnings] == [warning]
+
+
+@pytest.mark.parametrize(("delimiter", "extension"), [(",", "csv"), (";", "csv"), ("\t", "csv"), ("\t", "tsv")])
+@pytest.mark.parametrize("title", ["Towns||", "|Towns|", "Towns||\nSource:|census|", "||\nTowns||\n||"])
+@pytest.mark.parametrize("header", ["town|winter|summer", "town|2023|2024"])
+def test_a_padded_title_is_skipped(load, delimiter, extension, title, header):
+    columns = load(f"{title}\n{header}\nOslo|wet|dry\n".replace("|", delimiter), extension)
+    assert list(columns) == header.split("|")
+    assert columns["town"] == ("String", [b"Oslo"])
+
+
+@pytest.mark.parametrize("title", ["Prices, net;", "Prices"])
+def test_a_title_above_decimal_commas_is_skipped(load, title):
+    assert list(load(f"{title}\ntown;price\nOslo;1,5\n")) == ["town", "price"]
+
+
+@pytest.mark.parametrize("encoding", ["latin-1", "cp1252"])
+def test_a_header_may_have_the_encoding_of_its_rows(load, warnings, encoding):
+    name = "Année €" if encoding == "cp1252" else "Année"
+    assert load(f"town;{name}\nGenève;2024\n".encode(encoding)) == {
+        "town": ("String", [b"Gen\xe8ve"]),
+        name: ("Int64", [2024]),
+    }
+    assert [each.split(":")[0] for each in warnings] == ["The file is not UTF-8"]
 
 
 def test_the_last_batch_counts(load):
@@ -119,6 +210,10 @@ def test_data_is_not_taken_for_a_header(load):
     assert load("tags\na|b\nc|d\n") == {"tags": ("String", [b"a|b", b"c|d"])}
     assert list(load("a,b\n\nx,y\nz,w\n")) == ["a", "b"]
     assert list(load(",b\nx,y\nz,1\n")) == ["c1", "b"]
+    assert list(load(",b\nx,y\nz,w\n")) == ["c1", "b"]
+    assert list(load(",,c\nx,y,z\nu,v,w\n")) == ["c1", "c2", "c"]
+    assert list(load("a,\nx,\ny,\n")) == ["a"]
+    assert list(load("a,\nx,2023\ny,2024\n")) == ["a", "c2"]
 
 
 def test_unnamed_columns_are_named_by_position(load):
@@ -156,6 +251,7 @@ def test_parquet_is_nullable_only_where_it_has_nulls(load):
         ("a,a\n1,2\n", "csv", "'a' twice"),
         ("a,b\n1,2,3\n", "csv", "Row 1 has 3 fields"),
         ("a;b\n1;2;3\n", "csv", "Row 1 has 3 fields"),
+        ('a\tb\n"x\ty"\t1\n', "tsv", "use --input-format csv"),
         ('{"a": 1}{"a": }', "jsonl", "Row 2 is not a JSON object"),
         ('{"a": 1, "a": 2}', "jsonl", "Row 1 has the key 'a' twice"),
         ("text", "parquet", "corrupted Parquet"),
