@@ -9,7 +9,7 @@ from itertools import islice
 from typing import BinaryIO
 
 from clickhouse_sim.formats.batch import Batch, Records
-from clickhouse_sim.formats.column_names import Target
+from clickhouse_sim.formats.column_names import Target, positional_name
 from clickhouse_sim.formats.dialects import CSV_DIALECTS, MAX_RECORD_BYTES, TSV, Dialect, is_utf8
 from clickhouse_sim.formats.separators import DECIMAL_COMMA, THOUSANDS_POINT, has_number, point_warning
 from clickhouse_sim.formats.streams import as_utf8, prepended
@@ -69,8 +69,11 @@ def delimited_batches(
         dialect, names, head = _find_header(head, (*dialects, *CSV_DIALECTS), target)
         columns = target.match(names)
     else:
-        dialect = next((each for each in dialects if len(_first_fields(head, each)) == len(columns)), dialects[0])
-        dialect = dialect if len(columns) > 1 else dialects[0]
+        fitting = [each for each in dialects if len(_first_fields(head, each)) == len(columns) > 1]
+        dialect = fitting[0] if fitting else dialects[0]
+        if header is False and len(fitting) > 1:
+            chosen, other = (each.delimiter.decode() for each in fitting[:2])
+            target.warn(f"Split the rows at {chosen!r}, but {other!r} fits too. To choose, add a header line.")
     layout = _layout(head, dialect, columns, target)
     records, count = Records(prepended(head, source), dialect.records, block_rows, MAX_RECORD_BYTES), 0
     for rows in records:
@@ -105,8 +108,9 @@ def _find_header(head: bytes, dialects: Sequence[Dialect], target: Target) -> tu
         for dialect in dialects:
             record = _first_record(head[line.start() :], dialect)
             names = dialect.names(record)
-            matches = len(set(filter(None, map(target.column_for, names))))
-            if matches > best:
+            named = (name or positional_name(position) for position, name in enumerate(names))
+            matches = len(set(filter(None, map(target.column_for, named))))
+            if matches > best and any(map(target.column_for, names)):
                 best, found = matches, (dialect, names, line.start(), line.start() + len(record))
         if found and best in (len(found[1]), len(target.schema.names)):
             break

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from itertools import pairwise
 from statistics import mode
 from typing import BinaryIO
 
@@ -36,7 +37,7 @@ def header_names(source: BinaryIO, warn: Warn, *, is_csv: bool, has_header: bool
         return []
     if not has_header:
         return [""] * len(rows[0])
-    if len(rows[0]) == 1 and any(map(_may_have_title, samples)):
+    if len(rows[0]) == 1 and any(mode(map(len, sample[1:])) > 1 for sample in samples if sample[1:]):
         warn("The header has one name, but later lines have several fields. If it is a title, delete that line.")
     return rows[0]
 
@@ -46,7 +47,7 @@ def _sample(head: bytes, dialect: Dialect, has_header: bool) -> _Rows:
     records, _ = dialect.records(head, True)
     rows = [[text.strip() for text in dialect.names(record)] for record in records[: 3 * HEAD_LINES]]
     if has_header:
-        rows = rows[_title_length(rows) or _padded_title_length(rows) :]
+        rows = rows[_title_length(rows) or _lone_title_length(rows) :]
     return [row for row in rows if any(row)]
 
 
@@ -57,16 +58,13 @@ def _has_several_columns(rows: _Rows) -> bool:
     return len(rows) == 1 or any(len(row) > 1 for row in rows[1:])
 
 
-def _may_have_title(rows: _Rows) -> bool:
-    """Return whether a later line could be the header of several columns."""
-    return any(len(row) > 1 and _can_be_header(row, rows[at + 1 :]) for at, row in enumerate(rows[:HEAD_LINES]))
-
-
-def _regularity(rows: _Rows) -> tuple[int, int, int]:
-    """Rank a dialect by how few rows differ in width from the header, then by rows and by names without quotes."""
+def _regularity(rows: _Rows) -> tuple[int, ...]:
+    """Rank a dialect. In a tie, as for `town;price, net` above `Oslo;1,5`, the comma is more likely to be text."""
     header = rows[0]
-    irregular = sum(len(row) != len(header) for row in rows)
-    return -irregular, len(rows), sum(not name.startswith('"') for name in header)
+    irregular_rows = sum(len(row) != len(header) for row in rows)
+    unquoted_names = sum('"' not in name for name in header)
+    has_other_delimiter = any(delimiter in name for name in header for delimiter in ";\t|")
+    return -irregular_rows, len(rows), unquoted_names, not has_other_delimiter
 
 
 def _title_length(rows: _Rows) -> int:
@@ -99,21 +97,23 @@ def _title_length(rows: _Rows) -> int:
     return 0
 
 
-def _padded_title_length(rows: _Rows) -> int:
-    """Count the lines above the header if the first is one text padded with empty fields, as spreadsheets save it.
+def _lone_title_length(rows: _Rows) -> int:
+    """Count the lines above the header if the first is one text, followed by empty fields or by a blank line.
 
-    Such a line is so unlike a header that no other sign is needed, and that years may name the columns below it.
+    Spreadsheets save a title that way. It is so unlike a header that no other sign is needed, and that years may
+    name the columns below it. A text after an empty field is no such title: pandas leaves the first name empty.
     """
-    if sum(map(bool, next(filter(any, rows), []))) != 1:
+    first = next(filter(any, rows), [""])
+    if not first[0] or any(first[1:]):
         return 0
-    for position, row in enumerate(rows[:HEAD_LINES]):
+    for position, (row, following) in enumerate(pairwise(rows[: HEAD_LINES + 1])):
         below = [later for later in rows[position + 1 :] if any(later)]
         names = row
         if len(row) > 2:
             names = row[:1] + ["year" if _YEAR.fullmatch(name) else name for name in row[1:]]
-        if sum(map(bool, row)) > 1 and _can_be_header(names, below):
+        if any(row[1:]) and _can_be_header(names, below):
             return position
-        if row[-1]:
+        if row[-1] and any(following):
             break
     return 0
 

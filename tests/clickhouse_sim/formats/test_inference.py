@@ -161,7 +161,7 @@ def test_a_surprising_reading_gets_a_warning(load, warnings, extension, text, wa
 
 
 @pytest.mark.parametrize(("delimiter", "extension"), [(",", "csv"), (";", "csv"), ("\t", "csv"), ("\t", "tsv")])
-@pytest.mark.parametrize("title", ["Towns||", "|Towns|", "Towns||\nSource:|census|", "||\nTowns||\n||"])
+@pytest.mark.parametrize("title", ["Towns||", "Towns\n", "Towns||\nSource:|census|", "||\nTowns||\n||"])
 @pytest.mark.parametrize("header", ["town|winter|summer", "town|2023|2024"])
 def test_a_padded_title_is_skipped(load, delimiter, extension, title, header):
     columns = load(f"{title}\n{header}\nOslo|wet|dry\n".replace("|", delimiter), extension)
@@ -172,6 +172,13 @@ def test_a_padded_title_is_skipped(load, delimiter, extension, title, header):
 @pytest.mark.parametrize("title", ["Prices, net;", "Prices"])
 def test_a_title_above_decimal_commas_is_skipped(load, title):
     assert list(load(f"{title}\ntown;price\nOslo;1,5\n")) == ["town", "price"]
+
+
+def test_a_comma_in_every_line_need_not_be_the_delimiter(load, warnings):
+    assert load("town;price, net\nOslo;1,5\n")["price, net"] == ("String", [b"1,5"])
+    assert list(load('town,"a;b"\nOslo,"x;y"\n')) == ["town", "a;b"]
+    load("Oslo;1,5\n", header=False)
+    assert warnings[-1] == "Split the rows at ',', but ';' fits too. To choose, add a header line."
 
 
 @pytest.mark.parametrize("encoding", ["latin-1", "cp1252"])
@@ -212,12 +219,14 @@ def test_data_is_not_taken_for_a_header(load):
     assert list(load(",b\nx,y\nz,1\n")) == ["c1", "b"]
     assert list(load(",b\nx,y\nz,w\n")) == ["c1", "b"]
     assert list(load(",,c\nx,y,z\nu,v,w\n")) == ["c1", "c2", "c"]
+    assert list(load(",b,\nx,y,\nz,w,\n")) == ["c1", "b"]
     assert list(load("a,\nx,\ny,\n")) == ["a"]
     assert list(load("a,\nx,2023\ny,2024\n")) == ["a", "c2"]
 
 
 def test_unnamed_columns_are_named_by_position(load):
     assert load(",a\n5,x\n") == {"c1": ("Int64", [5]), "a": ("String", [b"x"])}
+    assert load("\ta\n5\tx\n") == {"c1": ("Int64", [5]), "a": ("String", [b"x"])}
     assert load("5;x\n", header=False) == {"c1": ("Int64", [5]), "c2": ("String", [b"x"])}
 
 
