@@ -6,6 +6,7 @@ import subprocess
 import sys
 
 import pytest
+import yaml
 
 from tests.support.paths import ROOT
 
@@ -14,11 +15,13 @@ pytestmark = pytest.mark.parametrize(
 )
 
 
-def test_the_guide_links_each_workflow_and_shows_the_first(workflow):
+def test_the_guide_links_each_workflow_and_shows_the_commands_of_the_first(workflow):
     guide = (ROOT / "docs/guides/ci.md").read_text()
     assert f"(../../examples/{workflow.name})" in guide
     if workflow.stem == "github-actions":
-        assert f"```yaml\n{workflow.read_text()}```" in guide
+        steps = yaml.safe_load(workflow.read_text())["jobs"]["verify"]["steps"]
+        commands = "\n".join(step["run"].strip() for step in steps if "run" in step)
+        assert f"```sh\n{commands}\n```" in guide
 
 
 def test_the_workflow_passes_actionlint(workflow):

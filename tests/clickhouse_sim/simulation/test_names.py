@@ -39,7 +39,10 @@ SHORT = Plan(clients=1, blocks_per_client=1, optimizes=0, interventions=0, pause
 
 def declarations():
     """Yield the literal arguments of each declaration, including those inside functions."""
-    for path in [*(ROOT / "clickhouse_sim/simulation").rglob("*.py"), ROOT / "clickhouse_sim/cli/actions/simulate.py"]:
+    for path in [
+        *(ROOT / "clickhouse_sim/simulation").rglob("*.py"),
+        ROOT / "clickhouse_sim/cli/actions/simulate.py",
+    ]:
         for arguments in re.findall(r'\b(?:named|[A-Z]+\.add)\(\s*("[^"]+"(?:,\s*"[^"]+")?)', path.read_text()):
             yield ast.literal_eval(f"({arguments},)")
 
