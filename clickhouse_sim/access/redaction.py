@@ -48,11 +48,12 @@ _LOGIN = r"""['"]?[a-z_][\w.-]*:"""
 _CURL = r"\bcurl\b(?:(?!&&)[^\n|;]){0,500}?"
 
 
-def _forms(*pairs: tuple[str, str]) -> list[re.Pattern[str]]:
+def _forms(*pairs: tuple[str, str]) -> list[str]:
     """Each pair is what precedes a credential, and the credential."""
-    return [re.compile(f"({before})({credential})", re.IGNORECASE) for before, credential in pairs]
+    return [f"(?i)({before})({credential})" for before, credential in pairs]
 
 
+# The long patterns are kept as text and compiled on first use, since most commands never need them.
 _URL_FORMS = _forms(
     # After `-u`, all before the host is a login: also a password without a user, with a space, or like a port.
     (rf"""(?<!\S)-u +['"]{_SCHEME}(?>{_URL_USER})?+(?=[^\s'"]* )""", r"""[^'"\n]{1,4096}(?=@)"""),
@@ -82,15 +83,9 @@ _STRING = (
 )
 _NEW_WORD = r"(?:(?<![\w.])|(?<=\\[nrt]))"
 _SPACE = r"\s|\\[nrt]|/\*.*?\*/|(?:--|#)[ ][^\n]*"
-_TOKEN = re.compile(
-    rf"""(?P<space>{_SPACE})|{_NEW_WORD}(?P<string>{_STRING})|`(?>[^`\\]|\\.)*+`|"(?>[^"\\]|\\.)*+"|\w+|\S""",
-    re.DOTALL,
-)
-_ASSIGNMENT = re.compile(rf"""{_SETTING}[`"]?\s*=\s*({_STRING})""", re.IGNORECASE | re.DOTALL)
-_CLAUSE = re.compile(
-    rf"\b(?:IDENTIFIED(?=\s+(?:WITH|BY)\b)|NAMED\s+COLLECTION\b)(?>{_SPACE}|{_STRING}|[\w,=`{{}}-]|\.\d)*+",
-    re.IGNORECASE | re.DOTALL,
-)
+_TOKEN = rf"""(?s)(?P<space>{_SPACE})|{_NEW_WORD}(?P<string>{_STRING})|`(?>[^`\\]|\\.)*+`|"(?>[^"\\]|\\.)*+"|\w+|\S"""
+_ASSIGNMENT = rf"""(?is){_SETTING}[`"]?\s*=\s*({_STRING})"""
+_CLAUSE = rf"(?is)\b(?:IDENTIFIED(?=\s+(?:WITH|BY)\b)|NAMED\s+COLLECTION\b)(?>{_SPACE}|{_STRING}|[\w,=`{{}}-]|\.\d)*+"
 # The position of the secret argument, from 0, where it does not depend on the others.
 _POSITIONS = {
     "jdbc": 0,
@@ -103,14 +98,13 @@ _POSITIONS = {
     "redis": 4,
     "externaldistributed": 5,
 }
-_CALL = re.compile(
-    rf"{_NEW_WORD}(?:(?P<remote>remote(?:Secure)?)|(?P<database>(?:materialized)?(?:mysql|postgresql))"
+_CALL = (
+    rf"(?i){_NEW_WORD}(?:(?P<remote>remote(?:Secure)?)|(?P<database>(?:materialized)?(?:mysql|postgresql))"
     r"|(?P<azure>(?:iceberg|deltaLake|paimon)?azure(?:BlobStorage|Queue)?)"
     r"|(?P<s3>s3(?:Queue)?|gcs|cosn|oss|hudi|dataLakeCatalog|(?:iceberg|deltaLake|paimon)(?:S3)?)"
     r"|(?P<cipher>(?:aes_|try|ipcrypt(?:Prefix)?)?(?:en|de)crypt(?:_mysql)?|hmac)|(?P<source>source)"
     rf"|(?P<headers>headers|extra_credentials)|(?P<other>disk|url|{'|'.join(_POSITIONS)}))"
-    r"""(?P<cluster>Cluster)?[`"]?\s*\(""",
-    re.IGNORECASE,
+    r"""(?P<cluster>Cluster)?[`"]?\s*\("""
 )
 _FORMAT = re.compile(
     r"(?i:NOSIGN|auto)|ORC|(?:CSV|TSV|TSKV|TabSeparated|CustomSeparated|JSON|Parquet|Arrow|Avro|Native|RowBinary"
@@ -172,7 +166,7 @@ def _url_passwords(text: str) -> Iterator[str]:
     if "://" not in text:
         return
     for form in _URL_FORMS:
-        for found in form.finditer(text):
+        for found in re.finditer(form, text):
             if _hidden(found) != found[0]:  # otherwise it is a variable, or already hidden
                 password = found[2].strip("'\"")
                 yield password
@@ -195,7 +189,7 @@ def redacted(text: str, passwords: Iterable[str] = ()) -> str:
                 text = re.sub(_pattern(value), HIDDEN, text)
             else:
                 text = text.replace(value, HIDDEN).replace(quote_plus(os.fsencode(value)), HIDDEN)
-    text = _API_KEY.sub(_hidden, without_passwords(text))
+    text = re.sub(_API_KEY, _hidden, without_passwords(text))
     for password in sorted(_KNOWN.union(passwords), key=len, reverse=True):
         text = re.sub(_pattern(password), HIDDEN, text)
     return text
@@ -230,7 +224,7 @@ def without_passwords(text: str) -> str:
     """Replace what its place shows to be a credential. The result depends on the text alone."""
     text = _replaced(text, _secrets(text))
     for form in _FORMS:
-        text = form.sub(_hidden, text)
+        text = re.sub(form, _hidden, text)
     return text
 
 
@@ -257,14 +251,14 @@ def without_strings(sql: str, found: set[str] | None = None) -> str:
 
 
 def _tokens(text: str, start: int = 0) -> Iterator[re.Match[str]]:
-    return (token for token in _TOKEN.finditer(text, start) if not token["space"])
+    return (token for token in re.compile(_TOKEN).finditer(text, start) if not token["space"])
 
 
 def _secrets(text: str) -> Iterator[_Secret]:
     """Each search starts at its own keyword, so that a stray quote before it does no harm."""
-    for assignment in _ASSIGNMENT.finditer(text):
+    for assignment in re.finditer(_ASSIGNMENT, text):
         yield _Secret(*assignment.span(1))
-    for clause in _CLAUSE.finditer(text):
+    for clause in re.finditer(_CLAUSE, text):
         before = ""
         for previous, token in pairwise(_tokens(text, clause.start())):
             if token.start() >= clause.end():
@@ -272,7 +266,7 @@ def _secrets(text: str) -> Iterator[_Secret]:
             if token["string"] or (previous[0] == "=" and is_secret(before)):
                 yield _Secret(*token.span(), is_certain=previous[0].upper() == "BY")
             before = previous[0]
-    for call in _CALL.finditer(text):
+    for call in re.finditer(_CALL, text):
         yield from _secret_arguments(call)
 
 

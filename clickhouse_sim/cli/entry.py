@@ -12,6 +12,7 @@ import sys
 from clickhouse_sim._imports import own_path
 
 HELP_PAGE = os.path.join(os.path.dirname(__file__), "help.txt")
+_LISTING_COMMANDS = ("queue", "log", "znodes", "status", "parts")  # they only turn Arrow tables into lists
 
 
 def main() -> None:
@@ -23,8 +24,14 @@ def main() -> None:
     sys.path[:] = own_path()
     from clickhouse_sim.cli.main import main as commands
     from clickhouse_sim.terminal.garbage import collect_less_often
+    from clickhouse_sim.terminal.without_numpy import hide_numpy_from_pyarrow
     from clickhouse_sim.terminal.without_pandas import hide_pandas
 
     collect_less_often()
     hide_pandas()
+    command = sys.argv[1] if sys.argv[1:] else ""
+    if command in _LISTING_COMMANDS:
+        hide_numpy_from_pyarrow()
+    if command != "verify":  # its program would inherit the variable
+        os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")  # NumPy starts a spinning thread for each core
     commands(prog_name="chsim")

@@ -8,14 +8,13 @@ import threading
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Future, wait
 from contextlib import contextmanager, suppress
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 import pyarrow as pa
 import pyarrow.flight as flight
 
 from clickhouse_sim.access.secret import secret_from
 from replica.api.causes import CAUSES
-from replica.api.commands import BlockOutcome, Command, InsertOptions, from_json, to_json
 from replica.api.errors import (
     ClickHouseError,
     LimitExceeded,
@@ -26,8 +25,11 @@ from replica.api.errors import (
 )
 from replica.dedup.chunk_number import chunk_number
 from replica.transfer.flight_auth import call_options
-from replica.transfer.flight_client import connect
+from replica.transfer.flight_connection import connect
 from replica.transfer.flight_errors import received_as_clickhouse_errors
+
+if TYPE_CHECKING:  # the commands are slow to import, and a client that only scans does not need them
+    from replica.api.commands import BlockOutcome, Command, InsertOptions
 
 T = TypeVar("T")
 
@@ -62,7 +64,16 @@ class EndpointClient:
 
     def execute(self, command: Command) -> list[dict[str, Any]]:
         """Run a command and return its rows."""
-        action = flight.Action(" ".join(["command", *CAUSES.get()]), to_json(command).encode())
+        from replica.api.commands import to_json
+
+        return self._execute(to_json(command))
+
+    def list_tables(self) -> list[dict[str, Any]]:
+        """Return the rows of the command ListTables."""
+        return self._execute(json.dumps({"kind": "ListTables"}))
+
+    def _execute(self, command_json: str) -> list[dict[str, Any]]:
+        action = flight.Action(" ".join(["command", *CAUSES.get()]), command_json.encode())
         with received_as_clickhouse_errors(self._address):
             results = _interruptibly(lambda: list(self._client.do_action(action, self._bounded())))
             return [json.loads(result.body.to_pybytes()) for result in results]
@@ -96,6 +107,8 @@ class EndpointClient:
         self, database: str, table: str, schema: pa.Schema, options: InsertOptions | None = None, first_block: int = 0
     ) -> Iterator[Insert]:
         """Open an INSERT statement, which lasts for the `with` block and takes any number of blocks."""
+        from replica.api.commands import InsertOptions, to_json
+
         request = {"database": database, "table": table, "options": json.loads(to_json(options or InsertOptions()))}
         descriptor = flight.FlightDescriptor.for_command(_request_bytes({**request, "first_block": first_block}))
         insert = Insert(self._client, self._address, self._seconds, descriptor, schema, self._secret)
@@ -103,6 +116,19 @@ class EndpointClient:
             yield insert
         finally:
             insert.close()
+
+    def exchange(self, request: bytes) -> Iterator[bytes]:
+        """Yield the metadata messages with which the server responds to a request. See `client/query.py`."""
+        descriptor = flight.FlightDescriptor.for_command(request)
+        with received_as_clickhouse_errors(self._address):
+            writer, reader = _interruptibly(lambda: self._client.do_exchange(descriptor, call_options(self._secret)))
+            try:
+                while (chunk := _interruptibly(lambda: next(reader, None))) is not None:
+                    yield chunk.app_metadata.to_pybytes()
+            finally:
+                reader.cancel()
+                with suppress(pa.ArrowException, OSError):  # it repeats the call's error; unclosed, it logs it
+                    writer.close()
 
     def _bounded(self) -> flight.FlightCallOptions:
         return call_options(self._secret, self._seconds)
@@ -188,6 +214,8 @@ class Insert:
             self._answers.put(error)
 
     def _outcome(self, outcomes: flight.FlightMetadataReader) -> BlockOutcome:
+        from replica.api.commands import BlockOutcome, from_json
+
         message = outcomes.read()
         if message is None:
             raise NetworkError(f"The server at {self._address} ended the insert without a response")

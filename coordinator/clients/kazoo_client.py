@@ -36,7 +36,7 @@ from coordinator.clients.kazoo_connection import LoopConnection
 from coordinator.clients.kazoo_handler import Handler
 from coordinator.clients.kazoo_multi import MultiFailure, MultiRecord, as_sent
 from coordinator.clients.kazoo_reads import MultiReadRecord, SharedReads
-from coordinator.core.requests import CreateFlag, client_error, ends_session
+from coordinator.core.codes import CreateFlag, client_error, ends_session
 from coordinator.primitives.features import CHECK_NOT_EXISTS, FEATURE_FLAGS_PATH, announces
 from coordinator.primitives.paths import is_valid_new_path, is_valid_path
 from coordinator.primitives.shielded import shielded

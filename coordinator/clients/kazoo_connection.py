@@ -20,7 +20,7 @@ from kazoo.client import KazooClient
 from kazoo.exceptions import EXCEPTIONS
 from kazoo.protocol.connection import ConnectionHandler
 
-from coordinator.core.requests import ErrorCode, ends_session
+from coordinator.core.codes import ErrorCode, ends_session
 
 _LENGTH_BYTES = 4
 _READ_BYTES = 2**16  # more than a TLS record, so that none of one stays behind

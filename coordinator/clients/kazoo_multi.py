@@ -9,7 +9,7 @@ from kazoo.exceptions import KazooException
 
 from coordinator import api
 from coordinator.api import ANY_VERSION, Operation, Result
-from coordinator.core.requests import CreateFlag, ErrorCode, ends_session
+from coordinator.core.codes import CreateFlag, ErrorCode, ends_session
 from coordinator.primitives.acl import OPEN_TO_ALL
 from coordinator.wire.jute import MULTI_HEADER, Reader, Writer
 

@@ -10,7 +10,7 @@ from kazoo.protocol.serialization import GetData
 
 from coordinator.api import CoordinationError, NoNode, RequestRefused, Stat
 from coordinator.clients.kazoo_multi import result_code
-from coordinator.core.requests import ErrorCode, client_error
+from coordinator.core.codes import ErrorCode, client_error
 from coordinator.primitives.shielded import shielded
 from coordinator.wire.jute import MULTI_HEADER, Reader, Writer
 from coordinator.wire.sizes import EMPTY_MULTI_BYTES

@@ -17,7 +17,7 @@ from coordinator.core import requests as ask
 from coordinator.core.processor import Attached, Ended, Peer, Processor, Transaction
 from coordinator.core.requests import ErrorCode, Event, Reply
 from coordinator.core.watches import Notification
-from coordinator.wire.sizes import write_size
+from coordinator.wire.sizes import EMPTY_MULTI_BYTES, create_size, path_size, set_size
 
 WallClock = Callable[[], float]
 
@@ -177,7 +177,7 @@ class LocalService:
         connection = self._connections.get(peer.number)
         if connection is None or self.processor.sessions.get(peer.session_id) is None:
             return
-        if write_size(requests[0]) > self.max_request_bytes:
+        if _write_size(requests[0]) > self.max_request_bytes:
             self._observe(Exchange(connection.client, peer.session_id, "oversized", first_xid, requests[0]))
             self._connections.pop(peer.number).send_goodbye()
             return
@@ -255,3 +255,22 @@ class LocalService:
 
     def _time_ms(self) -> int:
         return round(self._wall_clock() * 1000)
+
+
+def _write_size(request: ask.Request) -> int:
+    """Return the size of a multi, create or set, and 0 for the requests that carry no data."""
+    match request:
+        case ask.Multi(operations):
+            return EMPTY_MULTI_BYTES + sum(map(_operation_size, operations))
+        case ask.Create() | ask.SetData():
+            return _operation_size(request) - 1  # the request header is one byte shorter than that of an operation
+    return 0
+
+
+def _operation_size(operation: ask.MultiOperation) -> int:
+    match operation:
+        case ask.Create():
+            return create_size(operation.path, operation.data)
+        case ask.SetData():
+            return set_size(operation.path, operation.data)
+    return path_size(operation.path)

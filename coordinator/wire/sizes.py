@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from coordinator import api
-from coordinator.core import requests
 
 EMPTY_MULTI_BYTES = 17  # xid, opcode and the closing header
 _OPERATION_BYTES = 17  # header, path length, and version or flags
@@ -11,22 +10,25 @@ _LENGTH_BYTES = 4
 _OPEN_ACL_BYTES = 27
 
 
-def operation_size(operation: api.Operation | requests.MultiOperation) -> int:
-    """Return the number of bytes that the operation adds to a multi. A create is taken to have the open ACL."""
-    size = _OPERATION_BYTES + len(operation.path.encode("utf-8", "replace"))
+def operation_size(operation: api.Operation) -> int:
+    """Return the number of bytes that the operation adds to a multi."""
     match operation:
-        case api.Create() | requests.Create():
-            return size + _LENGTH_BYTES + len(operation.data or b"") + _OPEN_ACL_BYTES
-        case api.Set() | requests.SetData():
-            return size + _LENGTH_BYTES + len(operation.data or b"")
-    return size
+        case api.Create():
+            return create_size(operation.path, operation.data)
+        case api.Set():
+            return set_size(operation.path, operation.data)
+    return path_size(operation.path)
 
 
-def write_size(request: requests.Request) -> int:
-    """Return the size of a multi, create or set, and 0 for the requests that carry no data."""
-    match request:
-        case requests.Multi(operations):
-            return EMPTY_MULTI_BYTES + sum(map(operation_size, operations))
-        case requests.Create() | requests.SetData():
-            return operation_size(request) - 1  # the request header is one byte shorter than that of an operation
-    return 0
+def create_size(path: str, data: bytes | None) -> int:
+    """A create is taken to have the open ACL."""
+    return set_size(path, data) + _OPEN_ACL_BYTES
+
+
+def set_size(path: str, data: bytes | None) -> int:
+    return path_size(path) + _LENGTH_BYTES + len(data or b"")
+
+
+def path_size(path: str) -> int:
+    """Return the size of an operation that carries no data."""
+    return _OPERATION_BYTES + len(path.encode("utf-8", "replace"))

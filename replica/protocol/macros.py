@@ -6,9 +6,12 @@ import re
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
+from typing import TYPE_CHECKING
 
-from replica.api.commands import CreateTable
 from replica.api.errors import BadArguments, NoElementsInConfig
+
+if TYPE_CHECKING:  # slow to import, and every command reads the macros
+    from replica.api.commands import CreateTable
 
 _MACRO = re.compile(r"\{([\w-]+)\}")
 _SET_BY_SERVER = ("replica", "database", "table", "uuid")

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterator
 from pathlib import Path
 
 import click
 
 from clickhouse_sim.cli.actions.origin import Origin, even_without_keeper
+from clickhouse_sim.cli.actions.origin import require_replica as require_replica
 from clickhouse_sim.cli.actions.znode_queues import unread_notes, unregistered_notes
 from clickhouse_sim.cli.output.diagnoses import print_explanations, print_findings
 from clickhouse_sim.cli.output.messages import counted, narrate
@@ -90,12 +91,6 @@ def question_of(replica: str | None, entry: str | None, part: str | None, mutati
     if mutation is not None and not mutation.isdecimal():
         raise click.UsageError(f"{mutation!r} is not a mutation id such as 0000000003 or 3.")
     return Question(replica, mutation=mutation and mutation.zfill(10))
-
-
-def require_replica(replica: str | None, tables: list[Table], hosts: Iterable[str] = ()) -> None:
-    names = sorted({*hosts, *(each.name for table in tables for each in table.replicas)})
-    if replica is not None and names and replica not in names:
-        raise click.UsageError(f"There is no replica {replica}. The replicas are {listed(names, 10)}.")
 
 
 def show_why(table: str | None, question: Question, stuck_after: float, origin: Origin, renderer: Renderer) -> None:

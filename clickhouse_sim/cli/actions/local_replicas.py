@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING
 
 from clickhouse_sim.cli.actions.system_tables import local_system_tables, system_rows
 from clickhouse_sim.cluster.cluster import Cluster
-from clickhouse_sim.inspector import znodes
-from clickhouse_sim.inspector.sources.capture import Detail, capture
 from clickhouse_sim.inspector.sources.discovery import is_below
-from clickhouse_sim.inspector.sources.readers import PacedReader
 from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport, Snapshot
 from clickhouse_sim.sql.table_name import parse_table_name
 from replica.api.errors import UnknownTable
+
+if TYPE_CHECKING:
+    from clickhouse_sim.inspector.sources.capture import Detail
 
 
 class LocalReplicas:
@@ -39,12 +40,17 @@ class LocalReplicas:
             reports.append(ServerReport(server, {"replicas": self._statuses[server], **rows}))
         return reports
 
-    def read_znodes(self, detail: Detail, rate: float, connect_seconds: float = znodes.CONNECT_SECONDS) -> Snapshot:
+    def read_znodes(self, detail: Detail, rate: float, connect_seconds: float | None = None) -> Snapshot:
         """Return a snapshot without servers. Raises ClusterUnreachable and CoordinationError."""
-        return znodes.with_session(
+        # `chsim parts` reads no znodes, and does not wait for these imports.
+        from clickhouse_sim.inspector.sources.capture import capture
+        from clickhouse_sim.inspector.sources.readers import PacedReader
+        from clickhouse_sim.inspector.sources.session import CONNECT_SECONDS, with_session
+
+        return with_session(
             self.cluster.coordinator_address(),
             lambda session: capture(PacedReader(session, rate), self._scope(), detail),
-            connect_seconds,
+            CONNECT_SECONDS if connect_seconds is None else connect_seconds,
         )
 
     def missing_table_notes(self, only_server: str | None) -> list[str]:

@@ -1,10 +1,13 @@
-"""Turn the source options of the inspection commands into a source."""
+"""Turn the source options of the inspection commands into a source.
+
+Each kind of source imports its modules when it is used, so that a command does not wait for the others.
+"""
 
 from __future__ import annotations
 
 import operator
 import ssl
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
@@ -14,21 +17,16 @@ from urllib.parse import unquote
 
 import click
 
-from clickhouse_sim.cli.actions.system_tables import system_rows
 from clickhouse_sim.cli.output.messages import reporting_if_slow
 from clickhouse_sim.cluster.cluster import Cluster
 from clickhouse_sim.cluster.folder import ClusterFolder
 from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.errors import InvalidSource
-from clickhouse_sim.inspector.model.copies import Catalog
 from clickhouse_sim.inspector.model.servers import selected_states
-from clickhouse_sim.inspector.model.shards import send_queues
+from clickhouse_sim.inspector.model.table import Table
 from clickhouse_sim.inspector.sources.capture import Detail
 from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport, Snapshot
-from clickhouse_sim.inspector.sources.snapshot_file import load
 from clickhouse_sim.inspector.sources.source import LiveSource, OnlyServersRespond, RecordedSource, Source
-from clickhouse_sim.inspector.sources.sql.source import SqlSource
-from clickhouse_sim.inspector.sources.system_tables import COLUMNS, server_report
 from replica.api.errors import ClickHouseError, UnknownTable
 from replica.protocol.part_name import PartName
 
@@ -100,8 +98,11 @@ class Origin:
     @cached_property
     def _external(self) -> Source:
         if self.snapshot:
+            from clickhouse_sim.inspector.sources.snapshot_file import load
+
             return RecordedSource(str(self.snapshot), load(self.snapshot))
-        from clickhouse_sim.inspector.sources.http_server import HttpServer  # http.client is slow to import
+        from clickhouse_sim.inspector.sources.http_server import HttpServer
+        from clickhouse_sim.inspector.sources.sql.source import SqlSource
 
         context = self._tls_context() if self.tls or self.tls_ca or self.tls_cert else None
         servers = [HttpServer(url, context) for url in self.clickhouse]
@@ -133,6 +134,9 @@ def even_without_keeper(read: Callable[[], Snapshot]) -> Iterator[Snapshot]:
 
 def _selects_something_else(snapshot: Snapshot) -> bool:
     """Whether the scope is a database, a DDL queue, or a table that only the servers know."""
+    from clickhouse_sim.inspector.model.copies import Catalog
+    from clickhouse_sim.inspector.model.shards import send_queues
+
     if snapshot.ddl_logs or snapshot.named_database or selected_states(snapshot) or send_queues(snapshot):
         return True
     return bool(Catalog(snapshot, []).selected_names())
@@ -152,12 +156,21 @@ def require_tables(table: str | None, paths: list[str], unsearched: dict[str, st
         raise UnknownTable(message)
 
 
+def require_replica(replica: str | None, tables: list[Table], hosts: Iterable[str] = ()) -> None:
+    names = sorted({*hosts, *(known.name for table in tables for known in table.replicas)})
+    if replica is not None and names and replica not in names:
+        raise click.UsageError(f"There is no replica {replica}. The replicas are {listed(names, 10)}.")
+
+
 def _http_reports(readers: list[Callable[[], ServerReport]]) -> list[ServerReport]:
     with ThreadPoolExecutor(_SERVERS_AT_ONCE) as pool:
         return list(pool.map(operator.call, readers))
 
 
 def _local_tables(address: str) -> dict[str, list[Row]]:
+    from clickhouse_sim.cli.actions.system_tables import system_rows
+    from clickhouse_sim.inspector.sources.system_tables import COLUMNS
+
     tables = {}
     for table in COLUMNS:
         with suppress(UnknownTable):  # a server of an earlier release may still be running
@@ -180,7 +193,8 @@ def _stored_tables(root: Path) -> list[Row]:
 
 
 def _with_verified_copies(cluster: Cluster, snapshot: Snapshot, report: ServerReport) -> ServerReport:
-    from clickhouse_sim.cli.actions.part_copies import verified_copies  # Parquet is slow to import
+    from clickhouse_sim.cli.actions.part_copies import verified_copies
+    from clickhouse_sim.cli.actions.system_tables import system_rows
 
     def current() -> set[tuple[str, str, str]] | None:
         if (address := cluster.living_replicas().get(report.name)) is None:
@@ -195,6 +209,8 @@ def _with_verified_copies(cluster: Cluster, snapshot: Snapshot, report: ServerRe
 
 
 def _local_reports(cluster: Cluster) -> list[ServerReport]:
+    from clickhouse_sim.inspector.sources.system_tables import server_report
+
     living = cluster.living_replicas()
     settings, reports = cluster.folder.settings(), []
     for name, address in living.items():

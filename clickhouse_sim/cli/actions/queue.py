@@ -9,9 +9,8 @@ from collections.abc import Iterable
 from dataclasses import replace
 from pathlib import Path
 
-from clickhouse_sim.cli.actions.diagnose import require_replica
 from clickhouse_sim.cli.actions.local_replicas import LocalReplicas
-from clickhouse_sim.cli.actions.origin import Origin, require_tables
+from clickhouse_sim.cli.actions.origin import Origin, require_replica, require_tables
 from clickhouse_sim.cli.actions.znode_queues import (
     empty_note,
     is_copying_log,

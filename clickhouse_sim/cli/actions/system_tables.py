@@ -9,7 +9,6 @@ from typing import Any
 import pyarrow as pa
 
 from clickhouse_sim.client.flight import EndpointClient
-from replica.api.commands import ListTables
 from replica.api.errors import NetworkError
 
 PATIENCE_SECONDS = 30.0
@@ -27,8 +26,8 @@ def system_rows(address: str, table: str, seconds: float = PATIENCE_SECONDS) -> 
     replicated table, and then raises SlowReport.
     """
     with EndpointClient(address, seconds) as client:
-        engines = [each["engine"] for each in client.execute(ListTables())]
-    seconds += _SECONDS_PER_TABLE * sum(each.startswith("Replicated") for each in engines)
+        engines = [row["engine"] for row in client.list_tables()]
+    seconds += _SECONDS_PER_TABLE * sum(engine.startswith("Replicated") for engine in engines)
     deadline = time.monotonic() + seconds
     try:
         with EndpointClient(address, seconds) as client:

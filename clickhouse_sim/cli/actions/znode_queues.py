@@ -1,4 +1,7 @@
-"""The rows and notes of `chsim queue` that come from znodes."""
+"""The rows and notes of `chsim queue` that come from znodes.
+
+The diagnosis is slow to import, so it is imported only when there is something for it to explain.
+"""
 
 from __future__ import annotations
 
@@ -6,10 +9,7 @@ import asyncio
 from collections.abc import Iterator
 from contextlib import suppress
 
-from clickhouse_sim.inspector.diagnosis.diagnosis import source_findings, unregistered
-from clickhouse_sim.inspector.diagnosis.gate import Gate
-from clickhouse_sim.inspector.diagnosis.inventory import Inventory
-from clickhouse_sim.inspector.diagnosis.table_checks import unreadable
+from clickhouse_sim.inspector.model.servers import are_all_registered
 from clickhouse_sim.inspector.model.table import Replica, Table
 from clickhouse_sim.inspector.pending_quorums import PendingQuorum, pending_quorums
 from clickhouse_sim.inspector.sources.readers import NotRecorded, SnapshotReader
@@ -45,11 +45,23 @@ def queue_note(table: Table, replica: Replica, state: str = "") -> str:
 
 
 def unread_notes(snapshot: Snapshot, tables: list[Table]) -> list[str]:
+    has_gaps = any(table.gaps for table in tables) or any(server.error for server in snapshot.servers)
+    if snapshot.tables and not snapshot.unsearched and not has_gaps:
+        return []
+    from clickhouse_sim.inspector.diagnosis.diagnosis import source_findings
+    from clickhouse_sim.inspector.diagnosis.table_checks import unreadable
+
     found = [*source_findings(snapshot), *(finding for table in tables for finding in unreadable(table))]
     return [finding.evidence for finding in found]
 
 
 def unregistered_notes(snapshot: Snapshot, tables: list[Table], replica: str | None) -> list[str]:
+    if are_all_registered(snapshot, tables):
+        return []
+    from clickhouse_sim.inspector.diagnosis.gate import Gate
+    from clickhouse_sim.inspector.diagnosis.inventory import Inventory
+    from clickhouse_sim.inspector.diagnosis.restores import unregistered
+
     return [
         finding.evidence
         for finding in unregistered(Gate(Inventory(snapshot, tables)))

@@ -65,6 +65,15 @@ def selected_states(snapshot: Snapshot) -> list[ServerState]:
     return [state for state in states if is_selected_table(snapshot, state.status, paths)]
 
 
+def are_all_registered(snapshot: Snapshot, tables: list[Table]) -> bool:
+    """Check that every selected table of a server has a replica in the znodes, and that no table is read-only."""
+    if any(row["is_readonly"] for report in snapshot.servers for row in report.rows.get("replicas", ())):
+        return False
+    states = (replica.server for table in tables for replica in table.replicas)
+    registered = {(state.server, state.table_name) for state in states if state}
+    return all((state.server, state.table_name) in registered for state in selected_states(snapshot))
+
+
 def attach_servers(tables: list[Table], reports: list[ServerReport]) -> None:
     """Set `Replica.server`. For a member of the local cluster that has no rows, set what its report shows."""
     states = _StateIndex(tables, reports)
