@@ -20,6 +20,7 @@ from clickhouse_sim.daemons.flight_peers import FlightPeers
 from clickhouse_sim.daemons.ports import ddl_port, free_port
 from clickhouse_sim.daemons.process_host import ProcessHost, SiblingFolders
 from clickhouse_sim.daemons.process_log import log_to_stderr
+from clickhouse_sim.endpoints.flight_queries import QueryEndpoint
 from clickhouse_sim.endpoints.http.listener import HttpListener
 from clickhouse_sim.endpoints.native.listener import NativeListener
 from clickhouse_sim.endpoints.peers import asked_native, listed_peers, native_in_folder, peers_in_folder
@@ -28,7 +29,7 @@ from clickhouse_sim.endpoints.servers import EndpointServers, LocalReplica
 from clickhouse_sim.endpoints.service import Service
 from clickhouse_sim.faults.injector import Injector
 from clickhouse_sim.faults.statements import StatementFaults
-from clickhouse_sim.sql.context import network_profile
+from clickhouse_sim.sql.context import cli_profile, network_profile
 from clickhouse_sim.sql.ddl_statements import DispatchedStatements
 from clickhouse_sim.sql.server_zone import use_server_zone
 from clickhouse_sim.sql.servers import Member
@@ -149,8 +150,9 @@ async def _serve(options: ReplicaOptions) -> None:
         native_port=int(native.address.rpartition(":")[2]),
     )
     server = Server(environment, config)
-    endpoint = Endpoint(server, host, port, secret)
+    endpoint = QueryEndpoint(server, host, port, secret)
     service = _service(options, server, endpoint, port, injector)
+    endpoint.accept_queries(service.servers, cli_profile(options.configured, strict=options.settings.strict))
     task_profile = replace(service.profile, strict=False)  # the initiator of a task has checked it
     server.ddl_queue.start(DispatchedStatements(service.servers, task_profile))
     running = asyncio.create_task(server.run())

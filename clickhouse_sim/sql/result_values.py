@@ -53,8 +53,23 @@ class Answer:
 
 def fetch_answer(connection: Connection, sql: str) -> Answer:
     """Run a query. The row of WITH TOTALS comes last."""
+    return decode_answer(answer_text(connection, sql))
+
+
+def answer_text(connection: Connection, sql: str) -> bytes:
+    """Run a query, and return a line of JSON for its names, its types and each of its rows."""
     connection.set(LOSSLESS_JSON)
-    lines = connection.query(sql, "JSONCompactEachRowWithNamesAndTypes").text.split("\n")
+    return connection.query(sql, "JSONCompactEachRowWithNamesAndTypes").data
+
+
+def row_count(text: bytes) -> int:
+    """Return the number of rows in the result of `answer_text`."""
+    return sum(1 for line in text.split(b"\n")[2:] if line)
+
+
+def decode_answer(text: bytes) -> Answer:
+    """Decode the result of `answer_text`."""
+    lines = text.decode("utf-8", "surrogateescape").split("\n")
     names, types, *rows = map(json.loads, filter(None, lines))
     converters = [_converter_of(text) for text in types]
     converted = (tuple(convert(value) for convert, value in zip(converters, row, strict=True)) for row in rows)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import io
-import sys
 from collections.abc import Callable
 from contextlib import AbstractContextManager, closing, nullcontext
 from dataclasses import replace
@@ -12,6 +11,7 @@ from typing import BinaryIO
 
 import pyarrow as pa
 
+from clickhouse_sim.cli.actions.query import NO_ROWS, show_answer, show_formatted
 from clickhouse_sim.cli.actions.servers import FlightServers, adopt_configuration, is_strict
 from clickhouse_sim.cli.actions.writable import explaining_coordinator_outage, reporting_slow_insert
 from clickhouse_sim.cli.output.listing import Listing
@@ -25,7 +25,6 @@ from clickhouse_sim.cli.output.outcomes import (
     show_outcome,
 )
 from clickhouse_sim.cli.output.render import PrintRecord, Renderer
-from clickhouse_sim.cli.output.screen import write
 from clickhouse_sim.cluster.cluster import Cluster
 from clickhouse_sim.cluster.errors import ClusterError
 from clickhouse_sim.cluster.folder import ClusterFolder
@@ -43,7 +42,6 @@ from clickhouse_sim.sql.servers import BlockSink, Member
 from clickhouse_sim.sql.session import Session
 from clickhouse_sim.sql.statements import Parsed, first_words, parse_script
 from clickhouse_sim.sql.temporary.routing import is_temporary
-from clickhouse_sim.terminal.escaping import printable
 from clickhouse_sim.terminal.standard_streams import standard_input
 from replica.api.commands import (
     BlockOutcome,
@@ -61,7 +59,6 @@ from replica.api.commands import (
 from replica.api.commands.entities import CreateEntities, DropEntities
 
 _SYNCING = "Still waiting for the queue of {}: run chsim queue to see the pending entries and their postpone reasons."
-_NO_ROWS = "The query returned no rows."
 
 
 def run_sql(text: str, folder: Path, replica: str | None, renderer: Renderer, *, trace: bool = False) -> None:
@@ -144,12 +141,12 @@ class SqlClient:
         if not clickhouse_format:
             answer = result.answer()
             summary.result_rows = len(answer.rows)
-            self.renderer.listing(Listing(answer.columns, answer.rows, null="NULL", when_empty=_NO_ROWS))
+            show_answer(answer, self.renderer)
             return
         with closing(result.formatted(clickhouse_format)) as outputs:
             for output in outputs:
                 summary.result_rows += output.rows
-                write(printable(output.text) if sys.stdout.isatty() else output.data)
+                show_formatted(output.data)
 
     def _insert(self, insert: PendingInsert, local: Member, progress: Progress, print_block: PrintRecord) -> None:
         outcomes: list[BlockOutcome] = []
@@ -180,7 +177,7 @@ class SqlClient:
             narrate("Done; a temporary table exists only in this session.")
         elif isinstance(result.command, OptimizeTable):
             rows = [tuple(row[column] for column in OPTIMIZE_COLUMNS) for row in result.rows]
-            self.renderer.listing(Listing(OPTIMIZE_COLUMNS, rows, when_empty=_NO_ROWS))
+            self.renderer.listing(Listing(OPTIMIZE_COLUMNS, rows, when_empty=NO_ROWS))
         elif isinstance(result.command, Mutate):
             name = result.rows[0]["mutation_id"]
             if name and not result.command.mutations_sync:

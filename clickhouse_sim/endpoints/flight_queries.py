@@ -1,0 +1,111 @@
+"""A server's Flight endpoint, which also executes the queries of `chsim sql`. `client/query.py` has the protocol."""
+
+from __future__ import annotations
+
+import io
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
+from dataclasses import replace
+
+import pyarrow.flight as flight
+
+from clickhouse_sim.client.query import Reply
+from clickhouse_sim.sql.cancellation import Cancellation
+from clickhouse_sim.sql.context import Profile
+from clickhouse_sim.sql.ddl.functions import stored_functions
+from clickhouse_sim.sql.dispatch import Dispatcher
+from clickhouse_sim.sql.progress import Summary, reported
+from clickhouse_sim.sql.query.result import QueryResult
+from clickhouse_sim.sql.result_values import answer_text, row_count
+from clickhouse_sim.sql.servers import Servers
+from clickhouse_sim.sql.session import Session
+from clickhouse_sim.sql.show import Question
+from clickhouse_sim.sql.statements import parse_script
+from replica.api.errors import ClickHouseError
+from replica.service.flight_endpoint import Endpoint
+from replica.transfer.flight_errors import sent_as_flight_errors
+from replica.transfer.flight_host import request_record
+
+_MESSAGE_BYTES = 2**26
+_DISCONNECT_CHECK_SECONDS = 0.2
+
+
+class QueryEndpoint(Endpoint):
+    """Accepts queries once `accept_queries` has been called."""
+
+    _queries: tuple[Servers, Profile] | None = None
+
+    def accept_queries(self, servers: Servers, profile: Profile) -> None:
+        """`profile` must be the one that `chsim sql` would use itself."""
+        self._queries = servers, profile
+
+    def do_exchange(
+        self,
+        context: flight.ServerCallContext,
+        descriptor: flight.FlightDescriptor,
+        reader: flight.MetadataRecordBatchReader,
+        writer: flight.MetadataRecordBatchWriter,
+    ) -> None:
+        """Execute a single statement that only reads. Leave any other text, and errors in it, to the client."""
+        if self._queries is None:
+            return
+        servers, profile = self._queries
+        session = Session(profile)
+        warnings: list[str] = []
+        session.context = replace(session.context, warn=warnings.append)
+        with sent_as_flight_errors():
+            sql = str(request_record(descriptor.command or b"").get("sql", ""))
+            parsed, *others = parse_script(sql, replace(session.context, functions=lambda: stored_functions(servers)))
+        if others or not all(isinstance(step, Question) for step in parsed.steps):
+            return
+
+        def send(reply: Reply, content: bytes) -> None:
+            while warnings:
+                writer.write_metadata(Reply.WARNING.value + warnings.pop(0).encode(errors="surrogateescape"))
+            for start in range(0, len(content), _MESSAGE_BYTES):
+                writer.write_metadata(reply.value + content[start : start + _MESSAGE_BYTES])
+
+        writer.write_metadata(Reply.ACCEPTED.value)
+        try:
+            with reported(parsed, servers) as (statement, progress):
+                results = Dispatcher(servers, session, io.BytesIO(), progress.cancellation).execute(statement)
+                with _cancelled_on_disconnect(context, progress.cancellation), closing(results):
+                    for result in results:
+                        assert isinstance(result, QueryResult)
+                        _send_result(result, statement.format, progress.summary, send)
+        except ClickHouseError as error:
+            send(Reply.ERROR, error.to_json().encode())
+
+
+def _send_result(
+    result: QueryResult, clickhouse_format: str, summary: Summary, send: Callable[[Reply, bytes], None]
+) -> None:
+    if not clickhouse_format:
+        with result.staged() as (connection, sql):
+            text = answer_text(connection, sql)
+        summary.result_rows = row_count(text)
+        send(Reply.ROWS, text)
+        return
+    with closing(result.formatted(clickhouse_format)) as outputs:
+        for output in outputs:
+            summary.result_rows += output.rows
+            send(Reply.DATA, output.data)
+
+
+@contextmanager
+def _cancelled_on_disconnect(context: flight.ServerCallContext, cancellation: Cancellation) -> Iterator[None]:
+    has_ended = threading.Event()
+
+    def watch() -> None:
+        while not has_ended.wait(_DISCONNECT_CHECK_SECONDS):
+            if context.is_cancelled():
+                cancellation.cancel()
+
+    watcher = threading.Thread(target=watch, daemon=True, name="query client")
+    watcher.start()
+    try:
+        yield
+    finally:
+        has_ended.set()
+        watcher.join()  # the context is freed when the handler returns
