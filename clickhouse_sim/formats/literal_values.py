@@ -1,4 +1,4 @@
-"""Read Values and JSONEachRow without the SQL engine, if each value has the usual spelling of its column's type."""
+"""Read Values, JSONEachRow, CSV and TSV without the SQL engine, if each value has the usual spelling of its type."""
 
 from __future__ import annotations
 
@@ -28,12 +28,14 @@ _SPELLINGS = {
     Kind.DATE: f"'({_DAY})'",
     Kind.UUID: r"'([0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12})'",
 }
+# In CSV and TSV. It is not empty and does not look like NULL, and the engine trims or unescapes none of it.
+_FIELD_TEXT = r"""(?!NULL|['\s])([^"\\\x00-\x1f%s]++)(?<!\s)"""
 _CONVERSIONS: dict[Kind, Callable[[bytes], object]] = {
     Kind.UNSIGNED: int,
     Kind.SIGNED: int,
     Kind.FLOAT: float,
     Kind.DATETIME: lambda text: int(
-        text if text.isdigit() else datetime.fromisoformat(f"{text[1:-1].decode()}Z").timestamp()
+        text if text.isdigit() else datetime.fromisoformat(text.decode().strip("'\"") + "Z").timestamp()
     ),
 }
 
@@ -52,6 +54,14 @@ def json_literal_rows(data: bytes, schema: TableSchema) -> pa.RecordBatch | None
     is_array = stripped.startswith(b"[") and stripped.endswith(b"]")
     pattern = _object_pattern(tuple(map(schema.column, names)), "," if is_array else "")
     return _matched(stripped[1:-1] + b"," if is_array else data, pattern, names, schema)
+
+
+def delimited_literal_rows(
+    data: bytes, delimiter: str, names: Sequence[str], schema: TableSchema, *, is_csv: bool
+) -> pa.RecordBatch | None:
+    """As `literal_rows`, for lines without a header whose fields are the columns `names`."""
+    pattern = _line_pattern(tuple(schema.column(name).type for name in names), delimiter, is_csv)
+    return _matched(data, pattern, names, schema)
 
 
 def _matched(
@@ -97,6 +107,20 @@ def _object_pattern(columns: tuple[Column, ...], terminator: str) -> re.Pattern[
             return None
         members.append(_SPACE.join((f'"{column.name}"', ":", f"(?:{text}|null)" if column.type.nullable else text)))
     return re.compile(_SPACE.join(("", r"\{", f"{_SPACE},{_SPACE}".join(members), r"\}", terminator, "")).encode())
+
+
+@lru_cache(maxsize=256)
+def _line_pattern(types: tuple[DataType, ...], delimiter: str, is_csv: bool) -> re.Pattern[bytes] | None:
+    fields = []
+    separator = re.escape(delimiter)
+    for data_type in types:
+        if not (spelling := _spelling(data_type.value_type)):
+            return None
+        field = _FIELD_TEXT % separator if data_type.kind is Kind.STRING else spelling.replace("'", "")
+        if is_csv and "'" in spelling:  # it may be quoted, on both sides or on neither
+            field = f'(?:"(?=[^"{separator}\\n]*")|(?![^{separator}\\n]*")){field}"?'
+        fields.append(field)
+    return re.compile(f"{separator.join(fields)}\n".encode())
 
 
 def _spelling(data_type: DataType) -> str:

@@ -7,7 +7,8 @@ from collections.abc import Mapping, Sequence
 
 import pyarrow as pa
 
-from clickhouse_sim.formats.literal_values import json_literal_rows, literal_rows
+from clickhouse_sim.formats.delimited import Lines
+from clickhouse_sim.formats.literal_values import delimited_literal_rows, json_literal_rows, literal_rows
 from clickhouse_sim.formats.native.block import blocks_in
 from clickhouse_sim.formats.native.plain_columns import is_plain, is_plain_type, plain_rows
 from clickhouse_sim.formats.row_binary import row_binary_rows
@@ -27,11 +28,37 @@ def plain_chunks(
 
     That includes all invalid data, so every error is the engine's.
     """
-    if any(map(_OF_ALL_FORMATS.search, settings)) or computes_other_defaults(listed, table):
+    if _needs_engine(listed, table, settings):
         return []
+    return _as_from_engine(_chunks(data, format.lower(), listed, settings))
+
+
+def plain_lines(
+    lines: Lines, listed: TableSchema, table: TableSchema, settings: Mapping[str, str]
+) -> list[pa.RecordBatch]:
+    """As `plain_chunks`, for rows of CSV or TSV that have one field for each listed column."""
+    names = [name or "" for name in lines.columns]
+    if _needs_engine(listed, table, settings) or _affect_text(settings) or sorted(names) != sorted(listed.names):
+        return []
+    if sum(map(len, lines.rows)) > MAX_BYTES:
+        return []
+    data, dialect = b"\n".join([*lines.rows, b""]), lines.dialect
+    rows = delimited_literal_rows(data, dialect.delimiter.decode(), names, listed, is_csv=dialect.is_csv)
+    return _as_from_engine([rows])
+
+
+def _needs_engine(listed: TableSchema, table: TableSchema, settings: Mapping[str, str]) -> bool:
+    return any(map(_OF_ALL_FORMATS.search, settings)) or computes_other_defaults(listed, table)
+
+
+def _affect_text(settings: Mapping[str, str]) -> bool:
+    return any(_OF_TEXT.search(name) or is_function_setting(name) for name in settings)
+
+
+def _as_from_engine(chunks: Sequence[pa.RecordBatch | None]) -> list[pa.RecordBatch]:
     return [
         pa.record_batch(list(map(_without_unused_bitmap, chunk.columns)), schema=chunk.schema)
-        for chunk in filter(None, _chunks(data, format.lower(), listed, settings))
+        for chunk in filter(None, chunks)
     ]
 
 
@@ -44,9 +71,8 @@ def _chunks(
         case "native" if all(is_plain_type(column.type) for column in listed.columns):
             return _native_chunks(data, listed)
         case "values" | "jsoneachrow" if len(data) <= MAX_BYTES:
-            is_affected = any(_OF_TEXT.search(name) or is_function_setting(name) for name in settings)
             read = literal_rows if format == "values" else json_literal_rows
-            return [] if is_affected else [read(data, listed)]
+            return [] if _affect_text(settings) else [read(data, listed)]
     return []
 
 

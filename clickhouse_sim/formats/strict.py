@@ -15,8 +15,9 @@ from clickhouse_sim.formats.batch import Batch, Document
 from clickhouse_sim.formats.blocks import cut
 from clickhouse_sim.formats.column_names import Target
 from clickhouse_sim.formats.columnar import Columns
+from clickhouse_sim.formats.delimited import Lines
 from clickhouse_sim.formats.json_rows import JsonRows
-from clickhouse_sim.formats.plain_data import plain_chunks
+from clickhouse_sim.formats.plain_data import plain_chunks, plain_lines
 from clickhouse_sim.formats.ranges import (
     INTEGERS,
     MOMENTS,
@@ -127,9 +128,8 @@ class _Parser:
 
     def _parse_text(self, batch: Batch, listed: TableSchema) -> pa.Table:
         data = batch.data()
-        if isinstance(batch, ValueRows) and (
-            chunks := plain_chunks(bytes(data), batch.format, listed, self._table, self._settings)
-        ):
+        if chunks := self._plain_chunks(batch, data, listed):
+            self._has_known_keys = True
             return pa.Table.from_batches(chunks)  # it has no value that the checks would refuse
         if isinstance(batch, JsonRows | Document):
             rows = self._reporting_keys(batch, data, listed)
@@ -138,6 +138,13 @@ class _Parser:
         if _TEXT_FORMAT.match(batch.format) and any(is_checked(column.type) for column in listed.columns):
             _check(self._as_written(batch, data, listed), listed)
         return checked_years(rows, listed)
+
+    def _plain_chunks(self, batch: Batch, data: bytes | memoryview, listed: TableSchema) -> list[pa.RecordBatch]:
+        if isinstance(batch, Lines):
+            return plain_lines(batch, listed, self._table, self._settings)
+        if isinstance(batch, ValueRows | JsonRows):
+            return plain_chunks(bytes(data), batch.format, listed, self._table, self._settings)
+        return []
 
     def _convert(self, batch: Columns, listed: TableSchema) -> pa.Table:
         exact = batch.exact(listed)

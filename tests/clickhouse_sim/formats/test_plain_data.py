@@ -5,11 +5,13 @@ import random
 import re
 import struct
 import uuid
+from unittest.mock import Mock
 
 import pytest
 
 from clickhouse_sim.formats import insert_data, strict
 from clickhouse_sim.formats.blocks import MAX_INSERT_BLOCK_SIZE
+from clickhouse_sim.formats.files import Reading, read_blocks
 from clickhouse_sim.formats.native.binary import varints
 from clickhouse_sim.formats.native.block import Block, EncodedColumn
 from clickhouse_sim.formats.plain_data import plain_chunks
@@ -320,3 +322,64 @@ def test_a_listed_default_does_not_replace_null_or_a_value():
 def test_a_null_flag_other_than_one():
     data = Block((EncodedColumn("c0", "Nullable(UInt8)", b"\2\0\7\7"),), 2).encoded()
     is_read_alike(data, "Native", schema_of("Nullable(UInt8)"), {})
+
+
+def is_file_read_alike(path, data, schema):
+    """Return whether `chsim insert` read the file without the engine."""
+
+    def read():
+        warnings = []
+        try:
+            blocks = list(read_blocks(path, schema, Reading(1000), warnings.append, warnings.append))
+        except ClickHouseError as error:
+            return error.code, re.sub(r"_tmp_\S+", "", error.message)
+        hashes = [hashed(block[c.name].combine_chunks(), c.type) for block in blocks for c in schema.columns]
+        return [block.schema for block in blocks], hashes, warnings
+
+    path.write_bytes(data)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(strict, "connect_for", connect := Mock(wraps=strict.connect_for))
+        found = read()
+        is_plain = not connect.called
+        patch.setattr(strict._Parser, "_plain_chunks", lambda *_: [])
+        assert found == read(), (data[:300], schema.to_text())
+    return is_plain
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize(("name", "delimiter"), [("a.csv", ","), ("a.csv", ";"), ("a.csv", "|"), ("a.tsv", "\t")])
+def test_files_of_lines(tmp_path, seed, name, delimiter):
+    rng = random.Random(seed)
+
+    def field(type_name):
+        text = literal(type_name, rng)
+        if type_name == "String":
+            text = rng.choice(("'a b'", "'it's'", "'\udcff é'", "'null'", "'ᴺᵁᴸᴸ'", "'0'", "'String'"))
+        if type_name == "DateTime" and rng.random() < 0.3:
+            text = "'1700000000'"
+        if not text.startswith("'"):
+            return text
+        return f'"{text[1:-1]}"' if name == "a.csv" and rng.random() < 0.5 else text[1:-1]
+
+    for count, rows in ((len(LITERAL_TYPES), 30), (2, 2), (1, 1)):
+        names = rng.sample(LITERAL_TYPES, count)
+        schema, order = schema_of(*(wrapped(each, rng) for each in names)), rng.sample(range(count), count)
+        lines = [[f"c{at}" for at in order], *([field(names[at]) for at in order] for _ in range(rows))]
+        data = "".join(delimiter.join(line) + "\n" for line in lines).encode(errors="surrogateescape")
+        assert is_file_read_alike(tmp_path / name, data, schema)
+        for _ in range(4 if rows < 30 else 0):
+            is_file_read_alike(tmp_path / name, damaged(data, rng, b"0399-.,;'\"\\ \t\r"), schema)
+
+
+@pytest.mark.parametrize("name", ["a.csv", "a.tsv"])
+@pytest.mark.parametrize("text", ["", "NULL", r"\N", " a", "a ", "'a'", 'a"', '"a""b"', '""', r"a\tb", "a\rb"])
+def test_the_engine_reads_unusual_fields(tmp_path, name, text):
+    data = f"c0,c1\n{text},1\n".replace(",", "\t" if name == "a.tsv" else ",").encode()
+    assert not is_file_read_alike(tmp_path / name, data, schema_of("Nullable(String)", "UInt8"))
+
+
+def test_a_file_of_json_lines(tmp_path):
+    schema, path = schema_of("UInt8", "DateTime"), tmp_path / "a.jsonl"
+    assert is_file_read_alike(path, b'{"c1": "2024-01-01 10:00:00", "c0": 1}\n', schema)
+    assert not is_file_read_alike(path, b'{"c1": "2024-01-01 10:00:00", "c0": 1, "other": 2}\n', schema)
+    assert not is_file_read_alike(path, b'{"c1": "2024-01-01 10:00:00", "c0": 256}\n', schema)
