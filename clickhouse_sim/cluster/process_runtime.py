@@ -8,12 +8,14 @@ import time
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 
 from clickhouse_sim._imports import child_environment
 from clickhouse_sim.cluster import network_process, runtime, zookeeper
 from clickhouse_sim.cluster.client_ports import assign_ports
 from clickhouse_sim.cluster.errors import ClusterError
 from clickhouse_sim.cluster.folder import NETWORK, ClusterFolder, Link, Ready
+from clickhouse_sim.cluster.forking import ForkLauncher, can_fork
 from clickhouse_sim.cluster.member_command import service_arguments
 from clickhouse_sim.cluster.processes import ProcessId, spawn
 from clickhouse_sim.cluster.runtime import Condition, MemberState
@@ -51,12 +53,18 @@ class ProcessRuntime:
     settings: Settings
     command: Launcher = member_command
     _log_offsets: dict[str, int] = field(default_factory=dict, init=False, compare=False)
+    _launchers: list[ForkLauncher] = field(default_factory=list, init=False, compare=False)  # at most one
 
     def require_nothing_left(self) -> None:
         """What is left of processes lies in the folder, where it is found as their state."""
 
     def prepare(self) -> None:
-        """Assign client ports, and configure the cluster's own ZooKeeper servers."""
+        """Assign client ports, and configure the cluster's own ZooKeeper servers.
+
+        The launcher of the replicas imports their modules while the coordinator starts.
+        """
+        if self.command is member_command and can_fork():
+            self._launchers.append(ForkLauncher(_environment()))
         assign_ports([self.folder.data(name) for name in self.settings.replica_names])
         names = self.settings.coordinator_names
         if self.settings.zookeeper and names:
@@ -68,6 +76,8 @@ class ProcessRuntime:
             self._start_network()
         for member in members:
             self._spawn(member, self.command(self.folder, self.settings, member))
+        if self._launchers and set(members) & set(self.settings.replica_names):
+            self._launchers.pop().close()
         deadline = time.monotonic() + runtime.READY_SECONDS
         try:
             return [self._wait_ready(member, deadline) for member in members]
@@ -79,8 +89,9 @@ class ProcessRuntime:
         return stop_processes(self.folder, members)
 
     def clear(self, *, data: bool) -> None:
-        """Members leave nothing but data and logs, which lie in the folder. Raises ClusterError where those are to
-        go: whose folder it is may remove it."""
+        """Stop the helper processes. Raises ClusterError with `data`: only the user removes the folder."""
+        if self._launchers:
+            self._launchers.pop().close(abort=True)
         self.stop([NETWORK])
         if data:
             raise ClusterError(f"there are no volumes: the data is in {self.folder.root}, which can be removed")
@@ -181,8 +192,10 @@ class ProcessRuntime:
         (self.folder.data(name) / "ready.json").unlink(missing_ok=True)
         log = self.folder.log(name)
         self._log_offsets[name] = log.stat().st_size if log.exists() else 0
-        environment = {**child_environment(), "PYTHONUNBUFFERED": "1"}
-        spawn(command, log, environment, lambda process: self.folder.write_process(name, process))
+        note = partial(self.folder.write_process, name)
+        if name in self.settings.replica_names and self._launchers and self._launchers[0].fork(command, log, note):
+            return
+        spawn(command, log, _environment(), note)
 
     def _wait_ready(self, member: str, deadline: float) -> Ready:
         while True:
@@ -231,6 +244,11 @@ def stop_processes(folder: ClusterFolder, members: Sequence[str]) -> list[str]:
             process.send(signal.SIGKILL)
             process.wait_gone(runtime.STOP_SECONDS)
     return list(running)
+
+
+def _environment() -> dict[str, str]:
+    # NumPy would start a spinning thread for each core.
+    return {**child_environment(), "PYTHONUNBUFFERED": "1", "OPENBLAS_NUM_THREADS": "1"}
 
 
 def _ports(address: str) -> list[int]:
