@@ -7,8 +7,9 @@ from __future__ import annotations
 
 import os
 import sys
+from collections.abc import Sequence
 from contextlib import suppress
-from importlib.machinery import ModuleSpec
+from importlib.machinery import ModuleSpec, PathFinder
 from importlib.util import find_spec
 
 from clickhouse_sim._moved import MOVED
@@ -30,6 +31,18 @@ class Finder:
         from coordinator._aliases import alias_spec
 
         return alias_spec(name, f"{package}.{MOVED[module]}") if module in MOVED else None
+
+
+class PlainFinder:
+    """Finds the modules of our packages as Python does, so that the import hooks behind it never see them."""
+
+    @staticmethod
+    def find_spec(name: str, path: Sequence[str] | None = None, target: object = None) -> ModuleSpec | None:
+        parents = name.split(".")[:-1]
+        if not path or not parents or parents[0] not in ("clickhouse_sim", "replica", "coordinator"):
+            return None
+        is_ours = list(path) == [os.path.join(_ROOT, *parents)]
+        return PathFinder.find_spec(name, path) if is_ours else None
 
 
 def name_clash() -> str | None:

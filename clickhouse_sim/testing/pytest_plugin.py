@@ -6,15 +6,20 @@ pytest loads this plugin in every run. To keep that fast, the fixture imports th
 from __future__ import annotations
 
 import os
+import sys
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from clickhouse_sim._imports import name_clash
+from clickhouse_sim._imports import Finder, PlainFinder, name_clash
 
 if TYPE_CHECKING:
     from clickhouse_sim.testing.cluster import ThrowawayCluster
+
+
+# pytest rewrites the assertions of every module that is installed with a plugin, which takes seconds for ours.
+sys.meta_path.insert(sys.meta_path.index(Finder) + 1 if Finder in sys.meta_path else 0, PlainFinder)
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
