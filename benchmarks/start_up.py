@@ -26,6 +26,15 @@ _FILES = {
     "plain.csv": "id,name,at\n1,signup,2026-01-01 10:00:00\n2,login,2026-01-01 10:05:00\n",
     "gaps.csv": "id,name,at\n3,,2026-01-01T10:00:00Z\n",  # these values need the SQL engine
 }
+_ENGINE_START = """
+import gc, os
+os.environ["OPENBLAS_NUM_THREADS"] = "1"
+gc.disable()
+import click, pyarrow.compute, pyarrow.flight
+from replica.sql_engine.syntax import parse
+parse("SELECT 1")
+gc.freeze()
+"""
 _SELECT = ("sql", "SELECT count() FROM t")
 _TARGETS = {
     ("insert", "t", "plain.csv"): 0.7,
@@ -75,6 +84,9 @@ def _command_rows(trees: list[Tree], folder: Path) -> list[Row]:
             clock, unit = (time.perf_counter, "wall") if command == _SELECT else (_cpu_of_children, "CPU")
             ours, theirs = in_turns(runs, _ROUNDS, clock)
             rows.append(compared(f"chsim {join(command)}, {unit}", ours, _BASELINE, theirs, _FORM, False, target))
+            if "gaps.csv" in command:
+                [floor] = in_turns([partial(WORKING_TREE.python, "-c", _ENGINE_START)], _ROUNDS, clock)
+                rows.append(compared("  only its libraries and SQL engine", floor, _BASELINE, theirs, _FORM, False))
     return rows
 
 
@@ -122,7 +134,8 @@ def _installed(tree: Tree, site: Path) -> Tree:
 def _first_pytest_run(site: Tree) -> None:
     for rewritten in site.root.rglob("*-pytest-*.pyc"):
         os.remove(rewritten)
-    site.python("-m", "pytest", "--quiet", "test_inserts.py")
+    others = (f"-pno:{plugin}" for plugin in ("anyio", "asyncio", "hypothesispytest", "timeout", "xdist"))
+    site.python("-m", "pytest", "--quiet", *others, "test_inserts.py")
 
 
 def _cpu_of_children() -> float:

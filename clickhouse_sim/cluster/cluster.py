@@ -37,7 +37,6 @@ from clickhouse_sim.cluster.runtime import Condition, MemberState, Runtime
 from clickhouse_sim.cluster.secret_check import record_secret, require_recorded_secret
 from clickhouse_sim.cluster.settings import COORDINATOR, LOOPBACK, ZOOKEEPER, Backend, Settings
 from clickhouse_sim.terminal.interrupts import signals_held
-from coordinator.api import CoordinationError
 from replica.protocol.macros import ConfiguredNames
 from replica.protocol.plurals import counted
 from replica.protocol.topology import Topology
@@ -453,6 +452,8 @@ def _named(settings: Settings, folder: ClusterFolder, name: str) -> tuple[str, .
 
 def _require_answer(address: str) -> None:
     """Raises ClusterUnreachable."""
+    from coordinator.api import CoordinationError  # asyncio is slow to import
+
     try:
         zookeeper.prepare(address)
     except CoordinationError as problem:

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from functools import partial
 
 from clickhouse_sim._imports import child_environment
-from clickhouse_sim.cluster import network_process, runtime, zookeeper
+from clickhouse_sim.cluster import runtime, zookeeper
 from clickhouse_sim.cluster.client_ports import assign_ports
 from clickhouse_sim.cluster.errors import ClusterError
 from clickhouse_sim.cluster.folder import NETWORK, ClusterFolder, Link, Ready
@@ -130,7 +130,9 @@ class ProcessRuntime:
                     f"pause {one})"
                 )
         if network := self.folder.ready(NETWORK):
-            network_process.cut_in(network.endpoint, links)
+            from clickhouse_sim.cluster.network_process import cut_in  # asyncio is slow to import
+
+            cut_in(network.endpoint, links)
         elif links or self.has_lost_network():
             raise ClusterError(NO_NETWORK)
 
@@ -183,7 +185,7 @@ class ProcessRuntime:
         """Before any member, as they keep its addresses."""
         if any(self.folder.process(member) for member in self.settings.members):
             raise ClusterError(NO_NETWORK)
-        self._spawn(NETWORK, [sys.executable, "-m", network_process.__name__, str(self.folder.root)])
+        self._spawn(NETWORK, [sys.executable, "-m", "clickhouse_sim.cluster.network_process", str(self.folder.root)])
         self._wait_ready(NETWORK, time.monotonic() + runtime.READY_SECONDS)
 
     def _spawn(self, name: str, command: Sequence[str]) -> None:

@@ -6,7 +6,6 @@ cluster. One server runs standalone; three elect a leader and tolerate the loss 
 
 from __future__ import annotations
 
-import asyncio
 import shutil
 import socket
 import time
@@ -16,7 +15,6 @@ from pathlib import Path
 from clickhouse_sim.cluster.client_ports import free_ports
 from clickhouse_sim.cluster.errors import ClusterError
 from clickhouse_sim.cluster.settings import LOOPBACK
-from coordinator.api import CoordinationError, CoordinatorUnreachable, SessionLost
 
 JARS = Path("/usr/share/java")
 ANSWER_SECONDS = 5.0
@@ -100,7 +98,7 @@ def answers(address: str) -> bool:
         return False
 
 
-# --- any -----------------------------------------------------------------------------------------------------
+# --- any; the client is imported on first use, since most commands do not need it ---------------------------
 
 
 def beginning_with(address: str, index: int) -> str:
@@ -113,6 +111,10 @@ def beginning_with(address: str, index: int) -> str:
 
 def serves(address: str) -> bool:
     """Whether a session can be had there, soon."""
+    import asyncio
+
+    from coordinator.api import CoordinationError
+
     try:
         asyncio.run(_visit(address))
     except CoordinationError:
@@ -125,6 +127,10 @@ def prepare(address: str, seconds: float = 0.0) -> None:
 
     A server that does not respond is retried until the timeout. Raises CoordinationError.
     """
+    import asyncio
+
+    from coordinator.api import CoordinatorUnreachable, SessionLost
+
     hosts, slash, chroot = address.partition("/")
     deadline = time.monotonic() + seconds
     while True:
@@ -139,7 +145,10 @@ def prepare(address: str, seconds: float = 0.0) -> None:
 
 def granted_timeout(address: str, requested_seconds: float) -> float:
     """Return the session timeout that the service grants, or the requested one if it does not respond."""
-    from coordinator.clients.kazoo_client import KazooCoordinator  # here, as most commands do without it
+    import asyncio
+
+    from coordinator.api import CoordinatorUnreachable
+    from coordinator.clients.kazoo_client import KazooCoordinator
 
     async def ask() -> float:
         session = await KazooCoordinator(
@@ -155,7 +164,7 @@ def granted_timeout(address: str, requested_seconds: float) -> float:
 
 
 async def _visit(address: str, path_to_make: str = "") -> None:
-    from coordinator.clients.kazoo_client import KazooCoordinator  # here, as most commands do without it
+    from coordinator.clients.kazoo_client import KazooCoordinator
     from replica.keeper.session import ensure_path
 
     session = await KazooCoordinator(address, connect_timeout_seconds=ANSWER_SECONDS).connect()

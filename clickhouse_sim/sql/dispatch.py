@@ -32,6 +32,7 @@ from clickhouse_sim.sql.implied import (
 )
 from clickhouse_sim.sql.initiator_constants import with_initiator_constants
 from clickhouse_sim.sql.insert import ClientBlocks, InsertSelect, InsertStatement, parse_insert
+from clickhouse_sim.sql.insert_target import queued_only_if_small
 from clickhouse_sim.sql.kill_query import KillQueries
 from clickhouse_sim.sql.mutations import KillMutations
 from clickhouse_sim.sql.on_cluster import cluster_members, run_on_cluster
@@ -40,7 +41,7 @@ from clickhouse_sim.sql.query.result import QueryResult
 from clickhouse_sim.sql.query.sources import SYSTEM, GivenSource
 from clickhouse_sim.sql.query.system_views import constant_select
 from clickhouse_sim.sql.references import identifier
-from clickhouse_sim.sql.results import Executed, ExecutedOnCluster, PendingInsert, Result, queued_only_if_small
+from clickhouse_sim.sql.results import Executed, ExecutedOnCluster, PendingInsert, Result
 from clickhouse_sim.sql.select import Answer, Query
 from clickhouse_sim.sql.servers import Member, Replica, Servers
 from clickhouse_sim.sql.session import ContextChange, Session

@@ -4,16 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, replace
-from itertools import chain, islice, repeat
+from dataclasses import dataclass
+from itertools import chain, repeat
 from typing import Any
 
 import pyarrow as pa
 
+from clickhouse_sim.sql.insert_target import queued_only_if_small as queued_only_if_small
 from clickhouse_sim.sql.query.result import QueryResult
 from clickhouse_sim.sql.run import DdlOutcome
 from clickhouse_sim.sql.servers import BlockSink, Replica
-from replica.api.commands import Command, InsertOptions, RowSource
+from replica.api.commands import Command, InsertOptions
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,18 +79,3 @@ class PendingInsert:
 
 
 Result = QueryResult | PendingInsert | Executed | ExecutedOnCluster | HostStatuses
-
-
-def queued_only_if_small(
-    options: InsertOptions, blocks: Iterator[pa.Table]
-) -> tuple[InsertOptions, Iterator[pa.Table]]:
-    """Return the options and blocks of an INSERT, without `async_insert` when it has more than one block.
-
-    ClickHouse likewise does not queue an INSERT whose data are large.
-    """
-    first = list(islice(blocks, 2)) if options.async_insert else []
-    is_select = options.row_source is not RowSource.DATA
-    # The chunks of a block are the blocks of its SELECT, which ClickHouse counts before joining them.
-    if len(first) > 1 or (is_select and any(len(block.to_batches()) > 1 for block in first)):
-        options = replace(options, async_insert=False)
-    return options, chain(first, blocks)

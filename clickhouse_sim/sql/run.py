@@ -4,30 +4,27 @@ from __future__ import annotations
 
 import uuid
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
-from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from typing import Any, BinaryIO
 
 import pyarrow as pa
 
-from clickhouse_sim.formats.staging import SchemaWithLookups
 from clickhouse_sim.sql.cancellation import Cancellation
-from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.insert import INPUT, ClientBlocks, InsertSelect, InsertStatement
+from clickhouse_sim.sql.insert_target import schema_of as schema_of
 from clickhouse_sim.sql.optimize import Optimization
 from clickhouse_sim.sql.query.result import QueryResult
-from clickhouse_sim.sql.query.sources import SYSTEM, ClusterSource, GivenSource, described_schema
+from clickhouse_sim.sql.query.sources import ClusterSource, GivenSource
 from clickhouse_sim.sql.query_settings import engine_settings
 from clickhouse_sim.sql.select import Answer, Query
 from clickhouse_sim.sql.selected import selected_blocks
 from clickhouse_sim.sql.servers import OneServer, Replica, Servers
 from clickhouse_sim.sql.show import ExistsTable
 from replica.api.commands import Command, Definition, DescribeTable, ListTables, OptimizeTable, ShowCreateTable
-from replica.api.errors import ClickHouseError, TableIsReadOnly
+from replica.api.errors import ClickHouseError
 from replica.expression.engine_evaluator import looked_up
 from replica.runtime.insert_memory import Reservation
 from replica.schema import TableSchema
-from replica.sql_engine.port import Connection
 
 OPTIMIZE_COLUMNS = ("partition_id", "new_part", "reason")
 
@@ -61,23 +58,6 @@ def _error_of(client: Replica, statement: Command, check: RowCheck) -> ClickHous
     except ClickHouseError as error:
         return error
     return None
-
-
-def schema_of(client: Replica, database: str, table: str) -> TableSchema:
-    """Return the columns of a table to insert into. Raises UnknownTable; TableIsReadOnly for a system table."""
-    if database == SYSTEM:
-        raise TableIsReadOnly(f"Cannot insert into system.{table}: system tables are read-only")
-    schema = described_schema(client, database, table)
-    if not (read := looked_up(schema)):
-        return schema
-
-    @contextmanager
-    def connect() -> Iterator[Connection]:
-        holder = QueryResult("SELECT 1", Context(), ClusterSource(OneServer(client)))
-        with holder.staged(read) as (connection, _):
-            yield connection
-
-    return SchemaWithLookups(schema.columns, connect=connect)
 
 
 def blocks_of(statement: InsertStatement, client: Replica, stdin: BinaryIO) -> Iterator[pa.Table]:

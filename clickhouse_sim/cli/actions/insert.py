@@ -32,8 +32,7 @@ from clickhouse_sim.cluster.errors import ClusterUnreachable
 from clickhouse_sim.cluster.folder import ClusterFolder
 from clickhouse_sim.formats.blocks import MAX_INSERT_BLOCK_SIZE
 from clickhouse_sim.formats.files import STDIN, Reading, format_of, read_blocks
-from clickhouse_sim.sql.results import queued_only_if_small
-from clickhouse_sim.sql.run import schema_of
+from clickhouse_sim.sql.insert_target import queued_only_if_small, schema_of
 from clickhouse_sim.sql.table_name import parse_table_name
 from replica.api.commands import BlockOutcome, InsertOptions, InsertStatus
 from replica.api.errors import BadArguments, ClickHouseError, UnknownTable

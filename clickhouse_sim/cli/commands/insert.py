@@ -94,9 +94,7 @@ def _insert_options(token: str, settings: tuple[str, ...], folder: Path) -> Inse
     from clickhouse_sim.cli.actions.servers import adopt_configuration
     from clickhouse_sim.cluster.folder import ClusterFolder
     from clickhouse_sim.sql.context import cli_profile
-    from clickhouse_sim.sql.insert import options_in
     from clickhouse_sim.sql.query_settings import checked_settings, insert_options
-    from clickhouse_sim.sql.session import ContextChange, Session
 
     named = {"insert_deduplication_token": token} if token else {}
     for setting in settings:
@@ -113,4 +111,7 @@ def _insert_options(token: str, settings: tuple[str, ...], folder: Path) -> Inse
     profile = cli_profile(adopt_configuration(ClusterFolder(folder)))
     if not (profile.of_user.settings or profile.of_user.has_constraints):
         return options  # without starting the SQL engine
+    from clickhouse_sim.sql.insert import options_in
+    from clickhouse_sim.sql.session import ContextChange, Session
+
     return options_in(ContextChange(settings=checked_settings(named)).applied_to(Session(profile).context))

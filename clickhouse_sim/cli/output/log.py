@@ -12,7 +12,7 @@ from clickhouse_sim.cli.output.lines import WIDTH, aligned, table_heading
 from clickhouse_sim.cli.output.listing import Branch, Listing
 from clickhouse_sim.inspector.model.entries import DecodedEntry
 from clickhouse_sim.inspector.model.log_progress import Progress
-from replica.api.commands.traces import EntryState
+from replica.api.entry_state import EntryState
 from replica.protocol.pool_kinds import pool_of
 
 _COLUMNS = ("table", "entry", "create_time", "source_replica", "type", "new_part", "detail", "replicas")

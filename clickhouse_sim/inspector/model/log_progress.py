@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from clickhouse_sim.inspector.model.entries import DecodedEntry
 from clickhouse_sim.inspector.model.table import Replica, Table
-from replica.api.commands.traces import EntryState
+from replica.api.entry_state import EntryState
 from replica.protocol.log_entry import PART_PRODUCING_TYPES, EntryType
 
 

@@ -3,17 +3,8 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from enum import StrEnum
 
-
-class EntryState(StrEnum):
-    """How far one replica is with a log entry."""
-
-    NOT_COPIED = "not copied"
-    QUEUED = "queued"
-    RUNNING = "running"
-    DONE = "done"
-    UNKNOWN = "unknown"
+from replica.api.entry_state import EntryState as EntryState
 
 
 @dataclass(frozen=True, slots=True)
