@@ -5,7 +5,7 @@ import sys
 
 from clickhouse_sim._imports import Finder
 
-__version__ = "0.6.0"
+__version__ = "0.7.0"
 
 # The application configures logging.
 logging.getLogger(__name__).addHandler(logging.NullHandler())
