@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from clickhouse_sim.inspector.diagnosis.advice import advice
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity, finding
 from clickhouse_sim.inspector.diagnosis.wording import listed
+from clickhouse_sim.inspector.model.servers import selected_states
 from clickhouse_sim.inspector.model.shards import send_queues
 from clickhouse_sim.inspector.model.table import Table
 from clickhouse_sim.inspector.sources.discovery import TableName, is_below, is_named
@@ -26,7 +27,7 @@ _NAMES = {
     Structure.OTHER: "other znodes",
 }
 # A fault can show in these alone. The other optional tables refine a finding that the znodes give.
-_NEEDED = ("parts", "detached_parts", "distribution_queue")
+_NEEDED = ("parts", "parts_columns", "detached_parts", "distribution_queue")
 
 
 def gaps(snapshot: Snapshot, tables: list[Table]) -> Iterator[Finding]:
@@ -91,6 +92,7 @@ def unchecked(snapshot: Snapshot) -> list[str]:
         *_unrecorded_structures(snapshot),
         *_unread_servers(snapshot),
         *_unread_system_tables(snapshot),
+        *_skipped_column_types(snapshot),
         *_skipped_send_queues(snapshot),
         *_changing_replicas(snapshot),
         *_outside_scope(snapshot),
@@ -132,6 +134,20 @@ def _unread_system_tables(snapshot: Snapshot) -> Iterator[str]:
             yield f"{listed(names)} on {server.name}"
     if servers := _servers_without(snapshot, "parts"):
         yield f"the parts on the disks of {listed(servers)}"
+
+
+def _skipped_column_types(snapshot: Snapshot) -> Iterator[str]:
+    """Name the tables that have rows, and were left out of the query of system.parts_columns."""
+    asked = {server.name for server in snapshot.servers if "parts_columns" in server.rows}
+    skipped = {
+        ".".join(state.table_name)
+        for state in (selected_states(snapshot) if asked else ())
+        if state.server in asked
+        and not state.column_types
+        and any(row["rows"] for row in state.active_parts.values())
+    }
+    if skipped:
+        yield f"the column types in the parts of {listed(sorted(skipped))} (name a table to read them)"
 
 
 def _skipped_send_queues(snapshot: Snapshot) -> Iterator[str]:

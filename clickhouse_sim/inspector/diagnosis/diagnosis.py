@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterator
 from dataclasses import replace
 
 from clickhouse_sim.inspector.diagnosis import (
+    column_types,
     detached_parts,
     disk_checks,
     part_checks,
@@ -51,6 +52,7 @@ _CHECKS = (
     replica_checks.log_pointers,
     replica_checks.lag,
     replica_checks.metadata,
+    column_types.unconverted,
     part_checks.intersections,
     part_checks.divergence,
     part_checks.checksums,

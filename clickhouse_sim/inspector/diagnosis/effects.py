@@ -29,6 +29,7 @@ _FORCING = "MODIFY SETTING replicated_max_ratio_of_wrong_parts"  # acts as force
 _INERT_SQL = re.compile(
     r"SELECT .*|KILL MUTATION .*|CREATE DATABASE .*|SYSTEM (START|STOP|SYNC|FLUSH|DROP DATABASE REPLICA) .*"
     rf"|ALTER TABLE {_TABLE} (?!{_FORCING})((MODIFY|RESET) SETTING|(ADD|MODIFY) COLUMN|FORGET PARTITION) .*"
+    rf"|ALTER TABLE {_TABLE} UPDATE (?P<column>{NAME}) = (?P=column) WHERE 1"
     r"|CREATE MATERIALIZED VIEW (?!.* POPULATE ).*|CREATE TABLE .* ENGINE = Distributed\(.*",
     re.DOTALL,
 )

@@ -131,6 +131,8 @@ class _Roots:
             return "stop", finding.zookeeper_path
         if kind in _OF_TABLE:
             return kind, finding.zookeeper_path
+        if kind == "column-not-converted":  # the remedy names the column, and acts on all replicas
+            return kind, finding.zookeeper_path, tuple(each.steps[0].value for each in finding.alternatives)
         return kind, place, finding.table
 
 

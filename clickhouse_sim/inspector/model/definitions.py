@@ -29,7 +29,7 @@ def properties(query: str) -> dict[str, str]:
     head, *clauses = _split(query, _CLAUSES)
     # The columns of a view follow from its query, or from its target as it was when the view was created.
     if not is_view:
-        for element in filter(None, map(_ELEMENT.fullmatch, _arguments(head))):
+        for element in filter(None, map(_ELEMENT.fullmatch, arguments(head))):
             kind, name, text = element.groups("column")
             found[f"the {kind.lower()} {name.replace('`', '')}"] = _split(text, " SETTINGS ")[0].strip()
     elif target := re.search(rf" TO ({NAME}\.{NAME})", head):
@@ -67,15 +67,15 @@ def normalized(text: str) -> str:
 
 def _engine(clause: str) -> str:
     """Return the non-replicated form. A Distributed table's storage policy is local, and its quotes are optional."""
-    name, arguments = clause.partition("(")[0], _arguments(clause)
-    if name.startswith("Replicated") and arguments and arguments[0].startswith("'"):
-        arguments = arguments[2:]
+    name, given = clause.partition("(")[0], arguments(clause)
+    if name.startswith("Replicated") and given and given[0].startswith("'"):
+        given = given[2:]
     elif name == "Distributed":
-        arguments = [argument.strip("'`") for argument in arguments[:4]]
-    return name.removeprefix("Replicated") + (f"({', '.join(arguments)})" if any(arguments) else "")
+        given = [argument.strip("'`") for argument in given[:4]]
+    return name.removeprefix("Replicated") + (f"({', '.join(given)})" if any(given) else "")
 
 
-def _arguments(text: str) -> list[str]:
+def arguments(text: str) -> list[str]:
     """Return the elements of the first list in parentheses."""
     found = re.search(r"\(_*\)", _outline(text))
     return _split(text[found.start() + 1 : found.end() - 1], ", ") if found else []

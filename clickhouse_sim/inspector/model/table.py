@@ -41,7 +41,7 @@ class ServerState:
     definition: Row | None = None
     defaults: dict[str, str] = field(default_factory=dict)
     active_parts: dict[PartName, Row] = field(default_factory=dict)
-    column_types: dict[str, set[str]] = field(default_factory=dict)  # in the active parts, if a mutation fails
+    column_types: dict[str, set[str]] = field(default_factory=dict)  # in the active parts, if they were read
     metrics: dict[str, int] = field(default_factory=dict)  # of the whole server
 
     @property

@@ -29,10 +29,15 @@ class _Membership(NamedTuple):
 async def changed_znodes(reader: Reader, snapshot: Snapshot) -> list[str]:
     """Return, sorted, the parts that were registered or removed and each suspect metadata_version that was written.
 
+    A replica's `columns` means that an ALTER changed those of the table after they were read.
     A replica's own path means that its parts cannot be compared. Raises SessionLost.
     """
     nodes = snapshot.nodes
     has_parts = any("parts" in report.rows for report in snapshot.servers)
+    has_types = any(report.rows.get("parts_columns") for report in snapshot.servers)
+
+    async def is_written(path: str) -> bool:
+        return path in nodes and (await reader.get(path))[1].version != nodes[path].stat.version
 
     async def changes(place: tuple[str, str]) -> list[str]:
         table, replica = place
@@ -40,8 +45,10 @@ async def changed_znodes(reader: Reader, snapshot: Snapshot) -> list[str]:
         try:
             found = await _changed_parts(reader, nodes, replica) if has_parts else []
             is_suspect = version in nodes and nodes[version].text != str(shared)
-            if is_suspect and (await reader.get(version))[1].version != nodes[version].stat.version:
+            if is_suspect and await is_written(version):
                 found.append(version)
+            if has_types and await is_written(child_of(table, "columns")):
+                found.append(f"{replica}/columns")
         except (NoNode, RequestRefused):
             return [replica, version]
         return found

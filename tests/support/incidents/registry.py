@@ -182,6 +182,8 @@ def untested() -> list[str]:
     for kind, keys in KINDS.items():
         if kind.startswith("database-"):  # test_database_replicas.py executes these
             continue
+        if kind == "column-not-converted":  # conformance/clickhouse_26/test_column_types.py executes these
+            continue
         tested = [each.when for each in incidents().values() if each.kind == kind]
         tested += (when for looped, when in IN_THE_LOOP if looped == kind)
         # Any other condition is that of a first choice which the gate has refused.

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass, field, replace
 
@@ -25,6 +26,10 @@ from clickhouse_sim.inspector.sources.system_tables import (
 MOST_ROWS = 500_000
 """Of one system table on one server."""
 
+MOST_PART_COLUMNS = 500_000
+"""Parts times columns, unless a table is named. system.parts_columns lists this many in about a second."""
+
+_USUAL_WIDTH = 100  # the columns of a table whose definition was not read
 _MOST_ROWS_IN_ALL = 2_000_000
 _MOST_READONLY = 50
 # These are read only for the rows that need them. The first queries ZooKeeper, and the second an object storage.
@@ -138,14 +143,45 @@ class _Reading:
             case "merge_tree_settings" if self._request.columns.get("replicated_merge_tree_settings"):
                 return None
             case "parts_columns":
-                failing = {row["table"] for row in self._all_rows("mutations") if row.get("latest_fail_reason")}
-                failing |= {  # the entries of a killed mutation continue to fail
-                    row["table"]
-                    for row in self._all_rows("replication_queue")
-                    if row.get("type") == "MUTATE_PART" and row.get("last_exception")
-                }
-                return [among("`table`", failing), "active"] if failing else None
+                if not any(self._all_rows("replicas")):
+                    return None
+                conditions += ["engine LIKE 'Replicated%'", "active", "`rows` > 0", "name NOT LIKE 'patch-%'"]
+                if not names and (skipped := self._too_large_for_types()):
+                    conditions.append(f"NOT ({among('`table`', skipped)})")
         return conditions
+
+    def _too_large_for_types(self) -> set[str]:
+        """Return the names of the tables that do not fit into `MOST_PART_COLUMNS` on some server.
+
+        Tables with mutated parts come first, and then the smallest. One whose mutation fails is always read.
+        """
+        skipped: set[str] = set()
+        for read in self._servers.values():
+            replicated = {_name(row) for row in read["replicas"]}
+            widths = {  # a definition has the name of each column in backquotes
+                (row["database"], row["name"]): row.get("create_table_query", "").count("`") // 2
+                for row in read.get("tables", ())
+            }
+            costs: Counter[str] = Counter()
+            mutated = set()
+            for row in read.get("parts", ()):
+                if int(row["active"]) and _name(row) in replicated:
+                    costs[row["table"]] += widths.get(_name(row)) or _USUAL_WIDTH
+                    if row["name"].count("_") > 3:
+                        mutated.add(row["table"])
+            left = MOST_PART_COLUMNS
+            for table in sorted(costs, key=lambda table: (table not in mutated, costs[table])):
+                if costs[table] > left:
+                    skipped.add(table)
+                else:
+                    left -= costs[table]
+        failing = {row["table"] for row in self._all_rows("mutations") if row.get("latest_fail_reason")}
+        failing |= {  # the entries of a killed mutation continue to fail
+            row["table"]
+            for row in self._all_rows("replication_queue")
+            if row.get("type") == "MUTATE_PART" and row.get("last_exception")
+        }
+        return skipped - failing
 
     def _rows(self, table: str, conditions: list[str]) -> _RowsByServer:
         limit = min(MOST_ROWS * len(self._servers), _MOST_ROWS_IN_ALL)
