@@ -99,6 +99,7 @@ class Catalog:
                         raise
                     entry = stand_in
                     found.corrupted.append(problem)
+                _check_case(database, entry)
                 if isinstance(entry, CreateDatabase):
                     found.databases.append(entry)
                 elif file_name.removesuffix(_SUFFIX) + _DETACHED_SUFFIX in files:
@@ -178,6 +179,16 @@ class Catalog:
 
     async def _read(self, path: str) -> Entry:
         return decode_definition(await self._disk.read(path), path)
+
+
+def _check_case(folder: str, definition: Entry) -> None:
+    """On a file system that ignores case, earlier releases stored database `d` in the folders of a dropped `D`."""
+    own = escape_for_file_name(definition.database)
+    if own != folder and own.lower() == folder.lower():
+        raise CorruptedData(
+            f"The files of database {definition.database} are in folders named {folder}: rename "
+            f"{_FOLDER}/{folder} and data/{folder} to {own}, and start the replica again"
+        )
 
 
 def _folder(definition: Entry) -> str:

@@ -22,6 +22,7 @@ from coordinator.primitives.brief import BRIEF_BYTES, Brief, before_waiting, bri
 from coordinator.primitives.durability import sync_directory, sync_file
 from replica.api.errors import BadArguments
 from replica.runtime.thread_pool import ThreadPool
+from replica.storage.stored_names import StoredNames, given_name
 
 T = TypeVar("T")
 
@@ -62,6 +63,7 @@ class LocalDisk:
     Follows no symbolic link below the root: a path that meets one is refused (BadArguments). `write` replaces a
     file in one step, so that a reader sees the old content or the new, a full disk leaves the old one, and
     another name given by `link` keeps what it had. An `append` that the disk refuses leaves the file as it was.
+    Databases and tables whose names differ only in case are kept apart: see `StoredNames`.
     """
 
     def __init__(self, root: Path) -> None:
@@ -70,6 +72,7 @@ class LocalDisk:
         self._scratch = self._root / _SCRATCH
         shutil.rmtree(self._scratch, ignore_errors=True)
         self._scratch.mkdir()
+        self._names = StoredNames(self._root, ignores_case=(self._root / _SCRATCH.upper()).exists())
         self._scratch_names = itertools.count()
         self._renaming = threading.Lock()
         self._threads = ThreadPool(_THREADS, "disk")
@@ -100,7 +103,7 @@ class LocalDisk:
 
     async def list(self, path: str) -> list[str]:
         names = await self._run(lambda: os.listdir(self._locate(path)))
-        return sorted(name for name in names if path or name != _SCRATCH)
+        return sorted(given_name(path, name) for name in names if path or name != _SCRATCH)
 
     async def exists(self, path: str) -> bool:
         return await self._run(lambda: Path(self._locate(path)).exists())
@@ -140,7 +143,8 @@ class LocalDisk:
     def _locate(self, path: str, checked: str = "") -> str:
         """Return the absolute path; "" is the root. The ancestors of `checked` are known not to be symbolic links."""
         place = str(self._root)
-        for depth, step in enumerate(path_steps(path)):
+        path_steps(path)  # checks the path
+        for depth, step in enumerate(path_steps(self._names.stored(path))):
             place = f"{place}/{step}"
             if (depth, step) == (0, _SCRATCH) or (not checked.startswith(f"{place}/") and os.path.islink(place)):
                 raise _not_plain(place)

@@ -13,6 +13,7 @@ from replica.runtime.environment import PartFiles
 from replica.storage.file_names import table_folder
 from replica.storage.part_codec import ArrowCodec, ParquetCodec
 from replica.storage.part_files import checked_header
+from replica.storage.stored_names import stored_path
 
 
 def verified_copies(
@@ -38,7 +39,7 @@ def _verified(snapshot: Snapshot, name: str, root: Path) -> Iterator[Row]:
         database, table_name = holder.table_name
         for part in holder.registered:
             with suppress(OSError):
-                is_damaged = _is_damaged(root / table_folder(database, table_name), str(part))
+                is_damaged = _is_damaged(stored_path(root, table_folder(database, table_name)), str(part))
                 yield {"database": database, "table": table_name, "name": str(part), "is_damaged": is_damaged}
 
 
