@@ -8,7 +8,11 @@ from __future__ import annotations
 import json
 import socket
 import struct
+import sys
 from typing import Any
+
+ACKNOWLEDGES_CHANNELS = sys.platform == "darwin"
+"""On macOS, a sender must keep a descriptor open until it has arrived, as in `multiprocessing.reduction`."""
 
 _SIZES = struct.Struct("<QQ")
 _COPIED_BYTES = 2**16  # a smaller payload goes out in one write with its header

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import codecs
+import ctypes
 import os
 import re
 import shutil
@@ -14,10 +15,11 @@ from collections.abc import Callable, Iterator
 from contextlib import closing, suppress
 from functools import partial
 from importlib import import_module
+from importlib.util import find_spec, module_from_spec
 from pathlib import Path
 from typing import Any
 
-from replica.sql_engine.channel import Channel
+from replica.sql_engine.channel import ACKNOWLEDGES_CHANNELS, Channel
 from replica.sql_engine.configuration import write_configuration
 from replica.sql_engine.landlock import landlock_version, restrict
 from replica.sql_engine.port import Limits
@@ -44,7 +46,7 @@ def main(standard_path: list[str], control: int, seconds: int, memory_bytes: int
     watcher = threading.Thread(target=_exit_with_parent, args=(scratch,), daemon=True)
     watcher.start()  # before the restriction, which would keep it from removing the folder
     sys.modules.update(dict.fromkeys(("pyarrow", "pandas", "numpy")))  # type: ignore[arg-type]  # slow and unused
-    _chdb = import_module("chdb._chdb")
+    _chdb = _load_extension()
     if sys.version_info < (3, 12):  # early 3.11 releases drop the whole text of a C++ error that is not UTF-8
         codecs.register_error("strict", codecs.backslashreplace_errors)
     configuration = write_configuration(scratch, Limits(seconds, memory_bytes), os.environ["TZ"])
@@ -56,8 +58,23 @@ def main(standard_path: list[str], control: int, seconds: int, memory_bytes: int
     with socket.socket(fileno=control) as parent:
         while (received := socket.recv_fds(parent, 8, 1))[1]:
             channel = Channel(socket.socket(fileno=received[1][0]))
+            if ACKNOWLEDGES_CHANNELS:
+                parent.send(b"A")
             threading.Thread(target=_serve, args=(channel, connect, received[0].hex()), daemon=True).start()
     watcher.join()
+
+
+def _load_extension() -> Any:
+    """Import `chdb._chdb` without `chdb/__init__.py`, which runs a query.
+
+    That query would start the engine's thread pool before `confine`, which restricts only later threads.
+    """
+    if (package := find_spec("chdb")) is None:
+        raise ModuleNotFoundError("No module named 'chdb'")
+    sys.modules["chdb"] = module_from_spec(package)
+    if sys.platform == "linux" and (extension := find_spec("chdb._chdb")):  # as chdb does, for its own allocator
+        ctypes.CDLL(extension.origin, mode=sys.getdlopenflags() | os.RTLD_DEEPBIND)
+    return import_module("chdb._chdb")
 
 
 def confine(standard_path: list[str], scratch: Path) -> None:

@@ -14,7 +14,7 @@ from itertools import count
 from pathlib import Path
 
 from replica.protocol.time_zone import SERVER_ZONE
-from replica.sql_engine.channel import Channel
+from replica.sql_engine.channel import ACKNOWLEDGES_CHANNELS, Channel
 from replica.sql_engine.port import Limits
 
 _START = (
@@ -40,6 +40,7 @@ class EngineProcess:
         numbers = (theirs.fileno(), limits.seconds, limits.memory_bytes)
         libraries = {name: os.environ[name] for name in ("LD_LIBRARY_PATH",) if name in os.environ}
         (self.scratch / "stderr").touch(0o600)
+        self.ignores_case = (self.scratch / "STDERR").exists()  # its file system does
         with theirs, (self.scratch / "stderr").open("wb") as errors:
             self._child = subprocess.Popen(
                 [sys.executable, "-I", "-S", "-c", _START, *map(str, numbers), *_package_folders()],
@@ -73,6 +74,9 @@ class EngineProcess:
             ours.settimeout(self.limits.seconds + _GRACE_SECONDS)
             with theirs, suppress(OSError):  # if the engine has died, the first call reports it
                 socket.send_fds(self._control, [tag], [theirs.fileno()])
+                if ACKNOWLEDGES_CHANNELS:
+                    self._control.settimeout(ours.gettimeout())
+                    self._control.recv(1)
             self._open.add(channel := Channel(ours))
             return channel, tag.hex(), not preamble
 

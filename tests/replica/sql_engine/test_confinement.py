@@ -5,9 +5,11 @@ import os
 import subprocess
 import sys
 import sysconfig
+from pathlib import Path
 
 import pytest
 
+from replica.sql_engine.engine import SqlEngine
 from replica.sql_engine.landlock import landlock_version
 from tests.support.paths import ROOT
 
@@ -44,6 +46,19 @@ def test_every_standard_module_can_be_imported_after_the_confinement(tmp_path):
     unconfined = results(importable, tmp_path, confined=False)
     assert {"array", "zlib", "zoneinfo"} <= set(unconfined)
     assert results(importable, tmp_path) == unconfined
+
+
+def test_the_threads_that_run_queries_are_confined():
+    engine = SqlEngine()
+    try:
+        with engine.connect() as connection:
+            connection.query("SELECT sum(number) FROM numbers_mt(1000000) SETTINGS max_threads = 4")
+            threads = [path.read_text() for path in Path(f"/proc/{engine.process.pid}/task").glob("*/status")]
+    finally:
+        engine.stop()
+    if "NoNewPrivs:\t1" in Path("/proc/self/status").read_text():
+        pytest.skip("all threads inherit the flag that marks the confined ones")
+    assert sum("NoNewPrivs:\t0" in status for status in threads) == 1  # it removes the scratch folder at the end
 
 
 def test_only_standard_modules_are_readable(tmp_path):
