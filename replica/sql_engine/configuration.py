@@ -31,6 +31,14 @@ _PRIVILEGES = (
     "DROP DATABASE, DROP TABLE, DROP VIEW, TRUNCATE, "
     "SYSTEM MERGES, SYSTEM TTL MERGES, CREATE DICTIONARY, DROP DICTIONARY, dictGet"
 )
+# These pools grow with the number of parts, to 50 threads or more. On Linux, each thread keeps three files open.
+_POOL_SIZES = (
+    "max_active_parts_loading_thread_pool_size",
+    "max_parts_cleaning_thread_pool_size",
+    "load_marks_threadpool_pool_size",
+    "threadpool_local_fs_reader_pool_size",
+)
+_POOL_THREADS = 4
 _MERGING = ("", "Replacing", "Summing", "Aggregating", "Collapsing", "VersionedCollapsing", "Coalescing")
 _ENGINES = ("Memory", "Null", "Atomic", "Alias", "Merge", "Join", "Set", *(f"{mode}MergeTree" for mode in _MERGING))
 
@@ -61,6 +69,7 @@ def write_configuration(folder: Path, limits: Limits, time_zone: str = "UTC") ->
         "timezone": time_zone,
         "database_atomic_delay_before_drop_table_sec": 0,
         "max_server_memory_usage": 2 * limits.memory_bytes,
+        **dict.fromkeys(_POOL_SIZES, _POOL_THREADS),
         "access_control_improvements": {"table_engines_require_grant": 1},
     }
     main.write_text(_xml("clickhouse", server))
