@@ -29,6 +29,9 @@ from replica.sql_engine.rows import ANY_TYPE, insert_blocks
 Objects = Mapping[TableName, Mirrored]
 """In the order of creation. A database has an empty table name."""
 
+DEFAULT = TableName("default", "")
+"""The database that an engine always has, because sessions start in it."""
+
 MAX_ENGINES = 4
 MAX_NAMES = 256
 IDLE_QUERIES = 10_000  # not a time, which would make simulations depend on the machine
@@ -40,6 +43,12 @@ _LOADING = (
     "allow_suspicious_primary_key = 1, check_table_dependencies = 0, max_table_size_to_drop = 0, async_insert = 0, "
     "materialize_statistics_on_insert = 0, lightweight_deletes_sync = 1"
 )
+
+
+def share_a_file(one: TableName, other: TableName) -> bool:
+    """Return whether an engine cannot hold both names: it stores each definition in a file of that name."""
+    first, second = (one.table, other.table) if one.database == other.database else (one.database, other.database)
+    return first != second and first.lower() == second.lower() and ENGINE.start().ignores_case
 
 
 @dataclass
@@ -183,7 +192,7 @@ class Mirrors:
 
         Raises the errors of the engine and of `Parts.read`, and TooManySimultaneousQueries.
         """
-        mirror, slots = self._lease({name: each.key for name, each in objects.items()}, check)
+        mirror, objects, slots = self._lease(objects, check)
         thread = threading.get_ident()
         try:
             for name, wanted in objects.items():
@@ -197,17 +206,17 @@ class Mirrors:
                 self._changed.notify_all()
             self._evict(mirror)
 
-    def _lease(
-        self, keys: Mapping[TableName, str], check: Callable[[], None]
-    ) -> tuple[_Mirror, dict[TableName, _Slot]]:
+    def _lease(self, wanted: Objects, check: Callable[[], None]) -> tuple[_Mirror, Objects, dict[TableName, _Slot]]:
         started = waited = 0.0
         with self._changed:
             self._queries += 1
             while True:
                 self._forget_stopped()
+                objects = {**dict.fromkeys(self._namesakes(wanted), ABSENT), **wanted}
+                keys = {name: each.key for name, each in objects.items()}
                 blockers = [(mirror, mirror.blockers(keys)) for mirror in self._mirrors.values()]
                 if free := [mirror for mirror, users in blockers if not users]:
-                    return free[0], free[0].lease(keys, self._queries)
+                    return free[0], objects, free[0].lease(keys, self._queries)
                 is_stuck = all(threading.get_ident() in users for _, users in blockers)
                 if len(self._mirrors) < MAX_ENGINES and (is_stuck or waited > _PATIENCE_SECONDS):
                     engine = SqlEngine(ENGINE.limits)
@@ -222,6 +231,13 @@ class Mirrors:
                     started = started or time.monotonic()
                     self._changed.wait(_PATIENCE_SECONDS / 5)
                     waited = time.monotonic() - started
+
+    def _namesakes(self, wanted: Objects) -> list[TableName]:
+        """Return the names that must be dropped to make room for the wanted ones, tables before databases."""
+        held = [name for mirror in self._mirrors.values() if mirror.process.ignores_case for name in mirror.slots]
+        needed = [name for name, each in wanted.items() if each is not ABSENT]
+        found = [name for name in held if name != DEFAULT and any(share_a_file(name, each) for each in needed)]
+        return sorted(found, key=lambda name: not name.table)
 
     def _forget_stopped(self) -> None:
         """A new process has an empty mirror. An overflow engine stops when it has been idle."""
@@ -244,7 +260,7 @@ class Mirrors:
                 slot.leased = ""  # no query can share this lease
                 slot.users.append(0)
             try:
-                if name != TableName("default", ""):  # sessions start in it
+                if name != DEFAULT:
                     mirror.load(name, slot, ABSENT, lambda: None)
                 slot.held = ABSENT.key
             except ClickHouseError:

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 
+from clickhouse_sim.sql.mirror.cache import DEFAULT, share_a_file
 from clickhouse_sim.sql.mirror.objects import ABSENT, DATABASE, Mirrored
 from clickhouse_sim.sql.query import definitions, system_views
 from clickhouse_sim.sql.query.constants import Constants
@@ -233,6 +234,9 @@ class Placement:
         return Use(use.settings, use.needs_shards, frozenset((*schema.names, *self.mentioned)))
 
     def _add(self, name: TableName, table: Mirrored) -> TableName:
+        held = [DEFAULT, *(other for other, each in self.objects.items() if each is not ABSENT)]
+        if any(share_a_file(name, other) for other in held):
+            return self._add_private(name, table)
         self.objects.setdefault(TableName(name.database, ""), DATABASE)
         self.objects.pop(name, None)
         self.objects[name] = table
