@@ -206,15 +206,22 @@ def tour(chsim: Chsim, folder: Path) -> None:
     chapter("11. Compare the replicas", "counts, sums and distinct values of the rows; the checksum of every part")
     compare(chsim)
 
+    if sys.platform == "linux":
+        verify_loaders(chsim)
+    else:
+        console.print("\nThe last two chapters are skipped: chsim verify needs Linux.")
+    console.print(closing_box())
+
+
+# --- steps ---------------------------------------------------------------------------------------------------
+
+
+def verify_loaders(chsim: Chsim) -> None:
     chapter("12. A loader with unsafe retries", "chsim verify ... -- python examples/fresh_timestamp.py")
     require(verify_example(chsim, "fresh_timestamp.py") == 1, "a lost response duplicates its rows")
 
     chapter("13. The same loader with a token", "chsim verify ... -- python examples/fresh_timestamp_fixed.py")
     require(verify_example(chsim, "fresh_timestamp_fixed.py") == 0, "every row is stored once")
-    console.print(closing_box())
-
-
-# --- steps ---------------------------------------------------------------------------------------------------
 
 
 def show_protocol(chsim: Chsim) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import sys
 import time
 from collections.abc import Callable, Collection, Generator, Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing
@@ -103,6 +104,11 @@ def runs(
     options: Options, schema: str, progress: Progress = _no_progress, watcher: Watcher | None = None
 ) -> Generator[Report]:
     """As `verify`, but yield the growing report after each task."""
+    if sys.platform != "linux":
+        raise BadOptions(
+            f"chsim verify needs Linux to watch a program's files and connections, and this is {sys.platform}. "
+            "Run it in a Linux container or virtual machine, or in CI"
+        )
     _check_servers(options, parse_schedule(options.schedule) if options.schedule else ())
     for source in options.sources:
         parse_source(source)

@@ -35,7 +35,7 @@ class Channel:
 
     def has_input(self, seconds: float) -> bool:
         """Wait for the next byte. Return False if the client disconnects or stays idle."""
-        return bool(self.reader.available) or (self._wait(select.POLLIN, seconds) and not self.reader.at_end())
+        return bool(self.reader.available) or (self._wait(seconds) and not self.reader.at_end())
 
     def peek(self) -> bytes | None:
         """Return the next byte without waiting: None if it has not arrived, and no bytes after a disconnect."""
@@ -53,7 +53,7 @@ class Channel:
             try:
                 rest = rest[self._socket.send(rest) :]
             except BlockingIOError:
-                if not self._wait(select.POLLOUT, self.timeout):
+                if not self._wait(self.timeout, to_send=True):
                     self.shut_down(socket.SHUT_RDWR)
                     raise SocketTimeout(f"The client read no data for {self.timeout:g} s") from None
             except OSError as problem:
@@ -82,7 +82,7 @@ class Channel:
         self.reader = Reader(())  # the old one is in a reference cycle, and may hold a large packet
 
     def _receive(self) -> bytes:
-        while self._wait(select.POLLIN, self.timeout):
+        while self._wait(self.timeout):
             try:
                 return self._socket.recv(CHUNK_BYTES)
             except BlockingIOError:
@@ -91,7 +91,10 @@ class Channel:
                 return b""
         raise SocketTimeout(f"The client sent no data for {self.timeout:g} s")
 
-    def _wait(self, event: int, seconds: float) -> bool:
+    def _wait(self, seconds: float, *, to_send: bool = False) -> bool:
+        if not hasattr(select, "poll"):  # some macOS builds of Python
+            readers, writers = ([], [self._socket]) if to_send else ([self._socket], [])
+            return any(select.select(readers, writers, [], seconds))
         poll = select.poll()
-        poll.register(self._socket, event)
+        poll.register(self._socket, select.POLLOUT if to_send else select.POLLIN)
         return bool(poll.poll(1000 * seconds))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import sys
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -17,7 +18,6 @@ from clickhouse_sim.cluster.processes import owner_only
 from clickhouse_sim.verify.history.observation import Exit
 from clickhouse_sim.verify.history.schedule import FileChange
 from clickhouse_sim.verify.options import BadOptions
-from clickhouse_sim.verify.run.process.checkpoints import CheckpointWatch
 from clickhouse_sim.verify.run.process.commands import Commands, Driver
 from clickhouse_sim.verify.run.process.launcher import PLAIN, Launcher
 from clickhouse_sim.verify.run.process.ports import PORT_VARIABLES, reserved_port
@@ -26,6 +26,9 @@ from clickhouse_sim.verify.run.process.routes import Route
 from clickhouse_sim.verify.run.process.shared_files import SharedFiles
 from clickhouse_sim.verify.run.process.start import CHECK_SECONDS, Start, StopCondition, output_tail
 from clickhouse_sim.verify.run.process.watchdog import Watchdog, watchdog
+
+if sys.platform == "linux":  # inotify_simple is installed only there, and merge-reports imports this module
+    from clickhouse_sim.verify.run.process.checkpoints import CheckpointWatch
 
 _FILE_POLL_SECONDS = 0.005  # the program stands still at a change of a file until the next poll
 
