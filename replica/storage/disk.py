@@ -22,6 +22,7 @@ from coordinator.primitives.brief import BRIEF_BYTES, Brief, before_waiting, bri
 from coordinator.primitives.durability import sync_directory, sync_file
 from replica.api.errors import BadArguments
 from replica.runtime.thread_pool import ThreadPool
+from replica.storage.file_names import DETACHED
 from replica.storage.stored_names import StoredNames, given_name
 
 T = TypeVar("T")
@@ -72,7 +73,8 @@ class LocalDisk:
         self._scratch = self._root / _SCRATCH
         shutil.rmtree(self._scratch, ignore_errors=True)
         self._scratch.mkdir()
-        self._names = StoredNames(self._root, ignores_case=(self._root / _SCRATCH.upper()).exists())
+        self._ignores_case = (self._root / _SCRATCH.upper()).exists()
+        self._names = StoredNames(self._root, ignores_case=self._ignores_case)
         self._scratch_names = itertools.count()
         self._renaming = threading.Lock()
         self._threads = ThreadPool(_THREADS, "disk")
@@ -167,6 +169,10 @@ class LocalDisk:
 
     def _rename(self, source: str, target: str) -> None:
         with self._renaming:
+            parent, name = os.path.split(source)
+            # A user names these. ATTACH PART 'ALL_1_1_0' must not put `all_1_1_0` into another partition.
+            if self._ignores_case and os.path.basename(parent) == DETACHED and name not in os.listdir(parent):
+                raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), source)
             folder = stat.S_ISDIR(os.lstat(source).st_mode)
             if folder and os.path.exists(target):  # POSIX would replace an empty folder
                 raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), target)

@@ -3,6 +3,8 @@
 A name is stored as it is, unless its folder has one that differs only in case. Its first letters are then escaped:
 `T` beside `t` is stored as `%54`. `escape_for_file_name` escapes no letter, so a stored name is unambiguous, and
 folders that were written by any release or on any file system are read without renaming them.
+
+This is a part of the adapter `LocalDisk`.
 """
 
 from __future__ import annotations

@@ -73,6 +73,7 @@ ADAPTERS = {
     "replica/sql_engine/landlock.py": {"os"},
     "replica/sql_engine/process.py": {"os", "socket", "subprocess", "threading"},
     "replica/storage/disk.py": {"os", "threading"},
+    "replica/storage/stored_names.py": {"os", "threading"},
     "replica/transfer/flight_client.py": {"threading"},
     "replica/transfer/flight_host.py": {"concurrent", "os", "socket", "threading"},
     "replica/transfer/flight_transfer.py": {"threading"},

@@ -1,6 +1,7 @@
 """Databases and tables whose names differ only in case."""
 
 import itertools
+import os
 
 import pytest
 
@@ -62,6 +63,15 @@ async def test_nothing_is_escaped_where_case_matters(tmp_path):
         pytest.skip("this file system ignores case")
     assert files(tmp_path) == sorted(f"data/{database}/{table}/rows" for database, table in TABLES)
     await assert_filled(disk)
+
+
+async def test_a_detached_part_is_taken_only_by_its_exact_name(tmp_path, monkeypatch):
+    disk = ignoring_case(tmp_path)
+    await disk.make_folder("data/d/t/detached/ALL_1_1_0")
+    await disk.rename("data/d/t/detached/ALL_1_1_0", "data/d/t/detached/ALL_2_2_0")
+    monkeypatch.setattr(os, "listdir", lambda _: ["all_2_2_0"])  # as if it were found under another spelling
+    with pytest.raises(FileNotFoundError):
+        await disk.rename("data/d/t/detached/ALL_2_2_0", "data/d/t/ALL_2_2_0")
 
 
 def test_every_spelling_is_stored_apart_and_read_back(tmp_path):
