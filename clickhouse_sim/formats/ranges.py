@@ -24,13 +24,14 @@ from replica.schema.types.conversions import exact_number, is_number, is_text
 INTEGERS = (Kind.UNSIGNED, Kind.SIGNED, Kind.WIDE)
 MOMENTS = (Kind.DATE, Kind.DATE32, Kind.DATETIME, Kind.DATETIME64)
 LAST_SECOND = 253_402_300_799  # of the year 9999
-_CHECKED = (*INTEGERS, *MOMENTS, Kind.TIME, Kind.IPV4, Kind.BOOL, Kind.ENUM)
+_CHECKED = (*INTEGERS, *MOMENTS, Kind.TIME, Kind.IPV4, Kind.BOOL, Kind.ENUM, Kind.DECIMAL)
 
 _TEXT, _WIDEST = parse_type("Nullable(String)"), parse_type("Nullable(Int256)")
 _VALID_MOMENT = (
     r"^(\d{9,10}|\d{13}|\d{4}-((0[1-9]|1[0-2])-(0[1-9]|1\d|2[0-8])|(0[13-9]|1[0-2])-(29|30)|(0[13578]|1[02])-31)"
     r"([ T]([01]\d|2[0-3]):[0-5]\d:[0-5]\d.*)?)$"
 )
+_DECIMAL = r"^\s*([+-]?(\d+\.?\d*|\.\d+)([eE][+-]?\d+)?|true|false)\s*$"
 _YEAR_FIRST = re.compile(r"(\d{4})\D(\d\d?)\D(\d\d?)|(\d{4})(\d\d)(\d\d)$")
 _YEAR_LAST = re.compile(r"(\d\d?)[-/.](\d\d?)[-/.]\d{4}")
 _RANDOM_CALL = re.compile(r"'(?:[^'\\]|\\.)*'|\b(rand\w*)\s*\(", re.I | re.S)
@@ -109,7 +110,11 @@ def checked_years(rows: pa.Table, schema: TableSchema) -> pa.Table:
 
 def _check_leaf(values: pa.Array, leaf: DataType) -> None:
     source = values.type
-    if source == _WIDEST.arrow and leaf.kind in INTEGERS:
+    if leaf.kind is Kind.DECIMAL:
+        # The engine reads `-` as 0 and 1.234.567 as 1.23. It may cut off digits beyond the scale.
+        if is_text(source) and not pc.all(pc.match_substring_regex(values, _DECIMAL), min_count=0).as_py():
+            raise CannotParseText(f"A value cannot be parsed as {leaf.with_article}")
+    elif source == _WIDEST.arrow and leaf.kind in INTEGERS:
         for extreme in filter(None, pc.min_max(values.view(pa.decimal256(76, 0))).as_py().values()):
             _check_number(extreme, leaf)
     elif is_text(source) and not leaf.nested:

@@ -159,6 +159,15 @@ def test_arrow_values_that_the_engine_would_change_are_refused(run: Run, data_ty
     assert "in column 'v'" in result.stderr
 
 
+@pytest.mark.parametrize("text", ["1.234.567", "01.02.2024", "-", ".", "...", "E", "1e"])
+@pytest.mark.parametrize("data_type", ["Decimal(12, 2)", "Nullable(Decimal(9, 2))"])
+def test_a_decimal_must_be_a_number(run: Run, data_type: str, text: str) -> None:
+    for name, data in (("a.csv", f"v\n-.5e1\n{text}\n"), ("a.jsonl", f'{{"v": 1.256}}\n{{"v": "{text}"}}\n')):
+        result = run(name, data, f"v {data_type}")
+        assert (result.exit_code, result.stdout) == (1, "")
+        assert "Row 2: " in result.stderr
+
+
 @pytest.mark.parametrize("codec", ["gzip", "zstd", "lz4"])
 def test_truncated_compression_gives_no_block(run: Run, codec: str) -> None:
     whole = pa.compress(CLEAN.encode(), codec, asbytes=True)
