@@ -79,9 +79,9 @@ def _title_length(rows: _Rows) -> int:
     for position, row in enumerate(rows[:HEAD_LINES]):
         name_count = sum(map(bool, row))
         below = [later for later in rows[position + 1 :] if any(later)]
-        if 0 < widest_title <= name_count and _can_be_header(row, below):
+        is_wider = name_count >= 2 * widest_title
+        if 0 < widest_title <= name_count and _can_be_header(_years_as_names(row) if is_wider else row, below):
             above = rows[position - 1]
-            is_wider = name_count >= 2 * widest_title
             is_separated = not any(above) or above[0].startswith("sep=")
             complete = [later for later in below if len(later) == len(row)]
             has_typed_column = any(map(_is_typed, row, zip(*complete, strict=True)))
@@ -108,14 +108,18 @@ def _lone_title_length(rows: _Rows) -> int:
         return 0
     for position, (row, following) in enumerate(pairwise(rows[: HEAD_LINES + 1])):
         below = [later for later in rows[position + 1 :] if any(later)]
-        names = row
-        if len(row) > 2:
-            names = row[:1] + ["year" if _YEAR.fullmatch(name) else name for name in row[1:]]
-        if any(row[1:]) and _can_be_header(names, below):
+        if any(row[1:]) and _can_be_header(_years_as_names(row), below):
             return position
         if row[-1] and any(following):
             break
     return 0
+
+
+def _years_as_names(row: list[str]) -> list[str]:
+    """Statistics often have a column for each year. A label with one year is more likely a line of a title."""
+    if len(row) <= 2:
+        return row
+    return row[:1] + ["year" if _YEAR.fullmatch(name) else name for name in row[1:]]
 
 
 def _is_typed(name: str, fields: Sequence[str]) -> bool:

@@ -174,6 +174,11 @@ def test_a_title_above_decimal_commas_is_skipped(load, title):
     assert list(load(f"{title}\ntown;price\nOslo;1,5\n")) == ["town", "price"]
 
 
+def test_labels_with_values_above_years_are_a_title(load):
+    text = '"Source","Census",\n\n"Updated","2024-06-28",\n\n"town","code","2021","2022",\n"Oslo","O","5","6",\n'
+    assert list(load(text)) == ["town", "code", "2021", "2022"]
+
+
 def test_a_comma_in_every_line_need_not_be_the_delimiter(load, warnings):
     assert load("town;price, net\nOslo;1,5\n")["price, net"] == ("String", [b"1,5"])
     assert list(load('town,"a;b"\nOslo,"x;y"\n')) == ["town", "a;b"]
