@@ -17,7 +17,7 @@ from clickhouse_sim.sql.ddl.functions import stored_functions
 from clickhouse_sim.sql.dispatch import Dispatcher
 from clickhouse_sim.sql.progress import Summary, reported
 from clickhouse_sim.sql.query.result import QueryResult
-from clickhouse_sim.sql.result_values import answer_text, row_count
+from clickhouse_sim.sql.result_values import row_count
 from clickhouse_sim.sql.servers import Servers
 from clickhouse_sim.sql.session import Session
 from clickhouse_sim.sql.show import Question
@@ -82,8 +82,7 @@ def _send_result(
     result: QueryResult, clickhouse_format: str, summary: Summary, send: Callable[[Reply, bytes], None]
 ) -> None:
     if not clickhouse_format:
-        with result.staged() as (connection, sql):
-            text = answer_text(connection, sql)
+        text = result.answer_text()
         summary.result_rows = row_count(text)
         send(Reply.ROWS, text)
         return

@@ -51,11 +51,6 @@ class Answer:
         return [dict(zip(self.columns, row, strict=True)) for row in self.rows]
 
 
-def fetch_answer(connection: Connection, sql: str) -> Answer:
-    """Run a query. The row of WITH TOTALS comes last."""
-    return decode_answer(answer_text(connection, sql))
-
-
 def answer_text(connection: Connection, sql: str) -> bytes:
     """Run a query, and return a line of JSON for its names, its types and each of its rows."""
     connection.set(LOSSLESS_JSON)

@@ -43,6 +43,8 @@ def engine_error(text: str) -> ClickHouseError:
     if _NO_TABLES.search(text):  # the same error, whether or not the mirror holds the table
         return UnknownTable("A table or dictionary cannot be read here: use INSERT … SELECT or a materialized view")
     name = names[-1]
+    if _CODE.match(text, code.end()):  # chdb has wrapped the error in another
+        return engine_error(text[code.end() : name.start()].rpartition(" (version ")[0] or text[code.end() :])
     message = text[code.end() : name.start()] + text[name.end() :]
     if name[1] == "FUNCTION_THROW_IF_VALUE_IS_NON_ZERO" and message.lstrip().startswith(REFUSAL_MARK):
         return OnlyDeclared(message.split(REFUSAL_MARK)[1])

@@ -104,6 +104,23 @@ def test_a_replica_prints_what_the_client_would(folder, monkeypatch, sql, is_sen
     assert from_replica == outcome()
 
 
+def test_what_the_output_leaves_out_is_reported(folder):
+    chsim = Chsim(folder)
+    assert "WITH TOTALS is left out" in chsim.run("sql", "SELECT id FROM t GROUP BY id WITH TOTALS").stderr
+    done = chsim.run("sql", "SELECT number FROM numbers(1001)", "--format", "pretty")
+    assert done.stdout.splitlines()[-2].strip("│ ") == "999"
+    assert "the first 1,000 of 1,001 rows" in done.stderr
+    chsim.records("pause", "r2")
+    try:
+        assert "r2 is not serving, so its parts are not listed." in chsim.run("parts").stderr
+    finally:
+        chsim.records("resume", "r2")
+
+
+def test_an_error_of_the_engine_is_not_wrapped(folder):
+    assert Chsim(folder).run("sql", "SELECT 1 FORMAT CVS").stderr == "Error: Unknown format CVS (UNKNOWN_FORMAT)\n"
+
+
 @pytest.mark.parametrize("ending", ["interrupt", "kill query"])
 def test_a_query_in_a_replica_can_be_stopped(folder, ending):
     chsim = Chsim(folder)

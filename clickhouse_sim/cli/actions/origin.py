@@ -29,6 +29,7 @@ from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport, Snapsho
 from clickhouse_sim.inspector.sources.source import LiveSource, OnlyServersRespond, RecordedSource, Source
 from replica.api.errors import ClickHouseError, UnknownTable
 from replica.protocol.part_name import PartName
+from replica.storage.stored_names import given_name, stored_path
 
 _SERVERS_AT_ONCE = 16
 
@@ -182,9 +183,10 @@ def _stored_tables(root: Path) -> list[Row]:
     """Return `ServerReport.on_disk`. A table whose files cannot be listed, as in a container, is left out."""
     tables = []
     for folder in sorted(root.glob("data/*/*")):
-        stem = root / "metadata" / folder.relative_to(root / "data")
+        database = given_name("data", folder.parent.name)
+        stem = f"metadata/{database}/{given_name(f'data/{database}', folder.name)}"
         with suppress(OSError):
-            if Path(f"{stem}.json").exists() and not Path(f"{stem}.detached").exists():
+            if stored_path(root, f"{stem}.json").exists() and not stored_path(root, f"{stem}.detached").exists():
                 parts = sorted(path.name for path in folder.iterdir() if PartName.try_parse(path.name))
                 tables.append(
                     {"database": unquote(folder.parent.name), "table": unquote(folder.name), "parts": parts}

@@ -26,11 +26,15 @@ def parts_listing(table: str | None, replica: str | None, folder: Path) -> Listi
         for part in report.rows["parts"]
         if table is None or parse_table_name(table) == (part["database"], part["table"])
     ]
+    names = () if replica else cluster.folder.settings().replica_names
+    unasked = [
+        f"{name} is not serving, so its parts are not listed." for name in names if name not in local.addresses
+    ]
     return Listing(
         ("replica", "table", *_PART_COLUMNS),
         rows,
         key=("replica", "table", "name"),
         spare=("partition_id", "level", "bytes_on_disk", "table"),
-        notes=local.missing_table_notes(replica),
+        notes=[*unasked, *local.missing_table_notes(replica)],
         when_empty="There are no parts.",
     )

@@ -21,6 +21,7 @@ from clickhouse_sim.terminal.escaping import printable
 from replica.api.errors import ClickHouseError
 
 NO_ROWS = "The query returned no rows."
+_PRETTY_ROWS = 1000  # output_format_pretty_max_rows
 
 
 def run_in_replica(text: str, folder: Path, replica: str | None, renderer: Renderer) -> bool:
@@ -60,7 +61,11 @@ def _show(replies: Iterable[tuple[Reply, bytes]], renderer: Renderer) -> None:
 
 
 def show_answer(answer: Answer, renderer: Renderer) -> None:
-    renderer.listing(Listing(answer.columns, answer.rows, null="NULL", when_empty=NO_ROWS))
+    rows, notes = answer.rows, []
+    if renderer.is_pretty and len(rows) > _PRETTY_ROWS:
+        notes = [f"These are the first {_PRETTY_ROWS:,} of {len(rows):,} rows. To see all, use --format csv."]
+        rows = rows[:_PRETTY_ROWS]
+    renderer.listing(Listing(answer.columns, rows, notes=notes, null="NULL", when_empty=NO_ROWS))
 
 
 def show_formatted(data: bytes) -> None:

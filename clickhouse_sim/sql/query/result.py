@@ -15,7 +15,7 @@ from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.query.constant_results import remembered
 from clickhouse_sim.sql.query.sources import Source
 from clickhouse_sim.sql.query.staging import TOTALS_MARK, staged
-from clickhouse_sim.sql.result_values import Answer, fetch_answer
+from clickhouse_sim.sql.result_values import Answer, answer_text, decode_answer
 from replica.sql_engine.port import Connection, Output
 from replica.sql_engine.syntax import Node, copied, parse
 
@@ -51,8 +51,15 @@ class QueryResult:
         return staged(tree, self.context, self.source, self.cancellation, looked_up)
 
     def answer(self) -> Answer:
+        return decode_answer(self.answer_text())
+
+    def answer_text(self) -> bytes:
+        """Return the rows for `decode_answer`."""
         with self.staged() as (connection, sql):
-            return fetch_answer(connection, sql)
+            text = answer_text(connection, sql)
+        if sql.endswith(TOTALS_MARK):
+            self.context.warn("The row of WITH TOTALS is left out. To see it, add FORMAT PrettyCompact.")
+        return text
 
     def remembered(self, form: str, run: Callable[[], Generator[T]]) -> Generator[T]:
         """Yield the items that `run` makes of the query. See `constant_results` for a query that is given as text."""
