@@ -37,7 +37,12 @@ class Machine:
         done = subprocess.run(
             [sys.executable, *arguments],
             cwd=self.folder,
-            env={**os.environ, "PYTHONPATH": PYTHONPATH, "CHSIM_DIR": str(self.folder / "cluster")},
+            env={
+                **os.environ,
+                "PYTHONPATH": PYTHONPATH,
+                "CHSIM_DIR": str(self.folder / "cluster"),
+                "NOT_LINUX_PIDS": str(self.folder / "pids"),
+            },
             capture_output=True,
             text=True,
             timeout=200,
@@ -70,7 +75,9 @@ def test_the_commands_and_endpoints_of_a_cluster(tmp_path):
         for command in ("pause", "resume", "kill", "start"):
             machine.chsim(command, "r2")
         assert machine.last_value("SYSTEM SYNC REPLICA events; SELECT uniqExact(*) FROM events", "r2") == "4"
-        assert [json.loads(line)["state"] for line in machine.chsim("status").splitlines()] == ["serves"] * 3
+        members = [json.loads(line) for line in machine.chsim("status").splitlines()]
+        assert [member["state"] for member in members] == ["serves"] * 3
+        assert all((tmp_path / "pids" / str(member["pid"])).exists() for member in members)
         for command in ("queue", "log", "parts", "check", "why"):
             machine.chsim(command)
         assert "/clickhouse" in machine.chsim("znodes", "ls", "/")

@@ -4,6 +4,7 @@ Native libraries still use Linux, and so does psutil, which has its own code for
 """
 
 import contextlib
+import ctypes
 import errno
 import fcntl
 import mmap
@@ -66,12 +67,18 @@ def stat(path, *, real=os.stat, **options):
     return real(path, **options)
 
 
+def load_library(library, name, *others, real=ctypes.CDLL.__init__, **options):
+    real(library, name and str(name).replace("libllvmlite.dylib", "libllvmlite.so"), *others, **options)
+
+
 class Popen(subprocess.Popen):
-    """The SQL engine's Python ignores PYTHONPATH."""
+    """The SQL engine ignores PYTHONPATH. That of members starts with the standard library, which may hide us."""
 
     def __init__(self, args, *others, **options):
         if list(args[1:4]) == ["-I", "-S", "-c"]:
             args = [*args[:4], f"exec(open({__file__!r}).read(), {{'__file__': ''}}); {args[4]}", *args[5:]]
+        if path := (options.get("env") or {}).get("PYTHONPATH"):
+            options["env"] = {**options["env"], "PYTHONPATH": f"{os.path.dirname(__file__)}{os.pathsep}{path}"}
         super().__init__(args, *others, **options)
 
 
@@ -87,9 +94,12 @@ import selectors  # noqa: E402
 subprocess._PopenSelector = selectors.SelectSelector
 subprocess.Popen = Popen
 os.stat = stat
+ctypes.CDLL.__init__ = load_library
 os.process_cpu_count = os.cpu_count  # as Python defines it without sched_getaffinity
 sys.platform = "darwin"
 sys.modules["inotify_simple"] = None
 sys.modules["_scproxy"] = types.SimpleNamespace(_get_proxies=dict, _get_proxy_settings=dict)  # for urllib
+if folder := os.environ.get("NOT_LINUX_PIDS"):  # lets a test check that a process has run this file
+    os.makedirs(f"{folder}/{os.getpid()}", exist_ok=True)
 sys.addaudithook(audit)
 resource.setrlimit(resource.RLIMIT_NOFILE, (256, 256))  # on macOS, only the soft limit is so low
