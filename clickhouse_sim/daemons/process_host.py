@@ -10,6 +10,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import NoReturn
 
+from replica.storage.stored_names import stored_path
+
 _RESPONSE_SECONDS = 0.5  # an endpoint's thread sends the response meanwhile
 
 
@@ -39,5 +41,8 @@ class SiblingFolders:
     parent: Path
 
     async def read_folder(self, server: str, path: str) -> dict[str, bytes]:
-        folder = self.parent / server / "data" / path
-        return await asyncio.to_thread(lambda: {file.name: file.read_bytes() for file in folder.iterdir()})
+        def read() -> dict[str, bytes]:
+            folder = stored_path(self.parent / server / "data", path)
+            return {file.name: file.read_bytes() for file in folder.iterdir()}
+
+        return await asyncio.to_thread(read)
