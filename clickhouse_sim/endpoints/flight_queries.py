@@ -11,13 +11,13 @@ from dataclasses import replace
 import pyarrow.flight as flight
 
 from clickhouse_sim.client.query import Reply
+from clickhouse_sim.sql.answer import row_count
 from clickhouse_sim.sql.cancellation import Cancellation
 from clickhouse_sim.sql.context import Profile
 from clickhouse_sim.sql.ddl.functions import stored_functions
 from clickhouse_sim.sql.dispatch import Dispatcher
 from clickhouse_sim.sql.progress import Summary, reported
 from clickhouse_sim.sql.query.result import QueryResult
-from clickhouse_sim.sql.result_values import row_count
 from clickhouse_sim.sql.servers import Servers
 from clickhouse_sim.sql.session import Session
 from clickhouse_sim.sql.show import Question

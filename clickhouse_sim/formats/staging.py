@@ -12,7 +12,6 @@ from clickhouse_sim.formats.values import refuse_table_reads
 from replica.api.errors import MemoryLimitExceeded
 from replica.expression.engine_evaluator import without_lookup
 from replica.protocol.quoting import backquote, string_literal
-from replica.runtime.insert_memory import advice
 from replica.schema import Column, TableSchema
 from replica.schema.types.strings import EnumType
 from replica.sql_engine.engine import connect
@@ -142,6 +141,8 @@ def _advising() -> Iterator[None]:
     try:
         yield
     except MemoryLimitExceeded as error:
+        from replica.runtime.insert_memory import advice  # it imports the server's settings, which is slow
+
         remedy = advice("settings max_insert_memory_mib and sql_engine_max_memory_mib")
         raise MemoryLimitExceeded(f"{error.message}. {remedy}") from None
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 from dataclasses import replace
 from functools import lru_cache
 
+from clickhouse_sim.sql.answer import Answer
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.query.result import QueryResult
 from clickhouse_sim.sql.query.sources import ClusterSource
-from clickhouse_sim.sql.result_values import Answer
 from clickhouse_sim.sql.servers import OneServer, Replica
 from replica.api.commands import ColumnDefinition
 from replica.protocol.quoting import backquote, string_literal

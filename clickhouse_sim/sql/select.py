@@ -7,6 +7,7 @@ from dataclasses import dataclass, field, replace
 
 import pyarrow as pa
 
+from clickhouse_sim.sql.answer import Answer
 from clickhouse_sim.sql.cancellation import Cancellation
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.query.constant_results import is_constant
@@ -17,7 +18,6 @@ from clickhouse_sim.sql.query.sources import ClusterSource, GivenSource, Source
 from clickhouse_sim.sql.query.usage import mentioned_names, needed_columns, takes_all_columns
 from clickhouse_sim.sql.query_settings import view_settings
 from clickhouse_sim.sql.references import TableName, references, table_references
-from clickhouse_sim.sql.result_values import Answer
 from clickhouse_sim.sql.session import parse_change
 from clickhouse_sim.sql.setting_rules import refuse_settings
 from clickhouse_sim.sql.znode_paths import ZOOKEEPER, path_expressions

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 
-from clickhouse_sim.sql.result_values import Answer
+from clickhouse_sim.sql.answer import Answer
 from replica.sql_engine.engine import connect
 from replica.sql_engine.rows import ANY_TYPE
 

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from clickhouse_sim.sql.alter_partition import parse_partition
+from clickhouse_sim.sql.answer import Answer
 from clickhouse_sim.sql.context import Context
-from clickhouse_sim.sql.result_values import Answer
 from clickhouse_sim.sql.servers import Replica
 from replica.api.commands import AttachTable, CheckTable, DetachTable, RenameTable
 from replica.api.errors import NotImplementedInModel

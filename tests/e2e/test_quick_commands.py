@@ -31,8 +31,8 @@ UNUSED = {
     "status": OF_DATA,
     "znodes": OF_DATA | {"pyarrow"},
     "parts": OF_DATA | {"kazoo"},
-    "sql SELECT(1)": OF_ZNODES | {"replica.sql_engine.engine"},
-    "insert t rows.csv": {"kazoo", "clickhouse_sim.sql.run", "clickhouse_sim.sql.query.staging"},
+    "sql SELECT(1)": OF_ZNODES | OF_DATA - {"numpy"},
+    "insert t rows.csv": OF_ZNODES | {"clickhouse_sim.sql.run", "clickhouse_sim.sql.query.staging"},
 }
 ENDLESS = "SELECT count() FROM numbers(1000000000000) WHERE sipHash64(number) = 1"
 

@@ -11,7 +11,6 @@ from clickhouse_sim.cluster.cluster import Cluster
 from clickhouse_sim.cluster.folder import ClusterFolder
 from clickhouse_sim.sql.server_zone import use_server_zone
 from clickhouse_sim.sql.servers import Member, Replica
-from replica.metadata.settings import ServerSettings
 from replica.protocol.configured import Configured
 
 
@@ -24,6 +23,8 @@ def adopt_configuration(folder: ClusterFolder) -> Configured:
 
 def is_strict(folder: ClusterFolder) -> bool:
     """Return the server setting `strict`, which a client that parses its own statements must apply."""
+    from replica.metadata.settings import ServerSettings  # `chsim insert` does not need it
+
     return folder.has_cluster() and ServerSettings.from_text(folder.settings().server_settings).strict
 
 

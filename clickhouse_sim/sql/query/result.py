@@ -10,12 +10,13 @@ from functools import partial
 from typing import TypeVar
 
 from clickhouse_sim.formats.native.binary import Reader
+from clickhouse_sim.sql.answer import Answer, decode_answer
 from clickhouse_sim.sql.cancellation import Cancellation
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.query.constant_results import remembered
 from clickhouse_sim.sql.query.sources import Source
 from clickhouse_sim.sql.query.staging import TOTALS_MARK, staged
-from clickhouse_sim.sql.result_values import Answer, answer_text, decode_answer
+from clickhouse_sim.sql.result_values import answer_text
 from replica.sql_engine.port import Connection, Output
 from replica.sql_engine.syntax import Node, copied, parse
 
