@@ -18,7 +18,7 @@ from benchmarks.releases import RELEASE_0_6, WORKING_TREE, Tree, release
 from benchmarks.report import Row, compared, in_turns
 
 _BASELINE = "0.6.0"
-_ROUNDS = 7
+_ROUNDS = 11
 _FORM = "{:,.3f} s"
 _PACKAGES = ("clickhouse_sim", "replica", "coordinator")
 _CREATE = "CREATE TABLE t (id UInt64, name String, at DateTime) ENGINE = ReplicatedMergeTree ORDER BY id"
@@ -112,7 +112,7 @@ def _up_seconds(tree: Tree, cluster: Path) -> float:
 
 def _fixture_row(trees: list[Tree], folder: Path) -> Row:
     sites = [_installed(tree, folder / f"site-{number}") for number, tree in enumerate(trees)]
-    ours, theirs = in_turns([partial(_first_pytest_run, site) for site in sites], 3, _cpu_of_children)
+    ours, theirs = in_turns([partial(_first_pytest_run, site) for site in sites], 5, _cpu_of_children)
     return compared("ten tests with the fixture, first run, CPU", ours, _BASELINE, theirs, _FORM, False, 0.7)
 
 
