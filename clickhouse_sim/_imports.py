@@ -9,7 +9,7 @@ import os
 import sys
 from collections.abc import Sequence
 from contextlib import suppress
-from importlib.machinery import ModuleSpec, PathFinder
+from importlib.machinery import ModuleSpec
 from importlib.util import find_spec
 
 from clickhouse_sim._moved import MOVED
@@ -34,15 +34,21 @@ class Finder:
 
 
 class PlainFinder:
-    """Finds the modules of our packages as Python does, so that the import hooks behind it never see them."""
+    """Finds the modules of our packages without pytest's import hook. All other hooks still see them."""
 
     @staticmethod
     def find_spec(name: str, path: Sequence[str] | None = None, target: object = None) -> ModuleSpec | None:
         parents = name.split(".")[:-1]
         if not path or not parents or parents[0] not in ("clickhouse_sim", "replica", "coordinator"):
             return None
-        is_ours = list(path) == [os.path.join(_ROOT, *parents)]
-        return PathFinder.find_spec(name, path) if is_ours else None
+        if list(path) != [os.path.join(_ROOT, *parents)]:  # a package of the user's with the same name
+            return None
+        for finder in sys.meta_path[sys.meta_path.index(PlainFinder) + 1 :]:
+            if finder is PlainFinder or type(finder).__module__.startswith("_pytest."):
+                continue
+            if hasattr(finder, "find_spec") and (spec := finder.find_spec(name, path, None)):
+                return spec
+        return None
 
 
 def name_clash() -> str | None:
