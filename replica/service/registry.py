@@ -12,6 +12,7 @@ from typing import Any
 
 from replica.api.commands import (
     ColumnDefinition,
+    CreateAlias,
     CreateDatabase,
     CreateDistributed,
     CreatePlainView,
@@ -202,7 +203,7 @@ class TableRegistry:
         return row | {"engine": engine_name(found), "select": select, "described": json.dumps(columns)}
 
     def create_query(self, command: ShowCreateTable, configured: Configured | None = None) -> str:
-        """Return the CREATE statement on one line."""
+        """Return the CREATE statement on one line, also of a detached table (DatabaseOnDisk.cpp)."""
         configured = configured or Configured()
         name = (command.database, command.table)
         if not command.table:
@@ -214,11 +215,15 @@ class TableRegistry:
             columns = ", ".join(f"`{each.name}` {each.type}" for each in system_table(command.table).columns.columns)
             return f"CREATE TABLE system.{command.table} ({columns}) ENGINE = {system_engine(command.table)}"
         try:
-            definition = as_reported(self.shown(name), configured)
+            definition = as_reported(self.detached.get(name) or self.shown(name), configured)
         except UnknownTable as problem:
             raise CannotGetCreateTableQuery(problem.message) from problem
         if isinstance(definition, TableDefinition):
             return create_table_query(definition)
+        if name in self.detached:
+            return create_dependent_query(
+                definition, () if isinstance(definition, CreateAlias) else definition.columns
+            )
         return create_dependent_query(definition, self.views.columns(name))
 
     def list_tables(self) -> list[dict[str, Any]]:

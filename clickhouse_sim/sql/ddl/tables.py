@@ -28,6 +28,7 @@ from replica.api.commands import (
     Definition,
     DescribeTable,
     Engine,
+    ListTables,
     ShowCreateTable,
     TableDefinition,
 )
@@ -233,6 +234,8 @@ def copy_structure(tree: Node, context: Context, server: Replica) -> None:
     other: Node = {}
     if name[0] != "system":
         other = parse(server.execute(ShowCreateTable(*name))[0]["statement"])
+        if not any((row["database"], row["name"]) == name for row in server.execute(ListTables())):
+            server.execute(DescribeTable(*name))  # raises for a detached table, which SHOW CREATE shows
     if is_built_in(TableName(*name)):
         set_columns(other, select_columns(f"SELECT * FROM {name[0]}.{name[1]}", context, server))
     elif name[0] == "system" or other.get("is_dictionary"):
