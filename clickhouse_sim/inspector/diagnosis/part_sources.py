@@ -150,4 +150,4 @@ class PartSources:
         if not holders or replica.name in holders:
             return None
         root = f"{reported.root} The result, {entry.new_part}, is already on {listed(holders)}."
-        return replace(reported, kind="result-on-other-replica", root=root)
+        return replace(reported, kind="result-on-other-replica", root=root, values={"holders": holders})
