@@ -80,6 +80,12 @@ async def attach_directory(cluster: Deployment, tape: Tape, server: str) -> None
         await cluster.succeeds(name, f"ALTER TABLE {'.'.join(table)} ATTACH PART '{part}'")
 
 
+async def _is_restored(cluster: Deployment, table: tuple[str, ...], servers: list[str]) -> bool:
+    query = f"SELECT is_readonly FROM system.replicas WHERE database = '{table[0]}' AND table = '{table[1]}'"
+    running = [name for name in servers if name in cluster.world.running]
+    return bool(cluster.keeper_lost_at) and "(0)" in [await cluster.sql(name, query) for name in running]
+
+
 ACTS = {
     act.__name__: act
     for act in (
@@ -106,6 +112,8 @@ async def act(cluster: Deployment, tape: Tape, name: str, server: str) -> None:
         back = rows.detached & active.keys()
         if cluster.keeper_lost_at or name == "attach_directory":
             back |= rows.deleted & is_stored.keys()
+        if await _is_restored(cluster, table, servers):  # no later remedy can know of these DELETEs
+            rows.undeleted -= back
         rows.optional |= back
         rows.deleted -= back
         rows.detached -= back

@@ -78,6 +78,20 @@ def test_an_interrupted_remedy_is_continued(seed):
     assert result.outcome in (Outcome.CURED, Outcome.NEEDS_FACT), result.reason
 
 
+@pytest.mark.timeout(300)
+@pytest.mark.parametrize(
+    "seed",
+    [
+        pytest.param(4164703, id="the operator's own restore discards a DELETE"),
+        pytest.param(4164747, id="a detached table on a release that lists none"),
+        pytest.param(4164795, id="stopped sends behind an old exception"),
+    ],
+)
+def test_two_faults_are_cured(seed):
+    result = play(seed)
+    assert result.outcome in (Outcome.CURED, Outcome.NEEDS_FACT), result.reason
+
+
 def test_the_inner_table_of_a_view_changes_keeper():
     result = play(38, "like ClickHouse 25", "split_keeper")
     assert (result.outcome, result.is_clean) == (Outcome.NEEDS_FACT, True), result.reason
