@@ -9,13 +9,13 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from urllib.parse import urlencode
 
-from benchmarks.processes import LOOPBACK, NotInstalled, NotMeasured, Process, free_ports
+from benchmarks.processes import LOOPBACK, NotInstalled, NotMeasured, Process, free_ports, reserve_port
 
 INSTALL = "apt-get install -y clickhouse-server clickhouse-client"
 _SECONDS = 120.0
 _CONFIG = """\
 <yandex>
-  <logger><level>warning</level><log>{folder}/log</log><errorlog>{folder}/errors</errorlog></logger>
+  <logger><level>warning</level><log>{folder}/log</log><errorlog>{folder}/output</errorlog></logger>
   <listen_host>{host}</listen_host>
   <http_port>{http}</http_port>
   <tcp_port>{tcp}</tcp_port>
@@ -108,16 +108,24 @@ class ClickHouseServer:
         """Let it end in order. Harmless when it is gone."""
         if self._process is not None:
             self._process.stop()
+            self._reserve_ports()
 
     def kill(self) -> None:
         """End it with SIGKILL, which lets it do nothing more."""
         if self._process is not None:
             self._process.kill()
+            self._reserve_ports()
 
     def query(self, text: str, settings: Mapping[str, int] | None = None) -> str:
         """The answer over a connection of its own. Raises NotMeasured with what the server says of an error."""
         with contextlib.closing(HttpConnection(self.http_port)) as connection:
             return connection.query(text, settings=settings)
+
+    def _reserve_ports(self) -> None:
+        # The ports are in the ephemeral range, where any new socket could take one before the next start.
+        for port in (self.http_port, self.tcp_port, self._interserver_port):
+            with contextlib.suppress(OSError):
+                reserve_port(port)
 
     def _find_program(self) -> str:
         program = shutil.which("clickhouse-server") or shutil.which("clickhouse-server", path="/usr/sbin")

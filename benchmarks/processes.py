@@ -72,16 +72,18 @@ class Process:
 
 
 def free_ports(count: int) -> list[int]:
-    """Return different ports on loopback for servers that start later and set SO_REUSEADDR.
+    """Return different reserved ports on loopback, for servers that start later."""
+    return [reserve_port() for _ in range(count)]
 
-    Each is left in TIME_WAIT, so that the system gives it to no other socket for a minute.
+
+def reserve_port(port: int = 0) -> int:
+    """Leave a port in TIME_WAIT, so that the system gives it to no other socket for a minute. Raises OSError.
+
+    A server that sets SO_REUSEADDR can still listen on it.
     """
-    ports = []
-    for _ in range(count):
-        with socket.create_server((LOOPBACK, 0)) as listener, socket.create_connection(listener.getsockname()):
-            listener.accept()[0].close()
-            ports.append(int(listener.getsockname()[1]))
-    return ports
+    with socket.create_server((LOOPBACK, port)) as listener, socket.create_connection(listener.getsockname()):
+        listener.accept()[0].close()
+        return int(listener.getsockname()[1])
 
 
 def wait_until(holds: Callable[[], bool], what: str, seconds: float) -> None:

@@ -15,7 +15,7 @@ from benchmarks.__main__ import main
 from benchmarks.blocks import Block
 from benchmarks.clickhouse_pair import ClickHousePair
 from benchmarks.pairs import Pairs
-from benchmarks.processes import NotInstalled, NotMeasured, Process, free_ports
+from benchmarks.processes import NotInstalled, NotMeasured, Process, free_ports, reserve_port
 from benchmarks.report import Row, compared, in_turns
 from benchmarks.stages import stages
 from benchmarks.zookeeper import ZooKeeper
@@ -73,6 +73,14 @@ def test_a_free_port_is_reserved_for_a_server() -> None:
     with socket.socket() as other, pytest.raises(OSError, match="in use"):
         other.bind(address)
     socket.create_server(address).close()
+
+
+def test_the_port_of_a_stopped_server_can_be_reserved() -> None:
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        address = server.getsockname()
+    assert reserve_port(address[1]) == address[1]
+    with socket.socket() as other, pytest.raises(OSError, match="in use"):
+        other.bind(address)
 
 
 def test_what_is_not_installed_is_said_with_the_way_to_install_it(
