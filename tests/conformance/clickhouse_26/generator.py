@@ -33,12 +33,13 @@ _PARTITION_KEYS = {
 _NO_TIMERS = "max_bytes_to_merge_at_max_space_in_pool = 1, remove_empty_parts = 0, min_replicated_logs_to_keep = 1000"
 # With sparse columns, ClickHouse's checksum of a merged part depends on its sources, and not only on its rows.
 _NO_SPARSE_COLUMNS = "ratio_of_defaults_for_sparse_serialization = 1"
+_FAILING_VIEW = "SELECT id, v + throwIf(v = 3 AND id = 3) AS v FROM t"
 _VIEW_SELECTS = (
     "SELECT id, v FROM t",
     "SELECT id, v FROM t WHERE v > 1",
     "SELECT 1 AS id, 1 AS v FROM t",
     "SELECT 0 AS id, toUInt32(sum(v)) AS v FROM t",
-    "SELECT id, v + throwIf(v = 3 AND id = 3) AS v FROM t",
+    _FAILING_VIEW,
 )
 _INSERT_SETTINGS = (
     "insert_deduplicate = 0",
@@ -87,6 +88,7 @@ class _Generator:
         self._has_altered = False
         self._has_attached = False
         self._may_have_empty_parts = False
+        self._has_failing_view = False
         self._behind = None  # the replica that does not fetch the parts of t, or has detached it
 
     def script(self):
@@ -150,6 +152,7 @@ class _Generator:
     def _create_view(self, target, select):
         engine = self._random.choice(("MergeTree", "MergeTree", "SummingMergeTree"))
         self._create_table(target, "id UInt32, v UInt32", engine, "", " ORDER BY id")
+        self._has_failing_view |= select == _FAILING_VIEW
         self._add(f"CREATE MATERIALIZED VIEW to_{target} TO {target} AS {select}", *self._replicas)
 
     def _rows(self):
@@ -254,7 +257,8 @@ class _Generator:
         self._add("SYSTEM STOP FETCHES t", behind)
         self._insert(table="t")
         self._add("SELECT _part, * FROM t ORDER BY ALL", behind)
-        if self._chance(0.3):
+        # If both the quorum and a view fail, ClickHouse returns either error.
+        if self._chance(0.3) and not self._has_failing_view:
             quorum = [f"insert_quorum = {len(self._replicas)}", "insert_quorum_timeout = 200"]
             self._insert(table="t", settings=quorum)
         else:
