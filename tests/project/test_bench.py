@@ -14,8 +14,9 @@ from benchmarks import play, reference_server, zookeeper
 from benchmarks.__main__ import main
 from benchmarks.blocks import Block
 from benchmarks.clickhouse_pair import ClickHousePair
+from benchmarks.clickhouse_server import ClickHouseServer
 from benchmarks.pairs import Pairs
-from benchmarks.processes import NotInstalled, NotMeasured, Process, free_ports, reserve_port
+from benchmarks.processes import NotInstalled, NotMeasured, Process, free_ports
 from benchmarks.report import Row, compared, in_turns
 from benchmarks.stages import stages
 from benchmarks.zookeeper import ZooKeeper
@@ -75,12 +76,26 @@ def test_a_free_port_is_reserved_for_a_server() -> None:
     socket.create_server(address).close()
 
 
-def test_the_port_of_a_stopped_server_can_be_reserved() -> None:
-    with socket.create_server(("127.0.0.1", 0)) as server:
-        address = server.getsockname()
-    assert reserve_port(address[1]) == address[1]
+class _IdleServer(ClickHouseServer):
+    def _find_program(self):
+        return "sleep"
+
+    def _launch(self):
+        return Process(["sleep", "60"], self._folder / "output")
+
+    def _answers(self):
+        return True
+
+
+@pytest.mark.parametrize("end", [ClickHouseServer.stop, ClickHouseServer.kill])
+def test_a_stopped_server_keeps_its_ports(tmp_path: Path, end) -> None:
+    server = _IdleServer("r1", tmp_path / "r1", "127.0.0.1:0")
+    server.start()
+    with socket.create_server(("127.0.0.1", 0)) as unreserved:
+        server.tcp_port = unreserved.getsockname()[1]
+    end(server)
     with socket.socket() as other, pytest.raises(OSError, match="in use"):
-        other.bind(address)
+        other.bind(("127.0.0.1", server.tcp_port))
 
 
 def test_what_is_not_installed_is_said_with_the_way_to_install_it(

@@ -67,27 +67,16 @@ def test_a_seed_that_was_wrong(seed):
 @pytest.mark.parametrize(
     "seed",
     [
-        pytest.param(4164442, id="Distributed table of a lost volume"),
-        pytest.param(4164481, id="attaching detached parts"),
-        pytest.param(4164486, id="restoring outdated znodes"),
-        pytest.param(4164503, id="restoring a database"),
-    ],
-)
-def test_an_interrupted_remedy_is_continued(seed):
-    result = play(seed)
-    assert result.outcome in (Outcome.CURED, Outcome.NEEDS_FACT), result.reason
-
-
-@pytest.mark.timeout(300)
-@pytest.mark.parametrize(
-    "seed",
-    [
+        pytest.param(4164442, id="interrupted: Distributed table of a lost volume"),
+        pytest.param(4164481, id="interrupted: attaching detached parts"),
+        pytest.param(4164486, id="interrupted: restoring outdated znodes"),
+        pytest.param(4164503, id="interrupted: restoring a database"),
         pytest.param(4164703, id="the operator's own restore discards a DELETE"),
         pytest.param(4164747, id="a detached table on a release that lists none"),
         pytest.param(4164795, id="stopped sends behind an old exception"),
     ],
 )
-def test_two_faults_are_cured(seed):
+def test_a_pinned_seed_is_cured(seed):
     result = play(seed)
     assert result.outcome in (Outcome.CURED, Outcome.NEEDS_FACT), result.reason
 

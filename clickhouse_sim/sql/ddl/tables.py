@@ -17,6 +17,7 @@ from clickhouse_sim.sql.query.server_functions import refuse_server_calls
 from clickhouse_sim.sql.query.sources import GivenSource
 from clickhouse_sim.sql.query.system_views import is_built_in
 from clickhouse_sim.sql.references import TableName, is_lookup_call, qualify
+from clickhouse_sim.sql.run import has_table
 from clickhouse_sim.sql.servers import Replica
 from clickhouse_sim.sql.setting_rules import refuse_settings
 from replica.api.commands import (
@@ -28,7 +29,6 @@ from replica.api.commands import (
     Definition,
     DescribeTable,
     Engine,
-    ListTables,
     ShowCreateTable,
     TableDefinition,
 )
@@ -234,7 +234,7 @@ def copy_structure(tree: Node, context: Context, server: Replica) -> None:
     other: Node = {}
     if name[0] != "system":
         other = parse(server.execute(ShowCreateTable(*name))[0]["statement"])
-        if not any((row["database"], row["name"]) == name for row in server.execute(ListTables())):
+        if not has_table(server, *name):
             server.execute(DescribeTable(*name))  # raises for a detached table, which SHOW CREATE shows
     if is_built_in(TableName(*name)):
         set_columns(other, select_columns(f"SELECT * FROM {name[0]}.{name[1]}", context, server))
