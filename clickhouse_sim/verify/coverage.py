@@ -34,6 +34,8 @@ GAPS = (
     "skipped-shard",
     "timeout",
     "unchecked-total",
+    "unfaulted-source",
+    "unwatched",
 )
 """The gaps that `--accept` takes."""
 

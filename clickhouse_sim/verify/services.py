@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterable, Iterator
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.options import BadOptions, Options
 from clickhouse_sim.verify.plan.table import Plan
-from clickhouse_sim.verify.report import Service
+from clickhouse_sim.verify.report import Cause, Report, Service
 from clickhouse_sim.verify.run.search.tasks import Result
 from clickhouse_sim.verify.run.services.choice import parse_source
 
@@ -47,3 +47,10 @@ def services_of(
             yield Service(name, False, "the program does not use it in every run")
         else:
             yield Service(name, False, "none of its own faults has run")
+
+
+def service_gaps(options: Options, report: Report) -> Iterator[Cause]:
+    """Yield a gap if the program has used services that verify could not see."""
+    if report.why_unwatched:
+        why = f"verify could not fault the program's other services, because {report.why_unwatched}."
+        yield Cause("unwatched", why, "Verify it where it can be watched.")

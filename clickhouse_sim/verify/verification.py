@@ -63,7 +63,7 @@ from clickhouse_sim.verify.run.search.variants import VARIANTS
 from clickhouse_sim.verify.run.services.choice import parse_source
 from clickhouse_sim.verify.run.shortcuts import Mode, Shortcuts
 from clickhouse_sim.verify.run.time_limit import TimeLimit
-from clickhouse_sim.verify.services import check_sources, services_of
+from clickhouse_sim.verify.services import check_sources, service_gaps, services_of
 
 __all__ = ["Interrupted", "Progress", "Watcher", "runs", "verify"]
 
@@ -217,11 +217,6 @@ class _Verification:
         """Return the first run if it is usable. Otherwise add it to the report."""
         first = self._observe(backend, None)
         elsewhere = self.shortcuts.take_addresses()
-        if first.exit.status and (first.attempts or not elsewhere) and self.shortcuts.give_up():
-            first = self._observe(backend, None)
-            self.report.notes.append(
-                "The first run failed. It was repeated unwatched, since watching can break a program, as with sudo."
-            )
         self._describe(first)
         judgement = judge_clean(first)
         if judgement.passed and elsewhere and not first.attempts:  # it may have emptied a table, and filled another
@@ -391,7 +386,8 @@ class _Verification:
         decisions = [decision for result in results.values() for decision in result.decisions]
         cut_gap = BUDGET if self.limit.is_budget else NOT_RUN
         endings = _endings([*_undecided(results, cut_gap), *decisions], stages.leaders)
-        fixed = list(self.fixed)
+        self._name_services(plan, baseline, results.values())
+        fixed = [*self.fixed, *map(self._gap, service_gaps(self.options, self.report))]
         if cause := next((result.ended_lag for result in results.values() if result.ended_lag), None):
             fixed.append(self._gap(cause))
         whole_runs = [*fixed, *(decision.run for decision in decisions if decision.run and not decision.cells)]
@@ -401,7 +397,6 @@ class _Verification:
             *_open_combinations(stages, results, cut_gap),
         ]
         self.report.set_runs([*fixed, *(decision.run for decision in decisions if decision.run)])
-        self._name_services(plan, baseline, results.values())
         self.count_work()
 
     def _name_services(self, plan: Plan, baseline: Baseline, results: Collection[Result]) -> None:
