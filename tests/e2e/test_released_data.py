@@ -163,6 +163,34 @@ def test_a_snapshot_from_one_url_and_reports_with_services(chsim, tmp_path):
     assert json.loads(chsim.run("merge-reports", "--format", "json", *reports).stdout)["services"] == []
 
 
+@pytest.mark.parametrize("release", ["f267a9f"])
+def test_definitions_that_clickhouse_refuses_and_a_queued_update(chsim):
+    chsim.records("up")
+    queued_update = "SYSTEM SYNC REPLICA lenient; SELECT sum(grade) AS x FROM lenient"
+    assert values(chsim, "r2", f"{queued_update}; SELECT `index` AS x FROM lenient ORDER BY x") == [8, "a", "b"]
+    assert values(chsim, "r1", "INSERT INTO lenient VALUES (3, 6, 'c'); SELECT sum(n) AS x FROM totals") == [13]
+
+
+@pytest.mark.parametrize("release", ["f267a9f"])
+def test_a_cluster_with_the_stored_setting_strict(chsim, tmp_path):
+    shutil.rmtree(tmp_path / "cluster")
+    (tmp_path / "strict").rename(tmp_path / "cluster")
+    chsim.records("up")
+    assert values(chsim, "r2", "SYSTEM SYNC REPLICA kept; SELECT sum(id) AS x FROM kept") == [9]
+
+
+@pytest.mark.parametrize("release", ["f267a9f"])
+def test_a_snapshot_reports_and_a_scenario_saved_by_play(chsim, tmp_path):
+    queue = chsim.records("queue", "--snapshot", str(tmp_path / "snapshot.jsonl.gz"))
+    assert "MUTATE_PART" in {entry["type"] for entry in queue}
+    merged = chsim.run("merge-reports", str(tmp_path / "report-1.json"), str(tmp_path / "report-2.json"))
+    assert merged.returncode == 1
+    assert "FAILED: 3 duplicated" in merged.stdout
+    played = chsim.run("simulate", "--scenario", str(tmp_path / "saved.txt"))
+    assert played.returncode == 0, played.stderr
+    assert "all_1_1_0" in played.stdout
+
+
 def test_the_ledger_of_a_killed_verification_is_cleaned_up(tmp_path):
     with ThrowawayCluster(1) as server:
         server.sql((DATA / "released" / "c567d96-ledger.sql").read_text())

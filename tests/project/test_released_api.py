@@ -18,8 +18,8 @@ from coordinator.clients.local_client import LocalCoordinator
 from tests.support.paths import DATA
 from tests.support.sql_session import SqlSession
 
-# A new release adds its supported names and its data here, but no list of modules. If a released name is missing,
-# restore it in the code and leave its list alone.
+# A new release adds its data here, but no list of names or modules. If a released name is missing, restore it in the
+# code and leave its list alone.
 RECORDS = {
     "123838c-api.txt": "a3c90147535ed77e",
     "123838c-data.tar.gz": "54128b5f4e9c6f71",
@@ -37,6 +37,7 @@ RECORDS = {
     "c567d96-api.txt": "49e1cff8109a46a8",
     "c567d96-data.tar.gz": "0a893a51f1de2a63",
     "c567d96-ledger.sql": "6e2d19dac2e761ae",
+    "f267a9f-data.tar.gz": "b2b275400f0f0293",
 }
 
 
