@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
+from functools import partial
 from numbers import Number
 from pathlib import Path
 from typing import Protocol
@@ -13,6 +14,7 @@ from clickhouse_sim.access.redaction import redacted
 from clickhouse_sim.sql.query.sources import GivenSource
 from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.verify.backends.expected_file import file_format, read_expected
+from clickhouse_sim.verify.backends.operands import seen_values
 from clickhouse_sim.verify.backends.rows import read_rows
 from clickhouse_sim.verify.history.tables import Contents, Roles, Stated, Tables
 from clickhouse_sim.verify.options import BadOptions, Options
@@ -142,11 +144,14 @@ def _failure(sql: str, reader: Reader, *, is_first: bool) -> str:
         except ClickHouseError as error:
             if is_first:
                 raise BadOptions(f"{_option(sql)}: {error.message}") from None
-            outcomes[f"fails ({error.message})"].append(replica)
+            outcomes[f"fails ({error.message})", ""].append(replica)
         else:
-            if not values or not all(values):
-                outcomes["is not true" if values else "returns no rows"].append(replica)
-    found = " and ".join(f"{outcome} on {', '.join(replicas)}" for outcome, replicas in outcomes.items())
+            if not values:
+                outcomes["returns no rows", ""].append(replica)
+            elif not all(values):
+                seen = seen_values(sql, partial(reader.values, replica=replica))
+                outcomes["is not true", f" ({seen})" if seen else ""].append(replica)
+    found = " and ".join(f"{outcome} on {', '.join(where)}{seen}" for (outcome, seen), where in outcomes.items())
     return found and f"The assertion `{_shown(sql)}` {found}."
 
 

@@ -174,9 +174,10 @@ def test_a_later_run_needs_no_file_and_a_missing_table_is_a_finding(cluster, tab
         ("SELECT sumMerge(total) = 3 FROM totals", "", "totals"),
         ("SELECT count() = 2 FROM local", "", "local"),
         ("SELECT id = 5 FROM only_r2", "", "only_r2"),
-        ("SELECT id = 1 FROM apart", "is not true on r2", "apart"),
-        ("SELECT id = 1 FROM events", "is not true on r1, r2", "events"),
-        ("SELECT maxOrNull(id) < 9 FROM events WHERE 0", "is not true on r1, r2", "events"),
+        ("SELECT id = 1 FROM apart", "is not true on r2 (`id` is 2)", "apart"),
+        ("SELECT id = 1 FROM events", "is not true on r1, r2 (`id` is 2)", "events"),
+        ("SELECT maxOrNull(id) < 9 FROM events WHERE 0", "is not true on r1, r2 (`maxOrNull(id)` is NULL)", "events"),
+        ("SELECT id = 0 FROM apart", "is not true on r1 (`id` is 1) and is not true on r2 (`id` is 2)", "apart"),
         ("SELECT 1 FROM names WHERE 0", "returns no rows on r1, r2", "events"),
     ],
 )
@@ -185,6 +186,27 @@ def test_assertion(cluster, tables, sql, outcome, read):
     expected = (f"The assertion `{sql}` {outcome}.",) if outcome else ()
     assert stated.failed == expected
     assert stated.tables == {f"default.{read}"}
+
+
+@pytest.mark.parametrize(
+    ("sql", "seen"),
+    [
+        ("SELECT sum(price) = 600 FROM events FORMAT JSON", "`sum(price)` is 3.5"),
+        ("SELECT count() BETWEEN 3 AND 4 AND NOT min(id) = -1 FROM events", "`count()` is 2, `min(id)` is 1"),
+        ("WITH 7 AS n SELECT (max(id) AS top) = n AS ok FROM events", "`top` is 2, `n` is 7"),
+        ("SELECT sum(price) < 2 FROM events GROUP BY name", "`name` is none, `sum(price)` is 2"),
+        ("SELECT id IN (5, 6) FROM events ORDER BY id", "`id` is 1, in the first of 2 such rows"),
+        ("SELECT (SELECT count() FROM events) = 3", "`(SELECT count() FROM events)` is 2"),
+        ("SELECT true UNION ALL SELECT count() = 3 FROM events", "`count()` is 2"),
+        ("SELECT min(id > 1) FROM events", "`min(id > 1)` is 0"),
+        ("SELECT count() = 3 FROM events SETTINGS max_threads = 1", "`count()` is 2"),
+        ("SELECT * FROM (SELECT count() = 3, true FROM events)", ""),
+        ("SELECT id > 5 AND intDiv(1, id - 1) = 1 FROM events", ""),
+    ],
+)
+def test_a_false_assertion_shows_the_values_that_it_saw(cluster, tables, sql, seen):
+    [failure] = check_stated(cluster, Options((), assertions=(sql,)), tables).failed
+    assert failure.partition(" is not true on r1, r2")[2] == (f" ({seen})." if seen else ".")
 
 
 @pytest.mark.parametrize(

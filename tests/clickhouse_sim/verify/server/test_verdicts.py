@@ -356,6 +356,13 @@ def test_the_python_api_reports_what_was_not_available(real, tmp_path, capsys):
     assert capsys.readouterr().out.endswith("Not available with --against, and not checked: 4 cells.\n")
 
 
+def test_a_false_assertion_shows_the_values_that_it_saw(servers, tmp_path):
+    (schema := tmp_path / "schema.sql").write_text(PLAIN)
+    command = [sys.executable, "-c", f"{PRELUDE}{HTTP}put('events', 4, 5)"]
+    report = testing.verify(command, schema, against=servers.urls[0], assertions="SELECT sum(id) = 600 FROM events")
+    assert report.runs[0].cause.explanation.endswith("(`sum(id)` is 9).")
+
+
 def test_a_finding_on_the_model_is_confirmed_with_its_command(verify, real):
     found = verify("--replicas 2 --faults lost-request,kill-before-commit", HTTP + IGNORING, TABLE)
     commands = {run["fault"]: run["confirm"] for run in failures(found)}
