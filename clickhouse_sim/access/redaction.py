@@ -14,7 +14,9 @@ from collections.abc import Iterable, Iterator, Sequence
 from functools import lru_cache
 from itertools import islice, pairwise, takewhile
 from typing import NamedTuple
-from urllib.parse import quote_plus, unquote
+from urllib.parse import quote, unquote
+
+from clickhouse_sim.access.secret_names import PASSWORD, QUOTED, is_secret_name, secret_places
 
 HIDDEN = "[HIDDEN]"
 
@@ -22,16 +24,15 @@ _DIGEST_VARIABLE = "CHSIM_ZOOKEEPER_DIGEST"
 # A shorter value also occurs in ordinary words, and is hidden only where its place shows it.
 _SHORTEST_VARIABLE, _SHORTEST_LITERAL = 8, 4
 _SHORTEST_CUT = 6
+_LONGEST_WORD = 11  # a longer run of letters, or a longer beginning of a secret, does not occur by chance
 _MOST_TOKENS = 500  # of a call, which may never be closed
 
-_NAME = r"(?:password|passwd|secret|secret[-_](?:access[-_])?key)"
 _SETTING = (
-    rf"(?:{_NAME}|credentials?|(?:access|account|private|api)_key|connection_string|jaas_config|auth_header"
+    rf"(?:{PASSWORD}|credentials?|(?:access|account|private|api)_key|connection_string|jaas_config|auth_header"
     r"|(?:session|auth|access|bearer|nats)_token)"
 )
 _KEY = re.compile(rf"{_SETTING}|(?<!deduplication_)token$|(?:^|_)uri$", re.IGNORECASE)
-_OPTION = re.compile(rf"[\w.-]*{_NAME}", re.IGNORECASE)
-_QUOTED = r"""'(?>[^'\\\n]|\\.|'')*+'|"(?:[^"\\\n]|\\.)*\""""
+_OPTION = re.compile(rf"[\w.-]*{PASSWORD}", re.IGNORECASE)
 _BARE = r"""[^\s'"]+"""
 _VARIABLE = r"\$\{?(?-i:[A-Z]+_[A-Z_]+)\}?"  # as a shell command names a port or a password
 _SCHEME = r"(?:jdbc:)?[a-z][\w+.-]{0,30}://"
@@ -58,23 +59,23 @@ _URL_FORMS = _forms(
     # After `-u`, all before the host is a login: also a password without a user, with a space, or like a port.
     (rf"""(?<!\S)-u +['"]{_SCHEME}(?>{_URL_USER})?+(?=[^\s'"]* )""", r"""[^'"\n]{1,4096}(?=@)"""),
     (rf"""(?<!\S)-u +['"]?{_SCHEME}(?![^\s@]*\?\w+=)(?>{_URL_USER})?+""", _URL_PASSWORD),
-    (rf"://{_URL_USER}(?!(?:@[^\s:/@]+:)?(?:\d+|{_VARIABLE})[/?,;'])", rf"(?:{_QUOTED})(?=@)|{_URL_PASSWORD}"),
+    (rf"://{_URL_USER}(?!(?:@[^\s:/@]+:)?(?:\d+|{_VARIABLE})[/?,;'])", rf"(?:{QUOTED})(?=@)|{_URL_PASSWORD}"),
     (r"\b(?:rediss?|valkeys?|nats)://", r"[^\s:/]{1,4096}(?=@[^\s@]*(?!\S))"),  # these take a password alone
 )
 _FORMS = _URL_FORMS + _forms(
     (r"(?<![\w.:/-])[\w.-]+:(?!//|\d+[,;'])", r"[^\s/]{1,1024}(?=@(?!sha256:)[\w\[])"),  # user:password@host
-    (rf"[?&](?:\w*{_NAME}|sig|(?:X-\w+-)?(?:Signature|Credential|Security-Token))=", _QUERY_VALUE),
+    (rf"[?&](?:\w*{PASSWORD}|sig|(?:X-\w+-)?(?:Signature|Credential|Security-Token))=", _QUERY_VALUE),
     (r"AccountKey=|SharedAccessSignature=", r"""[^\s;'"]+"""),
-    (rf"(?<!\?)(?<!&)\b\w*{_NAME}=|--(?:\w+-)*{_NAME} +(?!-)", rf"{_QUOTED}|(?!\\'){_BARE}"),
-    (rf"""{_NAME}['"]? *[:= ] *|\bIDENTIFIED(?: +WITH +\w+)? +BY +""", _QUOTED),
-    (rf"""--(?:\w+-)*{_NAME}['"], +(?!['"]--)""", _QUOTED),  # a command as a list
-    (rf"(?m:^) *\w*{_NAME}: +", _BARE),  # YAML
+    (rf"(?<!\?)(?<!&)\b\w*{PASSWORD}=|--(?:\w+-)*{PASSWORD} +(?!-)", rf"{QUOTED}|(?!\\'){_BARE}"),
+    (rf"""{PASSWORD}['"]? *[:= ] *|\bIDENTIFIED(?: +WITH +\w+)? +BY +""", QUOTED),
+    (rf"""--(?:\w+-)*{PASSWORD}['"], +(?!['"]--)""", QUOTED),  # a command as a list
+    (rf"(?m:^) *\w*{PASSWORD}: +", _BARE),  # YAML
     (rf"""(?<!\S)(?:--user +|-u +(?!['"]?{_SCHEME})){_LOGIN}""", _BARE),
     (rf"{_CURL} -u +{_LOGIN}(?=//)", _BARE),  # a password that begins with two slashes
     (r"""Authorization['"]?: *['"]?(?:Basic|Bearer) +|X-ClickHouse-Key['"]?: *['"]?""", _BARE),
 )
-# Such a parameter may also select a page, so `without_passwords`, whose results are compared, keeps it.
-[_API_KEY] = _forms((r"[?&](?:pass|pwd|auth|api[-_]?key|(?:(?:access|api|auth)[-_]?)?token)=", _QUERY_VALUE))
+_PLACEHOLDER = re.compile(r"\$(?:[A-Z_][A-Z0-9_]*$|[a-z_]+$|[{(])|\{[\w.]*[}\[]")  # of a shell or an f-string
+_MAY_HAVE_SECRET = re.compile(r"pass|pwd|secret|token|key|credential|auth|://|-u", re.IGNORECASE)
 
 # A string of SQL: plain, within another string, cut off, or a heredoc. A quote within a word has lost its escape.
 _STRING = (
@@ -116,9 +117,12 @@ _HARMLESS_AFTER = ("cluster", "uuid", "partition", "part", "id")
 _HARMLESS_CALL = re.compile(r"replicated|(replicated|shared)\w*mergetree|enum(8|16)?|datetime(64)?|distributed")
 _HARMLESS_SETTING = re.compile(r"\w+_compression_codec|auto_statistics_types|storage_policy")
 _TABLE = re.compile(r"""\b(?:FROM|INTO|JOIN|TABLE|VIEW|EXISTS)\s+(?:TABLE\s+)?([\w.`"]+)""", re.IGNORECASE)
+_COLUMN_LIST = r"""(?i)\b(?:TABLE|INTO|EXISTS)\s+[\w.`"]+(?:\s+ON\s+CLUSTER\s+\S+)?\s*\("""
 
-_KNOWN: set[str] = set()
+_KNOWN: set[str] = set()  # passwords
+_KEYS: set[str] = set()  # the values of other secret names, which stay visible if they consist of `_NAMES`
 _TABLES: set[str] = set()
+_NAMES: set[str] = set()  # of tables and columns
 
 
 class _Secret(NamedTuple):
@@ -138,34 +142,93 @@ def hide(password: str) -> None:
         _KNOWN.add(password)
 
 
+def keep_visible(names: Iterable[str]) -> None:
+    """Take the names of tables and columns, which a variable such as UNIQUE_KEY may have as its value."""
+    _NAMES.update(word for name in names for word in re.findall(r"\w+", name))
+
+
 def learn(sql: str) -> None:
     """Hide the credentials of SQL or of a script from now on, since an error can quote them without their context.
 
     A password that is also the name of one of its tables stays visible as that name.
     """
-    _TABLES.update(name for table in _TABLE.findall(sql) for name in re.findall(r"\w+", table))
+    tables = [name for table in _TABLE.findall(sql) for name in re.findall(r"\w+", table)]
+    _TABLES.update(tables)
+    keep_visible([*tables, *_columns(sql)])
     values = {_value(sql[each.start : each.end]) for each in _secrets(sql) if each.is_certain}
-    values.update(_url_passwords(sql))
+    if _MAY_HAVE_SECRET.search(sql):
+        values.update(_passwords(sql))
+        places = secret_places(sql, is_command=True)
+        _learn_keys(sql[place.start : place.end] for place in places if not place.is_field)
     if values:
         _KNOWN.update(sought(values, without_passwords(sql)))
 
 
 def learn_command(words: Sequence[str]) -> None:
     """Hide the credentials of a command line from now on, since the program can print them without their options."""
-    values: set[str] = set()
-    for word, shown in zip(words, shlex.split(command := redacted_command(words)), strict=True):
-        values.update(_url_passwords(word))
-        before, hidden, after = shown.partition(HIDDEN)
-        if hidden and word.startswith(before) and word.endswith(after):
-            values.add(word.removeprefix(before).removesuffix(after))
-    _KNOWN.update(sought(values, command))
+    passwords: set[str] = set()
+    for previous, word in pairwise(("", *words)):
+        passwords.update(_passwords(word))
+        _learn_keys(word[place.start : place.end] for place in secret_places(word, is_command=True))
+        name, value = _named_value(previous, word)
+        if _OPTION.fullmatch(name):
+            passwords.add(value)
+        elif is_secret_name(name):
+            _learn_keys([value])
+        elif name in ("-u", "--user"):
+            passwords.update(_passwords(f"{name} {value}"))
+            _learn_keys(_values_at_places(f"{name} {value}"))
+    _KNOWN.update(sought(passwords, redacted_command(words)))
 
 
-def _url_passwords(text: str) -> Iterator[str]:
-    """Yield the password of each URL as it is written, and as a client decodes it."""
-    if "://" not in text:
-        return
-    for form in _URL_FORMS:
+def _named_value(previous: str, word: str) -> tuple[str, str]:
+    """Return the option or variable to which a word of a command gives a value, and that value."""
+    name, _, value = word.partition("=")
+    is_argument = previous.startswith("-") and "=" not in previous and not word.startswith("--")
+    if is_argument and (is_secret_name(previous) or previous in ("-u", "--user")):
+        return previous, word
+    return (name, value) if re.fullmatch(r"[\w.-]+", name) else ("", "")
+
+
+def _columns(sql: str) -> Iterator[str]:
+    """Yield the first word of each entry in the column lists of CREATE TABLE and INSERT."""
+    for opening in re.finditer(_COLUMN_LIST, sql):
+        depth, previous = 1, ","
+        for token in _tokens(sql, opening.end()):
+            depth += (token[0] == "(") - (token[0] == ")")
+            if not depth:
+                break
+            if depth == 1 and previous == "," and not token["string"]:
+                yield token[0]
+            previous = token[0]
+
+
+def _learn_keys(values: Iterable[str]) -> None:
+    _KEYS.update(spelling for value in values for spelling in (value, unquote(value)) if _is_distinctive(spelling))
+
+
+def _is_distinctive(value: str) -> bool:
+    """Return True if a value is too long to be mistaken for an ordinary word or number."""
+    return len(value) >= (_SHORTEST_VARIABLE if value.isalpha() or value.isdigit() else _SHORTEST_LITERAL)
+
+
+def _is_key(value: str) -> bool:
+    """Return False for a short value, a placeholder such as `$TOKEN`, and names such as `toDate(at), id`."""
+    if len(value) < _SHORTEST_LITERAL or HIDDEN in value or _PLACEHOLDER.match(value):
+        return False
+    if re.fullmatch(PASSWORD, value, re.IGNORECASE):  # the forms need that word to find what follows it
+        return False
+    names = set(re.findall(r"\w++(?!\()", value)) - {"default"}
+    return not (names and names <= _NAMES)
+
+
+def _values_at_places(text: str) -> list[str]:
+    return [text[place.start : place.end] for place in secret_places(text)]
+
+
+def _passwords(text: str) -> Iterator[str]:
+    """Yield each password that its place shows, as it is written, and as a client decodes it."""
+    for form in _FORMS:
         for found in re.finditer(form, text):
             if _hidden(found) != found[0]:  # otherwise it is a variable, or already hidden
                 password = found[2].strip("'\"")
@@ -180,24 +243,69 @@ def sought(values: Iterable[str], shown: str) -> set[str]:
 
 def redacted(text: str, passwords: Iterable[str] = ()) -> str:
     """Replace known credentials, those in the environment, and anything that is written like one, with `HIDDEN`."""
-    for name in filter(_holds_credential, os.environ):
-        if (value := os.environ.get(name, "")) in _TABLES:
-            continue
-        # Hiding the word `password` would keep the forms from finding what follows it.
-        if len(value) >= _SHORTEST_VARIABLE and not re.fullmatch(_NAME, value, re.IGNORECASE):
-            if value.isalpha():  # such as `clickhouse`, which is also part of paths
-                text = re.sub(_pattern(value), HIDDEN, text)
-            else:
-                text = text.replace(value, HIDDEN).replace(quote_plus(os.fsencode(value)), HIDDEN)
-    text = re.sub(_API_KEY, _hidden, without_passwords(text))
+    text = _without_keys(without_passwords(_without_values(text, _keys())))
     for password in sorted(_KNOWN.union(passwords), key=len, reverse=True):
         text = re.sub(_pattern(password), HIDDEN, text)
-    return text
+    return without_known(text) if _KNOWN else text
+
+
+def without_known(text: str) -> str:
+    """Replace only the known secrets that no ordinary word or number equals. This is safe for our own sentences."""
+    return _without_values(text, _keys().union(filter(_is_distinctive, _KNOWN - _TABLES)))
+
+
+def _keys() -> set[str]:
+    """Return the secrets of the environment, and those of commands that are not passwords."""
+    values = _KEYS.union(*(_in_variable(name, value) for name, value in os.environ.items()))
+    return set(filter(_is_key, values))
 
 
 @lru_cache(maxsize=1024)
-def _holds_credential(variable: str) -> bool:
-    return variable == _DIGEST_VARIABLE or bool(_OPTION.fullmatch(variable))
+def _in_variable(name: str, value: str) -> frozenset[str]:
+    """Return the secrets in a variable of the environment: its value and each line of it, or parts of its URL."""
+    found: set[str] = set()
+    if name == _DIGEST_VARIABLE or is_secret_name(name):
+        found = {value, *map(str.strip, value.splitlines())}
+    if "://" in value:
+        found |= sought([*_passwords(value), *_values_at_places(value)], _without_keys(without_passwords(value)))
+    return frozenset(secret for secret in found if len(secret) >= _SHORTEST_VARIABLE)
+
+
+def _without_keys(text: str, *, is_command: bool = False) -> str:
+    """Replace the keys and tokens that their place shows. `without_passwords` keeps them: they may select data."""
+    pieces, position = [], 0
+    for start, end, _ in sorted(secret_places(text, is_command=is_command)):
+        if start >= position and _is_key(text[start:end]):
+            pieces += [text[position:start], HIDDEN]
+            position = end
+    return "".join(pieces) + text[position:]
+
+
+def _without_values(text: str, values: Iterable[str]) -> str:
+    """Replace each value, also with escapes, and where only its beginning or its end is left."""
+    values = sorted(values, key=len, reverse=True)
+    for value in values:
+        if max(re.findall(r"[A-Za-z0-9]+", value), key=len, default="") in text:  # saves compiling the pattern
+            text = re.sub(_whole(value), HIDDEN, text)
+    for value in values:
+        for spelling in {value, quote(os.fsencode(value), safe="")}:
+            text = _without_beginnings(text, spelling, HIDDEN)
+            text = _without_beginnings(text[::-1], spelling[::-1], HIDDEN[::-1])[::-1]
+    return text
+
+
+def _without_beginnings(text: str, value: str, mark: str) -> str:
+    """Replace a beginning of the value that an ellipsis follows, or that is long and not part of a path."""
+    kept, head = "", value[:_SHORTEST_CUT]
+    while len(value) > _SHORTEST_CUT and (start := text.find(head)) >= 0:
+        length = _SHORTEST_CUT
+        while length < len(value) and text.startswith(value[length], start + length):
+            length += 1
+        cut = value[:length]
+        before, text = text[:start], text[start + len(cut) :]
+        is_long = len(cut) > _LONGEST_WORD and "/" not in value and _NAMES.isdisjoint((cut, cut[::-1]))
+        kept += before + (mark if is_long or text.startswith(("…", "...")) else cut)
+    return kept + text
 
 
 def redacted_command(words: Sequence[str]) -> str:
@@ -205,18 +313,17 @@ def redacted_command(words: Sequence[str]) -> str:
     shown: list[str] = []
     is_curl = any(os.path.basename(word) == "curl" for word in words)
     for previous, word in pairwise(("", *words)):
-        name, _, value = word.partition("=")
-        is_password = _OPTION.fullmatch(previous) or (word in _KNOWN and previous in ("-p", "--pass", "--pwd"))
-        if not word:
-            shown.append(word)
-        elif previous.startswith("-") and is_password and not word.startswith("--"):
+        name, value = _named_value(previous, word)
+        if value and (_OPTION.fullmatch(name) or (is_secret_name(name) and _is_key(value))):
+            shown.append(word.removesuffix(value) + HIDDEN)
+        elif word in _KNOWN and previous in ("-p", "--pass", "--pwd"):
             shown.append(HIDDEN)
         elif previous == "-u" and not is_curl and re.fullmatch(rf"{_SCHEME}\S*", word, re.IGNORECASE):
             shown.append(redacted(f"-u {word}").removeprefix("-u "))
         elif previous in ("-u", "--user") and re.match(r"\D[\w.-]*:.", word):
             shown.append(f"{word.partition(':')[0]}:{HIDDEN}")
         else:
-            shown.append(f"{name}={HIDDEN}" if value and _OPTION.fullmatch(name) else redacted(word))
+            shown.append(_without_keys(redacted(word), is_command=True))
     return shlex.join(shown)
 
 
@@ -337,18 +444,25 @@ def _replaced(text: str, secrets: Iterable[_Secret]) -> str:
 
 
 def _hidden(found: re.Match[str]) -> str:
-    mark = found[2][0] if re.fullmatch(_QUOTED, found[2]) else ""
+    mark = found[2][0] if re.fullmatch(QUOTED, found[2]) else ""
     if re.fullmatch(f"{mark}(?:{_VARIABLE})?{mark}", found[2]):
         return found[0]
     return f"{found[1]}{mark}{HIDDEN}{mark}"
 
 
+@lru_cache(maxsize=256)
+def _whole(value: str) -> str:
+    """Return the pattern of a value in any spelling. A word or number must stand alone."""
+    pattern = "".join(map(_spellings, value))
+    if len(value) <= _LONGEST_WORD and (value.isalpha() or value.isdigit()):  # also after a color code or an escape
+        return rf"(?:(?<![\w./-])|(?<=\dm)|(?<=\\[nrt])|(?<=%27)){pattern}(?![\w/-]|\.\w|://)"
+    return pattern
+
+
 def _pattern(password: str) -> str:
-    pattern = "".join(map(_spellings, password))
     if password in _TABLES:
-        return rf"(?:(?<=(?<!\S)-p)|(?<=(?<!\S)-p )){pattern}\b"
-    if password.isalpha() or password.isdigit():  # also after a color code or an escape
-        pattern = rf"(?:(?<![\w./-])|(?<=\dm)|(?<=\\[nrt])|(?<=%27)){pattern}(?![\w/-]|\.\w|://)"
+        return rf"(?:(?<=(?<!\S)-p)|(?<=(?<!\S)-p )){''.join(map(_spellings, password))}\b"
+    pattern = _whole(password)
     # An error quotes only so many characters of a statement.
     cuts = (re.escape(password[:end]) for end in range(min(len(password) - 1, 200), _SHORTEST_CUT - 1, -1))
     return "|".join([pattern, *(rf"(?<='){cut}(?![\w'])" for cut in cuts)])

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import click
 
+from clickhouse_sim.access.redaction import keep_visible, redacted
 from clickhouse_sim.cli.output.progress import progress_bar
 from clickhouse_sim.cli.output.screen import write
 from clickhouse_sim.cli.output.verify_progress import VerifyProgress
@@ -25,6 +26,7 @@ from clickhouse_sim.verify.options import BadOptions, Options
 from clickhouse_sim.verify.report import Report
 from clickhouse_sim.verify.reports.html_report import html_page
 from clickhouse_sim.verify.reports.junit_report import junit_xml
+from clickhouse_sim.verify.reports.secrets import without_secrets
 from clickhouse_sim.verify.reports.text_report import report_lines
 from clickhouse_sim.verify.verification import Interrupted, Progress, Watcher, verify
 from replica.api.errors import ClickHouseError
@@ -87,12 +89,17 @@ def report_of(
     progress: Progress = lambda name, done, total: None,
     watcher: Watcher | None = None,
 ) -> Report:
-    """Check that the report files have a folder, then verify. Raises UsageError."""
+    """Check that the report files have a folder, then verify and hide secrets. Raises UsageError."""
     for package in ("replica", "clickhouse_sim.faults"):  # their warnings about injected faults are expected
         logging.getLogger(package).addHandler(_NO_OUTPUT)
     with _usage_errors():
         _check_outputs(junit, html)
-        return verify(options, _schema_text(options.schema), progress, watcher)
+        keep_visible(name for table, columns in options.keys.items() for name in (table, *columns))
+        try:
+            return without_secrets(verify(options, _schema_text(options.schema), progress, watcher))
+        except Interrupted as interrupted:
+            interrupted.report = without_secrets(interrupted.report)
+            raise
 
 
 def _check_outputs(*paths: Path | None) -> None:
@@ -118,7 +125,7 @@ def _usage_errors() -> Iterator[None]:
     try:
         yield
     except (BadOptions, ClusterError, ClickHouseError, OSError) as problem:
-        raise click.UsageError(printable(str(problem))) from None
+        raise click.UsageError(printable(redacted(str(problem)))) from None
 
 
 def _schema_text(path: Path | None) -> str:

@@ -6,10 +6,12 @@ import math
 import time
 from collections.abc import Callable
 
+from clickhouse_sim.access.redaction import without_known
 from clickhouse_sim.cli.output.progress import has_progress_bar
 from clickhouse_sim.cli.output.screen import write
 from clickhouse_sim.terminal.escaping import printable
 from clickhouse_sim.verify.report import Run
+from clickhouse_sim.verify.reports.secrets import without_secrets
 from clickhouse_sim.verify.run.progress import Progress, Watcher
 from replica.protocol.plurals import counted
 
@@ -49,7 +51,7 @@ class VerifyProgress(Watcher):
         text = f"Expected: about {_duration(total)} for {counted(cells, 'cell')}"
         if self._budget is not None and total > self._budget:
             text += f", but --budget ends it after {_duration(self._budget)}"
-        write(f"{text}. {printable(advice)}\n", err=True)
+        write(f"{text}. {printable(without_known(advice))}\n", err=True)
 
     def starting(self, name: str, done: int, total: int) -> None:
         left = f"about {_duration(self._seconds_left)} left"
@@ -62,6 +64,7 @@ class VerifyProgress(Watcher):
             write(f"Progress: {printable(text)}\n", err=True)
 
     def found(self, run: Run) -> None:
+        run = without_secrets(run)
         if not (self._shows_findings and run.cause):
             return
         lines = [

@@ -4,7 +4,7 @@ import json
 import logging
 import shlex
 import sys
-from urllib.parse import quote_plus
+from urllib.parse import quote, quote_plus
 
 import pytest
 from click.testing import CliRunner
@@ -27,8 +27,8 @@ from replica.sql_engine.engine import connect
 
 @pytest.fixture(autouse=True)
 def own_passwords(monkeypatch):
-    monkeypatch.setattr(redaction, "_KNOWN", set())
-    monkeypatch.setattr(redaction, "_TABLES", set())
+    for name in ("_KNOWN", "_KEYS", "_TABLES", "_NAMES"):
+        monkeypatch.setattr(redaction, name, set())
 
 
 @pytest.mark.parametrize(
@@ -254,6 +254,108 @@ def test_a_command_without_a_password_is_unchanged(words):
 def test_a_known_password_is_hidden_in_other_spellings(password, text, expected):
     redaction.hide(password)
     assert redacted(text) == expected
+
+
+MARKED = [
+    "load --api-key {} --table events",
+    "load --api-key={}",
+    "load --key {}",
+    "load -token {}",
+    "load --db-credentials '{}'",
+    "env SERVICE_TOKEN={} load",
+    "env APIKEY='{}' load",
+    "load 'http://127.0.0.1:8/items?page=2&key={}&size=5'",
+    "load --url=https://api.test/items?client_token={}",
+    "load http://127.0.0.1:8/hooks/{}/items",
+    "load https://chat.test/api/webhooks/1234/{}",
+    "load https://chat.test/services/T0001/B0001/{}",
+    "load https://api.test/v1/token/{}/items",
+    "load https://{}@git.test/repository",
+    "curl -H 'Authorization: Token {}' http://api.test",
+    "curl -H 'Authorization: {}' http://api.test",
+    "curl -H 'X-Api-Key: {}' http://api.test",
+]
+
+
+@pytest.mark.parametrize("secret", ["purple-horse-staple", "purplehorsestaple"])
+@pytest.mark.parametrize("place", ["words", "shell", "setup"])
+@pytest.mark.parametrize("command", MARKED)
+def test_a_key_or_token_is_hidden_in_the_command_and_wherever_it_is_printed(command, place, secret):
+    given, shown = command.format(secret), command.format("[HIDDEN]")
+    if place == "words":
+        redaction.learn_command(shlex.split(given))
+        assert shlex.split(redacted_command(shlex.split(given))) == shlex.split(shown)
+    elif place == "shell":
+        redaction.learn_command(["sh", "-c", given])
+        assert repeated(command=("sh", "-c", given))[-1] == shown
+    else:
+        redaction.learn(given)
+        assert shown in repeated(setup=given)
+    assert redacted(f"refused /v2/{secret}/x") == "refused /v2/[HIDDEN]/x"
+
+
+@pytest.mark.parametrize(
+    ("text", "secret"),
+    [
+        ("POST /hooks/{}/items?page=1", "purple-horse-staple"),
+        ("Max retries exceeded with url: /bot{}/getUpdates (Caused by", "1234:made-up_Token"),
+        ("404 for https://rpc.test/v3/{}.", "0a1b2c3d4e5f6a7b"),
+        ("https://ping.test/{}/fail", "00000000-1111-2222-3333-444444444444"),
+        ("{{'api_key': '{}', 'page': 2}}", "made-up-value"),
+        ("Client(access_token='{}')", "made-up-value"),
+        ("Command '['load', '--api-key', '{}']' failed", "made-up-value"),
+        ("curl -u {}: https://api.test", "sk_made_up_value"),
+    ],
+)
+def test_a_secret_that_only_the_output_has_is_hidden_by_its_place(text, secret):
+    assert redacted(text.format(secret)) == text.format("[HIDDEN]")
+    assert redacted(text.format("[HIDDEN]")) == text.format("[HIDDEN]")
+
+
+@pytest.mark.parametrize("variable", ["API_TOKEN", "stripe_key", "APP_CREDENTIALS", "DB_PASS"])
+def test_a_token_in_the_environment_is_hidden_with_escapes_and_when_cut(monkeypatch, variable):
+    monkeypatch.setenv(variable, token := "made+up=T0ken:0123456789")
+    encoded = quote(token, safe="")
+    copies = [token, encoded, encoded.lower().replace("t0", "T0"), quote(encoded), token[:14], token[-14:]]
+    assert redacted(" ".join(copies)) == " ".join(["[HIDDEN]"] * len(copies))
+    assert redacted(f"{token[:7]}… {encoded[:10]}... …{token[-6:]}") == "[HIDDEN]… [HIDDEN]... …[HIDDEN]"
+
+
+def test_the_secrets_of_a_url_and_the_lines_of_a_key_in_the_environment_are_hidden(monkeypatch):
+    monkeypatch.setenv("API_URL", "http://ann:made-up-one@api.test/hooks/made-up-two/items?key=made-up-three")
+    monkeypatch.setenv("SIGNING_KEY", "first+line\nsecond+line")
+    text = r"made-up-one made-up-two made-up-three api.test 'first+line\nsecond+line'"
+    assert redacted(text) == r"[HIDDEN] [HIDDEN] [HIDDEN] api.test '[HIDDEN]\n[HIDDEN]'"
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "load --key id --unique-key customer_id --order-key customer_id,created_at --sort-key anything",
+        "load --insert_deduplication_token batch-0001 'http://h/?insert_deduplication_token=batch-0001'",
+        'load --token "$API_TOKEN" --api-key ${KEY} --verbose-token --table events',
+        "load http://api.test/v1/order-line-items/measurements2024.csv?page_token=abcdefgh",
+        'File "/srv/hooks/load_events.py": sorted(rows, key=itemgetter), token=os.environ["A"]',
+        "SELECT created_at FROM customer_events WHERE user_key='customer-42' AND tiny",
+    ],
+)
+def test_names_settings_and_short_values_stay_visible(monkeypatch, text):
+    for name, value in {
+        "UNIQUE_KEY": "toDate(created_at)",
+        "A_KEY": "customer_events",
+        "B_KEY": "created_at",
+    }.items():
+        monkeypatch.setenv(name, value)
+    monkeypatch.setenv("API_TOKEN", "tiny")
+    redaction.learn("CREATE TABLE customer_events (customer_id Decimal(9, 2), `created_at` Date) ENGINE = Log")
+    words = shlex.split(text) if text.startswith("load") else ["python", "-c", text]
+    redaction.learn_command(words)
+    assert shlex.split(redacted_command(words)) == words
+    assert redacted(text) == text
+
+
+def test_the_option_key_of_verify_stays_visible():
+    assert redacted("--key orders=number: no such table") == "--key orders=number: no such table"
 
 
 STATEMENTS = [

@@ -9,8 +9,8 @@ from tests.support import clickhouse_18, clickhouse_26
 
 @pytest.fixture(autouse=True)
 def own_passwords(monkeypatch, no_clock_tick):
-    monkeypatch.setattr(redaction, "_KNOWN", set())
-    monkeypatch.setattr(redaction, "_TABLES", set())
+    for name in ("_KNOWN", "_KEYS", "_TABLES", "_NAMES"):
+        monkeypatch.setattr(redaction, name, set())
 
 
 @pytest.fixture(scope="session")

@@ -1,0 +1,142 @@
+"""No form of a report has a secret. All secrets here are made up."""
+
+import json
+import sys
+import threading
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+import pytest
+from click.testing import CliRunner
+
+from clickhouse_sim import testing
+from clickhouse_sim.access import redaction
+from clickhouse_sim.cli.actions import verify as actions
+from clickhouse_sim.cli.main import main
+from clickhouse_sim.verify.coverage import Cells
+from clickhouse_sim.verify.options import BadOptions
+from clickhouse_sim.verify.report import Cause, Difference, Report, Run, StatementSummary, Step, Verdict
+from clickhouse_sim.verify.verification import Interrupted
+from tests.clickhouse_sim.verify.programs import PRELUDE, TABLE
+
+TOKEN = "demo-Env-T0ken-123"
+PAGES = """
+import itertools, json
+from urllib.error import HTTPError
+for page in itertools.count(1):
+    try: rows = json.load(urlopen(f"{sys.argv[1]}&page={page}"))
+    except HTTPError as error: rows = print("stopping at", error.url, error)
+    if not rows: break
+    retry(rows)
+"""
+
+
+@pytest.fixture(autouse=True)
+def own_secrets(monkeypatch, tmp_path, no_clock_tick):
+    for name in ("_KNOWN", "_KEYS", "_TABLES", "_NAMES"):
+        monkeypatch.setattr(redaction, name, set())
+    monkeypatch.setenv("API_TOKEN", TOKEN)
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "schema.sql").write_text(TABLE)
+
+
+@pytest.fixture
+def published(tmp_path):
+    """Return the exit code, and the output with the files for JUnit and HTML."""
+
+    def published(*arguments):
+        files = ["--schema", "schema.sql", "--junit", "out.xml", "--html", "out.html"]
+        result = CliRunner().invoke(main, ["verify", *files, *arguments], catch_exceptions=False)
+        return result.exit_code, [result.output, *((tmp_path / name).read_text() for name in ("out.xml", "out.html"))]
+
+    return published
+
+
+def leaking_report():
+    difference = Difference("default.events", (), ("created_at", "name"), 1, 2, 0, 1, 0, (), (f"7\t{TOKEN}",))
+    run = Run(
+        *("lost-response", 1, Verdict.DUPLICATED, f"load {TOKEN}"),
+        cause=Cause("changed-token", f"The token of created_at is '{TOKEN}'.", "Keep it."),
+        differences=(difference,),
+        steps=(Step("program", "r1", TOKEN, "request", 1, 1),),
+        statements=(StatementSummary(1, "r1", "INSERT", "OK", f"Cannot parse {TOKEN[:9]}…"),),
+        confirm=TOKEN,
+        settle=TOKEN,
+    )
+    coverage = [Cells("lost-response", Verdict.DUPLICATED)]
+    return Report("load", "26.1", 0, runs=[run], notes=[f"It sent {TOKEN}."], coverage=coverage)
+
+
+@pytest.mark.parametrize("is_interrupted", [False, True])
+@pytest.mark.parametrize("output", ["text", "json"])
+def test_every_text_of_a_report_and_of_an_early_finding_is_redacted(monkeypatch, published, output, is_interrupted):
+    def verify(options, schema, progress, watcher):
+        report = leaking_report()
+        if watcher:
+            watcher.found(report.runs[0])
+        if is_interrupted:
+            raise Interrupted(report)
+        return report
+
+    monkeypatch.setenv("UNIQUE_KEY", "created_at")
+    monkeypatch.setattr(actions, "verify", verify)
+    _, texts = published(*(["--format", "json"] if output == "json" else []), "--", "load")
+    assert ("Found after" in texts[0]) == (output == "text")
+    for text in texts:
+        assert "The token of created_at is" in text
+        assert "demo-" not in text
+
+
+def test_the_python_api_returns_and_raises_no_secret(monkeypatch):
+    def refuse(*arguments):
+        raise BadOptions(f"--setup printed {TOKEN}")
+
+    monkeypatch.setattr(actions, "verify", lambda *arguments: leaking_report())
+    report = testing.verify(["load"])
+    assert "demo-" not in json.dumps(report.record())
+    assert report.runs[0].differences[0].extra_sample == ("7\t[HIDDEN]",)
+    assert report.verdict is report.runs[0].verdict is Verdict.DUPLICATED
+    monkeypatch.setattr(actions, "verify", refuse)
+    with pytest.raises(BadOptions, match=r"^--setup printed \[HIDDEN\]$"):
+        testing.verify(["load"])
+
+
+class Pages(BaseHTTPRequestHandler):
+    def do_GET(self):
+        page = int(self.path.rpartition("=")[2])
+        body = json.dumps([{"id": page}] if page < 3 else []).encode()
+        self.send_response(200)
+        self.send_header("Content-Length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body)
+
+    def log_message(self, *arguments):
+        pass
+
+
+@pytest.fixture
+def api():
+    with ThreadingHTTPServer(("127.0.0.1", 0), Pages) as server:
+        threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
+        yield f"127.0.0.1:{server.server_port}"
+        server.shutdown()
+
+
+@pytest.mark.slow
+def test_the_secrets_of_a_url_and_of_options_are_in_no_report(published, api, tmp_path):
+    (tmp_path / "pages.py").write_text(PRELUDE + PAGES)
+    script = f"{sys.executable} pages.py http://{api}/hooks/purple-horse-staple/items?key=demoKey123"
+    command = ["sh", "-c", script, "loader", "--api-key", "demoArg456", "--token", "demoArg789"]
+    code, texts = published("--fail-fast", "--faults", "source-503", "--source", api, "--", *command)
+    assert code == 1
+    for text in texts:
+        assert "GET /hooks/[HIDDEN]/items?key=" in text
+        assert [secret for secret in ("purple", "staple", "demoKey", "demoArg") if secret in text] == []
+
+
+@pytest.mark.slow
+def test_a_token_of_the_environment_is_not_in_the_quoted_output(published):
+    code, texts = published("--", sys.executable, "-c", "import os; raise OSError(os.environ['API_TOKEN'])")
+    assert code == 3
+    for text in texts:
+        assert "OSError: [HIDDEN]" in text
+        assert TOKEN not in text
