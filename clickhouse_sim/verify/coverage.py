@@ -11,19 +11,26 @@ NOT_SELECTED, OTHER_PART, NO_RESTART = "not-selected", "other-part", "no-restart
 NOT_AVAILABLE = "not-available"  # with --against
 # Gaps that cannot be accepted.
 NO_BASELINE, NOT_RUN, BEHIND_FINDING = "no-baseline", "not-run", "behind-finding"
+EARLIER_WARNING = "earlier-warning"  # in the stored report of a release that passed beside warnings
 
 BUDGET = "budget"
 GAPS = (
     "added-rows",
     BUDGET,
     "clock-partition",
+    "clock-value",
     "dead-letter",
     "driver-failed",
     "ended-lag",
+    "equal-rows",
     "gave-up",
     "late-insert",
+    "later-statements",
+    "needs-model",
     "not-fired",
     "not-settled",
+    "order-dependent",
+    "other-writer",
     "outside-proxy",
     "random-sharding-key",
     "restart-failed",
@@ -34,7 +41,10 @@ GAPS = (
     "skipped-shard",
     "timeout",
     "unchecked-total",
+    "uncompared-rows",
     "unfaulted-source",
+    "unread-input",
+    "unsupported-statement",
     "unwatched",
 )
 """The gaps that `--accept` takes."""

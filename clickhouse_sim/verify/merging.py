@@ -8,9 +8,18 @@ from dataclasses import replace
 from typing import Any
 
 from clickhouse_sim.faults.catalog import FAULTS
-from clickhouse_sim.verify.coverage import NO_RESTART, OTHER_PART, Cells
+from clickhouse_sim.verify.coverage import EARLIER_WARNING, NO_RESTART, OTHER_PART, Cells, Verdict, verdict_of
 from clickhouse_sim.verify.options import BadOptions
-from clickhouse_sim.verify.report import EARLIER_VERSION, Report, Run, Service, Split, StatementSummary, VariantRuns
+from clickhouse_sim.verify.report import (
+    EARLIER_VERSION,
+    Cause,
+    Report,
+    Run,
+    Service,
+    Split,
+    StatementSummary,
+    VariantRuns,
+)
 from clickhouse_sim.verify.reports.text_report import report_lines
 from replica.api.commands.serialization import from_record
 
@@ -23,7 +32,9 @@ def parse_part(name: str, data: bytes) -> Report:
     try:
         record = json.loads(data)
         report = _report(record)
-        is_intact = report.verdict == record["verdict"] and bool(list(report_lines(report)))
+        is_intact = verdict_of(report.coverage, report.accepted) == record["verdict"]
+        _turn_warnings_into_gaps(report)
+        is_intact = is_intact and bool(list(report_lines(report)))
     except (ValueError, TypeError, KeyError, AttributeError, RecursionError):
         is_intact = False
     if not is_intact:
@@ -66,6 +77,17 @@ def _add_coverage(report: Report, promoted: int) -> None:
         report.coverage.append(Cells(run.fault, run.verdict, run.gap, inserts, statements))
     report.accepted, report.stated = [NO_RESTART], [EARLIER_VERSION]
     report.set_runs(runs)
+
+
+def _turn_warnings_into_gaps(report: Report) -> None:
+    """Complete a report up to version 0.7.0, which could pass beside a warning."""
+    for warning in report.warnings:
+        cause = Cause(
+            EARLIER_WARNING, " ".join(warning.split()), "Verify again with this release, which names the gap."
+        )
+        report.coverage.append(Cells("", Verdict.INCONCLUSIVE, EARLIER_WARNING))
+        report.runs.append(Run("", 0, Verdict.INCONCLUSIVE, "", cause, gap=EARLIER_WARNING))
+    report.warnings = []
 
 
 def merged(parts: Mapping[str, Report]) -> Report:

@@ -207,11 +207,12 @@ class Service:
 
 @dataclass(slots=True)
 class Report:
-    """The verdict follows from `coverage` and the `accepted` gaps alone. `unjudged` has the runs with such a gap.
+    """The verdict follows from `coverage` and the `accepted` gaps. `unjudged` has the runs with such a gap.
 
     `inserts`, `rows`, `statements`, `refused` and `sent` describe the run without faults. `stated` names the options
-    that state the right result. `assumed` and `untested` are short phrases that limit a pass, and `warnings` and
-    `notes` are sentences. `hint` says why runs went one at a time.
+    that state the right result. `assumed` and `untested` are short phrases that limit a pass, and `notes` are
+    sentences that state facts. A doubt is a gap: only earlier releases wrote `warnings`, and each prevents a pass.
+    `hint` says why runs went one at a time.
 
     An entry of `runs` can stand for several `executions` of the program, and each of those for several `starts`.
     At most `jobs` ran at once. The first of `assumed` is the deployment, and the next three matter most.
@@ -251,7 +252,10 @@ class Report:
 
     @property
     def verdict(self) -> Verdict:
-        return verdict_of(self.coverage, self.accepted)
+        verdict = verdict_of(self.coverage, self.accepted)
+        if self.warnings and verdict is Verdict.EXACTLY_ONCE:
+            return Verdict.INCONCLUSIVE
+        return verdict
 
     @property
     def passed(self) -> bool:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 import sys
 import time
 from collections.abc import Callable, Collection, Generator, Iterator, Mapping, Sequence
@@ -16,7 +15,6 @@ from clickhouse_sim.access.redaction import learn, learn_command, redacted_comma
 from clickhouse_sim.faults.catalog import FAULTS, Fault
 from clickhouse_sim.verify.backends import Backend
 from clickhouse_sim.verify.backends.authority import Authority
-from clickhouse_sim.verify.backends.clock.partitions import clock_partitions
 from clickhouse_sim.verify.backends.model.backend import ModelBackend
 from clickhouse_sim.verify.backends.server.backend import ServerBackend
 from clickhouse_sim.verify.coverage import (
@@ -35,7 +33,6 @@ from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.schedule import Conditions, Injection, parse_schedule
 from clickhouse_sim.verify.history.tables import Stated
 from clickhouse_sim.verify.options import BadOptions, Options, without_password
-from clickhouse_sim.verify.oracle import limits
 from clickhouse_sim.verify.oracle.clean_runs import (
     judge_clean,
     judge_repetition,
@@ -43,14 +40,14 @@ from clickhouse_sim.verify.oracle.clean_runs import (
     remembers_progress,
     with_other_addresses,
 )
-from clickhouse_sim.verify.oracle.clock_values import Clock, clock_notes
 from clickhouse_sim.verify.oracle.judgement import Judgement, inconclusive
 from clickhouse_sim.verify.plan.stages import Purpose, Stages
 from clickhouse_sim.verify.plan.sweeps import Decision
 from clickhouse_sim.verify.plan.table import Ending, Plan, tabulated
+from clickhouse_sim.verify.remarks import assumptions, gaps_of_tasks, notes_of_baseline, notes_of_tasks
 from clickhouse_sim.verify.report import SEVERAL, Cause, Report, Run, Split, VariantRuns
 from clickhouse_sim.verify.run.baseline import Baseline
-from clickhouse_sim.verify.run.daemon import daemon_advice, daemon_assumptions
+from clickhouse_sim.verify.run.daemon import daemon_advice
 from clickhouse_sim.verify.run.execution import Execution
 from clickhouse_sim.verify.run.jobs import Backends
 from clickhouse_sim.verify.run.observe import Work, observe
@@ -66,10 +63,6 @@ from clickhouse_sim.verify.run.time_limit import TimeLimit
 from clickhouse_sim.verify.services import check_sources, service_gaps, services_of
 
 __all__ = ["Interrupted", "Progress", "Watcher", "runs", "verify"]
-
-NO_SHARING = "copies of the program that run at once do not affect each other (--jobs 1 runs one at a time)"
-WARM = "a start from an interpreter with the libraries already imported is like any other (--cold avoids it)"
-ALIKE = "alike cells did not run: a loop handles each error in the same way at every batch (--exhaustive runs them)"
 
 _CLOCK_TICK_SECONDS = 1.0
 _NOTICEABLE_BACKOFF_SECONDS = 0.4
@@ -192,7 +185,6 @@ class _Verification:
         """Run the program twice, and judge both runs. Return None if there are no expected rows to rely on."""
         options, report = self.options, self.report
         self.progress("no fault", 0, 0)
-        started = time.time()
         if not (first := self._first_run(backend)):
             return None
         self.shortcuts.prepare(backend, first)
@@ -201,16 +193,15 @@ class _Verification:
         if not (second := self._second_run(backend, first)):
             return None
         baseline = Baseline(options, first, second, self.work)
-        clean, again, clock = baseline.clean, baseline.again, Clock(started, time.time())
+        clean, again = baseline.clean, baseline.again
         self._describe(clean)
-        hashes_defaults = bool(options.against) or options.clickhouse_version != "current"
-        report.notes += clock_notes(clean, again, clock, hashes_defaults=hashes_defaults)
         report.notes += baseline.notes
         judgements = baseline.judgements(backend, self.shortcuts.launcher())
         if not (self._add_clean(clean, judgements[0]) and self._add_clean(again, judgements[1])):
             return None
-        self._add_limits(baseline)
-        self.fixed += map(self._gap, (*limits.gaps(clean, second.tables, options), *clock_partitions(clean, clock)))
+        report.notes += notes_of_baseline(options, clean)
+        report.assumed += assumptions(options, clean.topology, report.clickhouse_version)
+        self.fixed += map(self._gap, baseline.gaps())
         return baseline
 
     def _first_run(self, backend: Backend) -> Observation | None:
@@ -239,20 +230,6 @@ class _Verification:
         if self._add_clean(first, judge_rows(first)):
             self._add_clean(second, judgement)
         return None
-
-    def _add_limits(self, baseline: Baseline) -> None:
-        """Add the warnings, notes and assumptions that follow from the runs without faults."""
-        options, report, clean = self.options, self.report, baseline.clean
-        report.warnings += [*limits.warnings(clean, baseline.keys), *baseline.warnings]
-        second_part = clean.history.statements[clean.history.first_part :]
-        if options.more_input and not any(statement.has_rows for statement in second_part):
-            report.warnings.append("The program inserted nothing after --more-input. Check that it reads that input.")
-        if options.against:
-            report.warnings += limits.proxy_warnings(clean)
-        else:
-            report.notes += limits.deployment_advice(clean)
-        report.assumed += limits.assumptions(clean, options, report.clickhouse_version)
-        report.assumed[1:1] = daemon_assumptions(options)
 
     def _observe(self, backend: Backend, first: Stated | None) -> Observation:
         launcher = self.shortcuts.launcher(is_first=first is None)
@@ -292,8 +269,6 @@ class _Verification:
         plan = Plan(options, baseline.clean, baseline.again, baseline.places)
         if options.faults:
             self.fixed += [self._without_place(fault) for fault, cells in plan.own.items() if not cells]
-        for service in plan.turns.in_background:
-            report.assumed.insert(1, f"the requests to {service} that recur stand for the others, which vary")
         with self.backends.borrowed() as backend:
             mode = self.shortcuts.choose(baseline, backend, sum(map(len, plan.own.values())))
         report.hint = self.shortcuts.hint
@@ -311,7 +286,8 @@ class _Verification:
             results = yield from self._collect(
                 plan, baseline, Mode(baseline.run_seconds, self.shortcuts.serial_launcher())
             )
-        self._add_notes(results)
+        seconds_for_plan = self.seconds_for_plan if report.gaps()[BUDGET] else 0.0
+        report.notes += notes_of_tasks(baseline.clean, results, seconds_for_plan)
         # A value such as the date may have changed since the start.
         if any(run.differences for run in report.runs) and (self.limit.has_finding or self.limit.seconds_left()):
             last = self._observe_again(baseline)
@@ -387,9 +363,8 @@ class _Verification:
         cut_gap = BUDGET if self.limit.is_budget else NOT_RUN
         endings = _endings([*_undecided(results, cut_gap), *decisions], stages.leaders)
         self._name_services(plan, baseline, results.values())
-        fixed = [*self.fixed, *map(self._gap, service_gaps(self.options, self.report))]
-        if cause := next((result.ended_lag for result in results.values() if result.ended_lag), None):
-            fixed.append(self._gap(cause))
+        gaps = [*service_gaps(self.options, self.report), *gaps_of_tasks(results.values())]
+        fixed = [*self.fixed, *map(self._gap, gaps)]
         whole_runs = [*fixed, *(decision.run for decision in decisions if decision.run and not decision.cells)]
         self.report.coverage = [
             *map(_cell_of, whole_runs),
@@ -405,29 +380,6 @@ class _Verification:
         report.why_unwatched = shortcuts.why_unwatched
         if shortcuts.has_hidden_process():
             report.why_unwatched = "one of its processes does not let verify watch it"
-
-    def _add_notes(self, results: Sequence[Result]) -> None:
-        report = self.report
-        report.notes += dict.fromkeys(note for result in results for note in result.notes)
-        if scratch := list(dict.fromkeys(table for result in results for table in result.scratch)):
-            names = limits.listed(scratch)
-            report.notes.append(f"Scratch tables were left behind and not compared: {names}.")
-        if reason := next((result.no_failover for result in results if result.no_failover), ""):
-            report.assumed.insert(1, f"CLICKHOUSE_URL stays on one server after a fault, because {reason}")
-        if report.gaps()[BUDGET] and self.seconds_for_plan:
-            report.notes.append(f"The whole plan needs about {math.ceil(self.seconds_for_plan / 60 + 0.5)} min.")
-        if report.jobs > 1:
-            report.assumed.append(NO_SHARING)
-        if report.warm_starts:
-            report.assumed.append(WARM)
-        if any(cells.alike for cells in report.coverage):
-            report.assumed.append(ALIKE)
-        if any(result.has_outwaited for result in results):
-            delay = f"{self.options.delay:g} s"
-            report.assumed.insert(1, f"no request takes over {delay} (a longer --delay tests the client's timeout)")
-            report.assumed.append(
-                "statements of one shape have the same timeout: it was tested at the first and last"
-            )
 
 
 def _undecided(results: Mapping[Task, Result], gap: str) -> Iterator[Decision]:

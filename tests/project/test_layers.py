@@ -28,7 +28,7 @@ PACKAGES = {
         verify.run.process verify.run.services verify.run.daemon verify.run.redelivery verify.run.feed
         verify.run.observe verify.run.time_limit verify.run.confirmation
         verify.run.search.knowledge verify.run.search.triggers verify.run.search
-        verify.run.scheduling verify.run verify.services verify.verification verify.merging
+        verify.run.scheduling verify.run verify.services verify.remarks verify.verification verify.merging
         cli.__init__ cli.output cli.actions cli.commands cli._released cli.main cli.entry testing __main__
     """,
 }

@@ -25,7 +25,7 @@ from replica.protocol.plurals import counted
 _LEFT_OUT = {NOT_SELECTED: "that the options leave out", OTHER_PART: "of other parts", NO_RESTART: "by --no-restart"}
 _CONFIRM = "Confirm on ClickHouse:"
 _PASS_ASSUMPTIONS = 3
-_PASS_REMARKS = 3  # with the forecast on stderr, a pass then has ten lines
+_PASS_NOTES = 3  # with the forecast on stderr, a pass then has ten lines
 _LISTED_FAULTS = 8
 _REFUSALS = 5
 _LINE_WIDTH = 110
@@ -56,10 +56,9 @@ def report_lines(report: Report, *, verbose: bool = False) -> Iterator[str]:
 
 
 def _pass_lines(report: Report) -> Iterator[str]:
-    """A warning is always shown. Notes and assumptions are left out as far as the screen requires."""
-    warnings = list(_warnings(report))
+    """Notes and assumptions are left out as far as the screen requires."""
     notes = list(_notes(report))
-    shown = notes[: max(0, _PASS_REMARKS - len(warnings))]
+    shown = notes[:_PASS_NOTES]
     yield from shown
     left_out = []
     if hidden := len(notes) - len(shown):
@@ -71,7 +70,6 @@ def _pass_lines(report: Report) -> Iterator[str]:
         yield f"Assumed: {_flat(report.assumed[0])}{more}"
         yield from (f"  - {_flat(phrase)}" for phrase in report.assumed[1 : 1 + _PASS_ASSUMPTIONS])
     yield from _service_lines(report)
-    yield from warnings
     yield conclusion(report)
 
 
@@ -142,7 +140,7 @@ def remarks(report: Report) -> Iterator[str]:
         yield "Assumed:"
         yield from (f"  - {_flat(phrase)}" for phrase in report.assumed)
     yield from _service_lines(report)
-    yield from _warnings(report)
+    yield from (f"Warning: {_flat(warning)}" for warning in report.warnings)
 
 
 def _service_lines(report: Report) -> Iterator[str]:
@@ -152,7 +150,7 @@ def _service_lines(report: Report) -> Iterator[str]:
         if service.error_responses:
             answer = "faulted, including HTTP error responses"
         elif service.faulted:
-            answer = "faulted, but only connections failed. No error response was tested"
+            answer = "faulted, but only connections failed"
         else:
             answer = f"not faulted, because {service.reason}"
         addresses[answer].append(service.address)
@@ -171,10 +169,6 @@ def _notes(report: Report) -> Iterator[str]:
         if BUDGET in report.accepted:
             yield "Note: --accept budget applies only once the program has survived a failed statement."
         yield "Hint: The plan did not fit into --budget. Raise it, shorten the input, or use --split."
-
-
-def _warnings(report: Report) -> Iterator[str]:
-    return (f"Warning: {_flat(warning)}" for warning in report.warnings)
 
 
 def _flat(text: str) -> str:
@@ -268,6 +262,7 @@ def run_lines(run: Run) -> Iterator[str]:
         yield from (f"Output: {shortened(line, _LINE_WIDTH)}" for line in error_lines(run.output)[-1:])
     if run.gap in GAPS:
         yield f"Gap:    {run.gap}. To pass without these cells, use --accept {run.gap}."
-    yield f"Repeat: {run.repeat}"
+    if run.repeat:
+        yield f"Repeat: {run.repeat}"
     if run.confirm:
         yield f"{_CONFIRM} {run.confirm}"

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable
 from dataclasses import replace
+from functools import partial
 from itertools import pairwise
 
 from clickhouse_sim.verify.backends import Backend
+from clickhouse_sim.verify.backends.clock.partitions import clock_partitions
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.schedule import Conditions
 from clickhouse_sim.verify.history.scope import CURRENT_TIME
@@ -23,14 +26,17 @@ from clickhouse_sim.verify.oracle.clean_runs import (
     judge_rows,
     suspect_inserts,
 )
+from clickhouse_sim.verify.oracle.clock_values import Clock, clock_values
 from clickhouse_sim.verify.oracle.comparison import differences, resolved_keys
 from clickhouse_sim.verify.oracle.judgement import PASSED, Judgement, judge_stated
 from clickhouse_sim.verify.oracle.keys import automatic_keys, with_repeatable_columns
-from clickhouse_sim.verify.oracle.limits import is_sequential, later_statements
+from clickhouse_sim.verify.oracle.limits import gaps, is_sequential, later_statements
 from clickhouse_sim.verify.oracle.table_choice import selected, without_scratch
 from clickhouse_sim.verify.plan.places import Places
 from clickhouse_sim.verify.plan.traits import Traits
+from clickhouse_sim.verify.report import Cause
 from clickhouse_sim.verify.run.daemon import longest_backoff
+from clickhouse_sim.verify.run.inputs import input_texts
 from clickhouse_sim.verify.run.observe import Work, observe
 from clickhouse_sim.verify.run.process.launcher import Launcher
 from clickhouse_sim.verify.run.search.experiment import Experiment, Superseded
@@ -45,7 +51,7 @@ class Baseline:
         self.work = work
         self.run_seconds = min(first.exit.seconds, second.exit.seconds)
         self._options = options
-        self.warnings: list[str] = []  # from `judgements`
+        self._later_statements: Cause | None = None  # from `judgements`
         self._raw = (first.tables, second.tables)
         first.history.keep_common_words(second.history)
         self.places = Places(first.history, second.history)
@@ -56,6 +62,15 @@ class Baseline:
         self._given = {table: key for table, key in given.items() if table in self.clean.tables.contents}
         automatic, self.notes = automatic_keys(self._given, *tables)
         self.keys = {**automatic, **with_repeatable_columns(self._given, *tables)}
+        started = time.time() - (time.monotonic() - first.history.started)
+        self._clock = Clock(started, time.time())
+        self._clock_values = clock_values(
+            self.clean,
+            self.again,
+            self._clock,
+            partial(input_texts, options, started),
+            hashes_defaults=bool(options.against) or options.clickhouse_version != "current",
+        )
         # A time that the server computes may not show in the final rows, as in a staging table.
         described = (*first.history.definitions, *(statement.facts for statement in first.history.statements))
         has_clock = any(CURRENT_TIME.fullmatch(function) for facts in described for function in facts.functions)
@@ -93,10 +108,18 @@ class Baseline:
             return CLIENT_TIMEOUT, repetition  # one that the server did not notice
         judgement = judge_rows(self.clean, self._deduplication(backend, launcher) if repetition.passed else None)
         if repetition.passed and judgement.passed and self.clean.exit.stopped_at:
-            longer = self.observe(backend, launcher, Conditions(lingers=True))
+            longer = self.observe(backend, launcher, Conditions(lingers=True, vocabulary=self._conditions.vocabulary))
             repetition = judge_lingering(self.clean, longer, self.keys)
-            self.warnings += later_statements(self.clean, longer, self._options)
+            self._later_statements = later_statements(self.clean, longer)
         return judgement, judge_stated(self.again) if repetition.passed else repetition
+
+    def gaps(self) -> list[Cause]:
+        """Return the gaps that the runs without faults show. Call after `judgements`."""
+        causes = [*gaps(self.clean, self._raw[1], self._options), *clock_partitions(self.clean, self._clock)]
+        causes += self._clock_values.gaps()
+        if self._later_statements:
+            causes.append(self._later_statements)
+        return causes
 
     def _deduplication(self, backend: Backend, launcher: Launcher) -> Judgement:
         """Judge what deduplication has done to the first run."""
@@ -142,7 +165,8 @@ class Baseline:
                 limit.check()
             return work.counted(self._observe(backend, launcher, conditions, check))
 
-        known = Knowledge(self.clean, self.traits, longest_backoff(self._options), patience)
+        backoff = longest_backoff(self._options)
+        known = Knowledge(self.clean, self.traits, backoff, patience, clock_values=self._clock_values)
         conditions = replace(self._conditions, trusts_record=trusts_record)
         return Experiment(run, conditions, known, self._given, self.keys)
 

@@ -87,13 +87,6 @@ def daemon_advice(options: Options) -> Iterator[str]:
         )
 
 
-def daemon_assumptions(options: Options) -> Iterator[str]:
-    """State what every run waits for. The longer waits of some runs prove nothing about the others."""
-    if options.is_daemon:
-        yield f"the daemon retries within {_BACKOFF_SECONDS + options.linger:g} s (--linger adds time)"
-        yield "when it is stopped, it has nothing left to write, and no later statement would fail (--linger)"
-
-
 class _Goal:
     """The query of `--until`."""
 

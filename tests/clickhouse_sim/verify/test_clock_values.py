@@ -1,12 +1,15 @@
-"""A note names the values that a retry could compute again after a minute, hour or day has ended."""
+"""A value that a retry could compute again in a later minute, hour or day is a gap, if the result relies on it."""
 
-import json
+import os
+import time
 from datetime import UTC, datetime, timedelta, timezone
 
 import pytest
 
+from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.oracle.clock_values import Clock
-from tests.clickhouse_sim.verify.programs import PASSED, PIPELINE, events, finding
+from clickhouse_sim.verify.run.inputs import input_texts
+from tests.clickhouse_sim.verify.programs import PASSED, PIPELINE, events, failures, finding
 
 COARSE = {
     "date": lambda now: f"{now:%Y-%m-%d}",
@@ -51,31 +54,106 @@ def test_other_dates_ids_and_precise_times_are_not_coarse(values, is_current):
     assert (clock.is_coarse(values), clock.is_current(values)) == (False, is_current)
 
 
+NOON = datetime(2031, 1, 1, 12, tzinfo=UTC).timestamp()
+
+
+@pytest.mark.parametrize(
+    ("token", "expected"),
+    [
+        ("load-2031-01", True),
+        ("2031-W01/7", True),
+        ("12:00-7", True),
+        (f"{int(NOON) // 300}-7", True),
+        (f"{int(NOON) + 10}-7", True),
+        (f"{int(NOON) + 7}-7", False),
+        ("2031-01-20", False),
+        ("2030-11", False),
+        ("events-0-1200", False),
+    ],
+)
+def test_an_id_may_name_any_current_period(token, expected):
+    clock = Clock(NOON, NOON + 9)
+    assert clock.names_period([token]) == expected
+    assert clock.times_in([token]) or not expected
+
+
+def test_only_the_same_time_in_another_notation_is_equal():
+    times_in = Clock(NOON, NOON + 9).times_in
+    assert times_in(["load-20310101"]) == times_in(["01.01.2031"]) == times_in(["2031-01-01 00:00:00.000"])
+    assert times_in(["203101011200-7"]) == times_in([f'{{"at": {int(NOON)}.0}}'])
+    assert not times_in(["load-20310101"]) & times_in(["2031-01-01 11:59:07"])
+
+
+def test_the_input_is_what_the_commands_name_without_comments_and_output(tmp_path, monkeypatch):
+    files = {
+        "load.py": '"""Docstring."""\n# comment\nimport helper\nopen("load.log")',
+        "helper.py": 'glob("data/*.csv")',
+        "data/first.csv": "row",
+        "fill.sh": "pushed",
+        "unnamed.csv": "unnamed",
+        "load.log": "logged",
+    }
+    folder = tmp_path / "folder"
+    (folder / "data").mkdir(parents=True)
+    for name, text in files.items():
+        (folder / name).write_text(text)
+        os.utime(folder / name, (0, 200 if name == "load.log" else 0))
+    monkeypatch.setattr(os, "environ", {"DAY": "2031-01-01"})
+    options = Options(("python", str(folder / "load.py"), "argument"), setup="sh fill.sh", workdir=folder)
+    found = " ".join(input_texts(options, started=100))
+    assert all(word in found for word in ("argument", "first.csv", "row", "pushed", "2031-01-01"))
+    assert not any(word in found for word in ("Docstring", "comment", "unnamed", "logged", "folder"))
+
+
 TODAY = "today = time.strftime('%Y-%m-%d'); ROWS = [each | {'day': today} for each in EVENTS]\n"
 DAY = events("MergeTree", "name String, day Date")
 DEFAULT = events("MergeTree", "name String, day Date MATERIALIZED today()")
 NOW = events("MergeTree", "name String, at DateTime DEFAULT now()") + " PARTITION BY toYYYYMM(at)"
+STAMPED = events("MergeTree", "at DateTime") + " PARTITION BY toYYYYMM(at)"
 TOKEN = "insert_deduplication_token"
+STAMP = "def stamped(): return [{'id': 1, 'at': int(time.time())}]\n"
+KILLS = f"""{PIPELINE}while insert(EVENTS, {TOKEN}='a', query_id=ID): run(f"KILL QUERY WHERE query_id = '{{ID}}'")"""
 CASES = {
-    "column": (DAY, "retry(ROWS)", "current", ["`day` of default.events", "another block id"]),
-    "column with a token": (DAY, f"retry(ROWS, {TOKEN}='a')", "current", []),
-    "token": (DAY, f"retry(EVENTS, {TOKEN}=today + ':1')", "current", [f"The {TOKEN} for default.events"]),
-    "partition": (DAY + " PARTITION BY day", f"retry(ROWS, {TOKEN}='a')", "current", ["`day`", "another partition"]),
-    "hashed default": (DEFAULT, "retry(EVENTS)", "24.8", ["`day`", "another block id"]),
-    "default that is not hashed": (DEFAULT, "retry(EVENTS)", "current", []),
+    "minute in a token": (DAY, f"retry(EVENTS, {TOKEN}=time.strftime('%Y%m%d%H%M-0'))", "clock-value"),
+    "column": (DAY, "retry(ROWS)", "clock-value"),
+    "column with a token": (DAY, f"retry(ROWS, {TOKEN}='a')", ""),
+    "column of a replaced row": (DAY.replace("MergeTree", "ReplacingMergeTree"), "retry(ROWS)", ""),
+    "partition": (DAY + " PARTITION BY day", f"retry(ROWS, {TOKEN}='a')", "clock-partition"),
+    "time that a retry keeps": (STAMPED, f"{STAMP}retry(stamped(), {TOKEN}='a')", ""),
+    "time that a retry renews": (STAMPED, f"{STAMP}while insert(stamped(), {TOKEN}='a'): pass", "clock-partition"),
+    "query id that is used": (DAY, f"ID = 'load-' + today\n{KILLS}", "clock-value"),
+    "query id as a label": (DAY, "retry(EVENTS, query_id='load-' + today)", ""),
+    "default that is not hashed": (DEFAULT, "retry(EVENTS)", ""),
 }
+ONE_RETRY = "--key events=id --faults lost-response --position 1"
+
+
+def gaps(result):
+    found = [run["gap"] for run in failures(result)]
+    assert result.exit_code == (3 if found else 0)
+    return found
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("schema", "program", "version", "words"), CASES.values(), ids=CASES)
-def test_a_value_from_the_clock_is_noted_and_passes(verify, schema, program, version, words):
-    # With the key and a fault before the commit, the verdict is the same if midnight passes meanwhile.
-    result = verify(f"--key events=id --faults lost-request --clickhouse-version {version}", TODAY + program, schema)
-    assert finding(result) == PASSED
-    notes = json.loads(result.stdout)["notes"]
-    assert len(notes) == bool(words)
-    assert all(each in notes[0] for each in words)
-    assert any("same minute" in phrase for phrase in json.loads(result.stdout)["assumed"])
+@pytest.mark.parametrize(("schema", "program", "gap"), CASES.values(), ids=CASES)
+def test_a_value_from_the_clock_is_a_gap_if_the_rows_rely_on_it(verify, schema, program, gap):
+    assert gaps(verify(ONE_RETRY, TODAY + program, schema)) == ([gap] if gap else [])
+
+
+@pytest.mark.slow
+def test_an_earlier_release_hashes_a_default_from_the_clock(verify):
+    options = f"{ONE_RETRY} --clickhouse-version 24.8"
+    assert gaps(verify(options, "retry(EVENTS)", DEFAULT)) == ["clock-value"]
+    assert gaps(verify(f"{options} --accept clock-value", "retry(EVENTS)", DEFAULT)) == []
+
+
+@pytest.mark.slow
+def test_todays_date_in_the_input_is_no_gap(verify, tmp_path):
+    (tmp_path / "day.txt").write_text(time.strftime("%Y-%m-%d"))
+    program = (
+        f"day = open('{tmp_path}/day.txt').read(); retry([{{'id': 1, 'day': day}}], {TOKEN}=day.replace('-', ''))"
+    )
+    assert gaps(verify(ONE_RETRY, program, DAY + " PARTITION BY day")) == []
 
 
 @pytest.mark.slow

@@ -151,14 +151,6 @@ def test_only_a_job_log_may_have_rows_from_each_start(verify, program, verdict):
     assert any("job log" in note for note in report(result)["notes"]) == (verdict == "exactly once")
 
 
-def test_a_row_that_is_stored_twice_in_every_run_gets_a_warning(verify):
-    schema = STAGING + "CREATE MATERIALIZED VIEW v TO stage AS SELECT * FROM events"
-    result = default(verify, "put('events', 1); put('stage', 1)", schema, "--faults lag --format pretty")
-    warning, verdict = result.stdout.splitlines()[-2:]
-    assert warning.startswith("Warning: Without any fault, default.stage has 1 duplicate row")
-    assert (verdict.startswith("PASSED"), "exactly once" in result.stdout) == (True, False)
-
-
 def test_a_lagging_replica_may_execute_an_alter_on_cluster(verify, monkeypatch):
     monkeypatch.setattr("replica.ddl_queue.worker._INITIATOR_FIRST_SECONDS", 3600)  # a client would time out
     program = "put('stage', 1, insert_quorum=2); put('stage', 2); run('SYSTEM SYNC REPLICA {} stage')\n"

@@ -9,16 +9,15 @@ from tests.clickhouse_sim.verify.programs import TABLE, finding
 pytestmark = pytest.mark.slow
 
 
-def test_assumptions_name_what_has_no_effect_or_is_not_compared(verify):
+def test_a_note_names_what_has_no_effect(verify):
     schema = (
         f"{TABLE}; CREATE ROLE r; CREATE TABLE radio (k UInt8) ENGINE = Kafka; CREATE TABLE s (k UInt8) ENGINE = Set;"
         "INSERT INTO s VALUES (1); CREATE TABLE locks (k UInt8) ENGINE = KeeperMap('/locks') PRIMARY KEY k"
     )
     report = json.loads(verify("--faults lost-request --position 1", "retry(EVENTS)", schema).stdout)
     assert report["rows"] == {"default.events": 6, "default.s": 1}
-    keeper_map, declared = report["assumed"][-2:]
-    assert declared == "these declarations have no effect: Kafka table default.radio, role r"
-    assert keeper_map.startswith("the rows written to default.locks do not matter")
+    assert report["notes"] == ["These declarations have no effect: Kafka table default.radio, role r."]
+    assert report["exit_code"] == 0
 
 
 def test_a_retry_duplicates_the_rows_of_a_join_table(verify):

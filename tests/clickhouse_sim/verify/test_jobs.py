@@ -11,7 +11,6 @@ from click.testing import CliRunner
 
 from clickhouse_sim.cli.main import main
 from clickhouse_sim.faults import catalog
-from clickhouse_sim.verify import verification
 from clickhouse_sim.verify.backends.model import contents
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.verification import runs
@@ -41,7 +40,7 @@ def summary(result):
         result.exit_code,
         *found,
         report["notes"],
-        set(report["assumed"]) - {verification.NO_SHARING},
+        report["assumed"],
         sorted(report["untested"]),
     )
 
@@ -124,7 +123,7 @@ def test_a_file_that_comes_and_goes_in_the_working_directory_ends_the_jobs(verif
     program = "while insert(EVENTS): open('resume', 'w').close(); os.remove('resume')"
     report = json.loads(verify("--faults lost-request,read-only --jobs 2", program).stdout)
     assert ["work changed" in note for note in report["notes"]] == [True]
-    assert verification.NO_SHARING not in report["assumed"]
+    assert report["why_serial"]
 
 
 @pytest.mark.slow
@@ -137,7 +136,7 @@ sys.exit(bool(insert(EVENTS)))
 """
     result = verify("--faults lost-request --restart --jobs 2", program)
     assert (finding(result), len((tmp_path / "starts").read_text())) == (PASSED, starts)
-    assert verification.NO_SHARING in json.loads(result.stdout)["assumed"]
+    assert json.loads(result.stdout)["jobs"] == 2
 
 
 def test_an_abandoned_verification_kills_the_programs_of_its_jobs(tmp_path):

@@ -99,13 +99,14 @@ if insert(EVENTS): {first}; time.sleep(1.5); {RESEND}"""
     assert cause(program, until=ALL_ROWS.replace("6", "7"), faults="lost-response", timeout=5)[0] == "duplicated"
 
 
-def test_a_poll_after_the_last_write_gets_a_warning_or_faults(monkeypatch):
+def test_a_poll_after_the_last_write_is_a_gap_or_gets_faults(monkeypatch):
     monkeypatch.setattr(daemon, "_BACKOFF_SECONDS", 0.1)
     monkeypatch.setattr(daemon, "_LINGER_SECONDS", 2.5)
     program = f"retry(EVENTS); time.sleep(1.5)\ntry: sql('SELECT 7')\nexcept OSError: sql('SELECT 7'); {RESEND}"
     options = {"until_idle": 0.2, "faults": "lost-request"}
     report = report_of(program + SERVE, **options)
-    assert "such as SELECT 7" in report.warnings[0]
+    [[gap]] = report.findings()
+    assert (gap.gap, "such as SELECT 7" in gap.cause.explanation) == ("later-statements", True)
     monkeypatch.setattr(daemon, "_LINGER_SECONDS", 0)
     assert cause(program, linger=2.5, statement=2, **options)[0] == "duplicated"
 

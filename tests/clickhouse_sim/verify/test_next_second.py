@@ -234,10 +234,10 @@ def test_the_waits_of_mere_retries_do_not_grow_with_the_batches(verify, clock):
     assert waits[0] == waits[1] > 0
 
 
-def test_a_short_timeout_without_timestamps_gets_a_note(verify, clock):
+def test_a_short_timeout_without_timestamps_is_a_gap(verify, clock):
     clock.outlasts_client = True
     result = verify("--faults lost-response", IMPATIENT + "retry(EVENTS)")
-    assert finding(result) == PASSED
+    assert finding(result) == ("inconclusive", "short-timeout")
     assert "times out in less than a second" in result.stdout
 
 

@@ -11,7 +11,6 @@ from clickhouse_sim.verify.history.reactions import reactions
 from clickhouse_sim.verify.merging import merged, parse_part
 from clickhouse_sim.verify.reports.html_report import html_page
 from clickhouse_sim.verify.reports.text_report import report_lines
-from clickhouse_sim.verify.verification import ALIKE
 from replica.api.errors import ClickHouseError
 from replica.api.fault_points import ConnectionDropped, ProxyError
 from tests.clickhouse_sim.verify.constructed import ClientTimeout, verified
@@ -76,9 +75,7 @@ def test_errors_that_are_all_retried_share_their_runs(verify):
     assert report.executions == len(runs) + 2 <= 32 < complete.executions
     assert ("proxy-504-after", "inserts", 2) in cells(report, lambda row: row.alike == "lost-response")
     assert "proxy-504-after" in fired(all_runs) - fired(runs)
-    assert ALIKE in report.assumed
     assert not cells(complete, lambda row: row.alike)
-    assert ALIKE not in complete.assumed
 
 
 def test_only_cells_whose_fault_fired_count_as_right(verify):

@@ -176,7 +176,6 @@ def test_a_pass_names_refusals_assumptions_and_accepted_gaps():
         accepted=["gave-up", "not-selected"],
         refused=[refused, replace(refused, number=5)],
         assumed=["failover routing", "one shard"],
-        warnings=["Twice."],
     )
     assert report_text(whole, verbose=True).splitlines()[2:] == [
         "  no fault                      1 right",
@@ -187,7 +186,6 @@ def test_a_pass_names_refusals_assumptions_and_accepted_gaps():
         "Assumed:",
         "  - failover routing",
         "  - one shard",
-        "Warning: Twice.",
         "PASSED: the same rows as without faults in 2 cells (2 runs). "
         "Accepted without a check: 1 cell with the gap gave-up, 2 cells that the options leave out.",
     ]
@@ -208,19 +206,19 @@ def test_the_retry_that_succeeds_is_shown_however_far_it_is():
     assert sum("INSERT INTO t" in line for line in lines) == 2
 
 
-def test_a_pass_fits_in_ten_lines_and_keeps_its_warnings():
-    whole = report(assumed=["one shard", *"abcde"], notes=["First.", "Second.", "Third."], warnings=["Twice."])
+def test_a_pass_fits_in_ten_lines():
+    whole = report(assumed=["one shard", *"abcde"], notes=["First.", "Second.", "Third.", "Fourth."])
     assert report_text(whole).splitlines()[1:-1] == [
         "Note: First.",
         "Note: Second.",
+        "Note: Third.",
         "Assumed: one shard (--verbose has 1 more note and 2 more assumptions)",
         "  - a",
         "  - b",
         "  - c",
-        "Warning: Twice.",
     ]
     for complete in (report_text(whole, verbose=True), html_page(whole), junit_xml(whole)):
-        assert "Third." in complete
+        assert "Fourth." in complete
         assert "- e" in complete
 
 

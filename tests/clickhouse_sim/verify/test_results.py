@@ -1,7 +1,5 @@
 """Loaders that rely on more than ClickHouse guarantees about a successful result."""
 
-import json
-
 import pytest
 
 from clickhouse_sim.faults import results
@@ -90,12 +88,6 @@ def test_a_parameterized_view_that_pages_needs_a_total_order(verify, order, caus
     view = f"CREATE VIEW page AS SELECT id FROM stage ORDER BY {order} LIMIT 3 OFFSET {{start:UInt8}}"
     program = PIPELINE + "for n in (0, 3): put('events', *run(f'SELECT id FROM page(start = {n})').split())"
     assert finding(verify("--faults reordered-result", program, f"{SCHEMA};{view}"))[1] == cause
-
-
-def test_a_function_whose_order_no_fault_changes_is_a_stated_assumption(verify):
-    program = f"{PIPELINE}put('events', run('SELECT argMax(id, id) FROM stage'))"
-    assumed = json.loads(verify("--faults lag", program, SCHEMA).stdout)["assumed"]
-    assert "the order in which rows are read does not matter to argMax" in assumed
 
 
 def test_a_short_result_without_an_order_need_not_have_the_first_rows(verify):

@@ -122,12 +122,11 @@ def test_a_retry_after_a_client_timeout_without_a_fault_is_inconclusive(verify, 
 
 
 @pytest.mark.parametrize(("second", "token", "copies"), [("EVENTS", 2, 6), ("EVENTS", 1, 0), ("BATCHES[0]", 2, 2)])
-def test_rows_that_are_stored_twice_without_a_fault_get_a_warning(verify, second, token, copies):
+def test_rows_that_are_stored_twice_without_a_fault_are_a_gap(verify, second, token, copies):
     program = f"retry(EVENTS, insert_deduplication_token=1); retry({second}, insert_deduplication_token={token})"
     result = verify("--faults read-only --position 1", program)
-    assert finding(result) == PASSED
-    warnings = [each.partition(". ")[0] for each in json.loads(result.stdout)["warnings"]]
-    assert warnings == ([f"Without any fault, default.events has {copies} duplicate rows"] if copies else [])
+    assert finding(result) == (("inconclusive", "equal-rows") if copies else PASSED)
+    assert (f"default.events has {copies} duplicate rows" in result.stdout) == bool(copies)
 
 
 def test_a_retry_in_smaller_native_blocks_is_named(verify):

@@ -99,7 +99,6 @@ def test_the_faults_of_a_send_queue_run_by_default_and_lose_nothing(verify):
     assert finding(result) == PASSED
     report = json.loads(result.stdout)
     assert faults <= {run["fault"] for run in report["runs"]}
-    assert any("rows wait in a send queue" in phrase for phrase in report["assumed"])
 
 
 def test_power_loss_takes_queued_rows_unless_they_are_synced(verify):

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Set
 
-from clickhouse_sim.verify.oracle.limits import OTHER_WRITER
 from clickhouse_sim.verify.report import Cause
 from replica.api.commands import STREAM_ENGINES, CreateRefreshableView, CreateSpecialTable
 from replica.api.errors import OnlyDeclared
@@ -55,7 +54,7 @@ def declarations(views: Views) -> Iterator[str]:
 
 
 def other_writers(views: Views, used: Set[str]) -> Iterator[Cause]:
-    """Yield a note for each stream or refreshable view that would add rows to one of the `used` tables."""
+    """Yield a gap for each stream or refreshable view that would add rows to one of the `used` tables."""
     writers = {
         f"refreshable view {view.database}.{view.table}": _filled_by(view, views) for view in refreshable(views)
     }
@@ -65,7 +64,8 @@ def other_writers(views: Views, used: Set[str]) -> Iterator[Cause]:
     for writer, names in writers.items():
         if shared := sorted(used & {".".join(name) for name in names}):
             why = f"In production, the {writer} also writes to {shared[0]}. It did not run here."
-            yield Cause(OTHER_WRITER, why, "The verdict covers only the program's own rows.")
+            remedy = "Check that the program neither removes that writer's rows nor takes them for its own."
+            yield Cause("other-writer", why, f"{remedy} Or give it a table of its own.")
 
 
 def _filled_by(view: CreateRefreshableView, views: Views) -> list[Name]:

@@ -7,8 +7,10 @@ from dataclasses import dataclass, field, replace
 
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.schedule import Conditions, Schedule
+from clickhouse_sim.verify.oracle.clock_values import ClockValues
 from clickhouse_sim.verify.oracle.judgement import Judgement
 from clickhouse_sim.verify.plan.traits import Traits
+from clickhouse_sim.verify.report import Cause
 
 Outcome = tuple[Observation, Judgement]
 
@@ -48,7 +50,8 @@ class Lesson:
 
     patience: Patience = field(default_factory=Patience)  # merged with the one so far
     ends_backoff: bool = False  # the longer wait for a retry was in vain, so later runs do not get it
-    note: str = ""  # for the report
+    note: str = ""  # a fact for the report
+    gap: Cause | None = None  # a doubt about the whole program
 
 
 @dataclass(slots=True)
@@ -60,16 +63,20 @@ class Knowledge:
     longest_backoff: float
     patience: Patience
     notes: list[str] = field(default_factory=list)
+    gaps: list[Cause] = field(default_factory=list)
+    clock_values: ClockValues | None = None
     of_others: Callable[[], Patience] = Patience  # of all tasks that have ended, also since this one began
     is_superseded: Callable[[], bool] | None = None  # the current run is abandoned once this returns True
 
     def learn(self, lesson: Lesson) -> None:
-        """Add a lesson. This is the only place where `patience` and `notes` change."""
+        """Add a lesson. This is the only place where `patience`, `notes` and `gaps` change."""
         self.patience = self.patience.merged(lesson.patience)
         if lesson.ends_backoff:
             self.patience = replace(self.patience, backoff=0.0)
         if lesson.note:
             self.notes.append(lesson.note)
+        if lesson.gap:
+            self.gaps.append(lesson.gap)
 
 
 @dataclass(slots=True)

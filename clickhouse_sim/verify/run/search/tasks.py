@@ -57,8 +57,9 @@ class Task:
 
 @dataclass(slots=True)
 class Result:
-    """`scratch` are tables that a run left behind. See `Experiment` for `no_failover`, `ended_lag` and `patience`.
+    """`gaps` concern the whole program, and no single cell. `scratch` are tables that a run left behind.
 
+    See `Experiment` for `no_failover`, `ended_lag` and `patience`.
     With `may_share_state`, the program was restarted and kept any checkpoint outside its own folder. With
     `is_cut`, the time limit left cells undecided. `reactions` and `entangled` are for `Stages`. An
     interim result has no decisions, and its task is still running.
@@ -66,9 +67,9 @@ class Result:
 
     decisions: list[Decision] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
+    gaps: list[Cause] = field(default_factory=list)
     scratch: list[str] = field(default_factory=list)
     may_share_state: bool = False
-    has_outwaited: bool = False
     is_cut: bool = False
     reactions: dict[Injection, Reaction] = field(default_factory=dict)
     entangled: set[Injection] = field(default_factory=set)
@@ -117,6 +118,7 @@ class Worker:
         except OutOfTime:
             result.is_cut = True
         result.notes += experiment.known.notes
+        result.gaps += experiment.known.gaps
         result.patience = experiment.known.patience
         return replace(result, no_failover=experiment.no_failover, ended_lag=experiment.ended_lag)
 
@@ -251,13 +253,13 @@ class Worker:
             result.notes.append(f"{table} gets rows only after a fault, as an error log does, and was not compared.")
         for table in judgement.start_logs:
             result.notes.append(
-                f"{table} gets rows in each start, as a job log does, so those of a restart were not counted as "
-                "duplicates. If it holds data, check it with --assert."
+                f"{table} gets rows in each start, as a job log does, so those of a restart are no duplicates."
             )
         kept = {*judgement.error_logs, *(difference.table for difference in judgement.differences)}
         result.scratch += [name for name in seen.leftovers.contents if name not in kept]
         result.may_share_state |= bool(seen.exit.restarts) and not seen.exit.has_used_state
-        result.has_outwaited |= bool(seen.history.outwaited)
+        if judgement.passed and (clock_values := self._experiment.known.clock_values):
+            result.gaps += clock_values.gaps_in(seen)
         if judgement.passed and (timing := Timing.of(seen)):
             result.timings.append(timing)
 

@@ -128,10 +128,17 @@ def test_a_fault_between_the_steps_of_an_insert_cannot_be_confirmed(verify, opti
     assert {(run["verdict"], run["confirm"]) for run in runs} == {(verdict, "")}
 
 
-def test_the_report_warns_that_a_quorum_was_always_reached(verify, reference):
+def test_a_quorum_that_is_always_reached_is_a_gap(verify, reference):
     result = verify(f"{reference.both} --faults quorum-timeout", HTTP + UNMET_QUORUM, STAGING)
-    assert finding(result) == PASSED
-    assert "Insert 1 can fail before it has its quorum" in json.loads(result.stdout)["warnings"][0]
+    assert finding(result) == ("inconclusive", "needs-model")
+    assert "Insert 1 can fail before it has its quorum" in result.stdout
+
+
+def test_an_insert_into_two_partitions_is_a_gap_unless_other_faults_are_selected(verify, reference):
+    schema, program = STAGING.replace("ORDER BY id", "PARTITION BY id ORDER BY id"), HTTP + "put('events', 1, 2)"
+    result = verify(f"{reference.both} --faults session-lost-after-commit", program, schema)
+    assert finding(result) == ("inconclusive", "needs-model")
+    assert finding(verify(f"{reference.both} --faults lost-request", program, schema)) == PASSED
 
 
 @pytest.mark.parametrize(("sync", "expected"), [(0, ("duplicated", "unfinished-mutation")), (1, PASSED)])

@@ -11,6 +11,7 @@ from clickhouse_sim.verify.history.schedule import Conditions, Injection, Schedu
 from clickhouse_sim.verify.history.statements import Statement
 from clickhouse_sim.verify.oracle.judgement import inconclusive
 from clickhouse_sim.verify.plan.order import LEADING
+from clickhouse_sim.verify.report import Cause
 from clickhouse_sim.verify.run.search.knowledge import Lesson, Outcome, Patience, Search
 
 _FIRST_WRITE_PHASE = 0.2  # the timestamp is taken shortly before, and must be in the same second
@@ -147,7 +148,10 @@ def next_second(search: Search) -> Iterator[Conditions]:
     if any(hit.injection.fault.name in _RECOVERY_FAULTS for hit in seen.hits):
         if search.traits.only_retries(seen):
             schedule = _first_and_last(schedule)
-        yield replace(search.basis, schedule=schedule, next_second=True, always_waits=True)
+        conditions = replace(search.basis, schedule=schedule, next_second=True, always_waits=True)
+        yield conditions
+        if search.passed and search.runs[-1].history.has_left_early:  # as in `second_chance`
+            yield conditions
 
 
 def after_other_second(search: Search, other: Outcome) -> Outcome:
@@ -161,12 +165,14 @@ def after_other_second(search: Search, other: Outcome) -> Outcome:
 
 
 def lesson_of_other_second(search: Search, other: Outcome) -> Lesson:
-    if not _could_not_wait(other):
+    """Add a gap if the program has not outlasted the wait twice in a row."""
+    if not (_could_not_wait(other) and search.runs[-1].history.has_left_early):
         return Lesson()
-    return Lesson(
-        note="The program times out in less than a second, so its retries may all have come within one. If they use "
-        "the time, as in a query id, raise the client's timeout to two seconds."
+    why = (
+        "The program times out in less than a second, so verify could not move its recovery into a later second. "
+        "That matters if it uses the time, as in a query id."
     )
+    return Lesson(gap=Cause("short-timeout", why, "Raise the client's timeout to two seconds for the verification."))
 
 
 def _could_not_wait(outcome: Outcome) -> bool:

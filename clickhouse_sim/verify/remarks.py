@@ -1,0 +1,88 @@
+"""What a report says beside its cells.
+
+| verify knows                                                  | The report has |
+|---------------------------------------------------------------|----------------|
+| A sign of a fault in this program, or an untested part of it  | A gap          |
+| A fact about this verification that leaves no doubt           | A note         |
+| Something that no run can show, for any program               | An assumption  |
+
+An assumption never depends on what the program did. `Baseline.gaps` has the gaps of the runs without faults.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Collection, Iterator
+
+from clickhouse_sim.verify.history.observation import Observation
+from clickhouse_sim.verify.options import Options
+from clickhouse_sim.verify.oracle.limits import listed
+from clickhouse_sim.verify.report import Cause
+from clickhouse_sim.verify.run.search.tasks import Result
+from replica.protocol.plurals import counted
+from replica.protocol.topology import Topology
+
+ASSUMPTIONS = (
+    "no outage lasts over 100 attempts or 60 s, and no client timeout is over 35 s",
+    "a retry comes while ClickHouse remembers the insert (--faults late-retry)",
+    "no server loses its disk or power (--faults lost-disk), and no source loses what it has confirmed",
+    "a late request ends by the end of its retry (--faults overtaken-request)",
+    "other input, other timing and other combinations of faults end like these (--explore)",
+    "a loop handles an error alike in every round, so that samples stand for the rest (--exhaustive)",
+    "the program's timers fire within the waits of a run (--linger, --outage-seconds)",
+    "a program that keeps no progress is never killed (--restart)",
+)
+"""A short report shows the first three."""
+
+
+def assumptions(options: Options, topology: Topology, version: str) -> Iterator[str]:
+    """Yield the deployment for which the verdict holds, the `ASSUMPTIONS`, and what the options add to them."""
+    servers = counted(sum(len(shard.replicas) for shard in topology.shards), "server")
+    release = f"ClickHouse {version} {'as configured' if options.against else 'defaults'}"
+    if options.deployment != "default":
+        release += f"; deployment {options.deployment}"
+    yield f"{release}; {options.routing} routing; {servers} in {counted(len(topology.shards), 'shard')}"
+    yield from ASSUMPTIONS
+    if options.against:
+        yield "no server crashes, and no replica exists besides those of --against"
+    if options.deployment == "cloud":
+        yield "ClickHouse Cloud behaves as documented; its own storage engine did not run"
+    if options.tables:
+        yield "the tables outside --tables do not matter"
+
+
+def gaps_of_tasks(results: Collection[Result]) -> list[Cause]:
+    """Return the gaps that runs with faults have shown for the whole program, each once."""
+    gaps = list(dict.fromkeys(gap for result in results for gap in result.gaps))
+    if ended_lag := next((result.ended_lag for result in results if result.ended_lag), None):
+        gaps.append(ended_lag)
+    return gaps
+
+
+def notes_of_baseline(options: Options, clean: Observation) -> Iterator[str]:
+    if not options.against and _has_unused_replicas(clean):
+        yield (
+            "The program writes to no replicated table, so none of its rows can be stale. For one server, use "
+            "--replicas 1. For ClickHouse Cloud, which replicates such tables, use --deployment cloud."
+        )
+    if clean.tables.without_effect:
+        yield f"These declarations have no effect: {listed(clean.tables.without_effect)}."
+
+
+def notes_of_tasks(clean: Observation, results: Collection[Result], seconds_for_plan: float) -> Iterator[str]:
+    """`seconds_for_plan` is 0 unless the plan did not fit into the budget."""
+    yield from dict.fromkeys(note for result in results for note in result.notes)
+    if scratch := list(dict.fromkeys(table for result in results for table in result.scratch)):
+        yield f"Scratch tables were left behind and not compared: {listed(scratch)}."
+    reason = next((result.no_failover for result in results if result.no_failover), "")
+    if reason and clean.has_replicated_table:  # otherwise the note on unused replicas has said so
+        yield f"CLICKHOUSE_URL stayed on one server after a fault, because {reason}."
+    if seconds_for_plan:
+        yield f"The whole plan needs about {math.ceil(seconds_for_plan / 60 + 0.5)} min."
+
+
+def _has_unused_replicas(clean: Observation) -> bool:
+    if not clean.has_replicas or clean.topology.configured.has_replicated_default or clean.tables.distributed:
+        return False
+    has_only_local_inserts = bool(clean.attempts) and not any(attempt.paths for attempt in clean.attempts)
+    return has_only_local_inserts or not clean.has_replicated_table
