@@ -6,7 +6,8 @@
 | A fact about this verification that leaves no doubt           | A note         |
 | Something that no run can show, for any program               | An assumption  |
 
-An assumption never depends on what the program did. `Baseline.gaps` has the gaps of the runs without faults.
+The assumptions differ only with the deployment and the options.
+`Baseline.gaps` has the gaps of the runs without faults.
 """
 
 from __future__ import annotations
@@ -35,13 +36,16 @@ ASSUMPTIONS = (
 """A short report shows the first three."""
 
 
-def assumptions(options: Options, topology: Topology, version: str) -> Iterator[str]:
+def assumptions(options: Options, topology: Topology, version: str, results: Collection[Result]) -> Iterator[str]:
     """Yield the deployment for which the verdict holds, the `ASSUMPTIONS`, and what the options add to them."""
     servers = counted(sum(len(shard.replicas) for shard in topology.shards), "server")
     release = f"ClickHouse {version} {'as configured' if options.against else 'defaults'}"
     if options.deployment != "default":
         release += f"; deployment {options.deployment}"
-    yield f"{release}; {options.routing} routing; {servers} in {counted(len(topology.shards), 'shard')}"
+    routing = f"{options.routing} routing"
+    if reason := next((result.no_failover for result in results if result.no_failover), ""):
+        routing = f"no failover, because {reason}"
+    yield f"{release}; {routing}; {servers} in {counted(len(topology.shards), 'shard')}"
     yield from ASSUMPTIONS
     if options.against:
         yield "no server crashes, and no replica exists besides those of --against"
@@ -69,14 +73,11 @@ def notes_of_baseline(options: Options, clean: Observation) -> Iterator[str]:
         yield f"These declarations have no effect: {listed(clean.tables.without_effect)}."
 
 
-def notes_of_tasks(clean: Observation, results: Collection[Result], seconds_for_plan: float) -> Iterator[str]:
+def notes_of_tasks(results: Collection[Result], seconds_for_plan: float) -> Iterator[str]:
     """`seconds_for_plan` is 0 unless the plan did not fit into the budget."""
     yield from dict.fromkeys(note for result in results for note in result.notes)
     if scratch := list(dict.fromkeys(table for result in results for table in result.scratch)):
         yield f"Scratch tables were left behind and not compared: {listed(scratch)}."
-    reason = next((result.no_failover for result in results if result.no_failover), "")
-    if reason and clean.has_replicated_table:  # otherwise the note on unused replicas has said so
-        yield f"CLICKHOUSE_URL stayed on one server after a fault, because {reason}."
     if seconds_for_plan:
         yield f"The whole plan needs about {math.ceil(seconds_for_plan / 60 + 0.5)} min."
 

@@ -200,7 +200,6 @@ class _Verification:
         if not (self._add_clean(clean, judgements[0]) and self._add_clean(again, judgements[1])):
             return None
         report.notes += notes_of_baseline(options, clean)
-        report.assumed += assumptions(options, clean.topology, report.clickhouse_version)
         self.fixed += map(self._gap, baseline.gaps())
         return baseline
 
@@ -286,8 +285,8 @@ class _Verification:
             results = yield from self._collect(
                 plan, baseline, Mode(baseline.run_seconds, self.shortcuts.serial_launcher())
             )
-        seconds_for_plan = self.seconds_for_plan if report.gaps()[BUDGET] else 0.0
-        report.notes += notes_of_tasks(baseline.clean, results, seconds_for_plan)
+        report.notes += notes_of_tasks(results, self.seconds_for_plan if report.gaps()[BUDGET] else 0.0)
+        report.assumed += assumptions(options, baseline.clean.topology, report.clickhouse_version, results)
         # A value such as the date may have changed since the start.
         if any(run.differences for run in report.runs) and (self.limit.has_finding or self.limit.seconds_left()):
             last = self._observe_again(baseline)

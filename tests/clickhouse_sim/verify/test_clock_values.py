@@ -112,7 +112,7 @@ NOW = events("MergeTree", "name String, at DateTime DEFAULT now()") + " PARTITIO
 STAMPED = events("MergeTree", "at DateTime") + " PARTITION BY toYYYYMM(at)"
 TOKEN = "insert_deduplication_token"
 STAMP = "def stamped(): return [{'id': 1, 'at': int(time.time())}]\n"
-KILLS = f"""{PIPELINE}while insert(EVENTS, {TOKEN}='a', query_id=ID): run(f"KILL QUERY WHERE query_id = '{{ID}}'")"""
+LOOKS_UP = f"""{PIPELINE}while insert(EVENTS, {TOKEN}='a', query_id=ID): run("SHOW PROCESSLIST")"""
 CASES = {
     "minute in a token": (DAY, f"retry(EVENTS, {TOKEN}=time.strftime('%Y%m%d%H%M-0'))", "clock-value"),
     "column": (DAY, "retry(ROWS)", "clock-value"),
@@ -121,7 +121,7 @@ CASES = {
     "partition": (DAY + " PARTITION BY day", f"retry(ROWS, {TOKEN}='a')", "clock-partition"),
     "time that a retry keeps": (STAMPED, f"{STAMP}retry(stamped(), {TOKEN}='a')", ""),
     "time that a retry renews": (STAMPED, f"{STAMP}while insert(stamped(), {TOKEN}='a'): pass", "clock-partition"),
-    "query id that is used": (DAY, f"ID = 'load-' + today\n{KILLS}", "clock-value"),
+    "query id that is used": (DAY, f"ID = 'load-' + today\n{LOOKS_UP}", "clock-value"),
     "query id as a label": (DAY, "retry(EVENTS, query_id='load-' + today)", ""),
     "default that is not hashed": (DEFAULT, "retry(EVENTS)", ""),
 }
