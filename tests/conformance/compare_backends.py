@@ -77,7 +77,7 @@ def endings_in(report):
     for cells in sorted(report.coverage, key=lambda cells: cells.verdict.severity):  # the worst comes last
         # A cell in a pause exists only if the program happened to pause there, as on a busy machine.
         is_in_pause = cells.fault in FAULTS and FAULTS[cells.fault].pause_share
-        if cells.gap != NOT_SELECTED and not is_in_pause:
+        if cells.gap not in (NOT_SELECTED, "needs-model") and not is_in_pause:
             for statement in [*map(statement_of.get, cells.inserts), *cells.statements] or [0]:
                 endings[cells.fault or NO_FAULT, statement] = cells.gap or str(cells.verdict)
     return endings

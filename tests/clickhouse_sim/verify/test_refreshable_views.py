@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from tests.clickhouse_sim.verify.programs import PASSED, TABLE, finding
+from tests.clickhouse_sim.verify.programs import TABLE, finding
 
 SCHEMA = f"""{TABLE};
 CREATE TABLE buffered AS events ENGINE = Buffer(default, events, 1, 1, 1, 1, 1, 1, 1);
@@ -40,7 +40,7 @@ def ignoring(statement):
 @pytest.mark.parametrize("deployment", ["default", "cloud"])
 def test_what_the_program_does_not_use_has_no_effect(verify, deployment):
     result = verify(f"{ONE_FAULT} --deployment {deployment}", "retry(EVENTS)", SCHEMA)
-    assert finding(result) == PASSED
+    assert finding(result) == ("inconclusive", "other-writer")
     assert json.loads(result.stdout)["rows"] == {"default.events": 6, "default.history": 0}
     assert "the S3Queue table default.inbox also writes to default.events" in result.stdout
     assert "hunter2" not in result.output
@@ -54,7 +54,7 @@ def test_the_program_can_create_them_and_share_a_target_with_append(verify):
         "CREATE MATERIALIZED VIEW IF NOT EXISTS v REFRESH EVERY 1 SECOND APPEND TO events AS SELECT * FROM far",
     )
     result = verify(ONE_FAULT, f"for text in {migration}: sql(text)\nretry(EVENTS)")
-    assert finding(result) == PASSED
+    assert finding(result) == ("inconclusive", "other-writer")
     assert "the refreshable view default.v also writes to default.events" in result.stdout
     assert "hunter2" not in result.output
 
