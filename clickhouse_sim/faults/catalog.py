@@ -6,7 +6,7 @@ it, or takes it later. docs/reference/faults.md has that table.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import Enum, Flag, auto
 
 from replica.api import errors
@@ -39,6 +39,7 @@ class Effect(Enum):
     REORDER_RESULT = auto()
     CUT_RESULT = auto()  # to the fault's `rows`
     KILL_AFTER_WAIT = auto()  # the statement hangs and fails first
+    MERGE_SOURCE = auto()  # of an INSERT … SELECT, whose response is then lost
     # These fire at a request to another service, after the statement.
     LOSE_SOURCE_REPLY = auto()
     LOSE_SOURCE_REQUEST = auto()
@@ -86,6 +87,7 @@ class Fault:
     after them. With `lasts`, it recurs for the length of an outage. With `is_late`, the client gets the `error`, and
     the statement is executed after its retry or, with `waits_for_exit`, after the program has exited. With
     `needs_retry`, a program that exits after it at an insert has given up, unless the user says that it is restarted.
+    With `is_long`, an outage or a wait is meant to outlast the program's own limit, so it runs at few places.
     """
 
     name: str
@@ -95,11 +97,13 @@ class Fault:
     statements: Kind = Kind.NONE
     error: type[ClickHouseError] = ConnectionDropped
     lasts: bool = False
+    is_long: bool = False
     is_late: bool = False
     waits_for_exit: bool = False
     is_in_result: bool = False  # it fires after the first rows of a read
     needs_retry: bool = False
     is_default: bool = True
+    is_in_rewrite: bool = False  # the kill comes while a file is being written, and not after that
     rows: int = 0
     status: int = 0  # another service answers with it, instead of refusing connections
     pause_share: float = 0.0  # it fires after this share of the program's pause before its next statement
@@ -153,7 +157,7 @@ class Fault:
     def needs_verify(self) -> bool:
         if self.lasts or self.waits_for_exit or self.ends_program or self.changes_result or self.hits_source:
             return True
-        return self.effect in (Effect.LAG, Effect.DELAY_DDL, Effect.LOSE_POWER)
+        return self.is_long or self.effect in (Effect.LAG, Effect.DELAY_DDL, Effect.LOSE_POWER, Effect.MERGE_SOURCE)
 
     @property
     def needs_model(self) -> bool:
@@ -235,6 +239,21 @@ def _fail(
 
 def _outage(name: str, point: Point, error: type[ClickHouseError], statements: Kind, what: str) -> Fault:
     return Fault(name, point, Effect.FAIL, f"{what}, for several attempts", statements, error, lasts=True)
+
+
+def _long_outage(name: str, point: Point, error: type[ClickHouseError], statements: Kind, what: str) -> Fault:
+    description = f"{what}, until the program gives up"
+    return Fault(name, point, Effect.FAIL, description, statements, error, lasts=True, is_long=True)
+
+
+def _long_stall(name: str, outcome: str) -> Fault:
+    description = f"An insert waits until even a patient client leaves, and is {outcome}"
+    return Fault(name, _BEFORE, Effect.DELAY, description, is_long=True)
+
+
+def _long_source_outage(name: str, what: str, status: int = 0) -> Fault:
+    description = f"{what}, until the program gives up"
+    return Fault(name, _AFTER, Effect.SOURCE_OUTAGE, description, is_long=True, status=status)
 
 
 def _in_result(name: str, error: type[ClickHouseError], what: str) -> Fault:
@@ -451,6 +470,24 @@ FAULTS = {
         _late("proxy-504-late", "A proxy returns status 504", GatewayTimeout, _CHANGES),
         _late("timeout-exceeded-late", "An asynchronous insert times out", errors.TimeoutExceeded, Kind.NONE),
         _late("slow-request", "The request waits until the client leaves", ConnectionDropped, _CHANGES, Effect.DELAY),
+        _long_outage(
+            "long-outage", _BEFORE, ConnectionDropped, Kind.ANY, "The connection closes before each statement"
+        ),
+        _long_outage(
+            "long-too-many-parts-outage",
+            Point.BEFORE_WRITE,
+            errors.TooManyParts,
+            Kind.NONE,
+            "Inserts into the table fail with TOO_MANY_PARTS",
+        ),
+        replace(_long_stall("long-slow-request", "executed after its retry"), is_late=True),
+        _long_stall("long-stall", "dropped"),
+        Fault(
+            "merge-before-retry",
+            _AFTER,
+            Effect.MERGE_SOURCE,
+            "The response to an INSERT … SELECT is lost, and its source merges before the retry",
+        ),
         # Few pipelines survive the rest.
         Fault(
             "overtaken-request",
@@ -497,6 +534,15 @@ FAULTS = {
             "The program is killed between two changes of its files after a write, and restarted",
             Kind.WRITE,
             is_default=False,
+        ),
+        Fault(
+            "kill-program-in-rewrite",
+            _AFTER,
+            Effect.KILL_IN_CHECKPOINT,
+            "The program is killed while a file that it rewrites after a write is empty, and restarted",
+            Kind.WRITE,
+            is_default=False,
+            is_in_rewrite=True,
         ),
         _stop_program("stop-program", "during a statement that succeeds"),
         _stop_program("stop-program-early-in-pause", "early in its pause between two statements", 0.25),
@@ -551,6 +597,8 @@ FAULTS = {
             "An HTTP source answers with 429, for several attempts",
             status=429,
         ),
+        _long_source_outage("long-source-outage", "Another service closes and refuses all connections"),
+        _long_source_outage("long-source-503-outage", "An HTTP source answers with 503", 503),
         Fault(
             "kill-program-before-source-request",
             _AFTER,

@@ -345,7 +345,7 @@ class Firing(ABC):
     def _begin_outage(self, fault: Fault, table: str) -> None:
         """Make the following attempts fail too. Only the first one may have had an effect."""
         lasting = fault if fault.is_before else replace(fault, point=Point.INSERT_RECEIVED, statements=Kind.ANY)
-        self._outages[lasting, table] = Outage(self._options.outage_attempts, self._options.outage_seconds, failed=1)
+        self._outages[lasting, table] = Outage.begun_by(fault, self._options)
 
     def _has_timed_out(self, hit: Hit) -> bool:
         """Return True if the error comes too late. A program with threads also leaves when another request fails."""
@@ -415,6 +415,8 @@ class Firing(ABC):
             await self._continue_hang(hang, hang.fails_at if now < hang.fails_at else hang.ends_at, server, table)
         for (fault, affected), outage in list(self._outages.items()):
             is_affected = fault.point is point and (bool(fault.statements) or affected == table)
+            if fault.is_long and self._has_given_up(statement, fault):
+                continue
             if is_affected and self._would_only_exit(statement, fault):
                 del self._outages[fault, affected]
             elif is_affected and outage.fails_attempt():
@@ -426,6 +428,12 @@ class Firing(ABC):
         while self._hang is hang and self._history.restarts == hang.start and time.monotonic() < fails_at:
             await asyncio.sleep(_POLL_SECONDS)
         await self._fire(replace(hang.fault, effect=Effect.FAIL), server, table)
+
+    def _has_given_up(self, statement: Statement, fault: Fault) -> bool:
+        """Return True if the program has restarted or moved on since the fault, so that it has shown its limit."""
+        failed = next(hit.statement for hit in reversed(self.hits) if hit.injection.fault.name == fault.name)
+        is_later_write = not statement.is_read and statement.usual_number > failed.usual_number
+        return statement.start > failed.start or is_later_write
 
     def _would_only_exit(self, statement: Statement, fault: Fault) -> bool:
         """Return True if this would be the first error of a restart, and has ended an earlier start."""

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field, replace
 
 from clickhouse_sim.faults.held_requests import await_release, lose_client
 from clickhouse_sim.sql.request import Client
-from clickhouse_sim.verify.history.schedule import Conditions, Injection
+from clickhouse_sim.verify.history.schedule import Conditions, Injection, delay_of
 from clickhouse_sim.verify.history.statements import Statement
 from clickhouse_sim.verify.options import Options
 
@@ -56,7 +56,7 @@ class LateRequests:
     ) -> bool:
         """Return False if the program waited for the request. Otherwise call `on_failure` when it has left."""
         fault = cell.fault
-        if not await lose_client(fault, client, self._options.delay, lambda: self._is_over):
+        if not await lose_client(fault, client, delay_of(fault, self._options), lambda: self._is_over):
             self._forget(statement)
             return False
         on_failure()

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from clickhouse_sim.faults.catalog import Effect
-from clickhouse_sim.verify.explain.remedies import start_over, subject
+from clickhouse_sim.verify.explain.remedies import REPEATABLE_COPY, start_over, subject
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.statements import Hit, Statement
 from clickhouse_sim.verify.report import Cause
@@ -141,10 +141,12 @@ def interrupted_create(seen: Observation) -> Cause | None:
             )
         else:
             continue
+        filling = "Give that INSERT … SELECT an ORDER BY ALL and an insert_deduplication_token."
+        if hit.statement.reads:
+            filling = REPEATABLE_COPY
         return Cause(
             "interrupted-create",
             f"{subject(hit.statement)} failed while it inserted rows. It {effect}.",
-            "Create the table empty, and fill it with a separate INSERT … SELECT that has ORDER BY ALL and an "
-            "insert_deduplication_token.",
+            f"Create the table empty, and fill it with a separate statement. {filling}",
         )
     return None

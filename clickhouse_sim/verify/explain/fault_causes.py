@@ -106,6 +106,18 @@ def unordered_read(statement: Statement) -> Cause:
     )
 
 
+def torn_rewrite(hit: Hit) -> Cause | None:
+    change = hit.injection.change
+    if not (change and change.begins_rewrite):
+        return None
+    return Cause(
+        "torn-checkpoint",
+        f"After {hit.place}, the program was killed when it had begun to write its file {change.name!r}. A file "
+        "that is opened for rewriting is empty at that moment, and the restart found it so.",
+        "Write the checkpoint to a temporary file, and rename that over the old one.",
+    )
+
+
 def interrupted_program(seen: Observation, found: Cause) -> Cause | None:
     """Explain a restart from a checkpoint that was incomplete, or that a shutdown had advanced too far.
 
@@ -113,6 +125,8 @@ def interrupted_program(seen: Observation, found: Cause) -> Cause | None:
     """
     is_skipped = found.kind in ("dropped-in-outage", "early-checkpoint", "ignored-error", "skipped-insert")
     for hit in seen.hits:
+        if cause := torn_rewrite(hit):
+            return cause
         if change := hit.injection.change:
             return Cause(
                 "torn-checkpoint",

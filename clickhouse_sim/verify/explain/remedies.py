@@ -13,6 +13,10 @@ from clickhouse_sim.verify.oracle.deduplication import deduplication_steps, repl
 from replica.api.commands import AttachPartition, OptimizeTable, RowSource
 
 FOREGROUND = "Set distributed_foreground_insert = 1"
+REPEATABLE_COPY = (
+    "Copy with REPLACE PARTITION, or into a ReplacingMergeTree. No token stops a repeated INSERT … SELECT once its "
+    "source has merged."
+)
 _SEQUENTIAL = "select_sequential_consistency = 1"
 
 
@@ -30,6 +34,8 @@ def safe_retry(seen: Observation, clean: Observation, attempt: Attempt, *, needs
 
     A token comes with any change of tables or settings: without one, deduplication would drop equal batches.
     """
+    if _is_unprotected_copy(seen, attempt):
+        return REPEATABLE_COPY
     steps = [*key_steps(seen, clean, attempt), *deduplication_steps(seen, attempt)]
     if any(len(block.origins) > max(1, len(attempt.flushed_with)) for block in attempt.delivered):
         steps.append(f"{FOREGROUND}.")  # its send queue joins inserts
@@ -43,6 +49,15 @@ def safe_retry(seen: Observation, clean: Observation, attempt: Attempt, *, needs
     if needs_token:
         steps.append(token_step(clean, attempt.table))
     return sentences(*steps)
+
+
+def _is_unprotected_copy(seen: Observation, attempt: Attempt) -> bool:
+    """Return True for an INSERT … SELECT from a table that can merge, into one that keeps the copies of a row."""
+    if attempt.options.row_source is RowSource.DATA:
+        return False
+    target = seen.tables.contents.get(seen.tables.shown(attempt.table))
+    is_copy = any(sent.reads and attempt in sent.attempts for sent in seen.history.statements)
+    return is_copy and not (target and target.unmerged)
 
 
 def _varying_columns(seen: Observation, clean: Observation, table: str) -> set[str]:

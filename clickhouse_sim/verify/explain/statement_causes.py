@@ -162,11 +162,10 @@ def _repeated(seen: Observation, first: Statement, again: Statement, *, is_chang
 
 
 def _copy_once(seen: Observation, statement: Statement) -> str:
-    """REPLACE PARTITION can also be repeated, but removes the other rows of the partition."""
+    """REPLACE PARTITION removes the other rows of the partition, so each load needs its own."""
     is_moved = any(isinstance(command, MovePartition) for command in statement.commands)
     return sentences(
-        "Copy the rows with INSERT … SELECT … ORDER BY ALL, and an insert_deduplication_token made from the input.",
-        "" if seen.has_replicated_table else "Set non_replicated_deduplication_window = 1000 on the target.",
+        "Give each load its own partition, and copy it with REPLACE PARTITION, which can be repeated.",
         fresh_copy(seen),
         "Then drop the source's partition." if is_moved else "",
     )

@@ -10,12 +10,15 @@ from enum import Enum, auto
 
 from clickhouse_sim.faults.catalog import Effect, Fault, Kind, fault_named
 from clickhouse_sim.verify.history.usual_rows import UsualRows
-from clickhouse_sim.verify.options import BadOptions
+from clickhouse_sim.verify.options import BadOptions, Options
 from replica.api.errors import BadArguments
 
 MOST_MUTATED_PARTS = 8  # max_replicated_mutations_in_queue; each takes a run
 MOST_FILE_CHANGES = 16  # after one write, of files whose names differ only in numbers; each takes a run
+# A long fault outlasts the limits that programs usually have: a timeout of 30 s, or retries after 1, 2, … 16 s.
+_LONG_ATTEMPTS, _LONG_OUTAGE_SECONDS, _LONG_DELAY_SECONDS = 100, 60.0, 35.0
 _VARYING_BYTES, _VARYING_SHARE = 2, 0.1  # of one request in two runs, as by the digits of an id or a time
+_DEFAULTS = Options(())
 
 Place = tuple[int, int]
 """The number of a statement in the run without faults, and that of one of its inserts or 0."""
@@ -29,11 +32,15 @@ _ENTRY = re.compile(
 
 @dataclass(frozen=True, slots=True)
 class FileChange:
-    """The program wrote to, replaced or removed a file. It is the `occurrence`-th of its `kind` since a write."""
+    """The program wrote to, replaced or removed a file. It is the `occurrence`-th of its `kind` since a write.
+
+    With `begins_rewrite`, it created or first changed a file that it then wrote and closed. That empties most files.
+    """
 
     name: str
     kind: int
     occurrence: int
+    begins_rewrite: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -201,6 +208,10 @@ class Conditions:
         return all(cell.is_lag for cell in self.schedule)
 
     @property
+    def is_long(self) -> bool:
+        return any(cell.fault.is_long for cell in self.schedule)
+
+    @property
     def fails_over(self) -> bool:
         return self.routing in ("failover", "failover-in-shard")
 
@@ -229,6 +240,28 @@ def _parse_entry(entry: str) -> Injection:
     return Injection(fault, position, statement, skip=skip, turn_name=turn_name, is_recovery=bool(found["recovery"]))
 
 
+def long_outage_attempts(options: Options) -> int:
+    return round(_lengthened(options.outage_attempts, _DEFAULTS.outage_attempts, _LONG_ATTEMPTS))
+
+
+def long_outage_seconds(options: Options) -> float:
+    return _lengthened(options.outage_seconds, _DEFAULTS.outage_seconds, _LONG_OUTAGE_SECONDS)
+
+
+def long_delay(options: Options) -> float:
+    return _lengthened(options.delay, _DEFAULTS.delay, _LONG_DELAY_SECONDS)
+
+
+def delay_of(fault: Fault, options: Options) -> float:
+    """Return the seconds for which the fault keeps a client waiting."""
+    return long_delay(options) if fault.is_long else options.delay
+
+
+def _lengthened(given: float, default: float, long: float) -> float:
+    """Return a limit of the long faults. It shrinks with the option for the short ones, and is never below that."""
+    return max(given, long * min(1.0, given / default))
+
+
 @dataclass(slots=True)
 class Outage:
     """Lasts for `attempts` attempts or `seconds`, whichever ends first."""
@@ -237,6 +270,14 @@ class Outage:
     seconds: float
     failed: int = 0
     started: float = field(default_factory=time.monotonic)
+
+    @classmethod
+    def begun_by(cls, fault: Fault, options: Options) -> Outage:
+        """Return the outage of a fault that has just failed its first attempt."""
+        attempts, seconds = options.outage_attempts, options.outage_seconds
+        if fault.is_long:
+            attempts, seconds = long_outage_attempts(options), long_outage_seconds(options)
+        return cls(attempts, seconds, failed=1)
 
     def fails_attempt(self) -> bool:
         """Count an attempt, and return True if the outage still lasts."""

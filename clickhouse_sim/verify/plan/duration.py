@@ -10,7 +10,13 @@ from typing import NamedTuple
 
 from clickhouse_sim.faults.catalog import Effect, Fault
 from clickhouse_sim.verify.history.observation import Observation
-from clickhouse_sim.verify.history.schedule import Injection, Schedule
+from clickhouse_sim.verify.history.schedule import (
+    Injection,
+    Schedule,
+    delay_of,
+    long_outage_attempts,
+    long_outage_seconds,
+)
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.plan.stages import Group, Purpose
 
@@ -89,7 +95,9 @@ class Durations:
     def wait(self, cell: Injection) -> float:
         """Return the time for which the program only waits."""
         if cell.fault.effect is Effect.DELAY:
-            return self._options.delay
+            return delay_of(cell.fault, self._options)
+        if cell.fault.is_long:
+            return min(long_outage_seconds(self._options), long_outage_attempts(self._options) * self.backoff)
         if cell.fault.effect is Effect.KILL_AFTER_WAIT:
             return self._options.hang_seconds + self._lease
         if cell.fault.ends_program or cell.fault.hits_source:

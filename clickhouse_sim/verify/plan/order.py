@@ -43,6 +43,8 @@ def priority(cells: Schedule, clean: History) -> tuple[int, ...]:
     fault = cells[0].fault
     risk = min(_risk(cell, clean) for cell in cells)
     is_sweep = len(cells) > 1
+    if fault.is_long:
+        return (4,)
     if fault.effect is Effect.DELAY:  # these take longest
         return 3, not fault.is_late, risk
     if fault.name not in LIKELY or risk == _OTHER:

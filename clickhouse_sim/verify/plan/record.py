@@ -100,7 +100,8 @@ class Record:
         return self._at_places[Signal(ConnectionDropped.__name__)].get(cell.place)
 
     def is_probe(self, cell: Injection) -> bool:
-        return cell.fault.effect is Effect.FAIL and cell.fault.is_before and not cell.fault.is_late
+        fault = cell.fault
+        return fault.effect is Effect.FAIL and fault.is_before and not (fault.is_late or fault.is_long)
 
     def site(self, cell: Injection) -> Hashable:
         """The same code probably handles the errors at all places of a site. A closed connection is tried at each.
@@ -115,6 +116,8 @@ class Record:
         fault, statement = cell.fault, self._clean.statements[cell.statement - 1]
         if fault.effect is not Effect.DELAY:
             return Signal(fault.error.__name__, fault.lasts)
+        if fault.is_long:
+            return Signal("long silence")
         is_silent = fault.is_before or (statement.is_http and not statement.sends_status_early)
         return Signal("silence" if is_silent else "progress without a result")
 
@@ -148,6 +151,8 @@ class Record:
     def outcome_key(self, cell: Injection) -> Hashable | None:
         """Return a value that cells share if they must end alike, or None if only a run can show that."""
         fault = cell.fault
+        if fault.is_long and fault.effect is not Effect.DELAY:
+            return None
         if fault.effect in (Effect.KILL_AFTER_WAIT, Effect.SOURCE_OUTAGE):
             return self._key_of_long_wait(cell)
         if fault.hits_source:

@@ -10,12 +10,16 @@
 | other faults   | the cells that no reaction makes alike    |                                                |
 | stalls         | `stalled-request`                         | whether slow responses need runs               |
 | rest           | `slow-response`, and combinations         |                                                |
-| single runs    | the cells that a sweep may have masked    |                                                |
+| single runs    | the cells that a sweep may have masked,   |                                                |
+|                | and second errors after a lost response   |                                                |
 
 The order is safe because it decides only how many runs are needed. A cell leaves `_open` in one of two ways: it is
 planned, or it gets a leader with the same outcome key, which only recorded reactions can give it. If a reaction has
 not arrived when a stage is planned, the cell runs itself. The rest takes every cell that is still open, and one that
 never runs stays a gap. Only the single runs depend on earlier results to exist, so the rest awaits all of those.
+
+Nothing depends on the long faults. With enough jobs they begin first and wait beside all stages, and otherwise they
+run with the rest.
 """
 
 from __future__ import annotations
@@ -33,6 +37,7 @@ from clickhouse_sim.verify.history.statements import History
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.plan.order import LEADING, LIKELY
 from clickhouse_sim.verify.plan.record import Record, Signal
+from clickhouse_sim.verify.plan.second_errors import second_errors
 from clickhouse_sim.verify.plan.sweeps import Decision
 from clickhouse_sim.verify.plan.table import Plan
 
@@ -40,7 +45,9 @@ _PLACES_PER_CHAIN = 12  # a wrong run is divided, which takes longer the more fa
 _PLACES_PER_SITE = _PLACES_PER_CHAIN - 1  # so that a loop and its last batch share a chain
 # These find most losses at a source, and a lease makes them long.
 _FIRST_WITH_A_SOURCE = ("kill-program-before-insert", "kill-program-after-insert", "kill-program-in-outage")
+_JOBS_FOR_LONG_FAULTS = 10  # they take five jobs, or seven with a source, which the others would lack for a minute
 _STALL, _SLOW_RESPONSE = "stalled-request", "slow-response"  # each is usually alike to an earlier one
+_LONG_STALL = "long-stall"
 
 
 class Purpose(IntEnum):
@@ -62,11 +69,15 @@ class Group(NamedTuple):
     def is_delay(self) -> bool:
         return _is_delay(self.cells[0])
 
+    @property
+    def is_long(self) -> bool:
+        return self.cells[0].fault.is_long
+
 
 class Stage(NamedTuple):
     """The next stage is planned once the groups that this one `awaits` have shown their reactions.
 
-    Those may also be of an earlier stage. With `awaits_all`, every group must be decided first.
+    Those may also be of an earlier stage. With `awaits_all`, every group but a long one must be decided first.
     """
 
     groups: list[Group]
@@ -87,11 +98,12 @@ class Stages:
     """Iterate once, and `add` the awaited results of a stage before taking the next.
 
     `leaders` has the cell that runs in place of each alike one. `expected` estimates the groups of later stages.
-    With `is_concurrent`, all delays are in the first stage, where they wait beside the other runs.
+    With several `jobs`, all delays are in the first stage, where they wait beside the other runs.
     """
 
     def __init__(self, options: Options, plan: Plan, clean: History, *, is_concurrent: bool = False) -> None:
         self._is_concurrent = is_concurrent
+        self._begins_with_long = is_concurrent and (options.jobs or _JOBS_FOR_LONG_FAULTS) >= _JOBS_FOR_LONG_FAULTS
         self._is_consumer = is_consumer(options, clean)
         # After each exit, a consumer may wait for a lease. In separate runs, those waits overlap.
         self._overlaps_leases = is_concurrent and self._is_consumer
@@ -108,8 +120,11 @@ class Stages:
         self.combinations = [Group(cells, Purpose.COMBINATION) for cells in plan.combinations()]
 
     def __iter__(self) -> Iterator[Stage]:
-        if self._options.runs_every_cell:
+        options = self._options
+        if options.runs_every_cell:
             yield self._rest()
+            if not (options.faults or options.positions or options.statements or options.schedule):
+                yield Stage(self._second_errors())
             return
         yield self._first_faults()
         yield self._leading_faults()
@@ -126,7 +141,7 @@ class Stages:
         """Probes are placed by site, and a site includes the reaction to a closed connection, so that is awaited."""
         groups = self._cells(lambda cell: self._is_first(cell) or self._waits_beside_others(cell))
         self._expect(has_probes=True)
-        return Stage(groups, lambda group: not (group.is_delay or _may_await_lease(group.cells[0])))
+        return Stage(groups, lambda group: not (group.is_delay or group.is_long or _may_await_lease(group.cells[0])))
 
     def _leading_faults(self) -> Stage:
         groups = self._cells(lambda cell: cell.fault.name in LEADING)
@@ -134,12 +149,12 @@ class Stages:
         return Stage(groups)
 
     def _other_faults(self) -> Stage:
-        groups = [*self._whole_outages(), *self._cells(lambda cell: cell.fault.name not in (_STALL, _SLOW_RESPONSE))]
+        groups = [*self._whole_outages(), *self._cells(lambda cell: not _is_put_off(cell))]
         self._expect(has_probes=False)
         return Stage(groups)
 
     def _stalls(self) -> Stage:
-        return Stage(self._cells(lambda cell: cell.fault.name == _STALL))
+        return Stage(self._cells(lambda cell: cell.fault.name in (_STALL, _LONG_STALL)))
 
     def _rest(self) -> Stage:
         self.expected = []
@@ -148,7 +163,13 @@ class Stages:
 
     def _single_runs(self) -> Stage:
         """No cell is open by now. `_cells` adds those that the last sweeps have entangled."""
-        return Stage(self._cells(lambda cell: False))
+        return Stage([*self._cells(lambda cell: False), *self._second_errors()])
+
+    def _second_errors(self) -> list[Group]:
+        schedules = second_errors(self._plan.own, self._clean, self._record)
+        groups = [Group(cells, Purpose.COMBINATION) for cells in schedules if cells[0].place not in self._wrong]
+        self.combinations += groups
+        return groups
 
     def _is_first(self, cell: Injection) -> bool:
         """These find most wrong places, and the sites. A swap is the riskiest statement, so it waits for no probe."""
@@ -162,6 +183,8 @@ class Stages:
 
     def _waits_beside_others(self, cell: Injection) -> bool:
         """Long waits begin early. No reaction could make a cell with a lease alike, so none is run in vain."""
+        if cell.fault.is_long:
+            return self._begins_with_long
         if _is_delay(cell):
             return self._is_concurrent
         return self._overlaps_leases and _may_await_lease(cell)
@@ -187,7 +210,7 @@ class Stages:
         kinds: dict[Hashable, Schedule] = {}
         has_threads = self._clean.is_concurrent()
         for fault, cells in self._open.items():
-            kind = fault if has_threads else (fault.point, fault.effect, fault.lasts, fault.is_late)
+            kind = fault if has_threads or fault.is_long else (fault.point, fault.effect, fault.lasts, fault.is_late)
             kinds[kind] = max(kinds.get(kind, ()), tuple(cells), key=len)
         self.expected = [*filter(None, kinds.values()), *(group.cells for group in self.combinations)]
         if has_probes:
@@ -312,6 +335,10 @@ def _place(cell: Injection) -> Place:
 
 def _is_delay(cell: Injection) -> bool:
     return cell.fault.effect is Effect.DELAY
+
+
+def _is_put_off(cell: Injection) -> bool:
+    return cell.fault.is_long or cell.fault.name in (_STALL, _SLOW_RESPONSE)
 
 
 def _may_await_lease(cell: Injection) -> bool:

@@ -21,11 +21,11 @@ from clickhouse_sim.verify.coverage import (
 from clickhouse_sim.verify.history.attempts import Attempt
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.schedule import Injection, Place, Schedule, parse_schedule
-from clickhouse_sim.verify.history.statements import Statement
+from clickhouse_sim.verify.history.statements import History, Statement
 from clickhouse_sim.verify.options import BadOptions, Options
 from clickhouse_sim.verify.plan.places import Places
 from clickhouse_sim.verify.plan.turns import Turns
-from replica.api.commands import FlushDistributed, Mutate, PartitionCommand
+from replica.api.commands import FlushDistributed, Mutate, PartitionCommand, RowSource
 from replica.api.errors import TimeoutExceeded
 from replica.api.fault_points import ConnectionDropped, Point
 from replica.protocol.plurals import counted
@@ -62,6 +62,8 @@ _AT_EVERY_BOUNDARY = (
     "memory-limit-midway",
     "timeout-exceeded-midway",
 )
+_LONG_IN_MAIN_LOOP = ("long-outage", "long-stall", "long-slow-request")
+_LONG_AT_LAST_INSERT = ("long-too-many-parts-outage", "long-stall")
 _SHARD_DRAWS = 10  # a random choice of two shards stays the same so often once in 1,024 verifications
 _SHORTEST_PAUSE_SECONDS = 0.01  # a timer cannot aim at a shorter one
 _MOST_FAULTS = 4
@@ -74,6 +76,13 @@ def kills_program(options: Options, clean: Observation) -> bool:
     if options.restart is not None:
         return options.restart
     return clean.exit.has_used_state or bool(clean.history.traffic.services or options.driver or options.more_input)
+
+
+def ends_deduplicated_copy(clean: History, attempt: Attempt) -> bool:
+    """Return True for the last block of an INSERT … SELECT from a table, if only its id can stop a retry."""
+    statement, source = clean.statement_of(attempt), attempt.options.row_source
+    has_id = source is RowSource.STABLE_SELECT or (source is RowSource.UNSTABLE_SELECT and bool(attempt.token))
+    return has_id and statement.is_insert and bool(statement.reads) and attempt is statement.attempts[-1]
 
 
 class Plan:
@@ -165,7 +174,7 @@ class Plan:
     def _runs_alone(self, cell: Injection, is_at_an_end: bool) -> bool:
         """Two swaps that are repeated or left out cancel out. So can other changes that a fault repeats."""
         fault, statement = cell.fault, self._clean.statements[cell.statement - 1]
-        if cell.is_lag or statement.is_swap:
+        if cell.is_lag or fault.is_long or statement.is_swap:
             return True
         if fault.effect is Effect.DELAY or not is_at_an_end:
             return False
@@ -194,10 +203,30 @@ class Plan:
             return [cell for write in self._clean.statements for cell in self._in_checkpoint(fault, write)]
         if fault.hits_source:
             return [cell for cell in self._at_turns(fault) if cell.turn and self.turns.is_planned(fault, cell.turn)]
+        if fault.is_long:
+            return self._long_cells(fault)
         cells = [*self._cells_at_inserts(fault), *self._cells_at_statements(fault)]
         if fault.pause_share:
             return [cell for cell in map(self._in_pause, cells) if cell.seconds]
         return cells
+
+    def _long_cells(self, fault: Fault) -> list[Injection]:
+        """Return the cells at the first insert of the loop with the most rows, at the last insert, or at both.
+
+        The last one is often a final flush with its own code. With `--faults`, `--position` adds others.
+        """
+        cells = self._cells_at_inserts(fault)
+        if not cells:
+            return []
+        rows: Counter[tuple[str, str]] = Counter()
+        for cell in cells:
+            rows[cell.shape, cell.table] += self._clean.attempts[cell.position - 1].block.num_rows
+        positions = set(self._options.positions if fault.name in self._options.faults else ())
+        if fault.name in _LONG_IN_MAIN_LOOP:
+            positions.add(max(cells, key=lambda cell: rows[cell.shape, cell.table]).position)
+        if fault.name in _LONG_AT_LAST_INSERT:
+            positions.add(cells[-1].position)
+        return [cell for cell in cells if cell.position in positions]
 
     def _cells_at_inserts(self, fault: Fault) -> list[Injection]:
         if fault.effect is Effect.KILL_PROGRAM and fault.statements and not self._options.faults:
@@ -287,10 +316,11 @@ class Plan:
         return [*((*(lag or ()), cell) for cell in flushes if cell in _ends(flushes)), *self._share(drawn)]
 
     def _drawn_schedules(self) -> Iterator[Schedule]:
-        """A delay is included only on request."""
+        """A delay or a long outage is included only on request."""
         chance, later = (random.Random(f"{name} {self._options.seed}") for name in ("explore", "recovery"))
         skipped = (Effect.LAG,) if self._options.faults else (Effect.LAG, Effect.DELAY, Effect.KILL_AFTER_WAIT)
         rows = [cells for fault, cells in self.selected.items() if cells and fault.effect not in skipped]
+        rows = [cells for cells in rows if self._options.faults or not cells[0].fault.is_long]
         lag = self.selected.get(FAULTS["lag"], [])
         messages = [cells[0].fault for cells in rows if cells[0].fault.statements is Kind.ANY]
         for _ in range(_DRAWS * self._options.explore if rows else 0):
@@ -309,6 +339,8 @@ class Plan:
         if fault.needs_replication and not attempt.paths:
             return False
         if fault.is_late and fault.error is TimeoutExceeded and (Point.BEFORE_ASYNC_FLUSH, "") not in attempt.points:
+            return False
+        if fault.effect is Effect.MERGE_SOURCE and not ends_deduplicated_copy(self._clean, attempt):
             return False
         is_reached = any(can_fire(fault, *point) for point in attempt.points)
         return is_reached and _can_observe(self._clean.statement_of(attempt), fault)
@@ -335,7 +367,10 @@ class Plan:
         return replace(cell, seconds=seconds, is_by_chance=True)
 
     def _in_checkpoint(self, fault: Fault, write: Statement) -> Iterator[Injection]:
-        for skip, change in enumerate(() if write.error else write.file_changes):
+        if write.error:
+            return
+        changes = (change for change in write.file_changes if change.begins_rewrite == fault.is_in_rewrite)
+        for skip, change in enumerate(changes):
             cell = self._at_insert(fault, write.attempts[-1]) if write.attempts else self._at_statement(fault, write)
             yield replace(cell, skip=skip, change=change, is_by_chance=not self._has_stable_files)
 

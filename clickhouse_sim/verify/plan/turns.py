@@ -44,6 +44,8 @@ class Turns:
 
     def is_planned(self, fault: Fault, turn: Turn) -> bool:
         """Return False for a turn that runs only if `--schedule` names it."""
+        if fault.is_long:  # a daemon polls again, so it has no limit to reach
+            return not self._is_daemon and (turn.after, turn.number) == self._main_read(fault, turn.service)
         if turn.service not in self.in_background or not self._inserts:
             return True
         if _closes_all(fault):
@@ -53,6 +55,14 @@ class Turns:
             turns = [exchange.turn for exchange in before if exchange.turn.service == turn.service]
             return turn in turns[-MOST_TURNS_OF_A_KIND:]
         return bool(turn.size) or turn.number == 1
+
+    def _main_read(self, fault: Fault, service: str) -> tuple[int, int]:
+        """Return the statement and number of the last turn with the largest reply. It has probably brought rows."""
+        ours = [each for each in self._clean.traffic.exchanges if each.turn.service == service]
+        ours = [each for each in ours if each.turn.endpoint or not fault.status]
+        before_insert = [each for each in ours if each.turn.after < max(self._inserts, default=0)]
+        turn = max(reversed(before_insert or ours), key=lambda exchange: exchange.reply_bytes).turn
+        return turn.after, turn.number
 
     def is_certain(self, turn: Turn) -> bool:
         """Return True if every run has the turn, so that a fault which does not fire there leaves a gap.

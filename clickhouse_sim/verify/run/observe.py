@@ -11,7 +11,7 @@ from dataclasses import dataclass, field, replace
 from clickhouse_sim.faults.catalog import Effect
 from clickhouse_sim.verify.backends import Backend
 from clickhouse_sim.verify.history.observation import Exit, Observation
-from clickhouse_sim.verify.history.schedule import Conditions, Injection
+from clickhouse_sim.verify.history.schedule import Conditions, Injection, long_delay, long_outage_seconds
 from clickhouse_sim.verify.history.statements import Statement
 from clickhouse_sim.verify.history.tables import Stated
 from clickhouse_sim.verify.options import Options
@@ -75,6 +75,7 @@ class _Supervisor:
         self._backend = backend
         self._schedule = conditions.schedule
         self._hang_seconds = options.hang_seconds
+        self._long_seconds = max(long_delay(options), long_outage_seconds(options))
         self._restart = options.restart
         self._has_faults = bool(conditions.schedule)
         self._start_phase = conditions.start_phase
@@ -148,7 +149,7 @@ class _Supervisor:
         self._last_write = statement
 
     def on_fault(self, injection: Injection) -> None:
-        self._program.extend()
+        self._program.extend(self._long_seconds if injection.fault.is_long else 0.0)
         self._feed.on_fault()
         missed = self._history.missed
         if injection.turn:

@@ -6,6 +6,7 @@ from click.testing import CliRunner
 
 from clickhouse_sim.cli.main import main
 from clickhouse_sim.verify import verification
+from clickhouse_sim.verify.history import schedule
 from clickhouse_sim.verify.run import daemon
 from clickhouse_sim.verify.run.search.triggers import clock
 from tests.clickhouse_sim.verify.programs import EXAMPLES, PRELUDE, TABLE
@@ -28,6 +29,19 @@ def no_hidden_timestamps(request, monkeypatch):
     """Saves a live test a second at each recovery. test_next_second.py has these runs, on its own clock."""
     if request.node.get_closest_marker("slow"):
         monkeypatch.setattr(clock, "_RECOVERY_FAULTS", ())
+
+
+@pytest.fixture(autouse=True)
+def short_long_faults(request, monkeypatch):
+    """Saves a live test a minute. Those that request `long_faults` wait as users do."""
+    if request.node.get_closest_marker("slow") and "long_faults" not in request.fixturenames:
+        monkeypatch.setattr(schedule, "_LONG_OUTAGE_SECONDS", 0.0)
+        monkeypatch.setattr(schedule, "_LONG_DELAY_SECONDS", 0.0)
+
+
+@pytest.fixture
+def long_faults():
+    """See `short_long_faults`."""
 
 
 @pytest.fixture

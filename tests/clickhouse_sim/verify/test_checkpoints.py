@@ -115,6 +115,55 @@ def test_the_program_is_killed_between_its_files(verify, token, names, save, exp
         assert "'offset'" in run["cause"]["explanation"]
 
 
+NEW_LOAD = """
+def load_state():
+    try: return open("state").read().split()
+    except FileNotFoundError: return []
+name, done = load_state() or (uuid.uuid4().hex, 0)
+{first}
+for n in range(int(done), 2):
+    put("events", n, insert_deduplication_token=f"{{name}} {{n}}")
+    {save}("state", f"{{name}} {{n + 1}}")
+"""
+IN_REWRITE = "--faults kill-program-in-rewrite"
+
+
+@pytest.mark.parametrize(
+    ("first", "save", "position"),
+    [
+        ("write('state', f'{name} {done}')", "write", 1),
+        ("", "write", 1),
+        ("", "write", 2),
+        (
+            "from concurrent.futures import ThreadPoolExecutor\n"
+            "def on_thread(*arguments): ThreadPoolExecutor().submit(write, *arguments).result()",
+            "on_thread",
+            2,
+        ),
+    ],
+    ids=["rewritten", "created", "created and then rewritten", "rewritten by a thread"],
+)
+def test_the_program_is_killed_while_its_checkpoint_is_empty(verify, first, save, position):
+    program = STATE + NEW_LOAD.format(first=first, save=save)
+    assert finding(verify(f"{IN_REWRITE} --position {position}", program, STAGING)) == ("duplicated", TORN[1])
+
+
+def test_a_checkpoint_that_is_renamed_is_never_empty(verify):
+    program = STATE + NEW_LOAD.format(first="", save="save")
+    assert finding(verify(IN_REWRITE, program, STAGING)) == ("inconclusive", "not-fired")
+
+
+def test_a_kill_in_an_append_is_harmless(verify):
+    program = f"{STATE}for n in range(2):\n    put('events', n)\n    with open('log', 'a') as log: log.write('x')"
+    assert finding(verify(IN_REWRITE, program, STAGING)) == PASSED
+
+
+def test_a_checkpoint_that_cannot_be_read_when_it_is_empty_is_a_gap(verify):
+    program = STATE + FILES.format(token="offset", names=["offset"], save="write")
+    (run,) = failures(verify(f"{IN_REWRITE} --position 2", program, STAGING))
+    assert (run["gap"], run["cause"]["kind"]) == ("restart-failed", "torn-checkpoint")
+
+
 def test_a_kill_whose_change_does_not_come_is_a_gap(verify, tmp_path):
     program = f"runs = open({str(tmp_path / 'runs')!r}, 'a'); runs.write('x'); put('events', 1)\n"
     program += "if runs.tell() < 3: save('a', 1); save('b', 1)"

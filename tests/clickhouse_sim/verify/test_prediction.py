@@ -72,7 +72,7 @@ def test_errors_that_are_all_retried_share_their_runs(verify):
     assert report.passed
     assert complete.passed
     assert cells(report) == cells(complete)
-    assert report.executions == len(runs) + 2 <= 32 < complete.executions
+    assert report.executions == len(runs) + 2 <= 36 < complete.executions
     assert ("proxy-504-after", "inserts", 2) in cells(report, lambda row: row.alike == "lost-response")
     assert "proxy-504-after" in fired(all_runs) - fired(runs)
     assert not cells(complete, lambda row: row.alike)
@@ -132,7 +132,7 @@ def test_one_error_that_is_skipped_at_one_read_is_found(verify, signal):
 
 @pytest.mark.parametrize(
     ("signal", "faults"),
-    [(159, {"timeout-exceeded-after"}), (504, {"proxy-504-after", "proxy-504-late"}), (202, set())],
+    [(159, {"timeout-exceeded-after"}), (504, {"proxy-504-after", "proxy-504-late"}), (202, {"several faults"})],
 )
 def test_a_new_token_after_one_error_is_wrong_only_where_that_error_follows_an_effect(verify, signal, faults):
     async def program(session):
@@ -214,7 +214,7 @@ def test_a_limit_on_the_attempts_of_the_last_batch_is_found(verify, signal, faul
                 except ClickHouseError as error:
                     failures += number == 5 and signal_of(error) == signal
 
-    assert wrong(verify(program)[0]) == {fault}
+    assert wrong(verify(program)[0]) - {"long-too-many-parts-outage"} == {fault}
 
 
 def test_an_outage_does_not_stand_for_an_error_that_changes_the_last_batch(verify):
@@ -253,7 +253,7 @@ def test_a_limit_on_the_attempts_after_one_error_is_found(verify, signal, fault)
                 except ClickHouseError as error:
                     failures += signal_of(error) == signal
 
-    assert wrong(verify(program)[0]) == {fault}
+    assert wrong(verify(program)[0]) - {"long-too-many-parts-outage"} == {fault}
 
 
 def test_a_batch_that_is_put_back_with_a_new_token_is_found(verify):
@@ -279,7 +279,7 @@ def test_a_timeout_is_alike_to_a_closed_connection_only_if_it_is_retried(verify,
             await retried(session.insert, "events", batch, skips=[ClientTimeout.code] if is_skipped else [])
 
     report, _ = verify(program, delay=60)
-    assert wrong(report) == ({"stalled-request"} if is_skipped else set())
+    assert wrong(report) == ({"stalled-request", "long-stall"} if is_skipped else set())
     assert bool(cells(report, lambda row: row.fault == "stalled-request" and row.alike)) is not is_skipped
 
 

@@ -70,6 +70,8 @@ while True:
     except (errors.Error, EOFError, OSError): client.disconnect(); {}
 put("events", *ids)
 """
+REPLACE = "ALTER TABLE events REPLACE PARTITION tuple() FROM stage"
+TWO_PARTS = "put('stage', 1, 2); put('stage', 3, 4); run('SYSTEM SYNC REPLICA ON CLUSTER default stage')\n"
 DETACH, ATTACH = (f"ALTER TABLE events {verb} PARTITION tuple()" for verb in ("DETACH", "ATTACH"))
 RECORDS = "[dict(id=n, name=f'n{n}') for n in (1, 2, 3, 4)]"
 REFILLS = "once('TRUNCATE stage'); once(values('stage', (1, 2, 3, 4)))\n"
@@ -202,7 +204,7 @@ CASES = [
         "--faults lost-response --statement 3 --restart",
         REFILLS + "once('ALTER TABLE stage MOVE PARTITION tuple() TO TABLE events')",
         "Then drop the source's partition",
-        REFILLS + f"once(SYNC.replace('SOURCE', 'stage')); once(COPY, {TOKEN}='1-4')\n"
+        REFILLS + f"once(SYNC.replace('SOURCE', 'stage')); once('{REPLACE}')\n"
         "once('ALTER TABLE stage DROP PARTITION tuple()')",
         fixed_options="--faults lost-response --statement 4 --statement 5 --restart",
     ),
@@ -342,10 +344,17 @@ CASES = [
         "repeated-statement",
         "--faults lost-response --statement 2 --routing sticky",
         "put('stage', 1, 2, 3, 4); run('ALTER TABLE events ATTACH PARTITION tuple() FROM stage')",
-        "non_replicated_deduplication_window = 1000 on the target",
-        f"put('stage', 1, 2, 3, 4); run(COPY, {TOKEN}='1-4')",
+        "copy it with REPLACE PARTITION",
+        f"put('stage', 1, 2, 3, 4); run('{REPLACE}')",
         schema=PLAIN,
-        fixed_schema=WINDOWS,
+    ),
+    Case(
+        "rebuilt-batch",
+        "--faults merge-before-retry",
+        f"{TWO_PARTS}run(COPY, {TOKEN}='1-4')",
+        "Copy with REPLACE PARTITION",
+        f"{TWO_PARTS}run('{REPLACE}')",
+        fixed_options="--faults lost-response --statement 4",
     ),
     Case(
         "deleted-before-retry",

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 
 from clickhouse_sim.faults.catalog import Effect, Fault
 from clickhouse_sim.sql.context import Context
@@ -11,6 +12,7 @@ from clickhouse_sim.testing.replica_set import ReplicaSet
 from clickhouse_sim.verify.backends import Listener
 from clickhouse_sim.verify.backends.firing import Firing
 from clickhouse_sim.verify.backends.model.lag import Lag
+from clickhouse_sim.verify.backends.model.merges import merge_parts
 from clickhouse_sim.verify.history.schedule import Conditions
 from clickhouse_sim.verify.history.statements import History, Statement
 from clickhouse_sim.verify.options import Options
@@ -95,6 +97,9 @@ class Faults(Firing):
     async def _fire(self, fault: Fault, server: str, table: str) -> None:
         if fault.effect is Effect.LOSE_POWER:
             await self._lag.sends.lose_unsynced(server)
+        if fault.effect is Effect.MERGE_SOURCE:
+            await merge_parts(self._replicas, self._lag, self.hits[-1].statement.reads)
+            fault = replace(fault, effect=Effect.FAIL)
         await self._replicas.host(server).injector.fire(fault, table, 0)
 
     async def _tables(self, server: str) -> Sequence[Mapping[str, str]]:

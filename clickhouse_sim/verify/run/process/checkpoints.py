@@ -11,17 +11,18 @@ import fcntl
 import os
 import re
 import signal
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
 import psutil
-from inotify_simple import INotify, flags
+from inotify_simple import Event, INotify, flags
 
 from clickhouse_sim.verify.history.schedule import MOST_FILE_CHANGES, FileChange
 
 _CHANGES = flags.MODIFY | flags.CLOSE_WRITE | flags.MOVED_TO | flags.DELETE
+_ALL_EVENTS = _CHANGES | flags.MOVED_FROM | flags.OPEN | flags.CREATE
 _GENERATED = re.compile(r"[^\W_]*\d[^\W_]*")
 
 
@@ -35,6 +36,7 @@ class CheckpointWatch:
         self._inotify = INotify(nonblocking=True)
         self._file_watches: list[int] = []
         self._awaited = (0, "")
+        self._has_only_awaited = False  # no other event is watched
         self._group = 0
         self.remaining = 0  # the changes until the kill
         self.is_incomplete = False  # the system has refused a watch, or dropped events
@@ -46,11 +48,12 @@ class CheckpointWatch:
         """Return the changes since the last call that another one followed. A kill after the last adds nothing.
 
         A file that is opened, written and then renamed is one change. In a file that stays open, each write is one.
+        The beginnings of rewrites follow.
         """
         events = self._inotify.read(timeout=0)
         self.is_incomplete |= any(event.mask & flags.Q_OVERFLOW for event in events)
         events = [event for event in events if event.name]
-        self._watch(_CHANGES | flags.MOVED_FROM | flags.OPEN)
+        self._watch(_ALL_EVENTS)
         opened = {event.name for event in events if event.mask & flags.OPEN}
         counts: Counter[tuple[int, str]] = Counter()
         changes: list[FileChange] = []
@@ -61,17 +64,16 @@ class CheckpointWatch:
                     changes.append(FileChange(event.name, kind, counts[key]))
             elif event.mask & flags.MOVED_FROM and changes and changes[-1].name == event.name:
                 changes.pop()
-        alike: Counter[str] = Counter()
-        firsts = []
-        for change in changes[:-1]:
-            alike[shape := _shape(change.name)] += 1
-            if alike[shape] <= MOST_FILE_CHANGES:
-                firsts.append(change)
-        return firsts
+        return [*_firsts(changes[:-1]), *_firsts(_rewrites(events))]
 
     def arm(self, change: FileChange, group: int) -> None:
         """Halt a process group at that change from now. Earlier ones of its kind stop the group until `step`."""
-        self._watch(change.kind)
+        is_rewrite = change.begins_rewrite and change.kind == flags.MODIFY
+        if is_rewrite:
+            self._watch_file(change.name)
+        else:
+            self._watch(change.kind)
+        self._has_only_awaited = is_rewrite or change.kind != flags.MODIFY
         self._inotify.read(timeout=0)
         self._group, self._awaited = group, _series(change.name, change.kind)
         fcntl.fcntl(self._inotify, fcntl.F_SETOWN, -group)
@@ -95,7 +97,7 @@ class CheckpointWatch:
     @property
     def _kills(self) -> bool:
         """True if the next event is the change. Unlike SIGSTOP, SIGKILL halts all threads at once."""
-        return self.remaining == 1 and self._awaited[0] != flags.MODIFY
+        return self.remaining == 1 and self._has_only_awaited
 
     def _expect(self, changes: int) -> None:
         self.remaining = changes
@@ -104,19 +106,72 @@ class CheckpointWatch:
 
     def _watch(self, mask: int) -> None:
         """Equal events in a row are merged. A watch on each file puts one without a name between its writes."""
+        self._forget_files()
+        for folder, _, files in os.walk(self._folder):
+            self._add_watch(folder, mask)
+            if mask & flags.MODIFY:
+                self._add_files(folder, files)
+
+    def _watch_file(self, name: str) -> None:
+        """Watch only the files with that name or, if there are none, with one that differs only in its numbers."""
+        self._watch(flags.MOVE_SELF)  # a watch needs an event, and a program does not move its folder
+        folders = [(folder, files) for folder, _, files in os.walk(self._folder)]
+        is_present = any(name in files for _, files in folders)
+        for folder, files in folders:
+            alike = [each for each in files if _shape(each) == _shape(name)]
+            self._add_files(folder, [each for each in alike if each == name or not is_present])
+
+    def _add_files(self, folder: str, names: Sequence[str]) -> None:
+        for name in names:
+            if watch := self._add_watch(os.path.join(folder, name), flags.MODIFY | flags.DONT_FOLLOW):
+                self._file_watches.append(watch)
+
+    def _add_watch(self, path: str, mask: int) -> int | None:
+        try:
+            return int(self._inotify.add_watch(path, mask))
+        except OSError as error:
+            self.is_incomplete |= not isinstance(error, FileNotFoundError | PermissionError)
+            return None
+
+    def _forget_files(self) -> None:
         while self._file_watches:
             with suppress(OSError):  # the file has been removed
                 self._inotify.rm_watch(self._file_watches.pop())
-        for folder, _, files in os.walk(self._folder):
-            try:
-                self._inotify.add_watch(folder, mask)
-                if not mask & flags.MODIFY:
-                    continue
-                for name in files:
-                    watch = self._inotify.add_watch(os.path.join(folder, name), flags.MODIFY | flags.DONT_FOLLOW)
-                    self._file_watches.append(watch)
-            except OSError as error:
-                self.is_incomplete |= not isinstance(error, FileNotFoundError | PermissionError)
+
+
+def _rewrites(events: Sequence[Event]) -> list[FileChange]:
+    """Return the first change of each file that the program has opened, written and closed under its own name.
+
+    Opening a file with O_TRUNC is a MODIFY event, so that is the moment at which an existing file is empty.
+    """
+    masks: dict[str, int] = defaultdict(int)
+    firsts: dict[str, FileChange] = {}
+    creations = 0
+    for event in events:
+        masks[event.name] |= event.mask
+        if event.mask & flags.CREATE:
+            creations += 1
+            firsts.setdefault(event.name, FileChange(event.name, flags.CREATE, creations, begins_rewrite=True))
+        elif event.mask & flags.MODIFY:
+            firsts.setdefault(event.name, FileChange(event.name, flags.MODIFY, 1, begins_rewrite=True))
+    written, temporary = flags.OPEN | flags.MODIFY | flags.CLOSE_WRITE, flags.MOVED_FROM | flags.DELETE
+    rewrites = []
+    for name, change in firsts.items():
+        is_gone = next(event for event in reversed(events) if event.name == name).mask & temporary
+        if masks[name] & written == written and not is_gone:
+            rewrites.append(change)
+    return rewrites
+
+
+def _firsts(changes: Sequence[FileChange]) -> list[FileChange]:
+    """Keep the first `MOST_FILE_CHANGES` changes of the files whose names differ only in numbers."""
+    alike: Counter[str] = Counter()
+    firsts = []
+    for change in changes:
+        alike[shape := _shape(change.name)] += 1
+        if alike[shape] <= MOST_FILE_CHANGES:
+            firsts.append(change)
+    return firsts
 
 
 def _series(name: str, kind: int) -> tuple[int, str]:

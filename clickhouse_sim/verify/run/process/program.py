@@ -135,10 +135,10 @@ class Program:
             return not (start.process.returncode == 0 and self.should_stop is None and self.is_complete())
         return start.is_killed or bool(exit.status and self.should_restart())
 
-    def extend(self) -> None:
-        """Let the timeout begin again. Any thread may call this."""
+    def extend(self, seconds: float = 0.0) -> None:
+        """Let the timeout begin again after so many seconds. Any thread may call this."""
         if start := self._current:
-            start.deadline = time.monotonic() + self.timeout
+            start.deadline = time.monotonic() + seconds + self.timeout
 
     def measure_memory(self) -> None:
         """Any thread may call this. The result has the largest measurement."""

@@ -116,7 +116,15 @@ class Scheduler:
         """Estimate the time for the rest of the plan."""
         waiting = [*self._waiting, *(entry.task for entry in self._unconfirmed[:1])]
         later = [*(task.cells for task in waiting), *self.stages.expected]
-        return self._estimate.seconds([task.cells for task in self._running], later)
+        running = [task.cells for task in self._running if not self._waits_beside(task)]
+        seconds, now = self._estimate.seconds(running, later), self.ports.clock()
+        for task in filter(self._waits_beside, self._running):
+            seconds = max(seconds, self._running[task] + self._durations.seconds(task.cells) - now)
+        return seconds
+
+    def _waits_beside(self, task: Task) -> bool:
+        """Return True for a long fault among other jobs. It needs no core, and no stage waits for it."""
+        return task.group.is_long and self.workload.jobs > 1
 
     # --- stages -----------------------------------------------------------------------------------------------------
 
@@ -132,6 +140,8 @@ class Scheduler:
     def _urgency(self, task: Task) -> tuple[int, ...]:
         """Jobs begin early with what mostly waits for the program's backoff. Delays are urgent for no finding."""
         is_early = self.workload.jobs > 1 and self._durations.mostly_waits(task.cells) and not task.group.is_delay
+        if self._waits_beside(task):
+            return (-1,)
         if task.purpose is not Purpose.CELLS:
             return not is_early, task.purpose
         return not is_early, task.purpose, *priority(task.cells, self.workload.clean)
@@ -144,7 +154,7 @@ class Scheduler:
         if self._waiting:
             return False
         if stage.awaits_all or self._throttle.limit == 1:
-            return not self._unfinished()
+            return all(map(self._waits_beside, self._unfinished()))
         awaited = (task for task in self._unfinished() if task.number not in self._reported)
         return not any(stage.awaits(task.group) for task in awaited)
 
@@ -184,9 +194,9 @@ class Scheduler:
     def _may_get_better(self, task: Task, stage: Stage) -> bool:
         """Return True if the task's finding should wait for a running task that would show it better.
 
-        A delay waits for the faults that began with it, since they explain the same cause more simply.
+        A delay or a long fault waits for the faults that began with it, which explain the same cause more simply.
         """
-        if task.group.is_delay:
+        if task.group.is_delay or task.group.is_long:
             return any(stage.awaits(other.group) for other in self._running)
         return self._may_be_race(task) and any(map(_kills_after_hang, self._running))
 
@@ -211,7 +221,8 @@ class Scheduler:
         """A gap may be the first sign of an overload, so nothing starts until it is confirmed."""
         if any(self._is_new_gap(entry.result) for entry in self._unconfirmed):
             return False
-        busy = sum(_SHARE_OF_WAITING if self._durations.mostly_waits(task.cells) else 1 for task in self._running)
+        working = [task for task in self._running if not self._waits_beside(task)]
+        busy = sum(_SHARE_OF_WAITING if self._durations.mostly_waits(task.cells) else 1 for task in working)
         return self._throttle.admits(len(self._running), busy)
 
     def _start(self, task: Task) -> None:
@@ -223,7 +234,7 @@ class Scheduler:
 
     def _shed_load(self) -> None:
         """In a stall, cancel the newer half of the tasks."""
-        active = [task for task in self._running if task not in self._cancelled]
+        active = [task for task in self._running if not (task in self._cancelled or self._waits_beside(task))]
         now, seconds = self.ports.clock(), self._durations.seconds
         runs = [(seconds(task.cells), now - self._running[task] - self.workload.source_wait) for task in active]
         self._cancel(active[self._throttle.shed(runs) :])
@@ -261,7 +272,8 @@ class Scheduler:
             self._reported.add(task.number)
         elif notice is Pulse.RUN_ENDED:
             self.runs += 1
-            self._estimate.add_run(task.cells)
+            if not self._waits_beside(task):
+                self._estimate.add_run(task.cells)
             if task in self._running:  # a confirmation is not
                 self._running[task] = self.ports.clock()
         if self.ports.clock() - self._shown_at >= _PROGRESS_SECONDS:

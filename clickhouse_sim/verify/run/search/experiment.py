@@ -15,7 +15,7 @@ from clickhouse_sim.verify.oracle.limits import ended_lag
 from clickhouse_sim.verify.report import Cause
 from clickhouse_sim.verify.run.search.knowledge import Knowledge, Lesson, Outcome, Search
 from clickhouse_sim.verify.run.search.triggers import redelivery
-from clickhouse_sim.verify.run.search.variants import DAEMON, VARIANTS, Variant, up_to
+from clickhouse_sim.verify.run.search.variants import BUSY, DAEMON, VARIANTS, Variant, up_to
 from clickhouse_sim.verify.run.time_limit import TimeLimit
 
 _RUNS_BY_COUNT = 4  # some faults need luck, such as a batch with two partitions
@@ -54,6 +54,8 @@ class Experiment:
             fault.name == "lost-response" or fault.ends_program or fault.effect is Effect.DELAY for fault in faults
         ):
             conditions = replace(conditions, fixed_tokens=frozenset())
+        if conditions.is_long:  # it is too long to repeat for lack of a wait
+            conditions = replace(conditions, always_waits=True, backoff=self.known.longest_backoff)
         if not is_probe:
             return self._search_until_fired(conditions)
         return self._search(
@@ -84,6 +86,8 @@ class Experiment:
         for variant in variants:
             if search.judgement.is_wrong and not variant.explains:
                 continue
+            if conditions.is_long and search.passed and variant.name != BUSY:
+                continue  # the short faults of its kind get the variants
             search.patience, search.patience_of_others = known.patience, known.of_others()
             for varied in variant.trigger(search):
                 self._run_variant(search, variant, varied)
@@ -113,7 +117,7 @@ class Experiment:
             conditions,
             always_waits=conditions.always_waits or patience.always_waits,
             lingers=conditions.lingers or patience.lingers,
-            backoff=patience.backoff,
+            backoff=max(conditions.backoff, patience.backoff),
         )
         conditions = redelivery.with_wait(conditions, patience.merged(self.known.of_others()))
         try:

@@ -173,7 +173,7 @@ class SourceFaults:
         self._count_failure(exchange, injection.fault, failure)
         self._outage = None
         if injection.fault.effect is Effect.SOURCE_OUTAGE:
-            self._outage = Outage(self._options.outage_attempts, self._options.outage_seconds, 1)
+            self._outage = Outage.begun_by(injection.fault, self._options)
 
     def _count_failure(self, exchange: Exchange, fault: Fault, failure: str) -> None:
         self._traffic.add_failure(exchange, fault.name, failure)
@@ -186,8 +186,10 @@ class SourceFaults:
 
     def _outage_lasts(self) -> bool:
         """Count an attempt, and return True if the outage fails it. Otherwise the outage ends."""
-        starts = self._history.restarts - self._traffic.hits[-1].exchange.start
-        if self._outage and starts < _STARTS_IN_OUTAGE and self._outage.fails_attempt():
+        hit = self._traffic.hits[-1]
+        starts = self._history.restarts - hit.exchange.start
+        most_starts = 1 if hit.injection.fault.is_long else _STARTS_IN_OUTAGE
+        if self._outage and starts < most_starts and self._outage.fails_attempt():
             return True
         self._outage = None
         return False
