@@ -102,7 +102,7 @@ def test_the_long_limits_follow_the_options(given, expected):
 def test_the_long_faults_wait_beside_the_others(monkeypatch):
     """A backoff of half a second makes each long outage take 50 s."""
     whole, alone = (VirtualMachine(Costs(request=0.01, backoff=0.5)) for _ in range(2))
-    assert whole.verify(monkeypatch, resends).passed
+    assert whole.verify(monkeypatch, resends, jobs=None).passed
     assert alone.verify(monkeypatch, resends, faults=("long-outage",)).passed
     assert 50 < alone.now <= whole.now < alone.now + 1
 
