@@ -191,11 +191,20 @@ def _id_not_found(seen: Observation, clean: Observation, target: Attempt, retry:
     if has_moved and not retry.paths:
         remedy = safe_retry(seen, clean, retry) or "Use a replicated table."
         return Cause("id-not-found", f"{equal} reached a server without its id.", remedy)
+    if not _has_computed_column(seen, retry):
+        remedy = safe_retry(seen, clean, retry, needs_token=not retry.token) or "Use a ReplacingMergeTree."
+        return Cause("id-not-found", f"{equal} was stored again, and no known cause fits.", remedy)
     return Cause(
         "id-not-found",
         f"{equal} a value that the server computes gave it another partition or block id.",
         safe_retry(seen, clean, retry, needs_token=not retry.token) or "Partition by a column of the input.",
     )
+
+
+def _has_computed_column(seen: Observation, insert: Attempt) -> bool:
+    """Return True if a table that the insert reaches has a column for which it has no values."""
+    reached = seen.tables_written([insert]) & seen.tables.contents.keys()
+    return any(not insert.fills(column) for table in reached for column in seen.tables.contents[table].columns)
 
 
 def _with_all_steps(cause: Cause, seen: Observation, clean: Observation, retry: Attempt) -> Cause:
@@ -207,7 +216,7 @@ def _with_all_steps(cause: Cause, seen: Observation, clean: Observation, retry: 
         why += f" After errors, the program falls back to sending a batch {how}, as in insert {pieces[0].number}."
         first_step, needs_token = _NO_FALLBACK, True
     elif cause.kind in _OTHER_ROWS and (session := lost_session(seen)):
-        why += f" A lost session may have changed it. {session.explanation}"
+        why += f" The program also lost a session. {session.explanation}"
         first_step = session.remedy
     needs_token |= bool(seen.exit.restarts) and cause.kind in _OTHER_ROWS
     remedy = sentences(first_step, safe_retry(seen, clean, retry, needs_token=needs_token))

@@ -5,8 +5,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
+from clickhouse_sim.faults.catalog import Kind
 from clickhouse_sim.verify.explain.abandoned_causes import abandoned_statement, interrupted_create
 from clickhouse_sim.verify.explain.causes import cause_in_other_shard, cause_of_duplicates
+from clickhouse_sim.verify.explain.clock_causes import with_timing
 from clickhouse_sim.verify.explain.fault_causes import (
     interrupted_program,
     other_result,
@@ -63,7 +65,6 @@ _CHANGED_RETRY = (
     "random-sharding-key",
     "changed-sharding-key",
 )
-_ABOUT_IDS = (*_CHANGED_RETRY, "deduplication-off", "id-not-found", "reused-token")
 
 
 def cause_of(seen: Observation, clean: Observation, judgement: Judgement) -> Cause | None:
@@ -86,7 +87,7 @@ def cause_of(seen: Observation, clean: Observation, judgement: Judgement) -> Cau
         if judgement.is_due_to_lag:
             cause = _with_lag(cause, seen, clean, judgement)
     if judgement.is_due_to_clock:
-        cause = _with_timing(cause, seen)
+        cause = with_timing(cause, seen)
     return cause if judgement.gap else with_lease(cause, seen, clean, found)
 
 
@@ -97,7 +98,16 @@ def _without_faults(seen: Observation, found: Sequence[Difference]) -> Cause:
         return cause
     if seen.may_have_dropped_rows:
         return first_dropped_insert(seen, retries_expected=False) or _equal_blocks(seen)
-    return first_dropped_insert(seen, retries_expected=True) or _REMOVED_ROWS
+    return first_dropped_insert(seen, retries_expected=True) or _removed_rows(seen)
+
+
+def _removed_rows(seen: Observation) -> Cause:
+    """Blame a removal only if some statement can have made one."""
+    if any(statement.kind in (Kind.CHANGE, Kind.DDL) for statement in seen.history.statements):
+        return _REMOVED_ROWS
+    return replace(
+        _UNEXPLAINED, explanation="Deduplication dropped rows that the table lacks, and no known cause fits."
+    )
 
 
 def _after_faults(seen: Observation, clean: Observation, reason: Cause | None, found: Sequence[Difference]) -> Cause:
@@ -150,20 +160,6 @@ def _equal_blocks(seen: Observation) -> Cause:
     )
 
 
-def _with_timing(cause: Cause, seen: Observation) -> Cause:
-    """Add that the run depends on the second in which its retry comes.
-
-    The remedy for a block id already covers values from the clock. For any other cause, they are what to fix.
-    """
-    if seen.conditions.next_second:
-        why = "The run was right after an immediate retry, but not after one in the next second."
-        advice = "Compute each value, name, id or condition that depends on the time once, and keep it on retries."
-    else:
-        why = "The run was right after a retry in the next second, but not after an immediate one."
-        advice = "Where a name, id or version must differ between attempts, make it more precise than a second."
-    return Cause(cause.kind, f"{why} {cause.explanation}", cause.remedy if cause.kind in _ABOUT_IDS else advice)
-
-
 def _of_wrong_rows(seen: Observation, clean: Observation, found: Sequence[Difference]) -> Cause:
     """Return the first cause that fits. Lost, duplicated and changed rows each have their own order of causes."""
     tables = {difference.table for difference in found}
@@ -195,7 +191,7 @@ def _of_wrong_rows(seen: Observation, clean: Observation, found: Sequence[Differ
             cancelled,
             changed_rows(seen, found[0].table),
         ]
-    causes += [cancelled, left_behind(seen), local, started_over(seen, clean), scattered_rows(seen, found)]
+    causes += [cancelled, left_behind(seen, tables), local, started_over(seen, clean), scattered_rows(seen, found)]
     if lost:
         causes.append(_ended_at_error(seen))
     return next(filter(None, causes), _UNEXPLAINED)

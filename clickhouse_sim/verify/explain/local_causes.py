@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from itertools import takewhile
 from typing import NamedTuple
 
@@ -29,9 +29,9 @@ class _LocalRead(NamedTuple):
     engine: str
 
 
-def left_behind(seen: Observation) -> Cause | None:
+def left_behind(seen: Observation, wrong: set[str]) -> Cause | None:
     """Find a server that lacked something other than the entries of a replication log."""
-    return _late_ddl(seen) or _local_table(seen) or _local_view(seen) or lost_session(seen, only_tables=True)
+    return _late_ddl(seen) or _local_table(seen, wrong) or _local_view(seen) or lost_session(seen, only_tables=True)
 
 
 def _late_ddl(seen: Observation) -> Cause | None:
@@ -61,11 +61,14 @@ def _late_ddl(seen: Observation) -> Cause | None:
     return None
 
 
-def _local_table(seen: Observation) -> Cause | None:
-    """Find rows in a non-replicated table that the program left behind on a server."""
+def _local_table(seen: Observation, wrong: set[str]) -> Cause | None:
+    """Find rows that the program left behind on a server, in a non-replicated table that is wrong or used again."""
     crashes = {hit.statement for hit in seen.hits if hit.injection.fault.effect is Effect.KILL_REPLICA}
     for attempt in seen.attempts:
         if not attempt.stored() or attempt.error or attempt.paths:
+            continue
+        written = seen.tables_written([attempt])
+        if written.isdisjoint(wrong | _tables_used(seen, seen.history.statements[attempt.statement :])):
             continue
         is_volatile = (Point.AFTER_COMMIT, "") not in attempt.points  # a Memory table
         for later in seen.history.statements[attempt.statement :]:
@@ -84,14 +87,26 @@ def _local_table(seen: Observation) -> Cause | None:
     return None
 
 
+def _tables_used(seen: Observation, statements: Sequence[Statement]) -> set[str]:
+    """Return the tables that the statements read, change or rename. An insert does not use its target's rows."""
+    names: set[str] = set()
+    for statement in statements:
+        names |= statement.reads | {table for table, _ in statement.local_reads}
+        if not statement.is_insert:
+            names.update(map(".".join, statement.facts.tables))
+    return set(map(seen.tables.shown, names))
+
+
 def _local_view(seen: Observation) -> Cause | None:
     """Find an insert on a server that lacks a materialized view, because it was created without ON CLUSTER."""
     statements = seen.history.statements
     for create in statements:
-        if create.is_distributed_ddl or not any(isinstance(command, CreateView) for command in create.commands):
+        views = [command for command in create.commands if isinstance(command, CreateView)]
+        if create.is_distributed_ddl or not views:
             continue
+        sources = {seen.tables.shown(f"{view.source_database}.{view.source_table}") for view in views}
         for later in statements[create.number :]:
-            if later.attempts and later.replica != create.replica:
+            if later.replica != create.replica and sources & seen.tables_written(later.attempts):
                 return Cause(
                     "local-view",
                     f"{subject(later)} ran on {later.replica}, but {create.label} had created the materialized view "

@@ -19,7 +19,8 @@ def repeated_update(seen: Observation) -> Cause | None:
         if not (retry and any(attempt.stored() for attempt in retry.attempts)):
             continue
         until_retry = seen.history.statements[hit.statement.number : retry.number]
-        if any(statement.reads for statement in until_retry):
+        read = {seen.tables.shown(table) for statement in until_retry for table in statement.reads}
+        if read & seen.tables_written([hit.attempt]):
             return Cause(
                 "repeated-update",
                 f"Insert {hit.attempt.number} was stored. The program then read its result and computed "
