@@ -75,7 +75,7 @@ _FORMS = _URL_FORMS + _forms(
     (r"""Authorization['"]?: *['"]?(?:Basic|Bearer) +|X-ClickHouse-Key['"]?: *['"]?""", _BARE),
 )
 _PLACEHOLDER = re.compile(r"\$(?:[A-Z_][A-Z0-9_]*$|[a-z_]+$|[{(])|\{[\w.]*[}\[]")  # of a shell or an f-string
-_MAY_HAVE_SECRET = re.compile(r"pass|pwd|secret|token|key|credential|auth|://|-u", re.IGNORECASE)
+_MAY_HAVE_SECRET = re.compile(r"pass|pwd|secret|token|key|credential|auth|/|-u", re.IGNORECASE)
 
 # A string of SQL: plain, within another string, cut off, or a heredoc. A quote within a word has lost its escape.
 _STRING = (

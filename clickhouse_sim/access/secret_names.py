@@ -7,7 +7,7 @@ can also be a column or a position, so `redaction` decides by its value whether 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
 PASSWORD = r"(?:password|passwd|secret|secret[-_](?:access[-_])?key)"
@@ -20,28 +20,37 @@ _PUBLIC = re.compile(
     re.IGNORECASE,
 )
 # In code and SQL, most other names that end in `key` are those of columns and arguments.
-_ACCESS_KEY = re.compile(r"(?:api|access|account|app|auth|license|private|secret)[-_]?key$|(?<!key)$", re.IGNORECASE)
+_ACCESS_KEY = re.compile(r"(?:api|access|account|app|auth|license|private|secret)[-_.]?key$|(?<!key)$", re.IGNORECASE)
 _ONLY_IN_URLS = ("pass", "pwd", "auth")
 
 _WORD = r"""[^\s'"`;&|<>()\\]++"""
-_OPTION = rf"""(?<![\w-])(?P<name>--?[A-Za-z][\w.-]*+)(?:=| +(?!-)|['"], +(?!['"]-))(?=(?P<value>{QUOTED}|{_WORD}))"""
-_VARIABLE = rf"(?<![\w?&-])(?P<name>[A-Z][A-Z0-9_]*+)=(?=(?P<value>{QUOTED}|{_WORD}(?!\()))"
-_HEADER = rf"""(?<![\w-])(?P<name>\w++-[\w-]++)['"]?: *(?=(?P<value>{QUOTED}|{_WORD}))"""
-_AUTHORIZATION = r"""(?i)\bAuthorization['"]?[:=] *b?['"]?(?>[a-z][\w-]{0,19} +|)(?P<value>[^\s'"]{8,})"""
-_PARAMETER = r"""(?:[?&]|&amp;)(?P<name>[\w.-]++)=(?=(?P<value>[^\s&'"]*[^\s&'",):;]))"""
-_FIELD = rf"""(?<![\w?&-])(?P<name>\w++)(?:=|['"]?: +|['"]:)(?=(?P<value>{QUOTED}|[\w./+=~%@-]{{8,}}+(?![(\[])))"""
+_VALUE = rf"{QUOTED}|{_WORD}"
+# Each form is a name with its separator, and the value that follows. The patterns are compiled on first use.
+_OPTION = r"""(?<![\w-])(--?[A-Za-z][\w.-]*+)(?:=|[ \t]+(?!-)|['"], +(?!['"]-))""", _VALUE
+_VARIABLE = r"(?<![\w?&-])([A-Z][A-Z0-9_]*+)=", rf"{QUOTED}|{_WORD}(?!\()"
+_HEADER = r"""(?<![\w-])(\w++-[\w-]++)['"]?: *""", _VALUE
+_PARAMETER = r"(?:[?&]|&amp;)([\w.-]++)=", r"""[^\s&'"]*[^\s&'",):;]"""
+_FIELD = r"""(?<![\w?&.-])([\w.]++)(?:=|['"]?: +|['"]:)""", rf"{QUOTED}|[\w./+=~%@-]{{8,}}+(?![(\[])"
+_AUTHORIZATION = (
+    r"""(?:(?i:\bAuthorization)['"]?[:=] *b?['"]?(?>[A-Za-z][\w-]{0,19} +|)|\bBearer (?=\S*\d))"""
+    r"""(?P<value>[^\s'"]{8,})"""
+)
 _USER = (
     r"""(?:https?://(?=[^\s/@]*@)|(?<!\S)(?:-u|--user) +['"]?(?=[\w-]+:(?![^\s'"])))"""
     r"""(?P<value>[\w.%~-]++)(?P<password>:[^\s@'"])?"""
 )
 # That of a URL, of a request line, or in an error of urllib3. The path of a file is no secret.
-_PATH = r"""(?:\b(?:https?|wss?)://[^\s/'"]*+|\b(?:GET|HEAD|POST|PUT|PATCH|DELETE|url:) )(/[^\s?#'"<>`,;)\\]*)"""
+_PATH = (
+    r"""(?:\b(?:https?|wss?)://[^\s/'"]*+|\w:\d{2,5}|\$\{?\w*(?:URL|HOST)\}?"""
+    r"""|\b(?:GET|HEAD|POST|PUT|PATCH|DELETE|url:) )(/[^\s?#'"<>`,;)\\]*)"""
+)
 
 # The end of the path before a secret: of most webhooks, of Discord's with its number, and of Slack's.
 _BEFORE_SECRET = re.compile(r"/(?:[\w-]*hook\w*(?:/\d+)*|private|tokens|keys|services/T\w+/B\w+)/$", re.IGNORECASE)
 _TELEGRAM = re.compile(r"bot(?=\d+(?::|%3A))", re.IGNORECASE)
 _UUID = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}", re.IGNORECASE)
 _SHORTEST_SEGMENT = 8  # shorter ones are mostly words such as `items`
+_MARKER_LENGTH = 80  # bounds the search before each segment
 _RANDOM_RUN = 12  # letters and digits without a separator; `events2024` has fewer
 
 
@@ -61,27 +70,30 @@ def is_secret_name(name: str) -> bool:
 def secret_places(text: str, *, is_command: bool = False) -> Iterator[Place]:
     """Yield the values that a name or a URL marks as secret. Outside a user's command, `--key` is verify's option."""
     for form in (_OPTION, _VARIABLE, _HEADER):
-        for found in re.finditer(form, text):
-            if is_secret_name(found["name"]) and (is_command or found["name"] != "--key"):
-                yield _place(found)
-    for found in re.finditer(_FIELD, text):
-        if is_secret_name(found["name"]) and _ACCESS_KEY.search(found["name"]):
-            yield _place(found)._replace(is_field=True)
-    for found in re.finditer(_PARAMETER, text):
-        if is_secret_name(found["name"]) or found["name"].lower() in _ONLY_IN_URLS:
-            yield _place(found)
-    yield from map(_place, re.finditer(_AUTHORIZATION, text))
+        yield from _values(text, form, lambda name: is_secret_name(name) and (is_command or name != "--key"))
+    yield from _values(text, _PARAMETER, lambda name: is_secret_name(name) or name.lower() in _ONLY_IN_URLS)
+    for place in _values(text, _FIELD, lambda name: is_secret_name(name) and bool(_ACCESS_KEY.search(name))):
+        yield place._replace(is_field=True)
+    yield from (Place(*found.span("value")) for found in re.finditer(_AUTHORIZATION, text))
     for found in re.finditer(_USER, text):
         if _looks_random(found["value"]) or (len(found["value"]) >= _RANDOM_RUN and not found["password"]):
-            yield _place(found)
+            yield Place(*found.span("value"))
     for found in re.finditer(_PATH, text):
         for start, end in _secret_segments(found[1]):
             yield Place(found.start(1) + start, found.start(1) + end)
 
 
-def _place(found: re.Match[str]) -> Place:
-    start, end = found.span("value")
-    return Place(start + 1, end - 1) if found["value"][0] in "'\"" else Place(start, end)
+def _values(text: str, form: tuple[str, str], is_secret: Callable[[str], bool]) -> Iterator[Place]:
+    name_pattern, value_pattern = form
+    end = 0
+    for name in re.finditer(name_pattern, text):
+        if (
+            name.start() >= end
+            and is_secret(name[1])
+            and (value := re.compile(value_pattern).match(text, name.end()))
+        ):
+            start, end = value.span()
+            yield Place(start + 1, end - 1) if value[0][0] in "'\"" else Place(start, end)
 
 
 def _secret_segments(path: str) -> Iterator[tuple[int, int]]:
@@ -89,7 +101,9 @@ def _secret_segments(path: str) -> Iterator[tuple[int, int]]:
     previous = ""
     for found in re.finditer(r"[^/]*[^/:.]", path):
         segment = found[0]
-        is_marked = _BEFORE_SECRET.search(path, 0, found.start()) or is_secret_name(previous)
+        is_marked = _BEFORE_SECRET.search(
+            path[max(0, found.start() - _MARKER_LENGTH) : found.start()]
+        ) or is_secret_name(previous)
         if bot := _TELEGRAM.match(segment):
             yield found.start() + bot.end(), found.end()
         elif _looks_random(segment) or (is_marked and len(segment) >= _SHORTEST_SEGMENT):

@@ -270,6 +270,8 @@ MARKED = [
     "load https://chat.test/api/webhooks/1234/{}",
     "load https://chat.test/services/T0001/B0001/{}",
     "load https://api.test/v1/token/{}/items",
+    "curl 127.0.0.1:80/hooks/{}/items",
+    "curl -u {}: https://api.test",
     "load https://{}@git.test/repository",
     "curl -H 'Authorization: Token {}' http://api.test",
     "curl -H 'Authorization: {}' http://api.test",
@@ -304,7 +306,7 @@ def test_a_key_or_token_is_hidden_in_the_command_and_wherever_it_is_printed(comm
         ("{{'api_key': '{}', 'page': 2}}", "made-up-value"),
         ("Client(access_token='{}')", "made-up-value"),
         ("Command '['load', '--api-key', '{}']' failed", "made-up-value"),
-        ("curl -u {}: https://api.test", "sk_made_up_value"),
+        ("sent Bearer {}", "made-up-1"),
     ],
 )
 def test_a_secret_that_only_the_output_has_is_hidden_by_its_place(text, secret):
