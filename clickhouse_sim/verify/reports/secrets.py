@@ -22,11 +22,14 @@ _NAMES = frozenset(("fault", "gap", "kind", "accepted", "stated", "coverage", "s
 
 def without_secrets(part: _Part) -> _Part:
     """Return a copy in which no text has a known secret. The names of tables and columns stay."""
-    runs: list[Run] = part.runs if isinstance(part, Report) else [part]
+    _keep_names(part.runs if isinstance(part, Report) else [part])
+    return cast(_Part, _cleaned(part, cache(without_known)))
+
+
+def _keep_names(runs: list[Run]) -> None:
     for run in runs:
         for difference in run.differences:
             keep_visible([difference.table, *difference.columns])
-    return cast(_Part, _cleaned(part, cache(without_known)))
 
 
 def _cleaned(value: Any, clean: Callable[[str], str]) -> Any:
