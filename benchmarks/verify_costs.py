@@ -60,7 +60,8 @@ def verify_api(passes: int) -> list[Row]:
         schema, job = Path(folder, "schema.sql"), Path(folder, "job.py")
         schema.write_text(_API_SCHEMA)
         job.write_text(_API_JOB)
-        ours, before = _with_release(passes, ["--schema", schema, "--restart", "--isolated", "python", job, url])
+        options: list[str | Path] = ["--schema", schema, "--restart", "--isolated", "--source", urlsplit(url).netloc]
+        ours, before = _with_release(passes, [*options, "python", job, url])
     what = "verify an API job"
     return [_row(what, ours, "0.6.0", before, lambda each: each.seconds, 1.25), *_runs(what, ours, before)]
 

@@ -68,12 +68,12 @@ def _peak_kilobytes(command: list[str], rows: int) -> float:
 
 
 def _seconds(command: list[str], rows: int, *, is_relayed: bool) -> float:
-    """Return the time that the reader reports."""
+    """Return the time that the reader reports. The command ends with the URL of its source."""
     history = History()
     with closing(SharingMonitor()) as monitor:
         program = Program([*command, str(rows)], {}, 120, launcher=Launcher(monitor) if is_relayed else PLAIN)
         faults = SourceFaults(Options(()), history, program.kill_and_restart)
-        with closing(Relay((), {}, history.traffic, faults, program.processes)) as relay:
+        with closing(Relay((command[-1],), {}, history.traffic, faults, program.processes)) as relay:
             program.route = relay.route
             exit = program.run()
     if exit.status != 0 or bool(history.traffic.exchanges) != is_relayed:

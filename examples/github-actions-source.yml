@@ -29,5 +29,6 @@ jobs:
         run: python -m pip install vendor/clickhouse_sim-*.whl clickhouse-connect "psycopg[binary]"
       - name: Verify
         env:
+          # chsim.toml names this variable as the source. The loader can reach no other service.
           POSTGRES_URL: postgresql://postgres@127.0.0.1:5432/postgres
         run: chsim verify --config examples/sources/postgres/chsim.toml

@@ -36,7 +36,9 @@ def verify(
 
     `command` is a list of arguments, or a string for the shell. `options` are the flags with underscores, such as
     `until_idle=2`; `--assert` is `assertions`. A repeatable flag takes one value or a list, and `key`, `expect`
-    and `macro` also take a dictionary. None keeps the default. No configuration file is read. Raises BadOptions.
+    and `macro` also take a dictionary. None keeps the default. No configuration file is read.
+
+    Raises BadOptions, also if the program tries to connect to a service that `source` does not name.
     """
     import click
 

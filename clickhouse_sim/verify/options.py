@@ -54,6 +54,10 @@ class BadOptions(Exception):
     """The schema, a key, a position or the command cannot be used."""
 
 
+class Refused(BadOptions):
+    """The program has tried a connection that verify does not allow. Another run would try it again."""
+
+
 def without_password(url: str) -> str:
     """Return the URL of a server in a form that works with CLICKHOUSE_PASSWORD."""
     address, _, query = url.strip().partition("?")
@@ -114,6 +118,7 @@ class Options:
     redelivery: float | None = None  # in seconds
     isolated: bool = False
     sources: tuple[str, ...] = ()
+    unwatched: bool = False
 
     @property
     def is_daemon(self) -> bool:

@@ -35,8 +35,8 @@ it finds in CLICKHOUSE_URL.
 \b
 chsim verify --schema schema.sql -- python loader.py
 
-Warning: the program's connections to other services on this machine, such as its broker, database or API, are
-faulted too. They must be test instances.
+The program can reach only that cluster and the services that --source names, such as its broker, database or API.
+They get faults too, and must be test instances.
 
 Exit codes: 0 passed, 1 wrong rows, 2 usage error, 3 not fully checked."""
 _FIRST_OPTIONS = {
@@ -45,7 +45,7 @@ _FIRST_OPTIONS = {
     "--restart": "State that a scheduler restarts a failed program.",
     "--until-idle SECONDS": "Stop a daemon that has written nothing for so long.",
     "--setup COMMAND": "Shell command that refills the source for each run.",
-    "--source HOST:PORT=off": "Do not fault the connections to this service.",
+    "--source HOST:PORT": "Let the program use this service, and fault it.",
     "--fail-fast": "Stop at the first wrong rows.",
     "--budget DURATION": "Stop after this time, such as 90s or 5m.",
     "--verbose": "Print the coverage, notes and assumptions in full.",
@@ -53,7 +53,7 @@ _FIRST_OPTIONS = {
 }
 _OPTION_GROUPS = {
     "Common options": "--schema --key --restart --fail-fast --budget",
-    "The program": "--setup --workdir --timeout --until-idle --until --linger --jobs --cold",
+    "The program": "--setup --workdir --timeout --until-idle --until --linger --jobs --cold --unwatched",
     "Its source": "--source --isolated --teardown --more-input --driver --redelivery",
     "The right result": "--tables --expect --assert --accept",
     "The cluster": "--deployment --clickhouse-version --replicas --shards --routing --clickhouse-config --cluster "
@@ -121,6 +121,18 @@ def _gap_names(context: click.Context, option: click.Parameter, values: tuple[st
     if unknown := [name for name in names if name not in GAPS]:
         raise click.BadParameter(f"{unknown[0]!r} is not a gap that can be accepted. Choose from {', '.join(GAPS)}.")
     return names
+
+
+def _sources(context: click.Context, option: click.Parameter, values: tuple[str, ...]) -> tuple[str, ...]:
+    if not values:
+        return ()
+    from clickhouse_sim.verify.options import BadOptions
+    from clickhouse_sim.verify.run.services.choice import without_url
+
+    try:
+        return tuple(map(without_url, values))
+    except BadOptions as problem:
+        raise click.UsageError(str(problem)) from None
 
 
 def _part(context: click.Context, option: click.Parameter, value: str | None) -> tuple[int, int] | None:
@@ -288,8 +300,16 @@ def _apply_stored(values: dict[str, Any], stored: set[str], folder: Path) -> Non
     "--source",
     "sources",
     multiple=True,
-    metavar="HOST:PORT[=off]",
-    help="Also fault this service on another machine or, with =off, leave a service alone. Repeatable.",
+    callback=_sources,
+    metavar="HOST:PORT[=HOW]",
+    help="Let the program use this service, and fault it. It also takes HOST:*, a socket's path, a URL or a "
+    "'$VARIABLE'. =off allows it without faults, =refuse lets the program run without it, and =tcp states that it is "
+    "not HTTP. Repeatable.",
+)
+@click.option(
+    "--unwatched",
+    is_flag=True,
+    help="Run the program where verify cannot watch it. It can then reach any server, and no source gets faults.",
 )
 @click.option(
     "--workdir",
@@ -470,8 +490,8 @@ def verify(
     CLICKHOUSE_PORT (HTTP) or CLICKHOUSE_NATIVE_PORT. CLICKHOUSE_URLS lists the replicas, and CHSIM_STATE_DIR is an
     empty folder for its checkpoints. CHSIM_RUN_ID is a name for each run's own topic, group or schema.
 
-    Warning: the program's connections to other services on this machine, such as its broker, database or API, are
-    faulted too. They must be test instances.
+    The program can reach only that cluster and the services that --source names, such as its broker, database or
+    API. They get faults too, and must be test instances. Any other connection is refused, with exit code 2.
 
     Options and the command can be stored under [verify] in chsim.toml, or under [tool.chsim.verify] in
     pyproject.toml. The command line wins.

@@ -14,6 +14,7 @@ from __future__ import annotations
 import math
 from collections import Counter, defaultdict
 from dataclasses import dataclass, field, replace
+from enum import StrEnum
 
 from clickhouse_sim.access.redaction import redacted
 from clickhouse_sim.verify.history.schedule import Injection, Turn
@@ -22,6 +23,22 @@ from replica.protocol.plurals import counted
 
 MOST_TURNS = 16  # with one service, between two statements; each takes several runs
 MOST_TURNS_OF_A_KIND = 3  # such as polls, or one acknowledgement for each message
+
+
+class Obstacle(StrEnum):
+    """Why a service, or its error responses, went without faults. The values complete "because"."""
+
+    EXCLUDED = "--source excludes it"
+    REFUSED = "--source refuses its connections"
+    NOT_RUN = "none of its own faults has run"
+    CONTAINERS = "it starts containers, whose connections verify cannot see"
+    NO_RELAY = "verify cannot relay its connections"
+    AFTER_FAULT = "the program uses it only after a fault"
+    IRREGULAR = "the program does not use it in every run"
+    NO_REQUEST = "the program sends it no request that can have a fault"
+    NOT_FIRED = "none of its faults has fired"
+    ENCRYPTED = "it uses TLS"
+    UNPARSED = "it uses HTTP/2, a tunnel, or requests that verify cannot parse"
 
 
 @dataclass(eq=False, slots=True)
@@ -83,6 +100,11 @@ class Traffic:
     # The services whose turns overlapped each other or a statement, as with heartbeats and long polls.
     concurrent: set[str] = field(default_factory=set)
     encrypted: set[str] = field(default_factory=set)  # the services with a connection that began with TLS
+    unparsed: set[str] = field(default_factory=set)  # those with HTTP in which the relay cannot answer
+    not_http: set[str] = field(default_factory=set)  # those of `--source` with =tcp
+    refused: set[str] = field(default_factory=set)  # those with =refuse, which are not among the `services`
+    # By the value of a `--source` that is faulted and was tried, whether it has accepted a connection.
+    reached: dict[str, bool] = field(default_factory=dict)
     exchanges: list[Exchange] = field(default_factory=list)  # within the limits above, and those with a fault
 
     hits: list[SourceHit] = field(default_factory=list)

@@ -37,6 +37,7 @@ from replica.api.commands import AlterTable, DropTable, Mutate, PartitionCommand
 from replica.api.errors import CannotReadAllData
 
 _NAMED_ADDRESSES = 5
+_NO_SUDO = '"no new privileges" flag is set'  # in sudo's own message
 
 CLIENT_TIMEOUT = inconclusive(
     "client-timeout",
@@ -59,6 +60,8 @@ def judge_clean(seen: Observation) -> Judgement:
         ]
         why = f"The program exited with status {seen.exit.status} although there was no fault.{''.join(errors[:1])}"
         remedy = "See its output. If it needs tables, pass them with --schema."
+        if _NO_SUDO in seen.exit.output:
+            remedy = "A program that verify watches cannot use sudo. Run verify as root, or add --unwatched."
         return inconclusive("program-failed", why, seen.advice or remedy)
     if seen.exit.driver_failure:
         return failed_driver(seen.exit)

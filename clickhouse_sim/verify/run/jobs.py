@@ -21,7 +21,7 @@ from typing import NamedTuple
 
 from clickhouse_sim.faults.catalog import Fault, fault_named
 from clickhouse_sim.verify.backends import Backend
-from clickhouse_sim.verify.options import BadOptions
+from clickhouse_sim.verify.options import BadOptions, Refused
 from clickhouse_sim.verify.run.machine import Capacity
 from clickhouse_sim.verify.run.scheduling.ports import Disturbed, Notice, Notify, Pulse
 from clickhouse_sim.verify.run.search.knowledge import Patience
@@ -179,6 +179,8 @@ class _Ended(NamedTuple):
     outcome: Result | BadOptions | CancelledError | str
 
     def result(self) -> Result | None:
+        if isinstance(self.outcome, Refused):
+            raise self.outcome
         if isinstance(self.outcome, BadOptions):
             raise Disturbed(f"a run could not start: {self.outcome}")
         if isinstance(self.outcome, str):

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import os
 from contextlib import ExitStack, closing, suppress
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 
 from clickhouse_sim.verify.backends import Backend
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.schedule import Conditions
-from clickhouse_sim.verify.options import Options
+from clickhouse_sim.verify.options import BadOptions, Options
 from clickhouse_sim.verify.oracle.clean_runs import judge_clean, judge_repetition
 from clickhouse_sim.verify.plan.stages import is_consumer
 from clickhouse_sim.verify.run.baseline import Baseline
@@ -17,6 +16,7 @@ from clickhouse_sim.verify.run.machine import Capacity, Machine
 from clickhouse_sim.verify.run.process.launcher import PLAIN, Launcher
 from clickhouse_sim.verify.run.process.sharing import SharingMonitor
 from clickhouse_sim.verify.run.process.warm.starts import PARENTS, NothingToGain, OnlyCold, WarmStarts
+from clickhouse_sim.verify.run.services.choice import check_apart
 
 _FEWEST_CELLS = 20  # a smaller plan is done before processes and parents are ready
 _LEAST_SAVED_SECONDS = 0.03
@@ -24,6 +24,7 @@ _CLUSTER_BYTES = 15 * 2**20
 _COPIES_OF_ROWS = 20  # in replicas, histories and compared tables
 _ONE = Capacity(1, 1)
 _SMALL_PLAN = "the plan is small"
+_NOT_FOLLOWED = "the connections of a warm run could not be followed"
 _IF_HARMLESS = "If copies can run at once, add --jobs 8."
 _IF_PRIVATE = "Give each run a source of its own, named by $CHSIM_RUN_ID, unless it only reads, and add --isolated."
 
@@ -55,7 +56,9 @@ class Shortcuts:
     """Watches and records the runs without faults, and then chooses the `Mode`.
 
     `why_serial` and `why_cold` complete "because", and are empty if the shortcut is used. `hint` and `notes` repeat
-    the reasons that a user would not expect. `why_unwatched` does so if the runs with faults cannot be watched.
+    the reasons that a user would not expect. `why_unwatched` does so if the program is not watched.
+
+    Raises BadOptions if verify cannot confine the program, unless the user has chosen that.
     """
 
     options: Options
@@ -73,14 +76,18 @@ class Shortcuts:
         self._is_small = bool(options.schedule or options.positions or options.statements)
         self._is_serial = options.jobs == 1 or (options.jobs is None and (self._is_small or bool(options.against)))
         self._has_services = False
-        # Watching takes sudo from a program, unless the user is root. These options are the way around that.
-        if options.jobs == 1 and options.cold and os.geteuid():
-            self.why_unwatched = "--jobs 1 --cold turns off the watching of the program"
+        check_apart(options.sources, options.against)
+        if options.unwatched:
+            self.why_unwatched = "--unwatched was given"
         else:
             try:
                 self._monitor = self._resources.enter_context(closing(SharingMonitor(options.workdir)))
             except OSError as error:
-                self.why_unwatched = f"verify cannot watch a program on this system ({error.strerror})"
+                raise BadOptions(
+                    f"verify cannot watch a program on this system ({error.strerror}), so it could not keep it from "
+                    "reaching other servers. Use Linux 5.8 or later outside such a sandbox. Or check every address "
+                    "that the program uses, and add --unwatched"
+                ) from None
         if options.cold:
             self.why_cold = "--cold was given"
         elif self._is_small:
@@ -101,15 +108,6 @@ class Shortcuts:
         """See `SharingMonitor`. There are none if the program is not watched."""
         return self._monitor.take_addresses() if self._monitor else []
 
-    def give_up(self) -> bool:
-        """Call if the first run has failed. Return True if it was watched, which may have caused that."""
-        if self._monitor is None:
-            return False
-        self._monitor = self._warm = None
-        self.why_unwatched = "the program failed while verify watched it"
-        self.why_cold = self.why_cold or self.why_unwatched
-        return True
-
     def changed_file(self) -> str:
         return self._monitor.changed_file() if self._monitor else ""
 
@@ -119,16 +117,15 @@ class Shortcuts:
     def prepare(self, backend: Backend, first: Observation) -> None:
         """Call after the first run. The parents then import while the second one runs."""
         self._has_services = bool(first.history.traffic.services)
-        if self._monitor and self._monitor.has_timer:
-            self._monitor = None
-            self.why_unwatched = "the program has a timer signal, which could interrupt a call that verify watches"
+        if self._monitor and (self._is_serial or self._monitor.has_timer):  # a signal can interrupt a watched call
+            self._monitor.watches_files = False
         if self._warm and not self.options.faults:
             with suppress(OnlyCold):  # `choose` reports it
-                self._warm.prepare(backend.environment(), self._monitor_for_faults())
+                self._warm.prepare(backend.environment(), self._monitor)
 
     def choose(self, baseline: Baseline, backend: Backend, cells: int) -> Mode:
         is_worthwhile = cells >= _FEWEST_CELLS and not self._is_small
-        launcher, seconds = Launcher(self._monitor_for_faults()), baseline.run_seconds
+        launcher, seconds = Launcher(self._monitor), baseline.run_seconds
         if self._warm and not is_worthwhile:
             self.why_cold = _SMALL_PLAN
         elif self._warm:
@@ -158,15 +155,14 @@ class Shortcuts:
         elif obstacle := self._obstacle(capacity):
             self.why_serial, self.hint = obstacle.removesuffix("."), f"Runs go one at a time, because {obstacle}"
         if self.why_serial:
-            capacity, launcher = _ONE, replace(launcher, monitor=self.serial_launcher().monitor)
+            capacity = _ONE
+            if self._monitor:
+                self._monitor.watches_files = False
         return Mode(seconds, launcher, capacity, machine.cores)
 
     def serial_launcher(self) -> Launcher:
-        """Return the one for cold runs, one at a time. Only their relay needs them to be watched."""
-        return Launcher(self._monitor if self._has_services else None)
-
-    def _monitor_for_faults(self) -> SharingMonitor | None:
-        return self.serial_launcher().monitor if self._is_serial else self._monitor
+        """Return the one for cold runs, one at a time."""
+        return Launcher(self._monitor)
 
     def _obstacle(self, capacity: Capacity) -> str:
         options = self.options
@@ -187,10 +183,13 @@ class Shortcuts:
 
     def _warm_launcher(self, warm: WarmStarts, baseline: Baseline, backend: Backend) -> Launcher:
         """Raises OnlyCold unless a warm run does the same as a cold one, and sooner."""
-        monitor = self._monitor_for_faults()
+        monitor = self._monitor
         warm.prepare(backend.environment(), monitor)
         variables = warm.variables(self.options.timeout)
         seen = baseline.observe(backend, Launcher(monitor, variables), Conditions())
+        if monitor and monitor.has_stray_process:
+            monitor.has_stray_process = False
+            raise OnlyCold(_NOT_FOLLOWED)
         if difference := _difference(baseline, seen):
             raise OnlyCold(difference)
         saved = min(map(_startup_seconds, (baseline.clean, baseline.again))) - _startup_seconds(seen)
@@ -207,7 +206,7 @@ def _difference(baseline: Baseline, warm: Observation) -> str:
         return "a warm run sent other statements"
     usual_services = baseline.clean.history.traffic.services.keys() & baseline.again.history.traffic.services.keys()
     if not usual_services.issubset(warm.history.traffic.services):
-        return "the connections of a warm run could not be followed"
+        return _NOT_FOLLOWED
     return "" if judge_repetition(baseline.clean, warm, baseline.keys).passed else "a warm run left other rows"
 
 

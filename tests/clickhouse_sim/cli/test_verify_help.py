@@ -33,8 +33,8 @@ def test_the_help_fits_one_screen_and_leads_to_the_other_options():
 
 
 @pytest.mark.parametrize("flag", ["--help", "--help-all"])
-def test_the_help_warns_that_local_services_are_faulted(flag):
-    assert "are faulted too. They must be test instances." in " ".join(printed(flag).split())
+def test_the_help_warns_that_sources_are_faulted(flag):
+    assert "They get faults too, and must be test instances." in " ".join(printed(flag).split())
 
 
 def test_the_full_help_lists_each_option_once_and_the_common_ones_first():

@@ -21,7 +21,7 @@ FLAGS = """
     --schema s.sql --key t=a,b --key u=c --tables t,u --expect t=rows.csv --assert 'SELECT 1, 2' --assert 'SELECT 3'
     --setup 'cp a b' --workdir sub --restart --linger 3 --until-idle 1.5 --until 'SELECT 4'
     --routing round-robin --replicas 2
-    --teardown t --more-input m --driver d --redelivery 90s --isolated --source 6379=off
+    --teardown t --more-input m --driver d --redelivery 90s --isolated --source 6379=off --unwatched
     --port 1 --native-port 2 --clickhouse-version 25.8 --timeout 9 --delay 8 --outage-attempts 7 --outage-seconds 6
     --faults lost-request,read-only --position 1 --position 2 --statement 3 --explore 4 --max-positions 5 --seed 6
     --cluster main --macro site=north --shards 3 --jobs 2 --split 2/3 --against http://a:1 --database own
@@ -51,6 +51,7 @@ driver = "d"
 redelivery = "90s"
 isolated = true
 source = "6379=off"
+unwatched = true
 workdir = "sub"
 restart = true
 until-idle = 1.5

@@ -1,6 +1,8 @@
 """Verifications of jobs that read an HTTP API."""
 
+import errno
 import json
+import socket
 import ssl
 import sys
 import threading
@@ -9,7 +11,9 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 import pytest
 import trustme
 
+from clickhouse_sim.testing import BadOptions
 from clickhouse_sim.testing import verify as run_verify
+from clickhouse_sim.verify.run.process import seccomp
 from tests.clickhouse_sim.verify.programs import PRELUDE, events
 from tests.clickhouse_sim.verify.test_sources import finding
 
@@ -53,7 +57,8 @@ class Api(BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
 
     def do_GET(self):
-        after = int(self.path.partition("=")[2])
+        self.server.requests += 1
+        after = int(self.path.rpartition("=")[2])
         body = json.dumps(list(range(after + 1, 5))[:2]).encode()
         self.send_response(200)
         self.send_header("Content-Length", str(len(body)))
@@ -65,19 +70,65 @@ class Api(BaseHTTPRequestHandler):
 
 
 @pytest.fixture
-def verify(tmp_path, monkeypatch):
+def server(monkeypatch):
+    with ThreadingHTTPServer(("127.0.0.1", 0), Api) as server:
+        server.requests = 0
+        threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
+        monkeypatch.setenv("API_PORT", str(server.server_port))
+        yield server
+        server.shutdown()
+
+
+@pytest.fixture
+def verify(tmp_path, server):
     def verify(page, job=EXPORT, tls=None, **options):
         if tls:
             server.socket = tls.wrap_socket(server.socket, server_side=True)
         (tmp_path / "schema.sql").write_text(events("ReplacingMergeTree"))
         command = [sys.executable, "-c", PRELUDE + "import json" + JOB.format(page) + job]
-        return run_verify(command, tmp_path / "schema.sql", restart=True, isolated=True, **options)
+        options = {"restart": True, "isolated": True, "source": "$API_PORT", **options}
+        return run_verify(command, tmp_path / "schema.sql", **options)
 
-    with ThreadingHTTPServer(("127.0.0.1", 0), Api) as server:
-        threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
-        monkeypatch.setenv("API_PORT", str(server.server_port))
-        yield verify
-        server.shutdown()
+    return verify
+
+
+def test_an_api_that_is_not_named_gets_no_request(verify, server):
+    with pytest.raises(BadOptions, match=f"--source 127.0.0.1:{server.server_port}\n"):
+        verify(STOPS_IF_REFUSED, source=None)
+    assert server.requests == 0
+
+
+CURL_PAGES = """
+after=0
+while :; do
+  until body=$(curl -s "http://127.0.0.1:$API_PORT/events?city=München&after=$after"); do :; done
+  case $body in '['[0-9]*) ;; *) exit 0 ;; esac
+  after=$((after + 2))
+  until curl -sf -m 60 "$CLICKHOUSE_URL" -d "INSERT INTO events (id) VALUES ($after)"; do :; done
+done
+"""
+
+
+def test_a_target_in_utf_8_gets_error_responses(server, tmp_path):
+    (tmp_path / "schema.sql").write_text(events("MergeTree"))
+    report = run_verify(CURL_PAGES, tmp_path / "schema.sql", source="$API_PORT", faults="source-503", fail_fast=True)
+    assert finding(report) == ("lost", "ignored-source-error")
+
+
+def test_a_sandbox_without_pidfd_getfd_hides_no_loss(verify, monkeypatch):
+    def lack(*arguments):
+        raise OSError(errno.ENOSYS, "no such call")
+
+    monkeypatch.setattr(seccomp, "_system_call", lack)
+    assert finding(verify(STOPS, faults="source-503", fail_fast=True)) == ("lost", "ignored-source-error")
+
+
+def test_a_source_that_is_down_is_a_usage_error(verify, monkeypatch):
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        monkeypatch.setenv("API_PORT", str(closed.getsockname()[1]))
+        with pytest.raises(BadOptions, match="accepts no connection"):
+            verify(STOPS_IF_REFUSED, EXPORT + "store([9])")
 
 
 def test_a_job_that_fails_with_its_source_passes_the_default_plan(verify, capsys):
@@ -105,7 +156,7 @@ def test_a_job_that_retries_is_not_told_to_retry(verify):
     assert cause.remedy.startswith("A limit on attempts must end the program with an error.")
 
 
-def test_a_pass_with_https_warns_that_no_error_response_was_tested(verify, capsys):
+def test_tls_is_a_gap_until_the_user_states_that_it_is_not_http(verify, capsys):
     authority, context = trustme.CA(), ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     authority.issue_cert("127.0.0.1").configure_cert(context)
     page = (
@@ -117,8 +168,9 @@ connect = functools.partial(http.client.HTTPSConnection, context=trust)
 """
     )
     report = verify(page, faults="source-lost-reply", position=1, tls=context)
-    [warning] = report.warnings
-    assert (report.passed, "point the program at an http:// mock" in warning) == (True, True)
+    assert finding(report) == ("inconclusive", "unfaulted-source")
+    assert f"--source {report.services[0].address}=tcp" in report.findings()[0][0].cause.remedy
+    assert verify(page, faults="source-lost-reply", position=1, source="$API_PORT=tcp").passed
     assert ": faulted, but only connections failed." in capsys.readouterr().out
 
 

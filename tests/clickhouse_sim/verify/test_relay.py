@@ -21,14 +21,12 @@ from clickhouse_sim.verify.history.traffic import Traffic
 from clickhouse_sim.verify.history.words import first_word, shown_target
 from clickhouse_sim.verify.options import BadOptions, Options
 from clickhouse_sim.verify.run.process import seccomp
-from clickhouse_sim.verify.run.process.addresses import Address
 from clickhouse_sim.verify.run.process.launcher import Launcher
 from clickhouse_sim.verify.run.process.program import Program
 from clickhouse_sim.verify.run.process.sharing import SharingMonitor
-from clickhouse_sim.verify.run.services.choice import name_and_obstacle, parse_source
 from clickhouse_sim.verify.run.services.faults import SourceFaults
 from clickhouse_sim.verify.run.services.relay import Relay
-from clickhouse_sim.verify.run.services.requests import Requests
+from clickhouse_sim.verify.run.services.requests import Requests, error_response
 from tests.clickhouse_sim.verify.test_orphans import wait_until
 
 # `ask` returns the reply, or an empty string if the connection has closed. The next call then connects again.
@@ -84,8 +82,9 @@ def serve():
 
 
 def run(code, family, address, fault="", number=1, fixed_ports=None, **options):
-    """Run a client through the relay. The fault fires at the turn with that number."""
-    history, options = History(), Options((), **options)
+    """Run a client through the relay. The address is its source, and the fault fires at the turn with that number."""
+    source = os.path.abspath(address) if isinstance(address, str) else str(address[1])
+    history, options = History(), Options((), **{"sources": (source,), **options})
     with closing(SharingMonitor()) as monitor:
         variables = {"SERVICE": json.dumps([family, address])}
         program = Program([sys.executable, "-S", "-c", CLIENT + code], variables, 60, launcher=Launcher(monitor))
@@ -179,7 +178,7 @@ print(connection.makefile("rb").read() == data)
 
 def test_the_programs_own_listener_is_no_service():
     code = "own = socket.create_server(('127.0.0.1', 0)); socket.create_connection(own.getsockname())"
-    assert run(code, socket.AF_INET, ("", 0)).traffic.services == {}
+    assert run(code, socket.AF_INET, ("", 0), sources=()).traffic.services == {}
 
 
 def test_an_excluded_service_is_named_and_reached_directly(serve):
@@ -199,34 +198,6 @@ def test_a_fixed_port_leads_to_the_runs_own(serve):
     ports = {fixed.server_address[1]: own.server_address[1]}
     seen = run("ask('GET a')", socket.AF_INET, fixed.server_address, fixed_ports=ports)
     assert (fixed.executed, own.executed, seen.traffic.services) == ([], ["GET a"], {})
-
-
-@pytest.mark.parametrize(
-    ("host", "port", "sources", "obstacle"),
-    [
-        ("127.0.0.1", 5432, (), ""),
-        ("::1", 5432, ("5432=off",), "excludes"),
-        ("127.0.0.1", 5432, ("localhost:5432=off",), "excludes"),
-        ("127.0.0.1", 5432, ("6379=off",), ""),
-        ("198.51.100.7", 5432, (), "another machine"),
-        ("198.51.100.7", 5432, ("5432",), "another machine"),
-        ("198.51.100.7", 5432, ("198.51.100.7:5432",), ""),
-        ("198.51.100.8", 5432, ("198.51.100.7:5432",), "another machine"),
-        ("/var/run/docker.sock", 0, (), "containers"),
-        ("/srv/pg/.s.PGSQL.5432", 0, ("/srv/pg/.s.PGSQL.5432=off",), "excludes"),
-    ],
-)
-def test_which_services_are_faulted(host, port, sources, obstacle):
-    found = name_and_obstacle(Address(socket.AF_INET6 if port else socket.AF_UNIX, 0, host, port), sources)[1]
-    assert obstacle in found
-    assert bool(found) == bool(obstacle)
-
-
-@pytest.mark.parametrize("text", ["", "db", "db:0", "db:99999", "6379=on", "redis://me:hunter22@db:6379"])
-def test_a_source_that_is_no_address_is_refused_without_repeating_it(text):
-    with pytest.raises(BadOptions, match="--source takes HOST:PORT") as refused:
-        parse_source(text)
-    assert "hunter22" not in str(refused.value)
 
 
 @pytest.mark.parametrize(
@@ -354,6 +325,40 @@ def test_the_relay_answers_in_place_of_an_http_source(serve, fault, method, body
     assert (seen.words, first.label, first.status) == ([method] * 5, f"{method} /1", 200)
 
 
+@pytest.mark.parametrize(
+    "packets",
+    [
+        ["GET /items?city=München HTTP/1.1\r\nHost: api\r\n\r\n"],
+        ["GET /items?city=New York HTTP/1.1\r\nHost: api\r\n\r\n"],
+        ["GET /items HTTP/1.1\n\n"],
+        ["GET /items HTTP/1.1\r\nHost: a\r\nHost: b\r\nX Y : 1\r\n\r\n"],
+        ["GET /items HTTP/1.1\r\n", "Host: api\r\n", "\r\n"],
+        ["POST /items HTTP/1.1\r\n", "Content-Length: 18\r\n\r\n", "GET / HTTP/1.1\r\n\r\n"],
+        ["POST /items HTTP/1.1\r\nTransfer-Encoding: gzip, chunked\r\n\r\n", "1\r\na\r\n", "0\r\n\r\n"],
+    ],
+)
+def test_a_request_that_h11_refuses_is_still_http(packets):
+    requests = Requests()
+    found = [request for packet in packets * 2 for _, request in requests.divide(packet.encode()) if request]
+    assert [request.endpoint.partition(" ")[2] for request in found] == ["/items"] * 2
+    assert error_response(found[0], 503).startswith(b"HTTP/1.1 503 ")
+
+
+class _Terse(socketserver.StreamRequestHandler):
+    def handle(self):
+        self.rfile.readline()
+        self.wfile.write(b"HTTP/1.1 200 OK\r\n\r\n")
+
+
+@pytest.mark.parametrize(
+    ("line", "is_unparsed"),
+    [("GET / HTTP/1.1", False), ("GET /", True), ("PRI * HTTP/2.0", True), ("CONNECT api:443 HTTP/1.1", True)],
+)
+def test_http_that_gets_no_error_responses_is_noticed(serve, line, is_unparsed):
+    seen = run(f"ask({line!r})", socket.AF_INET, serve(handler=_Terse).server_address)
+    assert bool(seen.traffic.unparsed) is is_unparsed
+
+
 def test_the_reply_that_is_lost_is_the_final_one(serve):
     server = serve(handler=_Api)
     code = """
@@ -395,9 +400,10 @@ def test_the_callers_address_and_socket_stay_as_they_were(serve):
     assert (seen.output, seen.words) == ("GET a True", ["GET"])
 
 
-def test_a_container_without_pidfd_getfd_still_has_a_relay(serve, monkeypatch):
+@pytest.mark.parametrize("error", [errno.EPERM, errno.ENOSYS])
+def test_a_container_without_pidfd_getfd_still_has_a_relay(serve, monkeypatch, error):
     def refuse(*arguments):
-        raise PermissionError
+        raise OSError(error, os.strerror(error))
 
     monkeypatch.setattr(seccomp, "_system_call", refuse)
     seen = run(CONNECT, socket.AF_INET, serve().server_address)
@@ -418,7 +424,7 @@ def test_memory_is_not_read_for_a_call_that_has_been_answered(monkeypatch, tmp_p
 
     monkeypatch.setattr(SharingMonitor, "_inspect", inspect)
     code = f"os.mkdir('{tmp_path}/new')\nwhile not os.path.exists('{tmp_path}/tried'): pass"
-    run(code, socket.AF_INET, ("", 0))
+    run(code, socket.AF_INET, ("", 0), sources=())
     assert errors == [errno.ENOENT]
 
 

@@ -24,7 +24,9 @@ def shared(tmp_path):
         command = script if isinstance(script, list) else ["sh", "-c", script]
         with closing(SharingMonitor(tmp_path)) as monitor:
             for _ in range(starts):
-                exit = Program(command, environment or {}, 60, folder=tmp_path, launcher=Launcher(monitor)).run()
+                program = Program(command, environment or {}, 60, folder=tmp_path, launcher=Launcher(monitor))
+                program.route = lambda address: b""
+                exit = program.run()
                 assert exit.status == 0, exit.output
             return monitor.shared().replace(str(tmp_path), ".")
 

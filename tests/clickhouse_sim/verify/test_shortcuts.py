@@ -8,7 +8,6 @@ import subprocess
 import sys
 from contextlib import suppress
 from dataclasses import replace
-from pathlib import Path
 from xml.etree import ElementTree
 
 import psutil
@@ -92,23 +91,14 @@ def test_the_report_says_why_starts_were_cold(tmp_path):
         ("--faults lost-response --position 1", "pass", "no-inserts"),
     ],
 )
-def test_a_program_that_connects_elsewhere_is_started_once(verify, options, ending, kind):
+def test_a_program_that_inserts_only_into_a_source_is_started_once(verify, options, ending, kind):
     with socket.create_server(("127.0.0.1", 0)) as server:
         host, port = server.getsockname()
         program = f"import socket; socket.create_connection(({host!r}, {port})); {ending}"
-        report = report_of(verify(options, program))
+        report = report_of(verify(f"--source {port}=off {options}", program))
     (cause,) = [run["cause"] for run in report["runs"]]
     assert (report["exit_code"], report["starts"], cause["kind"]) == (3, 1, kind)
     assert cause["explanation"].startswith(f"The program opened a connection to {host}:{port} and sent no insert")
-
-
-@pytest.mark.slow
-def test_a_program_that_fails_only_while_it_is_watched_is_repeated_with_a_note(verify):
-    (filters,) = (line for line in Path("/proc/self/status").read_text().splitlines() if "Seccomp_filters" in line)
-    program = f"assert {filters!r} in open('/proc/self/status').read(); retry(EVENTS)"
-    report = report_of(verify("--faults lost-request", program))
-    assert (report["exit_code"], report["jobs"]) == (0, 1)
-    assert "The first run failed. It was repeated unwatched" in report["notes"][0]
 
 
 @pytest.mark.slow

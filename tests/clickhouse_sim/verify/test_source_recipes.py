@@ -22,6 +22,7 @@ NATS_FILES = {
 [verify]
 command = ["python", "consumer.py"]
 schema = "../schema.sql"
+source = "$NATS_URL"
 setup = "python publish.py"
 redelivery = "4s"
 until-idle = 1

@@ -8,13 +8,11 @@ from textwrap import indent
 
 import pytest
 
-from clickhouse_sim.testing import BadOptions
 from clickhouse_sim.testing import verify as run_verify
 from clickhouse_sim.verify import options as verify_options
 from clickhouse_sim.verify.reports.history import history_lines
 from clickhouse_sim.verify.reports.text_report import run_lines
 from clickhouse_sim.verify.run import observe, shortcuts
-from clickhouse_sim.verify.run.process import sharing
 from tests.clickhouse_sim.verify.programs import PRELUDE, events
 from tests.clickhouse_sim.verify.test_wording import MOST_WORDS, words
 
@@ -66,7 +64,7 @@ def verify(tmp_path, monkeypatch, request):
     def verify(program, schema=REPLACING, **options):
         if "ask" in program:
             monkeypatch.setenv("REDIS_URL", request.getfixturevalue("redis_url"))
-            options = {"setup": push(1, 2, 3, 4), "isolated": True, **options}
+            options = {"setup": push(1, 2, 3, 4), "isolated": True, "source": "$REDIS_URL", **options}
         (tmp_path / "schema.sql").write_text(schema)
         return run_verify([sys.executable, "-c", PRELUDE + REDIS + program], tmp_path / "schema.sql", **options)
 
@@ -244,22 +242,6 @@ def test_a_service_whose_faults_did_not_run_is_not_called_faulted(verify):
     assert [service.faulted for service in verify(LIST.format("ask"), schedule="lost-request@insert:1").services] == [
         False
     ]
-
-
-def test_a_pass_says_if_the_program_could_not_be_watched(verify, monkeypatch, capsys):
-    def refuse():
-        raise OSError(38, "no listeners here")
-
-    monkeypatch.setattr(sharing, "filter_this_thread", refuse)
-    report = verify(LIST.format("ask"), schedule="lost-request@insert:1")
-    assert (report.passed, report.services, "no listeners here" in report.why_unwatched) == (True, [], True)
-    assert "Any other service that the program uses was not seen or faulted" in capsys.readouterr().out
-
-
-@pytest.mark.parametrize("source", ["1", "1=off"])
-def test_a_source_that_the_program_does_not_use_is_a_usage_error(verify, service, source):
-    with pytest.raises(BadOptions, match=f"--source 1: verify saw no connection to it. Choose from {service}"):
-        verify(LIST.format("ask"), source=source)
 
 
 def test_redelivery_starts_a_job_again_after_the_lease(verify):

@@ -49,7 +49,9 @@ def verify_command(case: SourceCase, *options: str) -> list[str]:
     # The timer must fire while an insert hangs for 0.6 of an outage.
     command += ["--outage-seconds", str(3 * loader.TIMER_SECONDS)]
     if isinstance(case, ApiCase):
+        command += ["--source", "$API_URL"]
         return [*command, *options, "--", sys.executable, "-m", api_loader.__name__, case.name]
+    command += ["--source", "$REDIS_URL" if case.uses_redis else "$PG_DSN"]
     command += ["--setup", setup(case), "--teardown", teardown(case)]
     if case.grows:
         command += ["--more-input", more_input(case)]

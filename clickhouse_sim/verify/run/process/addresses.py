@@ -10,31 +10,39 @@ from typing import NamedTuple
 
 import psutil
 
+LOCALHOST = frozenset(("127.0.0.1", "::1", "0.0.0.0", "::"))  # Linux takes the last two for the first two
+
 _FAMILY_BYTES = 2
 _MAPPED = "::ffff:"  # the JVM reaches IPv4 addresses through IPv6 sockets
 
 
 class Address(NamedTuple):
-    """`family` and `size` are those of the call. A Unix socket has its path or `@name` as `host`, and no port."""
+    """`family` and `size` are those of the call. A Unix socket has its path or `@name` as `host`, and no port.
+
+    With `is_cluster`, it belongs to the cluster of another run.
+    """
 
     family: int
     size: int
     host: str
     port: int = 0
+    is_cluster: bool = False
 
     @classmethod
     def parse(cls, data: bytes) -> Address | None:
-        """Return None for other families than IP and Unix. A relative path stays relative."""
+        """Return None if it names no service, and UNREADABLE for an unknown family. A relative path stays so."""
         family = int.from_bytes(data[:_FAMILY_BYTES], "little")
         if family == socket.AF_UNIX:
             name = data[_FAMILY_BYTES:].rstrip(b"\0")
             path = b"@" + name[1:] if name.startswith(b"\0") else name.partition(b"\0")[0]
             return cls(family, len(data), os.fsdecode(path))
-        if family not in (socket.AF_INET, socket.AF_INET6):
+        if family in (socket.AF_UNSPEC, socket.AF_NETLINK):
             return None
+        if family not in (socket.AF_INET, socket.AF_INET6):
+            return UNREADABLE
         padded = data.ljust(24, b"\0")
-        host = socket.inet_ntop(family, padded[4:8] if family == socket.AF_INET else padded[8:24])
-        return cls(family, len(data), host.removeprefix(_MAPPED), int.from_bytes(padded[2:4], "big"))
+        host = host_of(family, padded[4:8] if family == socket.AF_INET else padded[8:24])
+        return cls(family, len(data), host, int.from_bytes(padded[2:4], "big"))
 
     def __str__(self) -> str:
         if self.is_unix:
@@ -47,7 +55,7 @@ class Address(NamedTuple):
 
     @property
     def is_local(self) -> bool:
-        return self.is_unix or is_this_machine(self.host)
+        return self.is_unix or (self != UNREADABLE and _is_this_machine(self.host))
 
     def on_loopback(self, host: str, port: int) -> bytes:
         """Return the bytes that make the same call reach this port of 127.0.0.1 or ::1."""
@@ -67,8 +75,16 @@ class Address(NamedTuple):
         return self.family.to_bytes(_FAMILY_BYTES, "little") + name
 
 
-def is_this_machine(host: str) -> bool:
-    """Take an IP address."""
+UNREADABLE = Address(socket.AF_UNSPEC, 0, "")
+"""Stands for the address of a connection that verify could not inspect or redirect."""
+
+
+def host_of(family: int, packed: bytes) -> str:
+    host = socket.inet_ntop(family, packed)
+    return host.removeprefix(_MAPPED) if "." in host else host
+
+
+def _is_this_machine(host: str) -> bool:
     address = ipaddress.ip_address(host)
     return address.is_loopback or address.is_unspecified or host in _own_hosts()
 

@@ -62,15 +62,18 @@ def spawn(
     folder: Path | None,
     monitor: SharingMonitor | None,
     *,
-    stdin: int | None = None,
+    is_parent: bool = False,
     output: IO[bytes] | None = None,
 ) -> subprocess.Popen[bytes]:
-    """Start a process in a session of its own. The streams default to /dev/null. Raises OSError."""
+    """Start a process in a session of its own. The streams default to /dev/null. Raises OSError.
+
+    The stdin of a parent of warm starts is a pipe, so that no fork takes its own for seekable.
+    """
 
     def start() -> subprocess.Popen[bytes]:
         return subprocess.Popen(
             command,
-            stdin=stdin or nothing,
+            stdin=subprocess.PIPE if is_parent else nothing,
             stdout=output or nothing,
             stderr=output or nothing,
             cwd=folder,
@@ -79,9 +82,9 @@ def spawn(
         )
 
     with open(os.devnull, "r+b") as nothing:  # a watched thread could not open it if the monitor had ended
-        return (
-            monitor.start(start, environment.get(STATE_VARIABLE, ""), own_ports(environment)) if monitor else start()
-        )
+        if monitor is None:
+            return start()
+        return monitor.start(start, environment.get(STATE_VARIABLE, ""), own_ports(environment), is_parent=is_parent)
 
 
 def own_ports(environment: Mapping[str, str]) -> set[int]:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import errno
 import socket
 import threading
 from collections.abc import Callable, Iterable, Iterator
@@ -10,7 +9,6 @@ from contextlib import contextmanager, suppress
 from multiprocessing.connection import Connection
 
 from clickhouse_sim.verify.run.process.addresses import Address
-from clickhouse_sim.verify.run.process.seccomp import Call
 
 Route = Callable[[Address], bytes | None]
 """Returns the address to connect to instead, no bytes to keep this one, or None to refuse the connection."""
@@ -40,11 +38,11 @@ def served(route: Route) -> Iterator[int]:
 
 
 class RemoteRoute:
-    """The monitor's end, which owns the descriptor. The run's `own_ports` need no route."""
+    """The monitor's end, which owns the descriptor. `own_ports` are those of the run."""
 
     def __init__(self, descriptor: int, own_ports: Iterable[int]) -> None:
         self._connection = Connection(descriptor)
-        self._own_ports = set(own_ports)
+        self.own_ports = set(own_ports)
         self._asking = threading.Lock()
 
     def close(self) -> None:
@@ -52,18 +50,12 @@ class RemoteRoute:
         with self._asking:
             self._connection.close()
 
-    def is_own(self, address: Address) -> bool:
-        return address.port in self._own_ports and address.is_local
-
-    def direct(self, call: Call, address: Address) -> None:
-        """Apply the route to a `connect`. That can take seconds. Raises OSError."""
+    def __call__(self, address: Address) -> bytes | None:
+        """See `Route`. That can take seconds. Once the run has ended, every connection is refused."""
         try:
             with self._asking:
                 self._connection.send(address)
-                replacement = self._connection.recv()
-        except EOFError:  # the run has ended
-            return
-        if replacement is None:
-            call.finish(errno.ECONNREFUSED)
-        elif replacement:
-            call.connect_to(replacement)
+                replacement: bytes | None = self._connection.recv()
+        except (EOFError, OSError):
+            return None
+        return replacement

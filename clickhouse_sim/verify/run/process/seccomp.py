@@ -5,6 +5,9 @@ program in any language, without privileges and without tracing it. It needs Lin
 
 A signal whose handler lacks SA_RESTART, as in Python, makes a held call fail with EINTR. From Linux 5.19, that is
 possible only until the listener has received the call. The filter therefore also reports timers that send signals.
+
+A `connect` is executed only if the listener says so. The other ways to open a connection fail as they do on a system
+that lacks them, and clients then use `connect`.
 """
 
 from __future__ import annotations
@@ -19,6 +22,8 @@ import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
+
+FOREIGN = "foreign"  # the name of any call of another architecture, as from a 32-bit program
 
 _ARCHITECTURES = {"x86_64": 0xC000003E, "aarch64": 0xC00000B7}
 _SECCOMP = {"x86_64": 317, "aarch64": 277}
@@ -59,6 +64,11 @@ _NUMBERS = {
         "openat2": 437,
     },
 }
+# By the numbers of sendto, sendmsg and sendmmsg, the argument that can ask for TCP Fast Open.
+_SEND_FLAGS = {"x86_64": {44: 3, 46: 2, 307: 3}, "aarch64": {206: 3, 211: 2, 269: 3}}
+_MSG_FASTOPEN = 0x20000000
+_X32_CALL = 0x40000000
+_GUARDED = ("connect", FOREIGN)
 _WRITE_FLAGS = os.O_WRONLY | os.O_RDWR | os.O_CREAT
 _FLAGS_ARGUMENT = {"open": 1, "openat": 2}
 _IO_URING_SETUP = 425  # it would bypass the filter, and fails as in Docker's default profile
@@ -75,7 +85,7 @@ _PR_SET_NO_NEW_PRIVS = 38
 _LIBC = ctypes.CDLL(None, use_errno=True)
 
 
-def filter_this_thread() -> int:
+def filter_this_thread(*, only_connections: bool = False) -> int:
     """Return the listener for this thread and all processes that it starts. Raises OSError.
 
     Unless the user is root, those processes can no longer gain privileges, as with sudo.
@@ -84,7 +94,8 @@ def filter_this_thread() -> int:
     release = tuple(map(int, re.findall(r"\d+", system.release)[:2]))
     if system.sysname != "Linux" or system.machine not in _NUMBERS or release < (5, 8):
         raise OSError(errno.ENOSYS, "seccomp listeners need Linux 5.8 on x86-64 or AArch64")
-    code = b"".join(struct.pack("=HBBI", *instruction) for instruction in _instructions(system.machine))
+    instructions = _instructions(system.machine, only_connections=only_connections)
+    code = b"".join(struct.pack("=HBBI", *instruction) for instruction in instructions)
     buffer = ctypes.create_string_buffer(code, len(code))
     program = struct.pack("HP", len(code) // 8, ctypes.addressof(buffer))
 
@@ -109,15 +120,24 @@ def opens_for_writing(flags: int) -> bool:
     return bool(flags & _WRITE_FLAGS) and not flags & os.O_DIRECTORY
 
 
-def _instructions(machine: str) -> Iterator[tuple[int, int, int, int]]:
+def _instructions(machine: str, *, only_connections: bool) -> Iterator[tuple[int, int, int, int]]:
     """Yield classic BPF: an operation, how many instructions to skip if it is true and if it is false, an operand."""
     yield _LOAD, 0, 0, _ARCHITECTURE_OFFSET
     yield _IF_EQUAL, 1, 0, _ARCHITECTURES[machine]
-    yield _RETURN, 0, 0, _ALLOW
+    yield _RETURN, 0, 0, _NOTIFY
     yield _LOAD, 0, 0, _NUMBER_OFFSET
+    yield _IF_ANY_BIT, 1, 0, _X32_CALL
     yield _IF_EQUAL, 0, 1, _IO_URING_SETUP
     yield _RETURN, 0, 0, _FAIL | errno.ENOSYS
+    for number, argument in _SEND_FLAGS[machine].items():
+        yield _IF_EQUAL, 0, 4, number
+        yield _LOAD, 0, 0, _ARGUMENTS_OFFSET + 8 * argument
+        yield _IF_ANY_BIT, 0, 1, _MSG_FASTOPEN
+        yield _RETURN, 0, 0, _FAIL | errno.EOPNOTSUPP
+        yield _RETURN, 0, 0, _ALLOW
     for name, number in _NUMBERS[machine].items():
+        if only_connections and name != "connect":
+            continue
         if name in _FLAGS_ARGUMENT:
             yield _IF_EQUAL, 0, 5, number
             yield _LOAD, 0, 0, _ARGUMENTS_OFFSET + 8 * _FLAGS_ARGUMENT[name]
@@ -162,9 +182,10 @@ class Call:
         """
         try:
             duplicate = self._duplicate(self.arguments[0])
-        except PermissionError:  # Docker allows that only with CAP_SYS_PTRACE
+        except OSError:  # Docker allows that only with CAP_SYS_PTRACE, and other sandboxes lack the call
             with self._memory(os.O_WRONLY) as memory:
                 os.pwrite(memory, address, ctypes.c_long(self.arguments[1]).value)
+            self.resume()
             return
         try:
             error = ctypes.get_errno() if _LIBC.connect(duplicate, address, len(address)) else 0
@@ -182,15 +203,23 @@ class Call:
             with suppress(OSError):
                 self._answer(0, _CONTINUE)
 
+    def close(self) -> None:
+        """Answer unless that is done: refuse a call that may open a connection, and execute any other."""
+        if self.name not in _GUARDED:
+            self.resume()
+        elif not self._is_answered:
+            with suppress(OSError):
+                self.finish(errno.ECONNREFUSED)
+
     def hand_over(self, answer: Callable[[Call], None]) -> None:
-        """Let another thread take its time to `answer`. Unless that finishes the call, it is then executed."""
+        """Let another thread take its time to `answer`, and then `close` the call."""
         call = replace(self, _listener=os.dup(self._listener))
 
         def run() -> None:
             try:
                 answer(call)
             finally:
-                call.resume()
+                call.close()
                 os.close(call._listener)
 
         threading.Thread(target=run, name="chsim call", daemon=True).start()
@@ -229,13 +258,15 @@ def _system_call(*arguments: int) -> int:
 
 @contextmanager
 def held_call(listener: int) -> Iterator[Call]:
-    """Yield the next call, and `resume` it after the `with` block. Raises OSError if a signal has ended it."""
+    """Yield the next call, and `close` it after the `with` block. Raises OSError if a signal has ended it."""
     notification = bytearray(_NOTIFICATION.size)
     fcntl.ioctl(listener, _RECEIVE, notification)
-    identifier, thread, _, number, _, _, *arguments = _NOTIFICATION.unpack(notification)
-    name = next(name for name, known in _NUMBERS[os.uname().machine].items() if known == number)
+    identifier, thread, _, number, architecture, _, *arguments = _NOTIFICATION.unpack(notification)
+    machine, name = os.uname().machine, FOREIGN
+    if architecture == _ARCHITECTURES[machine]:
+        name = next(name for name, known in _NUMBERS[machine].items() if known == number)
     call = Call(thread, name, tuple(arguments), listener, identifier)
     try:
         yield call
     finally:
-        call.resume()
+        call.close()

@@ -1,7 +1,10 @@
 """Find out whether the copies of a program share anything, and so cannot run at once.
 
 A file, a port or a service is shared once two runs have used it. A temporary file with a random name never is.
-The same watch sends a run's connections where its `Route` says.
+
+The same watch confines the program. It lets pass what every program may use: its run's cluster, name resolution, the
+system's log and datagrams. Any other connection goes where the run's `Route` says. Without a route, or after an
+error, it is refused.
 """
 
 from __future__ import annotations
@@ -21,12 +24,13 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple, TypeVar
 
-from clickhouse_sim.verify.options import BadOptions
-from clickhouse_sim.verify.run.process.addresses import Address
+from clickhouse_sim.verify.options import BadOptions, Refused
+from clickhouse_sim.verify.run.process.addresses import UNREADABLE, Address
+from clickhouse_sim.verify.run.process.callers import run_of
 from clickhouse_sim.verify.run.process.housekeeping import is_housekeeping
-from clickhouse_sim.verify.run.process.processes import STATE_VARIABLE
 from clickhouse_sim.verify.run.process.routes import RemoteRoute, Route, served
-from clickhouse_sim.verify.run.process.seccomp import Call, filter_this_thread, held_call, opens_for_writing
+from clickhouse_sim.verify.run.process.seccomp import FOREIGN, Call, filter_this_thread, held_call, opens_for_writing
+from clickhouse_sim.verify.run.process.sockets import has_listener, sends_datagrams
 from clickhouse_sim.verify.run.process.watchdog import folder_prefix
 
 T = TypeVar("T")
@@ -45,7 +49,13 @@ _TIMERS = {"setitimer": 1, "timer_settime": 2}  # with the argument that points 
 _AT_FDCWD = -100
 _PATH_MAX = 4096
 _ADDRESS_BYTES = 128
-_NAME_SERVICES = ("/run/nscd/", "/var/run/nscd/", "/run/systemd/", "/var/lib/sss/")
+_DNS_PORT = 53
+_CLUSTER_HOSTS = ("127.0.0.1", "0.0.0.0")
+# The sockets through which the C library looks up hosts and users, and those of the system's log.
+_SYSTEM_SOCKETS = (
+    *("/run/nscd/", "/run/nslcd/", "/run/avahi-daemon/", "/run/samba/winbindd/", "/var/lib/sss/"),
+    *("/run/systemd/resolve/", "/run/systemd/userdb/", "/run/systemd/journal/", "/dev/log"),
+)
 
 
 class SharingMonitor:
@@ -54,6 +64,8 @@ class SharingMonitor:
     A fork can also `start` programs. This process is still their ancestor, which it must be to read their memory.
     With `has_timer`, a program has asked for a periodic signal, which can interrupt a watched call.
     With `has_hidden_process`, the system has refused access to one, as after a change of its user.
+    With `has_stray_process`, a connection of a warm start was refused because its run was unknown.
+    Once `watches_files` is False, only the connections of later starts are held.
     """
 
     def __init__(self, folder: Path | None = None) -> None:
@@ -64,7 +76,8 @@ class SharingMonitor:
         self._lock = threading.Lock()
         self._runs: dict[str, set[str]] = defaultdict(set)  # by path or use of a socket
         self._addresses: list[str] = []
-        self.has_timer = self.has_hidden_process = self._has_lacked_descriptor = False
+        self.has_timer = self.has_hidden_process = self.has_stray_process = self._has_lacked_descriptor = False
+        self.watches_files = True
         self._routes: dict[str, RemoteRoute] = {}  # by run
         self._first_states: dict[str, object] = {}
         self._suspects: list[str] = []  # the paths that two runs have used
@@ -80,17 +93,26 @@ class SharingMonitor:
         self._receiver.close()
 
     def check(self) -> None:
-        """Raise BadOptions if a program may have gone unwatched, or failed, for lack of a file descriptor."""
+        """Raise BadOptions if a program may have failed through a fault of the monitor."""
         if self._has_lacked_descriptor:
             raise BadOptions("verify has reached its limit of open files. Raise it with ulimit -n, or lower --jobs")
+        if self.has_stray_process:
+            raise Refused(
+                "verify refused a connection, because it could not tell to which run it belongs. Add --cold"
+            )
 
-    def start(self, spawn: Callable[[], T], run: str = "", ports: Iterable[int] = ()) -> T:
-        """Watch the processes that `spawn` starts. `run` is their state folder, and `ports` are their own."""
+    def start(
+        self, spawn: Callable[[], T], run: str = "", ports: Iterable[int] = (), *, is_parent: bool = False
+    ) -> T:
+        """Watch the processes that `spawn` starts. `run` is their state folder, and `ports` are their own.
+
+        The forks of a parent of warm starts belong to other runs.
+        """
 
         def watched() -> T:
-            listener = filter_this_thread()
+            listener = filter_this_thread(only_connections=not self.watches_files)
             try:
-                self._send(_Message(False, run, list(ports)), listener)
+                self._send(_Message(False, run, [] if is_parent else list(ports), is_parent), listener)
             finally:
                 os.close(listener)
             return spawn()
@@ -116,9 +138,11 @@ class SharingMonitor:
             return f"changes {path}"
         if is_isolated or "bind" in self._found:
             return self._found.get("bind", "")
-        return self._found.get(
-            "connect", "has a process that verify cannot observe" if self.has_hidden_process else ""
-        )
+        if "connect" in self._found:
+            return self._found["connect"]
+        if self.has_timer and not self.watches_files:
+            return "has a timer signal, so verify does not watch its files"
+        return "has a process that verify cannot observe" if self.has_hidden_process else ""
 
     def shared_file(self) -> str:
         with self._lock:
@@ -133,7 +157,7 @@ class SharingMonitor:
             return next((path for path, first in reversed(self._first_states.items()) if first != _state(path)), "")
 
     def take_addresses(self) -> list[str]:
-        """Return where programs have tried to connect since the last call, apart from their clusters."""
+        """Return where programs have connected since the last call, apart from their clusters."""
         with self._lock:
             addresses, self._addresses = self._addresses, []
         return addresses
@@ -159,7 +183,7 @@ class SharingMonitor:
                         descriptors.register(passed[0], 0 if message.is_route else select.POLLIN)
                     elif events & select.POLLIN:
                         with suppress(OSError), held_call(descriptor) as call, self._lock:
-                            self._inspect(call, message.run)
+                            self._inspect(call, message)
                     else:
                         descriptors.unregister(descriptor)
                         self._forget(descriptor, received.pop(descriptor))
@@ -173,31 +197,35 @@ class SharingMonitor:
         else:
             os.close(descriptor)
 
-    def _inspect(self, call: Call, started_by: str) -> None:
-        """`started_by` is the run of a cold start."""
-        with self._noting_errors():
+    def _inspect(self, call: Call, start: _Message) -> None:
+        try:
             if call.name in _TIMERS:
                 self.has_timer |= _is_periodic(call)
             elif call.name in _PATHS:
                 for path in filter(self._is_public, _changed_paths(call)):
                     self._add_file(path, call)
+            elif call.name == "bind":
+                self._add_listener(call)
+            elif call.name == FOREIGN:
+                self._hand_over(call, UNREADABLE, self._routes.get(start.run))
             else:
-                self._add_socket(call, started_by)
-
-    @contextmanager
-    def _noting_errors(self) -> Iterator[None]:
-        """Any error but these two means that the caller has ended, or that its call is invalid."""
-        try:
-            yield
-        except PermissionError:
-            self.has_hidden_process = True
+                self._confine(call, start)
         except OSError as error:
-            self._has_lacked_descriptor |= error.errno in (errno.EMFILE, errno.ENFILE)
+            self._note(error)
+            if call.name == "connect":
+                call.check()  # usually, the caller has ended
+                self.has_stray_process |= start.is_parent
+                self._hand_over(call, UNREADABLE, self._routes.get(start.run))
+
+    def _note(self, error: OSError) -> None:
+        """Any error but these means that the caller has ended, or that its call is invalid."""
+        self.has_hidden_process |= isinstance(error, PermissionError)
+        self._has_lacked_descriptor |= error.errno in (errno.EMFILE, errno.ENFILE)
 
     def _is_used_twice(self, use: str, call: Call) -> bool:
         runs = self._runs[use]
         if len(runs) < 2:
-            runs.add(_run_of(call))
+            runs.add(run_of(call, self._routes) or str(os.getsid(call.thread)))
         return len(runs) > 1
 
     def _is_public(self, path: str) -> bool:
@@ -210,53 +238,81 @@ class SharingMonitor:
         if self._is_used_twice(path, call) and path not in self._suspects:
             self._suspects.append(path)
 
-    def _add_socket(self, call: Call, started_by: str) -> None:
-        address = self._public_address(call)
-        if address is None:
+    def _add_listener(self, call: Call) -> None:
+        address = _address_of(call)
+        if address is None or address == UNREADABLE or self._is_cluster_port(address):
             return
-        route = self._routes.get(_run_of(call)) or self._routes.get(started_by)
-        if not (address.port in self._ports and address.is_local):
-            self._add_use(call, address)
-        if route and call.name == "connect" and not route.is_own(address):
-            # The route connects to the service, and other runs must not wait for that.
-            call.hand_over(partial(self._direct, route, address))
+        if address.is_unix and address.host and (address.host.startswith("@") or self._is_public(address.host)):
+            self._add_use(call, f"listens on {address}")
+        elif address.port:
+            self._add_use(call, f"listens on port {address.port}")
 
-    def _direct(self, route: RemoteRoute, address: Address, call: Call) -> None:
-        with self._noting_errors():
-            route.direct(call, address)
+    def _is_cluster_port(self, address: Address) -> bool:
+        return address.port in self._ports and address.is_local
 
-    def _add_use(self, call: Call, address: Address) -> None:
-        if call.name == "bind":
-            use = f"listens on {address}" if address.is_unix else f"listens on port {address.port}"
-        else:
-            use = (
-                f"connects to {address}" if address.is_unix else f"connects to port {address.port} of {address.host}"
-            )
-            if str(address) not in self._addresses and not address.host.startswith("@"):
-                self._addresses.append(str(address))
+    def _add_use(self, call: Call, use: str) -> None:
         if self._is_used_twice(use, call):
             self._found.setdefault(call.name, use)
 
-    def _public_address(self, call: Call) -> Address | None:
-        """Return the address of a `bind` or `connect`, unless it is one that runs cannot share."""
-        descriptor, pointer, length = call.arguments[:3]
-        address = Address.parse(call.read(pointer, min(length, _ADDRESS_BYTES)))
-        if address is None:
-            return None
-        if call.name == "connect":
-            protocol = os.getxattr(f"/proc/{call.thread}/fd/{descriptor}", "system.sockprotoname")
-            if protocol.startswith(b"UDP"):  # name lookups, metrics and logs
-                return None
-        if not address.is_unix:
-            return address if address.port else None
-        if not address.host or address.host.startswith("@"):  # it has no file
-            return address if address.host else None
-        path = os.path.join(os.readlink(f"/proc/{call.thread}/cwd"), address.host)
-        call.check()
-        is_missing = call.name == "connect" and not os.path.exists(path)
-        if is_missing or not self._is_public(path) or path.startswith(_NAME_SERVICES):
-            return None
-        return address._replace(host=path)
+    def _confine(self, call: Call, start: _Message) -> None:
+        """Answer a `connect`, or hand it over to its route. Otherwise it is refused."""
+        address = _address_of(call)
+        if address is None or self._is_open_to_all(call, address):
+            call.resume()
+            return
+        if address.host.startswith("/") and not os.path.exists(address.host):
+            call.finish(errno.ENOENT)
+            return
+        run = run_of(call, self._routes) if start.is_parent else start.run
+        route = self._routes.get(run)
+        if address.port in (route.own_ports if route else start.ports) and address.is_local:
+            if address.host in _CLUSTER_HOSTS:
+                call.resume()
+                return
+            if not has_listener(address):  # as when a client of localhost tries ::1 first
+                return
+        elif address.is_local and any(address.port in other.own_ports for other in self._routes.values()):
+            address = address._replace(is_cluster=True)
+        self.has_stray_process |= start.is_parent and not run
+        self._hand_over(call, address, route)
+
+    def _is_open_to_all(self, call: Call, address: Address) -> bool:
+        if address.port == _DNS_PORT:
+            return True
+        if address.host.startswith("/"):
+            path = os.path.realpath(address.host)
+            if path.startswith((os.path.realpath(folder_prefix()), *_SYSTEM_SOCKETS)):
+                return True
+        return sends_datagrams(call.thread, call.arguments[0], address.family)
+
+    def _hand_over(self, call: Call, address: Address, route: RemoteRoute | None) -> None:
+        """The route connects to the service, and other runs must not wait for that."""
+        if route:
+            call.hand_over(partial(self._direct, route, address))
+
+    def _direct(self, route: RemoteRoute, address: Address, call: Call) -> None:
+        if (replacement := route(address)) is None or address == UNREADABLE:
+            return
+        try:
+            with self._lock:
+                self._add_connection(call, address)
+            if replacement:
+                call.connect_to(replacement)
+            else:
+                call.resume()
+        except OSError as error:
+            self._note(error)
+            with suppress(OSError):
+                call.check()
+                route(UNREADABLE)
+
+    def _add_connection(self, call: Call, address: Address) -> None:
+        if self._is_cluster_port(address):
+            return
+        if str(address) not in self._addresses and not address.host.startswith("@"):
+            self._addresses.append(str(address))
+        place = str(address) if address.is_unix else f"port {address.port} of {address.host}"
+        self._add_use(call, f"connects to {place}")
 
 
 class _Message(NamedTuple):
@@ -265,6 +321,7 @@ class _Message(NamedTuple):
     is_route: bool
     run: str
     ports: list[int]
+    is_parent: bool = False
 
 
 def _in_new_thread(function: Callable[[], T]) -> T:
@@ -273,14 +330,17 @@ def _in_new_thread(function: Callable[[], T]) -> T:
         return thread.submit(function).result()
 
 
-def _run_of(call: Call) -> str:
-    """Identify a run by its state folder. Its processes can have several sessions, as in a warm start."""
-    with open(f"/proc/{call.thread}/environ", "rb") as file:
-        variables = os.fsdecode(file.read()).split("\0")
-    session = os.getsid(call.thread)
+def _address_of(call: Call) -> Address | None:
+    """Return the address of a `bind` or `connect`, with a path that this process can use. See `Address.parse`."""
+    _, pointer, length = call.arguments[:3]
+    address = Address.parse(call.read(pointer, min(length, _ADDRESS_BYTES)))
+    if address is None or not address.is_unix or not address.host or address.host.startswith("@"):
+        return address
+    path = os.path.join(os.readlink(f"/proc/{call.thread}/cwd"), address.host)
+    if path.startswith("/proc/self/"):  # a way around the limit on the length of an address
+        path = os.path.realpath(path.replace("self", str(call.thread), 1))
     call.check()
-    folders = (line.partition("=")[2] for line in variables if line.startswith(f"{STATE_VARIABLE}="))
-    return next(folders, str(session))
+    return address._replace(host=path)
 
 
 def _is_periodic(call: Call) -> bool:

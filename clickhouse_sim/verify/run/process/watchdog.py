@@ -48,6 +48,13 @@ def folder_prefix() -> str:
     return os.path.join(tempfile.gettempdir(), "chsim-verify-")
 
 
+def state_beside(output: str) -> str:
+    """Take the real path of a file. Return the state folder of the run whose output it is, or an empty string."""
+    folder = os.path.join(tempfile.gettempdir(), Path(output).parent.name)
+    state, expected = _contents(Path(folder))
+    return str(state) if folder.startswith(folder_prefix()) and os.path.realpath(expected) == output else ""
+
+
 @contextmanager
 def watchdog() -> Iterator[Watchdog]:
     """Create a run's private folder, and remove it after the `with` block."""

@@ -9,7 +9,7 @@ from array import array
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 
-from clickhouse_sim.verify.run.services.requests import Request, Requests
+from clickhouse_sim.verify.run.services.requests import Request, Requests, hides_requests
 
 _BUFFER_BYTES = 2**18
 _DESCRIPTOR_BYTES = 253 * 4  # SCM_MAX_FD
@@ -21,10 +21,16 @@ ReplyGate = Callable[["Connection", memoryview], bool]
 
 
 class Connection:
-    """Joins the program's socket and the service's. `run` closes both."""
+    """Joins the program's socket and the service's. `run` closes both.
 
-    def __init__(self, service: str, client: socket.socket, server: socket.socket) -> None:
+    `on_unparsed` is called if the connection carries HTTP in which the relay cannot answer.
+    """
+
+    def __init__(
+        self, service: str, client: socket.socket, server: socket.socket, on_unparsed: Callable[[], None]
+    ) -> None:
         self.service = service
+        self._requests, self._on_unparsed = Requests(), on_unparsed
         self.is_closed = threading.Event()
         self._client, self._server = client, server
         self._closing = threading.Lock()  # so that `cut` cannot reach a descriptor that has been reused
@@ -56,11 +62,13 @@ class Connection:
                     side.shutdown(socket.SHUT_RDWR)
 
     def _copy_requests(self, gate: RequestGate) -> None:
-        requests, is_open = Requests(), True
+        is_open = True
         try:
             # A stopped client is still read, since unread bytes would turn the close after an answer into a reset.
             for packet, ancillary in _packets(self._client):
-                for piece, request in requests.divide(bytes(packet)):
+                for piece, request in self._requests.divide(bytes(packet)):
+                    if request and hides_requests(request):
+                        self._on_unparsed()
                     if is_open and request and not gate(self, request):
                         is_open = False
                         self._server.shutdown(socket.SHUT_WR)
@@ -74,7 +82,9 @@ class Connection:
 
     def _copy_replies(self, gate: ReplyGate) -> None:
         try:
-            for packet, ancillary in _packets(self._server):
+            for number, (packet, ancillary) in enumerate(_packets(self._server)):
+                if number == 0 and bytes(packet[:7]) == b"HTTP/1." and not self._requests.is_http:
+                    self._on_unparsed()
                 if not gate(self, packet):
                     break
                 _send(self._client, packet, ancillary)

@@ -1,4 +1,4 @@
-"""The relay of one run: a listener on this machine for each service that the program connects to.
+"""The relay of one run: a listener on this machine for each service of `--source`. Other services are refused.
 
 The monitor asks `route` while it holds the program's `connect`. A client may read the listener's address from its
 socket and use it again, so a listener lives as long as its run. It connects only to the address that the program
@@ -7,6 +7,7 @@ asked for.
 
 from __future__ import annotations
 
+import errno
 import os
 import socket
 import struct
@@ -14,17 +15,18 @@ import threading
 import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
+from functools import partial
 
 import psutil
 
-from clickhouse_sim.verify.history.traffic import Traffic
-from clickhouse_sim.verify.run.process.addresses import Address
-from clickhouse_sim.verify.run.services.choice import name_and_obstacle
+from clickhouse_sim.verify.history.traffic import Obstacle, Traffic
+from clickhouse_sim.verify.run.process.addresses import UNREADABLE, Address
+from clickhouse_sim.verify.run.services.choice import Source, Treatment, parse_source, source_of, starts_containers
 from clickhouse_sim.verify.run.services.connection import Connection
 from clickhouse_sim.verify.run.services.faults import SourceFaults
+from clickhouse_sim.verify.run.services.refusals import Refusals
 
 _LOOPBACK = "127.0.0.1"
-_DNS_PORT = 53
 _CONNECT_SECONDS = 3.0
 _CLOSE_SECONDS = 1.0
 _CREDENTIALS = struct.Struct("iII")  # of SO_PEERCRED: a pid, a user and a group
@@ -44,20 +46,22 @@ class Relay:
         faults: SourceFaults,
         processes: Callable[[], list[psutil.Process]],
     ) -> None:
-        self._sources = sources
+        self._sources = [source for text in sources for source in parse_source(text)]
         self._fixed_ports = fixed_ports
         self._traffic = traffic
         self._faults = faults
-        self._processes = processes
+        self._refusals = Refusals(sources, processes)
         self._listeners: dict[Address, _Listener] = {}
-        self._direct: set[Address] = set()  # those that are not relayed
+        self._direct: set[Address] = set()  # the services that are named, but not relayed
 
     def close(self) -> None:
+        """Raises Refused if the program has tried an address that the user did not name."""
         for listener in self._listeners.values():
             listener.close()
         self.await_closed_connections()
         for connection in self._faults.connections():
             connection.cut()
+        self._refusals.close()
 
     def await_closed_connections(self) -> None:
         """Let the services notice that the program has ended, and release its locks and messages."""
@@ -69,55 +73,65 @@ class Relay:
         """See `Route`."""
         if address.is_local and address.port in self._fixed_ports:
             return address.on_loopback(_LOOPBACK, self._fixed_ports[address.port])
-        if address.port == _DNS_PORT or address in self._direct:
+        if address in self._direct:
             return b""
-        listener = next((known for known in self._listeners.values() if known.is_at(address)), None)
-        replacement = b""
-        if listener is None:
-            listener = self._listeners.get(address) or self._new_listener(address)
-            if listener is None:
+        if listener := next((known for known in self._listeners.values() if known.is_at(address)), None):
+            return None if self._faults.refuses(listener.name) else b""
+        if address not in self._listeners:
+            if self._refusals.is_own(address):  # a program's processes may talk to each other, as in PySpark
                 return b""
-            replacement = listener.replacement
-        return None if self._faults.refuses(listener.name) else replacement
+            self._admit(address)
+        if listener := self._listeners.get(address):
+            return None if self._faults.refuses(listener.name) else listener.replacement
+        return b"" if address in self._direct else None
 
-    def _new_listener(self, address: Address) -> _Listener | None:
-        if address.is_local and self._is_served_by_program(address):
-            self._direct.add(address)
-            return None
-        name, obstacle = name_and_obstacle(address, self._sources)
-        if not obstacle:
-            try:
-                server = _connect(address)
-            except OSError:  # the program must get this error itself, as when it tries ::1 before 127.0.0.1
-                return None
-            try:
-                self._listeners[address] = _Listener(name, address, server, self._faults)
-            except OSError as error:
-                server.close()
-                obstacle = f"verify cannot listen for it ({error.strerror})"
-        self._traffic.services[name] = obstacle
-        if obstacle:
-            self._direct.add(address)
-        return self._listeners.get(address)
+    def _admit(self, address: Address) -> None:
+        """Add the address to the `_listeners` or the `_direct` ones, unless its connection must fail."""
+        source = None if address == UNREADABLE else source_of(address, self._sources)
+        if source is None:
+            self._refusals.add(address)
+        elif source.treatment is Treatment.REFUSE:
+            self._traffic.refused.add(source.name_of(address))
+        elif source.treatment is Treatment.OFF:
+            self._leave_alone(address, source, Obstacle.EXCLUDED)
+        elif starts_containers(address):
+            self._leave_alone(address, source, Obstacle.CONTAINERS)
+        else:
+            self._relay(address, source)
 
-    def _is_served_by_program(self, address: Address) -> bool:
-        """A program's processes may talk to each other, as in multiprocessing or PySpark."""
-        for process in self._processes():
-            with suppress(psutil.Error):
-                # Before psutil 6, the method has a shorter name.
-                list_sockets = getattr(process, "net_connections", None) or process.connections
-                if address.is_unix:
-                    if any(own.laddr == address.host for own in list_sockets("unix")):
-                        return True
-                elif any(own.laddr and own.laddr.port == address.port for own in list_sockets("tcp")):
-                    return True
-        return False
+    def _leave_alone(self, address: Address, source: Source, obstacle: Obstacle) -> None:
+        self._traffic.services[source.name_of(address)] = obstacle
+        self._direct.add(address)
+
+    def _relay(self, address: Address, source: Source) -> None:
+        name, traffic = source.name_of(address), self._traffic
+        try:
+            server = _connect(address)
+        except OSError as error:
+            if error.errno == errno.EPROTOTYPE:  # a Unix socket for packets
+                self._leave_alone(address, source, Obstacle.NO_RELAY)
+            else:  # the program may have other addresses, as when it tries ::1 before 127.0.0.1
+                traffic.reached.setdefault(source.text, False)
+            return
+        traffic.reached[source.text] = True
+        try:
+            self._listeners[address] = _Listener(name, address, server, self._faults, traffic)
+        except OSError:
+            server.close()
+            self._leave_alone(address, source, Obstacle.NO_RELAY)
+            return
+        traffic.services.setdefault(name, "")
+        if source.treatment is Treatment.TCP:
+            traffic.not_http.add(name)
 
 
 class _Listener:
     """Stands in for one service. `server` is the connection for the first client. Raises OSError."""
 
-    def __init__(self, name: str, address: Address, server: socket.socket, faults: SourceFaults) -> None:
+    def __init__(
+        self, name: str, address: Address, server: socket.socket, faults: SourceFaults, traffic: Traffic
+    ) -> None:
+        self._on_unparsed = partial(traffic.unparsed.add, name)
         self.name, self._address, self._faults = name, address, faults
         self._unused = [server]
         if address.is_unix:
@@ -153,7 +167,7 @@ class _Listener:
 
     def _serve(self, client: socket.socket, server: socket.socket | None) -> None:
         with client, suppress(OSError):
-            self._faults.follow(Connection(self.name, client, server or _connect(self._address)))
+            self._faults.follow(Connection(self.name, client, server or _connect(self._address), self._on_unparsed))
 
 
 def _ipv6_listener() -> socket.socket:

@@ -19,6 +19,11 @@ from clickhouse_sim.verify.history.traffic import MOST_TURNS
 from clickhouse_sim.verify.history.words import endpoint, first_word, shown_target
 
 _HEAD_BYTES = 2**16
+_REQUEST_LINE = re.compile(rb"[\r\n]*([A-Za-z-]+) +([^\r\n]+?) +HTTP/1\.[0-9] *\r?\n")
+_END_OF_HEAD = re.compile(rb"\n\r?\n")
+_CHUNKED = re.compile(rb"^transfer-encoding[ \t]*:.*chunked", re.IGNORECASE | re.MULTILINE)
+_LENGTH = re.compile(rb"^content-length[ \t]*:[ \t]*([0-9]{1,18})", re.IGNORECASE | re.MULTILINE)
+_HTTP_2 = b"PRI * HTTP/2"
 _OPENING = re.compile(rb"\0*.{0,3}", re.DOTALL)  # a length can begin with zeros
 
 
@@ -31,36 +36,64 @@ class Request(NamedTuple):
 
 
 class Requests:
-    """Follows what the program sends on one connection. It is HTTP for as long as the parser accepts it."""
+    """Follows what the program sends on one connection. It is HTTP if it begins with a request line.
+
+    Servers accept much that h11 refuses, such as a target in UTF-8 or a missing Host. So h11 gets only the body.
+    """
 
     def __init__(self) -> None:
-        self._may_be_http = True
-        self._unfinished: h11.Connection | None = None  # the parser of a request that has more to come
+        self.is_http = False
+        self._is_new = True
+        self._head = b""  # of a request whose headers are incomplete
+        self._body: h11.Connection | None = None  # the parser of a body that has more to come
 
     def divide(self, packet: bytes) -> Iterator[tuple[bytes, Request | None]]:
         """Yield the packet in pieces, each with the request that it begins."""
-        if self._may_be_http:
-            with suppress(h11.RemoteProtocolError):
-                request = self._follow_http(packet)
-                yield packet, request
-                return
-        self._may_be_http = False
-        for write in _writes(packet):
-            yield write, Request(write, first_word(write))
+        may_be_http, self._is_new = self._is_new or self.is_http, False
+        if self._head or self._body:
+            self._follow(packet)
+            yield packet, None
+        elif may_be_http and (line := _REQUEST_LINE.match(packet)):
+            self.is_http = True
+            self._follow(packet.lstrip())
+            method, target = line[1].decode(), line[2].decode(errors="replace")
+            yield packet, Request(packet, f"{method} {shown_target(target)}", f"{method} {endpoint(target)}")
+        else:
+            for write in _writes(packet):
+                yield write, Request(write, first_word(write))
 
-    def _follow_http(self, packet: bytes) -> Request | None:
-        parser, request = self._unfinished or h11.Connection(h11.SERVER, _HEAD_BYTES), None
-        parser.receive_data(packet)
-        if self._unfinished is None:
-            head = parser.next_event()
-            if not isinstance(head, h11.Request) or not head.http_version.startswith(b"1."):
-                raise h11.RemoteProtocolError("the packet does not begin with the head of a request")
-            method, target = head.method.decode(), head.target.decode(errors="replace")
-            request = Request(packet, f"{method} {shown_target(target)}", f"{method} {endpoint(target)}")
-        while isinstance(event := parser.next_event(), h11.Data):
-            pass
-        self._unfinished = parser if event is h11.NEED_DATA else None
-        return request
+    def _follow(self, data: bytes) -> None:
+        """Find the end of the current request. After an invalid one, any request line begins the next."""
+        parser, self._body = self._body, None
+        if parser is None:
+            received, self._head = self._head + data, b""
+            if not (end := _END_OF_HEAD.search(received)):
+                if len(received) < _HEAD_BYTES:
+                    self._head = received
+                return
+            parser = h11.Connection(h11.SERVER)
+            data = _plain_head(received[: end.end()]) + received[end.end() :]
+        parser.receive_data(data)
+        with suppress(h11.RemoteProtocolError):
+            while isinstance(event := parser.next_event(), h11.Request | h11.Data):
+                pass
+            if event is h11.NEED_DATA:
+                self._body = parser
+
+
+def _plain_head(head: bytes) -> bytes:
+    """Return a valid head that announces the same body."""
+    framing = b""
+    if _CHUNKED.search(head):
+        framing = b"Transfer-Encoding: chunked\r\n"
+    elif length := _LENGTH.search(head):
+        framing = b"Content-Length: %b\r\n" % length[1]
+    return b"POST / HTTP/1.1\r\nHost: source\r\n%b\r\n" % framing
+
+
+def hides_requests(request: Request) -> bool:
+    """Return True if it opens HTTP/2 or a tunnel."""
+    return request.data.startswith(_HTTP_2) or request.endpoint.startswith("CONNECT ")
 
 
 def _writes(packet: bytes) -> list[bytes]:
@@ -81,10 +114,7 @@ def error_response(request: Request, status: int) -> bytes:
     headers = [("Content-Type", "application/json"), ("Content-Length", str(len(body))), ("Connection", "close")]
     if status == HTTPStatus.TOO_MANY_REQUESTS:
         headers.append(("Retry-After", "1"))
-    server = h11.Connection(h11.SERVER)
-    server.receive_data(request.data)
-    server.next_event()
-    head = server.send(h11.Response(status_code=status, reason=reason, headers=headers)) or b""
+    head = h11.Connection(h11.SERVER).send(h11.Response(status_code=status, reason=reason, headers=headers)) or b""
     return head if request.endpoint.startswith("HEAD ") else head + body
 
 

@@ -74,8 +74,7 @@ class WarmStarts:
         try:
             for socket in self._sockets:
                 variables = environment | _variables("serve", socket, environment)
-                # Its stdin is a pipe, so that no fork takes its own for seekable.
-                parent = spawn(command, variables, folder, monitor, stdin=subprocess.PIPE)
+                parent = spawn(command, variables, folder, monitor, is_parent=True)
                 self._parents.append(parent)
                 assert parent.stdin is not None
                 parent.stdin.close()
