@@ -10,7 +10,7 @@ from enum import StrEnum
 from tests.verdicts.loader import BrokenOff
 from tests.verdicts.tables import Settings
 
-OUTAGE_ATTEMPTS = 10
+OUTAGE_ATTEMPTS, LONG_OUTAGE_ATTEMPTS = 10, 100
 
 
 class Sees(StrEnum):
@@ -31,22 +31,29 @@ class Effect(StrEnum):
     NONE = "no effect"
     PART = "part of the effect"
     FULL = "the effect"
+    MERGED = "the effect and a merge of its source"
     AFTER_RETRY = "the effect after its retry"
     AFTER_NEXT = "the effect after the next statement of its form"
 
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    """`code` is an error code or the proxy's status. `attempts` statements fail, all but one without effect."""
+    """`code` is an error code or the proxy's status. `attempts` statements fail, all but one without effect.
+
+    With `second_code`, the second of them gets that error.
+    """
 
     sees: Sees
     effect: Effect
     code: int = 0
     attempts: int = 1
+    second_code: int = 0
 
     def __str__(self) -> str:
         seen = f"{self.sees} {self.code}" if self.code else self.sees
         text = f"{seen} and {self.effect}"
+        if self.second_code:
+            return f"{text}, then error {self.second_code}"
         return f"{text}, {self.attempts} times" if self.attempts > 1 else text
 
 
@@ -125,6 +132,13 @@ def faults_of(statement: Statement, is_partitioned: bool, can_be_killed: bool) -
             is_lost_response = effect is Effect.FULL and sees is Sees.CLOSED
             if is_lost_response or (effect is Effect.NONE and (sees, code) in _PERSISTENT):
                 yield replace(fault, attempts=OUTAGE_ATTEMPTS)
+            if statement.is_write and sees is Sees.ERROR and effect is Effect.NONE:
+                yield Fault(Sees.CLOSED, Effect.FULL, attempts=2, second_code=code)
+    if statement.is_insert:
+        yield Fault(Sees.CLOSED, Effect.NONE, attempts=LONG_OUTAGE_ATTEMPTS)
+        yield Fault(Sees.ERROR, Effect.NONE, 252, LONG_OUTAGE_ATTEMPTS)
+    if statement.is_insert and " SELECT " in statement.sql:
+        yield Fault(Sees.CLOSED, Effect.MERGED)
 
 
 def response_to(fault: Fault, result: str) -> tuple[int, str]:

@@ -1,7 +1,8 @@
 """The reference model's judgement: run a loader with every fault at every statement, and compare its rows.
 
 The model imports nothing from the product. It assumes the deployment that `chsim verify` documents: one fault in a
-run, a load balancer that moves to the next replica after a fault, and a restart after an exit with an error.
+run or an error after a lost response, a load balancer that moves to the next replica after a fault, and a restart
+after an exit with an error.
 """
 
 from __future__ import annotations
@@ -13,7 +14,17 @@ from dataclasses import dataclass, replace
 from enum import StrEnum
 
 from tests.verdicts.case import Case
-from tests.verdicts.faults import OUTAGE_ATTEMPTS, Effect, Fault, Killed, Statement, faults_of, response_to
+from tests.verdicts.faults import (
+    LONG_OUTAGE_ATTEMPTS,
+    OUTAGE_ATTEMPTS,
+    Effect,
+    Fault,
+    Killed,
+    Sees,
+    Statement,
+    faults_of,
+    response_to,
+)
 from tests.verdicts.loader import Program
 from tests.verdicts.tables import REPLICAS, Refused, Settings, Tables
 
@@ -98,7 +109,10 @@ class Run:
             return False
         if problem is None or self._case.parts["restart"] == "no":  # a supervisor does not wait for the request
             self._release()
-        self.gave_up_at_insert |= problem is not None and self.statements[-1].is_insert
+        if self._fault and self._fault.attempts == LONG_OUTAGE_ATTEMPTS and self._failures:
+            self._failures = LONG_OUTAGE_ATTEMPTS  # it ends with the start, and an exit is the right response to it
+        else:
+            self.gave_up_at_insert |= problem is not None and self.statements[-1].is_insert
         return problem is None
 
     def send(self, sql: str, settings: Settings, timeout: float | None) -> tuple[int, str]:
@@ -107,6 +121,8 @@ class Run:
         if self._lag == 0:
             self.tables.catch_up()
         is_due = fault and len(self.statements) > self._place and self._failures < fault.attempts
+        if is_due and fault.second_code and self._failures:
+            is_due = statement.form == self.statements[self._place].form
         if is_due and {242: statement.is_write, 252: statement.is_insert}.get(fault.code, True):
             return self._fail(statement, fault)
         try:
@@ -123,14 +139,18 @@ class Run:
         return 200, body
 
     def _fail(self, statement: Statement, fault: Fault) -> tuple[int, str]:
-        if self._failures:
+        if self._failures and fault.second_code:
+            fault = Fault(Sees.ERROR, Effect.NONE, fault.second_code)
+        elif self._failures:
             fault = replace(fault, effect=Effect.NONE)
         result = ""
-        if fault.effect in (Effect.PART, Effect.FULL):
+        if fault.effect in (Effect.PART, Effect.FULL, Effect.MERGED):
             partly = fault.effect is Effect.PART
             result = self.tables.execute(statement.sql, statement.settings, self._replica, partly, waits=False)
         elif fault.effect is not Effect.NONE:
             self._held = statement, self._replica
+        if fault.effect is Effect.MERGED:
+            self.tables.merge("stage", self._replica)
         if self._lag is not None:
             self.tables.catch_up(but_last=self._lag)
         self._failures += 1

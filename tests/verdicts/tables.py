@@ -30,6 +30,7 @@ class _Entry:
 class _Table:
     log: list[_Entry] = field(default_factory=list)
     block_ids: dict[object, _Entry] = field(default_factory=dict)
+    is_merged: bool = False
 
     def rows(self, replica: int) -> list[Row]:
         rows: list[Row] = []
@@ -46,6 +47,7 @@ class _Table:
         """Dropping a range also removes its block ids (clearBlocksInPartition). A mutation keeps them."""
         self.log.append(_Entry(lambda _: rows, set(replicas)))
         self.block_ids.clear()
+        self.is_merged = False
 
 
 class Tables:
@@ -77,7 +79,8 @@ class Tables:
                 self._insert(tables[name], rows, settings, replica, partly, waits, has_stable_order=True)
             case ["INSERT", "INTO", name, "SELECT", "*", "FROM", source, *order]:
                 rows = sorted(self._read(source, replica))
-                self._insert(tables[name], rows, settings, replica, partly, waits, has_stable_order=bool(order))
+                is_merged = tables[source].is_merged
+                self._insert(tables[name], rows, settings, replica, partly, waits, bool(order), is_merged)
             case ["SELECT", "id", "FROM", name]:
                 return "".join(f"{key}\n" for key, _ in self._read(name, replica))
             case ["SELECT", "max(id)", "FROM", name]:
@@ -110,6 +113,12 @@ class Tables:
                 raise NotImplementedError(sql)
         return ""
 
+    def merge(self, name: str, replica: int) -> None:
+        """Every loader fills a table with several parts, and every replica needs all of them for the merge."""
+        table = self._names[replica][name]
+        table.sync(REPLICAS)
+        table.is_merged = True
+
     def catch_up(self, but_last: int = 0) -> None:
         """Let every replica execute each table's log, except for its last entries."""
         for table in self._tables.values():
@@ -138,15 +147,19 @@ class Tables:
         partly: bool,
         waits: bool,
         has_stable_order: bool,
+        has_merged_source: bool = False,
     ) -> None:
-        """Commit each partition by itself. Its id is the partition with the token, or else with the whole block."""
+        """Commit each partition by itself. Its id is the partition with the token, or else with the whole block.
+
+        The id of a copy also has the number of parts that it read.
+        """
         token = settings.get("insert_deduplication_token")
         deduplicates = settings.get("deduplicate_insert") != "disable" and (token or has_stable_order)
         parts: dict[int, list[Row]] = {}
         for row in rows:
             parts.setdefault(row[0] % 2 if self._kind == "partitioned" else 0, []).append(row)
         for partition, part in list(parts.items())[: 1 if partly else None]:
-            block_id = (partition, token or tuple(rows)) if deduplicates else object()
+            block_id = (partition, token or tuple(rows), has_merged_source) if deduplicates else object()
             if block_id not in table.block_ids:
                 table.block_ids[block_id] = _Entry(lambda stored, part=part: stored + part, {replica})
                 table.log.append(table.block_ids[block_id])
