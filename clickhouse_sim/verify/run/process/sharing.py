@@ -53,7 +53,7 @@ _DNS_PORT = 53
 _CLUSTER_HOSTS = ("127.0.0.1", "0.0.0.0")
 # The sockets through which the C library looks up hosts and users, and those of the system's log.
 _SYSTEM_SOCKETS = (
-    *("/run/nscd/", "/run/nslcd/", "/run/avahi-daemon/", "/run/samba/winbindd/", "/var/lib/sss/"),
+    *("/run/nscd/", "/var/run/nscd/", "/run/nslcd/", "/run/avahi-daemon/", "/run/samba/winbindd/", "/var/lib/sss/"),
     *("/run/systemd/resolve/", "/run/systemd/userdb/", "/run/systemd/journal/", "/dev/log"),
 )
 
