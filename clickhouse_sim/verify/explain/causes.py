@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import fields, replace
 
 from clickhouse_sim.faults.catalog import Effect
-from clickhouse_sim.verify.explain.remedies import replace_copies, safe_retry, sentences
+from clickhouse_sim.verify.explain.remedies import REPEATABLE_COPY, replace_copies, safe_retry, sentences
 from clickhouse_sim.verify.explain.session_causes import lost_session
 from clickhouse_sim.verify.explain.shard_causes import moved_retry, queue_duplicates, shared_flush
 from clickhouse_sim.verify.explain.statement_causes import swapped_between, was_emptied_between
@@ -276,8 +276,7 @@ def _changed_retry(target: Attempt, retry: Attempt) -> Cause | None:
         return Cause(
             "rebuilt-batch",
             f"{because} its SELECT returned another number of blocks, as it does if its source has other parts.",
-            "Run SYSTEM SYNC REPLICA on the source before the copy. Since a merge has the same effect, prefer "
-            "REPLACE PARTITION or a ReplacingMergeTree target.",
+            REPEATABLE_COPY,
         )
     if has_other_chunks and retry.rows == target.rows:
         return Cause(

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from clickhouse_sim.faults.catalog import Effect, Kind
 from clickhouse_sim.verify.explain.remedies import on_cluster, safe_retry, sentences, start_over
 from clickhouse_sim.verify.history.observation import Observation
@@ -106,14 +108,21 @@ def unordered_read(statement: Statement) -> Cause:
     )
 
 
-def torn_rewrite(hit: Hit) -> Cause | None:
+def unreadable_checkpoint(seen: Observation) -> Cause | None:
+    """Explain restarts that all fail after a kill in a rewrite."""
+    if not (seen.exit.status and seen.hits and (cause := _torn_rewrite(seen.hits[-1]))):
+        return None
+    return replace(cause, explanation=f"{cause.explanation} Every restart then failed.")
+
+
+def _torn_rewrite(hit: Hit) -> Cause | None:
     change = hit.injection.change
     if not (change and change.begins_rewrite):
         return None
     return Cause(
         "torn-checkpoint",
         f"After {hit.place}, the program was killed when it had begun to write its file {change.name!r}. A file "
-        "that is opened for rewriting is empty at that moment, and the restart found it so.",
+        "that is opened for rewriting is empty at that moment.",
         "Write the checkpoint to a temporary file, and rename that over the old one.",
     )
 
@@ -125,7 +134,7 @@ def interrupted_program(seen: Observation, found: Cause) -> Cause | None:
     """
     is_skipped = found.kind in ("dropped-in-outage", "early-checkpoint", "ignored-error", "skipped-insert")
     for hit in seen.hits:
-        if cause := torn_rewrite(hit):
+        if cause := _torn_rewrite(hit):
             return cause
         if change := hit.injection.change:
             return Cause(

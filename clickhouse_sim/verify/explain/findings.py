@@ -15,6 +15,7 @@ from clickhouse_sim.verify.explain.fault_causes import (
     still_running,
     unordered_read,
     unread_error,
+    unreadable_checkpoint,
 )
 from clickhouse_sim.verify.explain.local_causes import (
     changed_rows,
@@ -77,7 +78,7 @@ def cause_of(seen: Observation, clean: Observation, judgement: Judgement) -> Cau
         return judgement.reason
     found = [difference for difference in judgement.differences if not difference.added]
     if judgement.gap:
-        cause = judgement.reason or interrupted_create(seen) or _gave_up(seen)
+        cause = judgement.reason or interrupted_create(seen) or unreadable_checkpoint(seen) or _gave_up(seen)
     elif not (judgement.reason or seen.conditions.schedule):
         return _without_faults(seen, found)
     elif judgement.is_due_to_order and (read := seen.history.reordered()):

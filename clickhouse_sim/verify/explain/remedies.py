@@ -21,7 +21,7 @@ _SEQUENTIAL = "select_sequential_consistency = 1"
 
 
 def sentences(*steps: str) -> str:
-    return " ".join(filter(None, steps))
+    return " ".join(filter(None, dict.fromkeys(steps)))
 
 
 def subject(statement: Statement) -> str:
