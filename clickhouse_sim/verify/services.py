@@ -89,6 +89,6 @@ def _unwatched_gaps(options: Options, reason: str) -> Iterator[Cause]:
         "If it uses only ClickHouse and files, add --accept unwatched. Otherwise verify it where it can be watched.",
     )
     for text in options.sources:
-        if options.unwatched and any(source.treatment.is_faulted for source in parse_source(text)):
+        if any(source.treatment.is_faulted for source in parse_source(text)):
             why = f"{text} was not faulted, because {reason}."
             yield Cause(_UNFAULTED, why, "Verify the program where it can be watched.")

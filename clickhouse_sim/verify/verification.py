@@ -377,8 +377,6 @@ class _Verification:
         report, shortcuts = self.report, self.shortcuts
         report.services = list(services_of(plan, (baseline.clean, baseline.again), results, shortcuts.why_unwatched))
         report.why_unwatched = shortcuts.why_unwatched
-        if shortcuts.has_hidden_process():
-            report.why_unwatched = "one of its processes does not let verify watch it"
 
 
 def _undecided(results: Mapping[Task, Result], gap: str) -> Iterator[Decision]:

@@ -111,9 +111,6 @@ class Shortcuts:
     def changed_file(self) -> str:
         return self._monitor.changed_file() if self._monitor else ""
 
-    def has_hidden_process(self) -> bool:
-        return bool(self._monitor and self._monitor.has_hidden_process)
-
     def prepare(self, backend: Backend, first: Observation) -> None:
         """Call after the first run. The parents then import while the second one runs."""
         self._has_services = bool(first.history.traffic.services)
