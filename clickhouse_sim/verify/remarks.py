@@ -16,6 +16,7 @@ import math
 from collections.abc import Collection, Iterator
 
 from clickhouse_sim.verify.history.observation import Observation
+from clickhouse_sim.verify.history.schedule import long_delay, long_outage_attempts, long_outage_seconds
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.oracle.limits import listed
 from clickhouse_sim.verify.report import Cause
@@ -24,7 +25,6 @@ from replica.protocol.plurals import counted
 from replica.protocol.topology import Topology
 
 ASSUMPTIONS = (
-    "no outage lasts over 100 attempts or 60 s, and no client timeout is over 35 s",
     "a retry comes while ClickHouse remembers the insert (--faults late-retry)",
     "no server loses its disk or power (--faults lost-disk), and no source loses what it has confirmed",
     "a late request ends by the end of its retry (--faults overtaken-request)",
@@ -33,11 +33,11 @@ ASSUMPTIONS = (
     "the program's timers fire within the waits of a run (--linger, --outage-seconds)",
     "a program that keeps no progress is never killed (--restart)",
 )
-"""A short report shows the first three."""
+"""In order of importance: a short report shows only the first ones."""
 
 
 def assumptions(options: Options, topology: Topology, version: str, results: Collection[Result]) -> Iterator[str]:
-    """Yield the deployment for which the verdict holds, the `ASSUMPTIONS`, and what the options add to them."""
+    """Yield the deployment, the length of the long faults, the `ASSUMPTIONS`, and what the options add to them."""
     servers = counted(sum(len(shard.replicas) for shard in topology.shards), "server")
     release = f"ClickHouse {version} {'as configured' if options.against else 'defaults'}"
     if options.deployment != "default":
@@ -46,6 +46,8 @@ def assumptions(options: Options, topology: Topology, version: str, results: Col
     if reason := next((result.no_failover for result in results if result.no_failover), ""):
         routing = f"no failover, because {reason}"
     yield f"{release}; {routing}; {servers} in {counted(len(topology.shards), 'shard')}"
+    outage = f"{long_outage_attempts(options)} attempts or {long_outage_seconds(options):g} s"
+    yield f"no outage lasts over {outage}, and no client timeout is over {long_delay(options):g} s"
     yield from ASSUMPTIONS
     if options.against:
         yield "no server crashes, and no replica exists besides those of --against"

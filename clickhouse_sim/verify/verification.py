@@ -314,7 +314,7 @@ class _Verification:
 
     def _collect(self, plan: Plan, baseline: Baseline, mode: Mode) -> Generator[Report, None, list[Result]]:
         """Return the results in the order of the plan. Raises Disturbed."""
-        stages = Stages(self.options, plan, baseline.clean.history, is_concurrent=mode.is_concurrent)
+        stages = Stages(self.options, plan, baseline.clean.history, jobs=mode.capacity.jobs)
         self.report.jobs, self.report.warm_starts = mode.capacity.jobs, mode.is_warm
         results: dict[Task, Result] = {}
         earlier_runs = self.work.executions.total()

@@ -21,7 +21,7 @@ class Scope:
     """`definitions` are the CREATE statements of all tables and functions, if the statement may write rows.
 
     `words_in_values` are the unquoted words in the data of INSERT … VALUES, by the position of their column.
-    `saved` are the texts of the files in CHSIM_STATE_DIR when the statement arrived.
+    `saved` are the texts that the program has put into CHSIM_STATE_DIR since its previous write.
     """
 
     database: str

@@ -12,6 +12,7 @@ from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import dataclass
 from datetime import UTC, datetime
+from itertools import chain
 
 from clickhouse_sim.verify.history.attempts import Attempt
 from clickhouse_sim.verify.history.observation import Observation
@@ -176,8 +177,7 @@ def clock_values(
     query_ids = _in_both(_query_ids(first), _query_ids(again), clock.names_period)
     fixed: set[str] = set()
     if coarse or hashed or tokens or query_ids:
-        saved = (text for statement in first.history.statements if statement.scope for text in statement.scope.saved)
-        fixed = clock.times_in(read_input()) | clock.times_in(saved)
+        fixed = clock.times_in(read_input()) | _saved_before_use(first, clock)
 
     def from_clock(found: _Values) -> frozenset[tuple[str, str]]:
         return frozenset(place for place, values in found.items() if not clock.times_in(values) <= fixed)
@@ -190,6 +190,19 @@ def clock_values(
         from_clock(coarse),
         frozenset(precise),
     )
+
+
+def _saved_before_use(seen: Observation, clock: Clock) -> set[str]:
+    """Return the times that were in CHSIM_STATE_DIR before any write had them. One that is saved later can be lost."""
+    saved: set[str] = set()
+    used: set[str] = set()
+    for statement in seen.history.statements:
+        if statement.scope:
+            saved |= clock.times_in(statement.scope.saved) - used
+            used |= clock.times_in([statement.sql, statement.query_id])
+            for attempt in statement.attempts:
+                used |= clock.times_in([attempt.token, *chain.from_iterable(attempt.distinct.values())])
+    return saved
 
 
 def _value_gap(subject: str, remedy: str) -> Cause:

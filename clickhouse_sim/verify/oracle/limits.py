@@ -12,6 +12,7 @@ from clickhouse_sim.verify.history.tables import Tables
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.oracle.comparison import varying_columns
 from clickhouse_sim.verify.oracle.shards import scattered_versions, skipping_read, untested_key
+from clickhouse_sim.verify.plan.table import ends_deduplicated_copy
 from clickhouse_sim.verify.report import Cause
 from replica.api.commands import PartitionCommand
 from replica.api.fault_points import Point
@@ -177,6 +178,10 @@ def _needs_model(clean: Observation, options: Options) -> Iterator[Cause]:
     awaited = next((attempt for attempt in clean.attempts if attempt.has_quorum), None)
     if awaited and (not named or "quorum-timeout" in named):
         why = f"Insert {awaited.number} can fail before it has its quorum, which a proxy cannot make it do."
+        yield Cause("needs-model", why, remedy)
+    copy = next((attempt for attempt in clean.attempts if ends_deduplicated_copy(clean.history, attempt)), None)
+    if copy and not named:
+        why = f"Insert {copy.number} copies a table, and relies on deduplication. No merge came before its retry."
         yield Cause("needs-model", why, remedy)
 
 

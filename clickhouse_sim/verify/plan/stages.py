@@ -101,12 +101,12 @@ class Stages:
     With several `jobs`, all delays are in the first stage, where they wait beside the other runs.
     """
 
-    def __init__(self, options: Options, plan: Plan, clean: History, *, is_concurrent: bool = False) -> None:
-        self._is_concurrent = is_concurrent
-        self._begins_with_long = is_concurrent and (options.jobs or _JOBS_FOR_LONG_FAULTS) >= _JOBS_FOR_LONG_FAULTS
+    def __init__(self, options: Options, plan: Plan, clean: History, *, jobs: int = 1) -> None:
+        self._is_concurrent = jobs > 1
+        self._begins_with_long = jobs >= _JOBS_FOR_LONG_FAULTS
         self._is_consumer = is_consumer(options, clean)
         # After each exit, a consumer may wait for a lease. In separate runs, those waits overlap.
-        self._overlaps_leases = is_concurrent and self._is_consumer
+        self._overlaps_leases = self._is_concurrent and self._is_consumer
         self.expected: list[Schedule] = []
         self._options = options
         self._plan = plan

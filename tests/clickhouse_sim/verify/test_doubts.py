@@ -80,7 +80,7 @@ def test_a_doubt_is_a_gap(verify, schema, program, gap):
     result = verify(NARROW, PIPELINE + program, schema)
     assert [run["gap"] for run in failures(result)] == ([gap] if gap else [])
     assert result.exit_code == (3 if gap else 0)
-    assert json.loads(result.stdout)["assumed"][1:] == list(ASSUMPTIONS)
+    assert json.loads(result.stdout)["assumed"][2:] == list(ASSUMPTIONS)
 
 
 @pytest.mark.slow

@@ -23,6 +23,7 @@ from clickhouse_sim.verify.run.process.launcher import PLAIN, Launcher
 from clickhouse_sim.verify.run.process.ports import PORT_VARIABLES, reserved_port
 from clickhouse_sim.verify.run.process.processes import RUN_VARIABLE, STATE_VARIABLE, ProcessFinder
 from clickhouse_sim.verify.run.process.routes import Route
+from clickhouse_sim.verify.run.process.saved_state import SavedState
 from clickhouse_sim.verify.run.process.shared_files import SharedFiles
 from clickhouse_sim.verify.run.process.start import CHECK_SECONDS, Start, StopCondition, output_tail
 from clickhouse_sim.verify.run.process.watchdog import Watchdog, watchdog
@@ -99,7 +100,7 @@ class Program:
         variables = {**self.environment, STATE_VARIABLE: str(watcher.state), RUN_VARIABLE: watcher.run_id}
         if self.driver_command:
             variables |= dict.fromkeys(PORT_VARIABLES, str(stack.enter_context(reserved_port())))
-        self._variables = variables
+        self._variables, self.saved_state = variables, SavedState(watcher.state)
         self._commands = Commands(variables, self.folder, self.timeout, watcher, self.check)
         if self.teardown:
             stack.enter_context(self._commands.teardown(self.teardown))

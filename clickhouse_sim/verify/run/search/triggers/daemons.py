@@ -15,7 +15,8 @@ from clickhouse_sim.verify.run.search.knowledge import Lesson, Outcome, Patience
 def long_backoff(search: Search) -> Iterator[Conditions]:
     """Repeat the run with longer for a retry if the daemon was stopped without one."""
     kinds = {(search.passed, failed.shape) for failed in _not_retried(search.seen)}
-    if not (search.patience.backoff or kinds <= search.patience.waited_in_vain):
+    has_waited = search.patience.backoff or search.seen.conditions.backoff  # as in every run with a long fault
+    if not (has_waited or kinds <= search.patience.waited_in_vain):
         yield search.conditions
 
 
