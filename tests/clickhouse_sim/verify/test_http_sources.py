@@ -156,6 +156,21 @@ def test_a_job_that_retries_is_not_told_to_retry(verify):
     assert cause.remedy.startswith("A limit on attempts must end the program with an error.")
 
 
+TRIES_30_TIMES = """
+    for _ in range(30):
+        try: status, ids = get(f'/events?after={after}')
+        except OSError: continue
+        if status == 200: return ids
+"""
+
+
+@pytest.mark.parametrize("fault", ["source-outage", "source-503-outage"])
+def test_only_a_long_outage_reaches_a_limit_of_30_attempts(verify, long_faults, fault):
+    assert verify(TRIES_30_TIMES, faults=fault).passed
+    assert finding(verify(TRIES_30_TIMES, faults=f"long-{fault}")) == ("lost", "ignored-source-error")
+    assert verify(TRIES_30_TIMES + "    sys.exit(1)", faults=f"long-{fault}").passed
+
+
 def test_tls_is_a_gap_until_the_user_states_that_it_is_not_http(verify, capsys):
     authority, context = trustme.CA(), ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     authority.issue_cert("127.0.0.1").configure_cert(context)

@@ -141,6 +141,13 @@ def test_an_insert_into_two_partitions_is_a_gap_unless_other_faults_are_selected
     assert finding(verify(f"{reference.both} --faults lost-request", program, schema)) == PASSED
 
 
+def test_a_copy_that_relies_on_its_token_is_a_gap(verify, reference):
+    program = HTTP + "put('stage', 1); put('stage', 2); run(COPY, insert_deduplication_token='load')"
+    result = verify(f"{reference.both} --routing sticky --statement 1 --delay 0.1", program, STAGING)
+    assert finding(result) == ("inconclusive", "needs-model")
+    assert "Insert 3 copies a table" in result.stdout
+
+
 @pytest.mark.parametrize(("sync", "expected"), [(0, ("duplicated", "unfinished-mutation")), (1, PASSED)])
 def test_a_mutation_lags_on_one_server(verify, current, sync, expected):
     program = f"put('stage', 1, 2); run('ALTER TABLE stage DELETE WHERE id = 1', mutations_sync={sync}); run({COPY})"
