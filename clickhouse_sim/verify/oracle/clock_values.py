@@ -193,7 +193,7 @@ def clock_values(
 
 
 def _saved_before_use(seen: Observation, clock: Clock) -> set[str]:
-    """Return the times that were in CHSIM_STATE_DIR before any write had them. One that is saved later can be lost."""
+    """Return the times that were in CHSIM_STATE_DIR before any write had them. One saved later can be lost."""
     saved: set[str] = set()
     used: set[str] = set()
     for statement in seen.history.statements:

@@ -9,9 +9,10 @@
 | comparisons    | each error at the places of threads       | which of those react as their site does        |
 | other faults   | the cells that no reaction makes alike    |                                                |
 | stalls         | `stalled-request`                         | whether slow responses need runs               |
-| rest           | `slow-response`, and combinations         |                                                |
+| rest           | `slow-response`, combinations, and second |                                                |
+|                | errors after a lost response              |                                                |
 | single runs    | the cells that a sweep may have masked,   |                                                |
-|                | and second errors after a lost response   |                                                |
+|                | and the second errors that are left       |                                                |
 
 The order is safe because it decides only how many runs are needed. A cell leaves `_open` in one of two ways: it is
 planned, or it gets a leader with the same outcome key, which only recorded reactions can give it. If a reaction has
@@ -159,6 +160,8 @@ class Stages:
     def _rest(self) -> Stage:
         self.expected = []
         groups = [*self._cells(lambda cell: True), *self.combinations]
+        if self._is_concurrent and not self._options.runs_every_cell:
+            groups += self._second_errors()  # the probes have shown most, and the last runs may take long
         return Stage(groups, awaits_all=not self._options.runs_every_cell)
 
     def _single_runs(self) -> Stage:
@@ -168,6 +171,7 @@ class Stages:
     def _second_errors(self) -> list[Group]:
         schedules = second_errors(self._plan.own, self._clean, self._record)
         groups = [Group(cells, Purpose.COMBINATION) for cells in schedules if cells[0].place not in self._wrong]
+        groups = [group for group in groups if group not in self.combinations]
         self.combinations += groups
         return groups
 

@@ -143,9 +143,9 @@ class _Supervisor:
         self._writes += 1
         if self._writes.bit_count() == 1:  # a power of two, since this searches all processes
             self._program.measure_memory()
-        if statement.scope:
-            statement.scope.saved.extend(self._program.saved_state.new_texts())
         changes = self._program.file_changes()
+        if statement.scope:
+            statement.scope.saved.extend(self._program.saved_texts())
         if self._last_write:
             self._last_write.file_changes = changes
         self._last_write = statement

@@ -176,9 +176,10 @@ def test_a_signal_whose_pause_does_not_come_has_not_fired(verify, monkeypatch):
     assert finding(result) == ("inconclusive", "not-fired")
 
 
-def test_a_pass_states_that_it_left_out_later_changes(verify):
+def test_the_first_changes_of_a_file_are_a_sample_of_all(verify):
     program = f"{STATE}put('events', 1)\nfor n in range(20): save('offset', n)"
-    assert "the first 16 changes" in verify("--faults lost-request", program, STAGING).stdout
+    coverage = json.loads(verify("--faults lost-request", program, STAGING).stdout)["coverage"]
+    assert [len(cells["inserts"]) for cells in coverage if cells["fault"] == "kill-program-in-checkpoint"] == [16]
 
 
 def test_these_faults_run_by_default(verify):

@@ -73,7 +73,8 @@ def test_unfinished_runs_count_in_a_part_but_not_in_a_whole_that_survived_a_faul
     for number, record in enumerate(records, start=1):
         record["split"] |= {"part": number, "parts": 2}
     whole = merge(tmp_path, *map(json.dumps, records))
-    assert (finding(whole), [run["fault"] for run in json.loads(whole.stdout)["unjudged"]]) == (PASSED, ["outage"])
+    unjudged = [run["schedule"] or run["fault"] for run in json.loads(whole.stdout)["unjudged"]]
+    assert (finding(whole), unjudged) == (PASSED, ["outage", "lost-response@insert:1,outage@insert:1"])
 
 
 @pytest.mark.slow

@@ -76,7 +76,7 @@ def cause(program, **options):
 RESEND = "retry(EVENTS, insert_deduplication_token=uuid.uuid4())"
 PAUSES = {
     "resend": (f"if insert(EVENTS): retry(EVENTS); time.sleep(0.7); {RESEND}", ("duplicated", "changed-token")),
-    "cooldown": ("if insert(EVENTS): retry(EVENTS); time.sleep(0.7)\nretry(EVENTS[:1])", ("exactly once", None)),
+    "cooldown": ("if insert(EVENTS): retry(EVENTS); time.sleep(0.7)\nretry([{'id': 9}])", ("exactly once", None)),
     "without a fault": (f"retry(EVENTS); time.sleep(1.5); {RESEND}", ("inconclusive", "late-insert")),
 }
 

@@ -94,7 +94,8 @@ def test_a_use_gives_no_verdict_even_if_the_program_ignores_the_error(verify, st
 @pytest.mark.slow
 def test_a_use_after_a_fault_gives_no_verdict(verify):
     program = "if insert(EVENTS):\n" + "".join(f"    {line}\n" for line in ignoring("SELECT * FROM own").split("\n"))
-    assert finding(verify(ONE_FAULT, program, SCHEMA)) == ("inconclusive", "refused-statement")
+    result = verify(f"{ONE_FAULT} --accept other-writer", program, SCHEMA)
+    assert finding(result) == ("inconclusive", "refused-statement")
 
 
 @pytest.mark.slow

@@ -319,7 +319,7 @@ CASES = [
         "interrupted-create",
         "--faults too-many-parts --position 1 --clickhouse-version 25.8",
         CREATES_FILLED,
-        "separate INSERT",
+        "separate statement",
         f'run("{EVENTS.format("ON CLUSTER default (id UInt64, name String)")}")\n'
         f'run("INSERT INTO events {NUMBERED}", {TOKEN}="all")',
         schema=STAGING.replace("events", "other"),

@@ -193,7 +193,8 @@ def test_a_consumer_has_its_leases_side_by_side_and_still_a_whole_outage(monkeyp
         session.history.traffic.services["broker"] = ""
         await loader("exit")(session)
 
-    assert Recording(Costs()).verify(monkeypatch, consumer, until_idle=1, restart=True).passed
+    options = {"until_idle": 1, "restart": True, "accept": ("unfaulted-source",)}  # the broker is only a name
+    assert Recording(Costs()).verify(monkeypatch, consumer, **options).passed
     probes = [task for task in tasks if task.purpose is Purpose.PROBES]
     kills = [task for task in tasks if task.cells[0].fault.ends_program]
     assert max(task.number for task in kills) < min(task.number for task in probes)

@@ -86,8 +86,8 @@ def test_every_default_fault_fires_and_a_plain_retry_survives_it(verify, client)
     program = "retry(EVENTS, insert_quorum=2); common.sql('SYSTEM SYNC REPLICA ON CLUSTER default events')"
     result = verify("--delay 0.05 --exhaustive", client + program, schema)
     assert finding(result) == PASSED
-    fired = {run["fault"] for run in json.loads(result.stdout)["runs"]} - {""}
-    assert len(fired) == (47 if client else 51)
+    fired = {run["fault"] for run in json.loads(result.stdout)["runs"]} - {"", "several faults"}
+    assert len(fired) == (51 if client else 55)
 
 
 @pytest.mark.parametrize(

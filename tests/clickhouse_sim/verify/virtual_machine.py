@@ -26,6 +26,7 @@ from tests.clickhouse_sim.verify.constructed import verified
 
 STEP_SECONDS = 0.1
 RUN_TIMEOUT_SECONDS = 120
+LONG_OUTAGE_SECONDS = 60
 LONGEST_SECONDS = 20_000
 
 
@@ -211,6 +212,9 @@ class VirtualMachine:
         """Let the run pass on the cores. If its client keeps timing out, it ends without a result."""
         job, costs, phases, elapsed = self._current, self.costs, [], 0.0
         for statement in seen.history.statements:
+            if statement.error and seen.conditions.is_long and elapsed > LONG_OUTAGE_SECONDS:
+                statement.started = statement.ended = elapsed  # a constructed outage counts only attempts
+                continue
             delay = costs.delay if statement.fault and FAULTS[statement.fault].effect is Effect.DELAY else 0
             backoff = costs.backoff if statement.error else 0
             phases += [("sleep", delay), ("work", costs.request), ("sleep", backoff)]

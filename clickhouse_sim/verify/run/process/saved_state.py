@@ -17,7 +17,7 @@ class SavedState:
         self._known: set[int] = set()  # hashes
 
     def new_texts(self) -> list[str]:
-        """Return the file names and contents that no earlier call has. A binary file, as of SQLite, is read as text."""
+        """Return the file names and contents that no earlier call has. Binary files, as of SQLite, count too."""
         texts: list[str] = []
         with suppress(OSError):  # the program may remove the folder, or a file, at any time
             for path in islice(self._folder.rglob("*"), _MOST_ENTRIES):

@@ -15,10 +15,11 @@ import math
 from collections.abc import Callable, Generator, Iterable, Iterator
 from contextlib import closing
 from dataclasses import dataclass, replace
-from itertools import count
+from itertools import count, filterfalse
 from typing import NamedTuple
 
 from clickhouse_sim.faults.catalog import Effect
+from clickhouse_sim.verify.history.schedule import long_outage_seconds
 from clickhouse_sim.verify.history.statements import History
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.oracle.judgement import PASSED
@@ -189,14 +190,14 @@ class Scheduler:
             return None
         wrong = [entry for entry in self._unconfirmed if entry.result.is_wrong]
         due = [entry for entry in wrong if not self._may_get_better(entry.task, stage)]
-        return min(due, key=lambda entry: (entry.task.group.is_delay, self._may_be_race(entry.task)), default=None)
+        return min(due, key=lambda entry: (_is_slow(entry.task), self._may_be_race(entry.task)), default=None)
 
     def _may_get_better(self, task: Task, stage: Stage) -> bool:
         """Return True if the task's finding should wait for a running task that would show it better.
 
         A delay or a long fault waits for the faults that began with it, which explain the same cause more simply.
         """
-        if task.group.is_delay or task.group.is_long:
+        if _is_slow(task):
             return any(stage.awaits(other.group) for other in self._running)
         return self._may_be_race(task) and any(map(_kills_after_hang, self._running))
 
@@ -233,11 +234,18 @@ class Scheduler:
         self.ports.jobs.submit(task)
 
     def _shed_load(self) -> None:
-        """In a stall, cancel the newer half of the tasks."""
-        active = [task for task in self._running if not (task in self._cancelled or self._waits_beside(task))]
-        now, seconds = self.ports.clock(), self._durations.seconds
-        runs = [(seconds(task.cells), now - self._running[task] - self.workload.source_wait) for task in active]
-        self._cancel(active[self._throttle.shed(runs) :])
+        """In a stall, cancel the newer half of the tasks.
+
+        A long fault would have to wait again. Those count only after their wait, and if they can fill the cores.
+        """
+        now, wait = self.ports.clock() - self.workload.source_wait, long_outage_seconds(self.options)
+        active = {task: now - started for task, started in self._running.items() if task not in self._cancelled}
+        runs = {task: (0.0, age - wait) for task, age in active.items() if self._waits_beside(task) and age > wait}
+        if len(runs) <= self.workload.cores + 1:
+            runs.clear()
+        for task in filterfalse(self._waits_beside, active):
+            runs[task] = self._durations.seconds(task.cells), active[task]
+        self._cancel(list(runs)[self._throttle.shed(list(runs.values())) :])
 
     def _cancel(self, tasks: Iterable[Task]) -> None:
         for task in tasks:
@@ -383,6 +391,10 @@ class Scheduler:
         self.ports.sharing.check(is_thorough=False)
         self._confirmed |= result.findings
         return result
+
+
+def _is_slow(task: Task) -> bool:
+    return task.group.is_delay or task.group.is_long
 
 
 def _kills_after_hang(task: Task) -> bool:

@@ -26,6 +26,7 @@ SAFE = "put('events', 1, 2); put('events', 3, 4)"
 IGNORING = "try: put('events', 1, 2, send=once)\nexcept Exception: pass"
 COPY = "'INSERT INTO events SELECT * FROM stage ORDER BY id'"
 BUFFER = f"{TABLE}; CREATE TABLE buffer AS events ENGINE = Buffer(default, events, 1, 99, 99, 99, 99, 9999, 9999)"
+UNWATCHED = "--unwatched --accept unwatched"  # so that the program can reach a server past the proxy
 each_protocol = pytest.mark.parametrize("client", CLIENTS.values(), ids=list(CLIENTS))
 
 
@@ -142,8 +143,10 @@ def test_an_insert_into_two_partitions_is_a_gap_unless_other_faults_are_selected
 
 
 def test_a_copy_that_relies_on_its_token_is_a_gap(verify, reference):
-    program = HTTP + "put('stage', 1); put('stage', 2); run(COPY, insert_deduplication_token='load')"
-    result = verify(f"{reference.both} --routing sticky --statement 1 --delay 0.1", program, STAGING)
+    program = f"{HTTP}put('stage', 1); put('stage', 2); run({COPY}, insert_deduplication_token='load')"
+    result = verify(
+        f"{reference.both} --routing sticky --statement 1 --delay 0.1 --accept safer-model", program, STAGING
+    )
     assert finding(result) == ("inconclusive", "needs-model")
     assert "Insert 3 copies a table" in result.stdout
 
@@ -183,7 +186,8 @@ except Exception:
     run('DROP TABLE IF EXISTS t')
     urlopen({current.urls[0].partition("?")[0]!r}, b'CREATE TABLE own.t (x UInt8) ENGINE = Memory')
 """
-    result = verify(f"{current.one} --database own --faults late-request --statement 3", HTTP + program, PLAIN)
+    options = f"{current.one} {UNWATCHED} --database own --faults late-request --statement 3"
+    result = verify(options, HTTP + program, PLAIN)
     left = current.sql("SELECT name FROM system.tables WHERE database = 'own'")
     current.sql("DROP DATABASE IF EXISTS own")
     assert left == ["t"]
@@ -342,7 +346,9 @@ def test_relying_on_the_id_of_a_flush_is_a_gap(verify, current, monkeypatch, ver
 
 def test_a_direct_connection_is_a_gap(verify, real):
     program = f"{HTTP}put('events', 1); urlopen({real.servers[0].url!r}, b'INSERT INTO events (id) VALUES (2)')"
-    assert finding(verify(f"{real.one} --faults lost-request", program, PLAIN)) == ("inconclusive", "outside-proxy")
+    options = f"{real.one} --faults lost-request"
+    assert verify(options, program, PLAIN).exit_code == 2
+    assert finding(verify(f"{options} {UNWATCHED}", program, PLAIN)) == ("inconclusive", "outside-proxy")
 
 
 def test_a_write_to_a_file_is_a_gap(verify, real):
