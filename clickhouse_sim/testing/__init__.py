@@ -56,7 +56,7 @@ def verify(
         report = report_of(parsed, junit, html)
         print(report_text(report, verbose=context.params["verbose"]), end="")
         write_reports(report, junit, html)
-    except click.UsageError as problem:
+    except click.ClickException as problem:
         raise BadOptions(problem.format_message()) from None
     return report
 

@@ -49,6 +49,7 @@ from clickhouse_sim.verify.report import SEVERAL, Cause, Report, Run, Split, Var
 from clickhouse_sim.verify.run.baseline import Baseline
 from clickhouse_sim.verify.run.daemon import daemon_advice
 from clickhouse_sim.verify.run.execution import Execution
+from clickhouse_sim.verify.run.inputs import env_file_texts
 from clickhouse_sim.verify.run.jobs import Backends
 from clickhouse_sim.verify.run.observe import Work, observe
 from clickhouse_sim.verify.run.process.watchdog import watchdog
@@ -111,7 +112,7 @@ def runs(
         raise BadOptions("--schedule is a single run, which cannot be divided: omit --split")
     for sql in (schema, options.until, *options.assertions):
         learn(sql)
-    for script in (options.setup, options.teardown, options.more_input, options.driver):
+    for script in (options.setup, options.teardown, options.more_input, options.driver, *env_file_texts(options)):
         learn(script)
     learn_command(options.command)
     backend_type: Callable[[Options, str, Authority], Backend] = ServerBackend if options.against else ModelBackend

@@ -22,7 +22,7 @@ from clickhouse_sim.terminal.escaping import printable
 from clickhouse_sim.terminal.interrupts import interrupted_once
 from clickhouse_sim.verify.backends.server.ownership.admission import clean_up
 from clickhouse_sim.verify.merging import merged, parse_part
-from clickhouse_sim.verify.options import BadOptions, Options
+from clickhouse_sim.verify.options import BadOptions, Options, Refused
 from clickhouse_sim.verify.report import Report
 from clickhouse_sim.verify.reports.html_report import html_page
 from clickhouse_sim.verify.reports.junit_report import junit_xml
@@ -120,10 +120,18 @@ def write_reports(report: Report, junit: Path | None, html: Path | None) -> None
                 file.write(render(report))
 
 
+class _Refusal(click.ClickException):
+    """Exits as a usage error does, but without the usage: the command was not mistyped."""
+
+    exit_code = click.UsageError.exit_code
+
+
 @contextmanager
 def _usage_errors() -> Iterator[None]:
     try:
         yield
+    except Refused as problem:
+        raise _Refusal(printable(redacted(str(problem)))) from None
     except (BadOptions, ClusterError, ClickHouseError, OSError) as problem:
         raise click.UsageError(printable(redacted(str(problem)))) from None
 

@@ -103,7 +103,7 @@ def with_other_addresses(judgement: Judgement, seen: Observation, addresses: Seq
         "configuration file override them."
     )
     if cause.kind == "no-inserts":
-        remedy += " If that address is the program's source, fill it with --setup."
+        remedy = f"If that is the program's source, it had no input: let --setup fill it. Otherwise: {remedy}"
     elif seen.history.statements:  # it has found verify, so its own error is the likelier cause
         remedy = f"{cause.remedy} {remedy}"
     else:

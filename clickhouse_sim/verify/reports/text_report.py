@@ -150,7 +150,7 @@ def _service_lines(report: Report) -> Iterator[str]:
         if service.error_responses:
             answer = "faulted, including HTTP error responses"
         elif service.faulted:
-            answer = "faulted, but only connections failed"
+            answer = "faulted with broken connections"
         else:
             answer = f"not faulted, because {service.reason}"
         addresses[answer].append(service.address)

@@ -1,4 +1,4 @@
-"""Read what a program is given, to tell a date in its input from one that it takes from the clock.
+"""Read what a program is given: for its secrets, and to tell a date in its input from one of the clock.
 
 The input is the commands and the environment, the files that they name, and the files that those name in turn, such
 as a script's data. Input that is not found here, as in a compressed file, can only cause a gap.
@@ -41,6 +41,16 @@ def input_texts(options: Options, started: float) -> Iterator[str]:
                 yield from (path.name, text)
                 named = (*_named_files(text, folder), *_named_files(text, path.parent))
                 files += [each for each in dict.fromkeys(named) if each not in files]
+
+
+def env_file_texts(options: Options) -> Iterator[str]:
+    """Yield the `.env` files in and above the working directory and the script's folder, in a shell's notation."""
+    folder = (options.workdir or Path()).absolute()
+    starts = [folder, *(path.parent for word in options.command for path in _named_files(word, folder))]
+    for each in dict.fromkeys(parent for start in starts for parent in (start, *start.parents)):
+        for path in filter(os.path.isfile, {*each.glob(".env*"), *each.glob("*.env")}):
+            with suppress(OSError):
+                yield re.sub(" *= *", "=", file_text(path))
 
 
 def file_text(path: Path) -> str:

@@ -26,7 +26,9 @@ _ONE = Capacity(1, 1)
 _SMALL_PLAN = "the plan is small"
 _NOT_FOLLOWED = "the connections of a warm run could not be followed"
 _IF_HARMLESS = "If copies can run at once, add --jobs 8."
-_IF_PRIVATE = "Give each run a source of its own, named by $CHSIM_RUN_ID, unless it only reads, and add --isolated."
+_IF_PRIVATE = (
+    "Add --isolated if the program only reads its source, or if each run has its own, named by $CHSIM_RUN_ID."
+)
 
 
 @dataclass(frozen=True, slots=True)

@@ -186,7 +186,7 @@ connect = functools.partial(http.client.HTTPSConnection, context=trust)
     assert finding(report) == ("inconclusive", "unfaulted-source")
     assert f"--source {report.services[0].address}=tcp" in report.findings()[0][0].cause.remedy
     assert verify(page, faults="source-lost-reply", position=1, source="$API_PORT=tcp").passed
-    assert ": faulted, but only connections failed." in capsys.readouterr().out
+    assert ": faulted with broken connections." in capsys.readouterr().out
 
 
 def test_the_handler_of_a_refused_connection_runs(verify):

@@ -241,6 +241,23 @@ def test_a_short_timeout_without_timestamps_is_a_gap(verify, clock):
     assert "times out in less than a second" in result.stdout
 
 
+@pytest.mark.parametrize(("token", "expected"), [("number", PASSED[0]), ("(number, now() > began)", "duplicated")])
+def test_a_client_that_outlasts_only_short_waits_is_tested_with_those(verify, clock, monkeypatch, token, expected):
+    wait = firing.Firing._await_next_second
+
+    async def outlast_unless_aimed(self, hit):
+        clock.outlasts_client = self._conditions.start_phase is None
+        await wait(self, hit)
+
+    monkeypatch.setattr(firing.Firing, "_await_next_second", outlast_unless_aimed)
+    program = f"""
+for number in (1, 2):
+    began = now()
+    while insert([{{"id": number}}], insert_deduplication_token={token}): pass
+"""
+    assert finding(verify("--faults lost-response", CLOCK + IMPATIENT + program))[0] == expected
+
+
 def test_a_session_id_from_the_clock_loses_its_settings(verify):
     program = """
 urlopen(f"{os.environ['CLICKHOUSE_URL']}/?session_id={now()}", b"SET insert_deduplication_token = 'a'").read()

@@ -140,3 +140,21 @@ def test_a_token_of_the_environment_is_not_in_the_quoted_output(published):
     for text in texts:
         assert "OSError: [HIDDEN]" in text
         assert TOKEN not in text
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("path", [".env", "job/.env.local", "job/test.env"])
+def test_the_secrets_of_an_env_file_are_not_in_the_quoted_output(published, tmp_path, path):
+    (tmp_path / "job").mkdir()
+    lines = [
+        'export SHOP_API_KEY="demo8812ab"',
+        "DB_PASSWORD = demo7723cd",
+        "URL=redis://:demo6634ef@cache",
+        "DAY=today1",
+    ]
+    (tmp_path / path).write_text("\r\n".join(lines))
+    (tmp_path / "job/load.py").write_text("raise OSError('?appid=demo8812ab demo7723cd demo6634ef today1')")
+    code, texts = published("--", sys.executable, "job/load.py")
+    assert code == 3
+    for text in texts:
+        assert "appid=[HIDDEN] [HIDDEN] [HIDDEN] today1" in text

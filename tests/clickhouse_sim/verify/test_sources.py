@@ -87,7 +87,7 @@ def test_a_safe_consumer_survives_every_fault_of_its_source(verify, service, cap
     assert {cells.fault: cells.count for cells in report.coverage if cells.fault and not cells.gap} == dict.fromkeys(
         faults.split(","), 5
     )
-    assert f"Other service {service}: faulted, but only connections failed." in capsys.readouterr().out
+    assert f"Other service {service}: faulted with broken connections." in capsys.readouterr().out
 
 
 SAFE = LIST.format("ask")

@@ -109,7 +109,9 @@ def parse_source(text: str) -> list[Source]:
         try:
             target = Template(target).substitute(os.environ)
         except KeyError as missing:
-            raise BadOptions(f"--source uses ${missing.args[0]}, which is not set. Set it to the address") from None
+            raise BadOptions(
+                f"--source uses ${missing.args[0]}, which is not set. Export it, or give the address itself"
+            ) from None
         except ValueError:
             raise BadOptions(_SYNTAX) from None
     return [_source(text, name, treatment) for name in _names(target)]

@@ -15,6 +15,7 @@ from clickhouse_sim.verify.report import Cause
 from clickhouse_sim.verify.run.search.knowledge import Lesson, Outcome, Patience, Search
 
 _FIRST_WRITE_PHASE = 0.2  # the timestamp is taken shortly before, and must be in the same second
+_LATE_FAULT_PHASE = 0.6  # a fault that comes somewhat later than planned is still in that second
 # One for each state that a recovery can find. To wait at all faults would add a second to every cell.
 _RECOVERY_FAULTS = (
     "lost-request",
@@ -150,8 +151,32 @@ def next_second(search: Search) -> Iterator[Conditions]:
             schedule = _first_and_last(schedule)
         conditions = replace(search.basis, schedule=schedule, next_second=True, always_waits=True)
         yield conditions
-        if search.passed and search.runs[-1].history.has_left_early:  # as in `second_chance`
-            yield conditions
+        if _has_left_early(search):
+            yield from _with_short_waits(search, conditions)
+
+
+def _with_short_waits(search: Search, conditions: Conditions) -> Iterator[Conditions]:
+    """Run the cells of a sweep one by one, and start the program so that the fault comes late in a second.
+
+    In a sweep, each fault follows the wait of the one before. It then waits for almost a second, which a timeout of
+    one second may not outlast. The first run of a cell shows when its fault comes.
+    """
+    is_sweep = len({cell.fault for cell in conditions.schedule}) == 1
+    schedules = [(cell,) for cell in conditions.schedule] if is_sweep else [conditions.schedule]
+    for schedule in schedules:
+        alone = replace(conditions, schedule=schedule, start_phase=None)
+        yield alone
+        for _ in range(2):
+            if _has_left_early(search):
+                seen = search.runs[-1]
+                seconds_to_fault = seen.hits[0].statement.started - seen.history.started
+                yield replace(alone, start_phase=(_LATE_FAULT_PHASE - seconds_to_fault) % 1)
+        if _has_left_early(search) or not search.passed:
+            return
+
+
+def _has_left_early(search: Search) -> bool:
+    return search.passed and search.runs[-1].history.has_left_early
 
 
 def after_other_second(search: Search, other: Outcome) -> Outcome:
@@ -165,8 +190,9 @@ def after_other_second(search: Search, other: Outcome) -> Outcome:
 
 
 def lesson_of_other_second(search: Search, other: Outcome) -> Lesson:
-    """Add a gap if the program has not outlasted the wait twice in a row."""
-    if not (_could_not_wait(other) and search.runs[-1].history.has_left_early):
+    """Add a gap if the program has not outlasted even a short wait, twice in a row."""
+    is_second_short_wait = all(seen.conditions.start_phase is not None for seen in (search.runs[-1], other[0]))
+    if not (is_second_short_wait and _has_left_early(search) and _could_not_wait(other)):
         return Lesson()
     why = (
         "The program times out in less than a second, so verify could not move its recovery into a later second. "
