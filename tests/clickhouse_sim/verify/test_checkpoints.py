@@ -153,6 +153,13 @@ def test_a_checkpoint_that_is_renamed_is_never_empty(verify):
     assert finding(verify(IN_REWRITE, program, STAGING)) == ("inconclusive", "not-fired")
 
 
+def test_the_program_is_killed_in_each_file_that_it_creates(verify):
+    program = f"{STATE}put('events', 1)\nfor name in 'abc': write(name, 1)"
+    result = verify("--faults kill-program-in-rewrite", program, STAGING)
+    assert finding(result) == PASSED
+    assert [run["fault"] for run in json.loads(result.stdout)["runs"]].count("kill-program-in-rewrite") == 3
+
+
 def test_a_kill_in_an_append_is_harmless(verify):
     program = f"{STATE}for n in range(2):\n    put('events', n)\n    with open('log', 'a') as log: log.write('x')"
     assert finding(verify(IN_REWRITE, program, STAGING)) == PASSED

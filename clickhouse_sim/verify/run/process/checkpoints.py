@@ -96,7 +96,8 @@ class CheckpointWatch:
         if self._kills:
             self._expect(0 if self._inotify.read(timeout=0) else 1)
         elif any(map(_is_stopped, processes)):
-            events = [_series(event.name, event.mask & _CHANGES) for event in self._inotify.read(timeout=0)]
+            kinds = _CHANGES | flags.CREATE
+            events = [_series(event.name, event.mask & kinds) for event in self._inotify.read(timeout=0)]
             self._expect(max(0, self.remaining - events.count(self._awaited)))
             if self.remaining:
                 with suppress(ProcessLookupError):
