@@ -40,7 +40,8 @@ class Effect(StrEnum):
 class Fault:
     """`code` is an error code or the proxy's status. `attempts` statements fail, all but one without effect.
 
-    With `second_code`, the second of them gets that error.
+    With `second_code`, the second of them gets that error. It is the next of the same form or, with
+    `at_any_insert`, the next insert.
     """
 
     sees: Sees
@@ -48,6 +49,7 @@ class Fault:
     code: int = 0
     attempts: int = 1
     second_code: int = 0
+    at_any_insert: bool = False
 
     def __str__(self) -> str:
         seen = f"{self.sees} {self.code}" if self.code else self.sees
@@ -134,6 +136,8 @@ def faults_of(statement: Statement, is_partitioned: bool, can_be_killed: bool) -
                 yield replace(fault, attempts=OUTAGE_ATTEMPTS)
             if statement.is_write and sees is Sees.ERROR and effect is Effect.NONE:
                 yield Fault(Sees.CLOSED, Effect.FULL, attempts=2, second_code=code)
+                if statement.is_insert and " SELECT " in statement.sql:
+                    yield Fault(Sees.CLOSED, Effect.FULL, attempts=2, second_code=code, at_any_insert=True)
     if statement.is_insert:
         yield Fault(Sees.CLOSED, Effect.NONE, attempts=LONG_OUTAGE_ATTEMPTS)
         yield Fault(Sees.ERROR, Effect.NONE, 252, LONG_OUTAGE_ATTEMPTS)

@@ -123,6 +123,7 @@ class Run:
         is_due = fault and len(self.statements) > self._place and self._failures < fault.attempts
         if is_due and fault.second_code and self._failures:
             is_due = statement.form == self.statements[self._place].form
+            is_due |= fault.at_any_insert and statement.is_insert
         if is_due and {242: statement.is_write, 252: statement.is_insert}.get(fault.code, True):
             return self._fail(statement, fault)
         try:

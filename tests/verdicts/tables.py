@@ -30,7 +30,7 @@ class _Entry:
 class _Table:
     log: list[_Entry] = field(default_factory=list)
     block_ids: dict[object, _Entry] = field(default_factory=dict)
-    is_merged: bool = False
+    parts: int = 0
 
     def rows(self, replica: int) -> list[Row]:
         rows: list[Row] = []
@@ -47,7 +47,7 @@ class _Table:
         """Dropping a range also removes its block ids (clearBlocksInPartition). A mutation keeps them."""
         self.log.append(_Entry(lambda _: rows, set(replicas)))
         self.block_ids.clear()
-        self.is_merged = False
+        self.parts = 0
 
 
 class Tables:
@@ -79,8 +79,8 @@ class Tables:
                 self._insert(tables[name], rows, settings, replica, partly, waits, has_stable_order=True)
             case ["INSERT", "INTO", name, "SELECT", "*", "FROM", source, *order]:
                 rows = sorted(self._read(source, replica))
-                is_merged = tables[source].is_merged
-                self._insert(tables[name], rows, settings, replica, partly, waits, bool(order), is_merged)
+                source_parts = tables[source].parts
+                self._insert(tables[name], rows, settings, replica, partly, waits, bool(order), source_parts)
             case ["SELECT", "id", "FROM", name]:
                 return "".join(f"{key}\n" for key, _ in self._read(name, replica))
             case ["SELECT", "max(id)", "FROM", name]:
@@ -117,7 +117,7 @@ class Tables:
         """Every loader fills a table with several parts, and every replica needs all of them for the merge."""
         table = self._names[replica][name]
         table.sync(REPLICAS)
-        table.is_merged = True
+        table.parts = 1
 
     def catch_up(self, but_last: int = 0) -> None:
         """Let every replica execute each table's log, except for its last entries."""
@@ -147,7 +147,7 @@ class Tables:
         partly: bool,
         waits: bool,
         has_stable_order: bool,
-        has_merged_source: bool = False,
+        source_parts: int = 0,
     ) -> None:
         """Commit each partition by itself. Its id is the partition with the token, or else with the whole block.
 
@@ -159,10 +159,11 @@ class Tables:
         for row in rows:
             parts.setdefault(row[0] % 2 if self._kind == "partitioned" else 0, []).append(row)
         for partition, part in list(parts.items())[: 1 if partly else None]:
-            block_id = (partition, token or tuple(rows), has_merged_source) if deduplicates else object()
+            block_id = (partition, token or tuple(rows), source_parts) if deduplicates else object()
             if block_id not in table.block_ids:
                 table.block_ids[block_id] = _Entry(lambda stored, part=part: stored + part, {replica})
                 table.log.append(table.block_ids[block_id])
+                table.parts += 1
             holders = table.block_ids[block_id].executed_by
             # The quorum is reached where it helps least: not on the replica that the program uses next.
             for step in (2, 1, 0):

@@ -37,6 +37,11 @@ SAFE, UNSAFE, UNFINISHED = "flow=direct", "flow=direct,token=attempt", "flow=dir
         ("flow=staging,wait=quorum3,table=replacing", "wait=quorum2", "missing"),
         ("flow=staging,wait=sync-all,table=replacing", "table=plain", "a merge of its source"),
         ("flow=direct", "token=job", "100 times"),
+        (
+            "flow=staging,scope=job,token=rows,wait=sync,copy=unordered,truncate=around,restart=yes",
+            "resend=halves-on-241",
+            "then error 241",
+        ),
         ("flow=watermark,scope=step,wait=sync", "table=partitioned", "part of the effect"),
         ("flow=delete-insert,checkpoint=after", "checkpoint=none,scope=job", "missing"),
         ("flow=update-set", "flow=update-append", "UPDATE"),
