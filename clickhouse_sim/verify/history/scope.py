@@ -21,14 +21,12 @@ class Scope:
     """`definitions` are the CREATE statements of all tables and functions, if the statement may write rows.
 
     `words_in_values` are the unquoted words in the data of INSERT … VALUES, by the position of their column.
-    `saved` are the texts that the program has put into CHSIM_STATE_DIR since its previous write.
     """
 
     database: str
     parameters: Mapping[str, str]
     definitions: tuple[str, ...]
     words_in_values: dict[int, set[str]] = field(default_factory=dict)
-    saved: list[str] = field(default_factory=list)
 
     def read_values(self, head: str) -> None:
         """`head` is the statement with the beginning of its data."""

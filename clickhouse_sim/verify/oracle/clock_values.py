@@ -2,7 +2,7 @@
 
 A run can wait for the next second, but not for the next minute, hour or day. A token with the current minute
 therefore survives every fault here, and fails in production. Such a value is a gap, unless the program's input has
-it or the program has saved it before its insert. A hash of the time is not found.
+it. A copy in CHSIM_STATE_DIR proves nothing, since it may be a line of a log. A hash of the time is not found.
 """
 
 from __future__ import annotations
@@ -12,7 +12,6 @@ from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import dataclass
 from datetime import UTC, datetime
-from itertools import chain
 
 from clickhouse_sim.verify.history.attempts import Attempt
 from clickhouse_sim.verify.history.observation import Observation
@@ -28,7 +27,7 @@ _NUMBER = re.compile(r"(?<![\d.])(\d{5,19})(\.\d+)?(?!\d)")
 _COARSE_UNITS = (10, 30, 60, 300, 600, 900, 1800, 3600, _DAY)
 _FRACTIONS = (1, 10**3, 10**6, 10**9)
 _SHORTEST_ID_PERIOD = 10  # seconds
-_KEEP = "compute it once for each batch and save it in $CHSIM_STATE_DIR before the insert"
+_KEEP = "save it before the insert, use the saved value after a restart, and accept this gap"
 _IF_INPUT = "If it comes from the input, verify with input that is at least three days old."
 
 _Values = dict[tuple[str, str], set[str]]  # by table and column
@@ -125,7 +124,7 @@ class ClockValues:
 
     def gaps(self) -> Iterator[Cause]:
         for table, column in sorted(self.partitions):
-            yield _partition_gap(f"`{column}` of {table} has the current date", _IF_INPUT)
+            yield _partition_gap(f"`{column}` of {table} has the current date", f"{_KEEP}. {_IF_INPUT}")
 
     def gaps_in(self, seen: Observation) -> Iterator[Cause]:
         """Yield a gap for each value that a run with faults needed to stay the same, or that moved its retry."""
@@ -140,7 +139,8 @@ class ClockValues:
             yield _value_gap("The query id of a write", "Build it from the input alone")
         for table, column in sorted(self.precise_partitions):
             if any(self._has_new_time(first, retry, column) for first, retry in _retries(seen, table)):
-                yield _partition_gap(f"`{column}` of {table} gets the current time again in a retry")
+                sign = f"`{column}` of {table} gets the current time again in a retry"
+                yield _partition_gap(sign, "compute it once for each batch, and save it before the insert.")
 
     def _selects_by_date(self, statement: Statement) -> bool:
         """Return True for a statement such as one that deletes or counts today's rows before they are loaded."""
@@ -177,7 +177,7 @@ def clock_values(
     query_ids = _in_both(_query_ids(first), _query_ids(again), clock.names_period)
     fixed: set[str] = set()
     if coarse or hashed or tokens or query_ids:
-        fixed = clock.times_in(read_input()) | _saved_before_use(first, clock)
+        fixed = clock.times_in(read_input())
 
     def from_clock(found: _Values) -> frozenset[tuple[str, str]]:
         return frozenset(place for place, values in found.items() if not clock.times_in(values) <= fixed)
@@ -192,19 +192,6 @@ def clock_values(
     )
 
 
-def _saved_before_use(seen: Observation, clock: Clock) -> set[str]:
-    """Return the times that were in CHSIM_STATE_DIR before any write had them. One saved later can be lost."""
-    saved: set[str] = set()
-    used: set[str] = set()
-    for statement in seen.history.statements:
-        if statement.scope:
-            saved |= clock.times_in(statement.scope.saved) - used
-            used |= clock.times_in([statement.sql, statement.query_id])
-            for attempt in statement.attempts:
-                used |= clock.times_in([attempt.token, *chain.from_iterable(attempt.distinct.values())])
-    return saved
-
-
 def _value_gap(subject: str, remedy: str) -> Cause:
     why = (
         f"{subject} has the current date or time, and the rows are right only while it stays the same. A retry or "
@@ -213,9 +200,9 @@ def _value_gap(subject: str, remedy: str) -> Cause:
     return Cause("clock-value", why, f"{remedy}, or {_KEEP}. {_IF_INPUT}")
 
 
-def _partition_gap(sign: str, *advice: str) -> Cause:
+def _partition_gap(sign: str, advice: str) -> Cause:
     why = f"{sign}, and selects the partition. A retry in another partition is stored again, even with a token."
-    return Cause("clock-partition", why, " ".join([f"Partition by a column of the input, or {_KEEP}.", *advice]))
+    return Cause("clock-partition", why, f"Partition by a column of the input, or {advice}")
 
 
 def _in_both(one: _Values, other: _Values, has_time: Callable[[Collection[str]], bool]) -> _Values:

@@ -1,4 +1,4 @@
-"""Read what a program is given: for its secrets, and to tell a date in its input from one of the clock.
+"""Read what a program is given: to hide its secrets, and to distinguish its input's dates from the clock's.
 
 The input is the commands and the environment, the files that they name, and the files that those name in turn, such
 as a script's data. Input that is not found here, as in a compressed file, can only cause a gap.
@@ -37,7 +37,7 @@ def input_texts(options: Options, started: float) -> Iterator[str]:
     for path in islice(files, _MOST_FILES):
         with suppress(OSError):
             if path.stat().st_mtime < started:
-                text = _COMMENT.sub("", file_text(path))
+                text = _COMMENT.sub("", _file_text(path))
                 yield from (path.name, text)
                 named = (*_named_files(text, folder), *_named_files(text, path.parent))
                 files += [each for each in dict.fromkeys(named) if each not in files]
@@ -50,10 +50,10 @@ def env_file_texts(options: Options) -> Iterator[str]:
     for each in dict.fromkeys(parent for start in starts for parent in (start, *start.parents)):
         for path in filter(os.path.isfile, {*each.glob(".env*"), *each.glob("*.env")}):
             with suppress(OSError):
-                yield re.sub(" *= *", "=", file_text(path))
+                yield re.sub(" *= *", "=", _file_text(path))
 
 
-def file_text(path: Path) -> str:
+def _file_text(path: Path) -> str:
     """Return the beginning of a text file, or nothing of a binary one. Raises OSError."""
     with path.open("rb") as file:
         data = file.read(_FILE_BYTES)

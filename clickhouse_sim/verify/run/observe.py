@@ -144,8 +144,6 @@ class _Supervisor:
         if self._writes.bit_count() == 1:  # a power of two, since this searches all processes
             self._program.measure_memory()
         changes = self._program.file_changes()
-        if statement.scope:
-            statement.scope.saved.extend(self._program.saved_texts())
         if self._last_write:
             self._last_write.file_changes = changes
         self._last_write = statement

@@ -113,11 +113,9 @@ STAMPED = events("MergeTree", "at DateTime") + " PARTITION BY toYYYYMM(at)"
 TOKEN = "insert_deduplication_token"
 STAMP = "def stamped(): return [{'id': 1, 'at': int(time.time())}]\n"
 LOOKS_UP = f"""{PIPELINE}while insert(EVENTS, {TOKEN}='a', query_id=ID): run("SHOW PROCESSLIST")"""
-SAVE = "open(os.environ['CHSIM_STATE_DIR'] + '/day', 'w').write(today)\n"
-DAILY = f"retry(EVENTS, {TOKEN}=today)\n"
+LOG = "open(os.environ['CHSIM_STATE_DIR'] + '/log', 'a').write(f'loading {today}')\n"
 CASES = {
-    "token that is saved first": (DAY, SAVE + DAILY, ""),
-    "token that is saved later": (DAY, f"{DAILY}{SAVE}retry([{{'id': 9}}], {TOKEN}=today + '-2')", "clock-value"),
+    "token that is logged first": (DAY, f"{LOG}retry(EVENTS, {TOKEN}=today)", "clock-value"),
     "minute in a token": (DAY, f"retry(EVENTS, {TOKEN}=time.strftime('%Y%m%d%H%M-0'))", "clock-value"),
     "column": (DAY, "retry(ROWS)", "clock-value"),
     "column with a token": (DAY, f"retry(ROWS, {TOKEN}='a')", ""),

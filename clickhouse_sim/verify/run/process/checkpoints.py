@@ -12,8 +12,8 @@ import os
 import re
 import signal
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 
 import psutil
@@ -65,15 +65,6 @@ class CheckpointWatch:
             elif event.mask & flags.MOVED_FROM and changes and changes[-1].name == event.name:
                 changes.pop()
         return [*_firsts(changes[:-1]), *_firsts(_rewrites(events))]
-
-    @contextmanager
-    def ignoring_opens(self) -> Iterator[None]:
-        """Let verify read the files between two calls of `changes`, which would take that for the program's doing."""
-        self._watch(_ALL_EVENTS & ~flags.OPEN)
-        try:
-            yield
-        finally:
-            self._watch(_ALL_EVENTS)
 
     def arm(self, change: FileChange, group: int) -> None:
         """Halt a process group at that change from now. Earlier ones of its kind stop the group until `step`."""

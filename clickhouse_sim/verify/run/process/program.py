@@ -7,7 +7,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, closing, contextmanager, nullcontext, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import KW_ONLY, dataclass, replace
 from pathlib import Path
 from typing import IO
@@ -23,7 +23,6 @@ from clickhouse_sim.verify.run.process.launcher import PLAIN, Launcher
 from clickhouse_sim.verify.run.process.ports import PORT_VARIABLES, reserved_port
 from clickhouse_sim.verify.run.process.processes import RUN_VARIABLE, STATE_VARIABLE, ProcessFinder
 from clickhouse_sim.verify.run.process.routes import Route
-from clickhouse_sim.verify.run.process.saved_state import SavedState
 from clickhouse_sim.verify.run.process.shared_files import SharedFiles
 from clickhouse_sim.verify.run.process.start import CHECK_SECONDS, Start, StopCondition, output_tail
 from clickhouse_sim.verify.run.process.watchdog import Watchdog, watchdog
@@ -100,7 +99,7 @@ class Program:
         variables = {**self.environment, STATE_VARIABLE: str(watcher.state), RUN_VARIABLE: watcher.run_id}
         if self.driver_command:
             variables |= dict.fromkeys(PORT_VARIABLES, str(stack.enter_context(reserved_port())))
-        self._variables, self._saved_state = variables, SavedState(watcher.state)
+        self._variables = variables
         self._commands = Commands(variables, self.folder, self.timeout, watcher, self.check)
         if self.teardown:
             stack.enter_context(self._commands.teardown(self.teardown))
@@ -190,11 +189,6 @@ class Program:
             if self._changes_before_input is not None:  # the later ones include those of that command
                 changes, self._changes_before_input = self._changes_before_input, None
             return changes
-
-    def saved_texts(self) -> list[str]:
-        """See `SavedState.new_texts`. Call it after `file_changes`."""
-        with self._killing, self._watch.ignoring_opens() if self._watch else nullcontext():
-            return self._saved_state.new_texts()
 
     def kill_after(self, change: FileChange, on_kill: Callable[[], None]) -> None:
         """Kill and restart the program at that change from now, unless an earlier one is still awaited."""
