@@ -12,25 +12,19 @@ from contextlib import suppress
 from importlib.machinery import ModuleSpec
 from importlib.util import find_spec
 
-from clickhouse_sim._moved import MOVED
-
 _ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 _STANDALONE = ("__main__", "cli", "cli.entry", "testing", "testing.pytest_plugin")
 
 
 class Finder:
-    """Checks for a name clash before a module of this package is loaded, and resolves the names in MOVED."""
+    """Checks for a name clash before a module of this package is loaded. It finds nothing itself."""
 
     @staticmethod
     def find_spec(name: str, path: object = None, target: object = None) -> ModuleSpec | None:
         package, _, module = name.partition(".")
-        if package != "clickhouse_sim" or module in _STANDALONE:
-            return None
-        if clash := name_clash():
+        if package == "clickhouse_sim" and module not in _STANDALONE and (clash := name_clash()):
             raise ImportError(clash)
-        from coordinator._aliases import alias_spec
-
-        return alias_spec(name, f"{package}.{MOVED[module]}") if module in MOVED else None
+        return None
 
 
 class PlainFinder:

@@ -6,10 +6,5 @@ has never heard of a table. `coordinator.api` is the port that everything above 
 
 import logging
 
-from coordinator._aliases import register_aliases
-from coordinator._moved import MOVED
-
 # The application configures logging.
 logging.getLogger(__name__).addHandler(logging.NullHandler())
-
-register_aliases(__name__, MOVED)

@@ -65,7 +65,10 @@ def test_importing_the_cluster_names_the_file(tmp_path, module):
 def test_a_data_folder_and_a_link_to_our_package_are_no_clash(tmp_path):
     (tmp_path / "replica").mkdir()
     (tmp_path / "coordinator").symlink_to(ROOT / "coordinator")
-    assert run(tmp_path, sys.executable, "-c", "import clickhouse_sim.interrupts", PYTHONPATH=str(ROOT)).stderr == ""
+    assert (
+        run(tmp_path, sys.executable, "-c", "import clickhouse_sim.terminal.interrupts", PYTHONPATH=str(ROOT)).stderr
+        == ""
+    )
 
 
 @pytest.mark.slow

@@ -1,7 +1,6 @@
 """A module imports only from its own layer and from those below it."""
 
 from functools import cache
-from importlib import import_module
 
 from tests.project.sources import source
 from tests.support.paths import ROOT
@@ -58,14 +57,6 @@ def test_imports_only_go_down():
         if (layer_of(target) or layer_of(f"{target.partition('.')[0]}.__init__") or 0) > layer_of(name)
     ]
     assert upward == []
-
-
-def test_the_project_does_not_use_old_module_names():
-    old = tuple(f"{package}.{name}." for package in PACKAGES for name in import_module(f"{package}._moved").MOVED)
-    sources = modules(*PACKAGES, "tests", "benchmarks", "scripts")
-    assert [
-        (name, target) for name, path in sources for target in source(path).imports if f"{target}.".startswith(old)
-    ] == []
 
 
 def test_only_the_backends_of_verify_import_the_model():
