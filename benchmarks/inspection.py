@@ -18,7 +18,7 @@ from coordinator.api import Create, Session
 from replica.protocol.log_entry import EntryType, LogEntry
 from replica.protocol.part_name import PartName
 from replica.protocol.znodes import Host, ReplicaContents, TableZnodes, table_creation
-from replica.storage.checksums import PartHeader
+from replica.storage.parts.checksums import PartHeader
 
 _SHARDS, _TABLES_PER_SHARD, _ZNODES_PER_TABLE = 4, 250, 200
 _PARTS, _LOG_ENTRIES = 60, 10

@@ -36,19 +36,19 @@ _THREADS = {
 _FUNCTIONS = {
     "coordinator.clients.kazoo_client.KazooSession._send": _COORDINATOR,
     "coordinator.clients.kazoo_connection.LoopConnection._receive": _COORDINATOR,
-    "replica.insert.sink.prepare_block": _PART,
-    "replica.operations.get_part.verified_part": _PART,
-    "replica.engines.replicated_merge_tree.checked_header": _PART,
-    "replica.storage.disk.LocalDisk._locate": _FILES,
-    "replica.storage.disk.LocalDisk._rename": _FILES,
-    "replica.storage.disk._write_folder": _FILES,
-    "replica.storage.disk._read_folder": _FILES,
+    "replica.replication.insert.sink.prepare_block": _PART,
+    "replica.replication.operations.get_part.verified_part": _PART,
+    "replica.server.engines.replicated_merge_tree.checked_header": _PART,
+    "replica.storage.parts.disk.LocalDisk._locate": _FILES,
+    "replica.storage.parts.disk.LocalDisk._rename": _FILES,
+    "replica.storage.parts.disk._write_folder": _FILES,
+    "replica.storage.parts.disk._read_folder": _FILES,
 }
 _COUNTED = {
     "asyncio.BaseEventLoop.call_soon_threadsafe": "hand-overs to the event loop",
-    "replica.sql_engine.channel.Channel.send": "SQL engine calls",
+    "replica.definition.sql_engine.channel.Channel.send": "SQL engine calls",
     "coordinator.clients.kazoo_client.KazooSession._send": "coordinator requests",
-    "replica.storage.disk.LocalDisk._run": "file operations",
+    "replica.storage.parts.disk.LocalDisk._run": "file operations",
 }
 
 _seconds: dict[str, float] = defaultdict(float)

@@ -31,7 +31,7 @@ import gc, os
 os.environ["OPENBLAS_NUM_THREADS"] = "1"
 gc.disable()
 import click, pyarrow.compute, pyarrow.flight
-from replica.sql_engine.syntax import parse
+from replica.definition.sql_engine.syntax import parse
 parse("SELECT 1")
 gc.freeze()
 """

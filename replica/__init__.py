@@ -1,6 +1,7 @@
 """One replica: what a ClickHouse server does with its ReplicatedMergeTree tables.
 
-Parts, the log, the queue and the pools. All I/O uses `coordinator.api` or the ports of `replica.runtime.environment`.
+Parts, the log, the queue and the pools. All I/O uses `coordinator.api` or the ports of
+`replica.storage.runtime.environment`.
 """
 
 import logging

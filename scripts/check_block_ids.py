@@ -28,8 +28,8 @@ from replica.api.commands import ColumnDefinition, CreateTable
 from replica.api.errors import ClickHouseError
 from replica.dedup.mode import deduplication_of
 from replica.dedup.tokens import ViewStep
-from replica.metadata.partition_id import partition_id
-from replica.metadata.table_structure import TableStructure
+from replica.definition.metadata.partition_id import partition_id
+from replica.definition.metadata.table_structure import TableStructure
 from replica.schema.types import DataType, Kind, converted, parse_type
 from replica.schema.types.containers import Tuple
 

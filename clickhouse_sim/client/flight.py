@@ -24,9 +24,9 @@ from replica.api.errors import (
     error_from_json,
 )
 from replica.dedup.chunk_number import chunk_number
-from replica.transfer.flight_auth import call_options
-from replica.transfer.flight_connection import connect
-from replica.transfer.flight_errors import received_as_clickhouse_errors
+from replica.storage.transfer.flight_auth import call_options
+from replica.storage.transfer.flight_connection import connect
+from replica.storage.transfer.flight_errors import received_as_clickhouse_errors
 
 if TYPE_CHECKING:  # the commands are slow to import, and a client that only scans does not need them
     from replica.api.commands import BlockOutcome, Command, InsertOptions

@@ -17,17 +17,17 @@ from clickhouse_sim.cluster.config_files import children_of, text_at, text_of
 from clickhouse_sim.cluster.config_profiles import as_in_sql, named_profiles, read_profiles
 from clickhouse_sim.sql.query_settings import amount, checked_settings, release_defaults, setting_type
 from replica.api.errors import BadArguments, ClickHouseError
-from replica.metadata.settings import (
+from replica.definition.metadata.settings import (
     SERVER_BANDWIDTHS,
     SETTINGS,
     MergeTreeSettings,
     ServerSettings,
     shapes_definition,
 )
-from replica.metadata.stored_settings import earlier_table_defaults
+from replica.definition.metadata.stored_settings import earlier_table_defaults
+from replica.definition.sql_engine.engine import connect
 from replica.protocol.configured import Configured
 from replica.protocol.time_zone import canonical_zone
-from replica.sql_engine.engine import connect
 
 _SERVER_SETTINGS = frozenset(field.name for field in fields(ServerSettings))
 _OF_SERVER = (

@@ -33,7 +33,7 @@ from clickhouse_sim.cluster.settings import Backend as Backend
 from clickhouse_sim.cluster.settings import Settings as Settings
 from clickhouse_sim.cluster.settings import decode_settings, encode_settings
 from coordinator.primitives.durability import sync_directory, sync_file
-from replica.storage.versioned_json import NewerFormat
+from replica.storage.parts.versioned_json import NewerFormat
 
 NETWORK = "network"
 """The process between members whose links can be cut, which is none of them."""

@@ -8,7 +8,7 @@ from enum import StrEnum
 from typing import Any
 
 from replica.protocol.topology import Topology
-from replica.storage import versioned_json
+from replica.storage.parts import versioned_json
 
 FORMAT_VERSION = 1
 _MAX_MEMBERS = 10_000

@@ -165,7 +165,7 @@ def granted_timeout(address: str, requested_seconds: float) -> float:
 
 async def _visit(address: str, path_to_make: str = "") -> None:
     from coordinator.clients.kazoo_client import KazooCoordinator
-    from replica.keeper.session import ensure_path
+    from replica.replication.keeper.session import ensure_path
 
     session = await KazooCoordinator(address, connect_timeout_seconds=ANSWER_SECONDS).connect()
     try:

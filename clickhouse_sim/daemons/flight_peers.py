@@ -15,7 +15,7 @@ from clickhouse_sim.client.flight import EndpointClient
 from replica.api.causes import CAUSES, caused_by
 from replica.api.commands import BlockOutcome, Command, InsertOptions
 from replica.api.errors import NetworkError
-from replica.runtime.environment import Peer, Peers
+from replica.storage.runtime.environment import Peer, Peers
 
 T = TypeVar("T")
 

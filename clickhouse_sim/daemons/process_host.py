@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import NoReturn
 
-from replica.storage.stored_names import stored_path
+from replica.storage.parts.stored_names import stored_path
 
 _RESPONSE_SECONDS = 0.5  # an endpoint's thread sends the response meanwhile
 

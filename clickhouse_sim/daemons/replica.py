@@ -36,22 +36,22 @@ from clickhouse_sim.sql.servers import Member
 from clickhouse_sim.sql.view_select import ViewEngine
 from coordinator.clients.kazoo_client import KazooCoordinator
 from replica.api.errors import ClickHouseError, CorruptedData, UnknownFormatVersion
-from replica.metadata.settings import ServerSettings
+from replica.definition.metadata.settings import ServerSettings
+from replica.definition.sql_engine.engine import ENGINE
+from replica.definition.sql_engine.port import Limits
 from replica.protocol.configured import Configured
 from replica.protocol.macros import ConfiguredNames
 from replica.protocol.topology import Topology
-from replica.runtime.clock import WallClock
-from replica.runtime.environment import Environment, PartSource
-from replica.runtime.insert_memory import INSERT_MEMORY
-from replica.runtime.randomness import SystemChance
-from replica.runtime.workers import ThreadWorkers
-from replica.service.flight_endpoint import Endpoint
-from replica.service.server import Server, ServerConfig
-from replica.sql_engine.engine import ENGINE
-from replica.sql_engine.port import Limits
-from replica.storage.disk import LocalDisk
-from replica.storage.part_codec import ParquetCodec
-from replica.transfer.flight_transfer import FlightTransfer
+from replica.server.service.flight_endpoint import Endpoint
+from replica.server.service.server import Server, ServerConfig
+from replica.storage.parts.disk import LocalDisk
+from replica.storage.parts.part_codec import ParquetCodec
+from replica.storage.runtime.clock import WallClock
+from replica.storage.runtime.environment import Environment, PartSource
+from replica.storage.runtime.insert_memory import INSERT_MEMORY
+from replica.storage.runtime.randomness import SystemChance
+from replica.storage.runtime.workers import ThreadWorkers
+from replica.storage.transfer.flight_transfer import FlightTransfer
 
 _log = logging.getLogger(__name__)
 

@@ -11,7 +11,7 @@ import pyarrow as pa
 from clickhouse_cityhash.cityhash import CityHash128
 
 from replica.api.errors import CannotDecompress, CannotReadAllData, ChecksumDoesntMatch
-from replica.runtime.insert_memory import INSERT_MEMORY
+from replica.storage.runtime.insert_memory import INSERT_MEMORY
 
 _CHECKSUM = struct.Struct("<QQ")
 _HEADER = struct.Struct("<BII")  # method, size with this header, decompressed size

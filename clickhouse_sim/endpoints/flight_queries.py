@@ -23,9 +23,9 @@ from clickhouse_sim.sql.session import Session
 from clickhouse_sim.sql.show import Question
 from clickhouse_sim.sql.statements import parse_script
 from replica.api.errors import ClickHouseError
-from replica.service.flight_endpoint import Endpoint
-from replica.transfer.flight_errors import sent_as_flight_errors
-from replica.transfer.flight_host import request_record
+from replica.server.service.flight_endpoint import Endpoint
+from replica.storage.transfer.flight_errors import sent_as_flight_errors
+from replica.storage.transfer.flight_host import request_record
 
 _MESSAGE_BYTES = 2**26
 _DISCONNECT_CHECK_SECONDS = 0.2

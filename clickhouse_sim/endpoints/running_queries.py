@@ -11,7 +11,7 @@ from clickhouse_sim.sql.cancellation import Cancellation
 from clickhouse_sim.sql.progress import Progress
 from replica.api.commands import ReportQuery
 from replica.api.errors import QueryWithSameIdIsAlreadyRunning, TooManySimultaneousQueries
-from replica.telemetry.query_log import QueryLog
+from replica.storage.telemetry.query_log import QueryLog
 
 _REPLACE_SECONDS = 5.0  # replace_running_query_max_wait_ms
 _MAX_POSTED = 32  # reports that wait for a reader of the log before they wake the event loop

@@ -16,7 +16,7 @@ from clickhouse_sim.sql.servers import BlockSink, Member, Replica
 from replica.api.commands import BlockOutcome, Command, InsertOptions
 from replica.api.errors import NetworkError
 from replica.protocol.topology import Topology
-from replica.service.flight_endpoint import Server
+from replica.server.service.flight_endpoint import Server
 
 T = TypeVar("T")
 

@@ -17,7 +17,7 @@ from replica.api.errors import BadArguments
 from replica.api.fault_points import CoordinatorOutage, Point
 from replica.dedup.hashes import HashKind
 from replica.protocol.znodes import TableZnodes
-from replica.runtime.fault_points import FaultPoints
+from replica.storage.runtime.fault_points import FaultPoints
 
 log = logging.getLogger(__name__)
 

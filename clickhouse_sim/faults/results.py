@@ -14,7 +14,16 @@ from clickhouse_sim.sql.query_settings import amount
 from clickhouse_sim.sql.references import Reference, TableName, identifier, references
 from clickhouse_sim.sql.select import Query
 from clickhouse_sim.sql.statements import Parsed
-from replica.sql_engine.syntax import Node, children, name_parts, parse, parse_expressions, settings_of, to_sql, walk
+from replica.definition.sql_engine.syntax import (
+    Node,
+    children,
+    name_parts,
+    parse,
+    parse_expressions,
+    settings_of,
+    to_sql,
+    walk,
+)
 
 _LIMITS = ("limit_length", "limit_offset", "limit_by")
 _SEQUENCES = ("numbers", "generate_series", "generateSeries", "values")

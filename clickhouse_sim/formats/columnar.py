@@ -18,11 +18,11 @@ from clickhouse_sim.formats.column_names import Target
 from clickhouse_sim.formats.ranges import LAST_SECOND, MOMENTS, leaves
 from clickhouse_sim.formats.streams import peeked
 from replica.api.errors import CannotParseText, ClickHouseError
+from replica.definition.sql_engine.rows import arrow_stream
 from replica.schema import DataType, Kind, TableSchema, conform
 from replica.schema.conform import shown_value
 from replica.schema.types import plain
 from replica.schema.types.conversions import is_text
-from replica.sql_engine.rows import arrow_stream
 
 _BATCH_ROWS = 1 << 17
 _ARROW_FILE = b"ARROW1"

@@ -26,8 +26,8 @@ from clickhouse_sim.formats.staging import Staging, connect_for
 from clickhouse_sim.formats.strict import strict_blocks
 from clickhouse_sim.formats.values import ValueRows, checked_values, split_values
 from replica.api.errors import IllegalColumn, NoSuchColumnInTable, SqlSyntaxError
-from replica.runtime.insert_memory import BLOCK_COPIES, Reservation
 from replica.schema import TableSchema
+from replica.storage.runtime.insert_memory import BLOCK_COPIES, Reservation
 
 _READ_BYTES = 1 << 20
 _UNCOMPRESSED_PIECES = 64  # a longer request is held compressed, here and in the engine

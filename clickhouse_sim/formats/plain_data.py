@@ -14,7 +14,7 @@ from clickhouse_sim.formats.native.plain_columns import is_plain, is_plain_type,
 from clickhouse_sim.formats.row_binary import row_binary_rows
 from clickhouse_sim.formats.small_data import MAX_BYTES
 from replica.api.errors import ClickHouseError
-from replica.expression.settings import is_function_setting
+from replica.definition.expression.settings import is_function_setting
 from replica.schema import TableSchema
 
 _OF_ALL_FORMATS = re.compile("block_(size|limits|wait)|chunk|max_memory|format_(binary|native)")

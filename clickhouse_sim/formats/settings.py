@@ -6,10 +6,10 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
 from clickhouse_sim.formats.blocks import MAX_INSERT_BLOCK_SIZE
-from replica.sql_engine.engine import ENGINE, connect
+from replica.definition.sql_engine.engine import ENGINE, connect
 
 if TYPE_CHECKING:
-    from replica.runtime.insert_memory import Reservation
+    from replica.storage.runtime.insert_memory import Reservation
 
 BLOCK_DEFAULTS = {
     "async_insert": 1,

@@ -10,11 +10,11 @@ import pyarrow as pa
 from clickhouse_sim.formats.native.block import blocks_in
 from clickhouse_sim.formats.staging import WHOLE_RESULT, definition_of
 from replica.api.errors import Aborted, ClickHouseError, TimeoutExceeded
+from replica.definition.sql_engine.arrow_export import survives_arrow
+from replica.definition.sql_engine.engine import connect
+from replica.definition.sql_engine.rows import select_plain_rows
 from replica.protocol.quoting import string_literal
 from replica.schema import Column, TableSchema
-from replica.sql_engine.arrow_export import survives_arrow
-from replica.sql_engine.engine import connect
-from replica.sql_engine.rows import select_plain_rows
 
 MAX_BYTES = 2**15  # fewer than the 65,409 rows at which a parser starts another chunk
 _CHUNK_SETTINGS = re.compile("block_(size|limits|wait)|chunk")

@@ -8,9 +8,9 @@ import pyarrow as pa
 
 from clickhouse_sim.formats.settings import numeric_setting
 from replica.dedup.chunk_number import with_chunk_number
-from replica.insert.squashing import Squasher
-from replica.runtime.insert_memory import Reservation
+from replica.replication.insert.squashing import Squasher
 from replica.schema import TableSchema
+from replica.storage.runtime.insert_memory import Reservation
 
 _STRICT = "use_strict_insert_block_limits"
 

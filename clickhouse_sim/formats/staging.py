@@ -10,14 +10,14 @@ import pyarrow as pa
 
 from clickhouse_sim.formats.values import refuse_table_reads
 from replica.api.errors import MemoryLimitExceeded
-from replica.expression.engine_evaluator import without_lookup
+from replica.definition.expression.engine_evaluator import without_lookup
+from replica.definition.sql_engine.engine import connect
+from replica.definition.sql_engine.port import Connection
+from replica.definition.sql_engine.rows import assignments, create_table, select_rows, stream_rows
+from replica.definition.sql_engine.syntax import children, parse, settings_of, to_sql
 from replica.protocol.quoting import backquote, string_literal
 from replica.schema import Column, TableSchema
 from replica.schema.types.strings import EnumType
-from replica.sql_engine.engine import connect
-from replica.sql_engine.port import Connection
-from replica.sql_engine.rows import assignments, create_table, select_rows, stream_rows
-from replica.sql_engine.syntax import children, parse, settings_of, to_sql
 
 TABLE = "_inserted"
 
@@ -141,7 +141,7 @@ def _advising() -> Iterator[None]:
     try:
         yield
     except MemoryLimitExceeded as error:
-        from replica.runtime.insert_memory import advice  # it imports the server's settings, which is slow
+        from replica.storage.runtime.insert_memory import advice  # it imports the server's settings, which is slow
 
         remedy = advice("settings max_insert_memory_mib and sql_engine_max_memory_mib")
         raise MemoryLimitExceeded(f"{error.message}. {remedy}") from None

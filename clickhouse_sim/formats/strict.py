@@ -31,9 +31,9 @@ from clickhouse_sim.formats.row_errors import is_about_data, row_error, value_er
 from clickhouse_sim.formats.staging import TABLE, Staging, connect_for
 from clickhouse_sim.formats.values import ValueRows
 from replica.api.errors import ClickHouseError
+from replica.definition.sql_engine.rows import loads_from_arrow
 from replica.protocol.quoting import string_literal
 from replica.schema import Column, Kind, TableSchema, conform, parse_type
-from replica.sql_engine.rows import loads_from_arrow
 
 _SKIP_KEYS = "input_format_skip_unknown_fields"
 _SKIP_TUPLE_KEYS = "input_format_json_ignore_unknown_keys_in_named_tuple"

@@ -9,10 +9,10 @@ from dataclasses import dataclass, replace
 from clickhouse_sim.formats.batch import Batch
 from clickhouse_sim.formats.ranges import is_random
 from replica.api.errors import AccessDenied, SqlSyntaxError, UnknownTable
+from replica.definition.sql_engine.guard import check_access
+from replica.definition.sql_engine.syntax import parse_expressions
 from replica.protocol.plurals import counted
 from replica.protocol.quoting import abbreviated
-from replica.sql_engine.guard import check_access
-from replica.sql_engine.syntax import parse_expressions
 
 _STRING = rb"'(?>[^'\\]++|\\.)*+'"
 _LITERALS = re.compile(

@@ -9,8 +9,8 @@ import pyarrow as pa
 
 from replica.dedup.block_id import block_id, insert_extension
 from replica.dedup.tokens import ViewStep
-from replica.expression import complete
-from replica.metadata.table_structure import TableStructure
+from replica.definition.expression import complete
+from replica.definition.metadata.table_structure import TableStructure
 from replica.schema import Kind, TableSchema, conform
 from replica.schema.types.opaque import Opaque
 

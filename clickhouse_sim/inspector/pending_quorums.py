@@ -13,7 +13,7 @@ from coordinator.api import NoNode
 from replica.api.errors import CannotParseText
 from replica.protocol.part_name import PartName
 from replica.protocol.znodes import ReplicaZnodes, TableZnodes, sequence_number
-from replica.quorum.status import QuorumStatus
+from replica.replication.quorum.status import QuorumStatus
 
 NOTHING_MORE: Mapping[tuple[str, str], str] = {}
 

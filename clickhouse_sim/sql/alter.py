@@ -20,16 +20,16 @@ from clickhouse_sim.sql.mutations import parse_mutation
 from clickhouse_sim.sql.references import qualify
 from replica.api.commands import AlterSettings, AlterTable, Command, DropPartition, ModifyQuery, ModifyRefresh
 from replica.api.errors import IncorrectQuery, NotImplementedInModel
-from replica.metadata.alter_actions import (
+from replica.definition.metadata.alter_actions import (
     changes_definition,
     changes_settings,
     is_local,
     parse_actions,
     settings_change,
 )
-from replica.metadata.table_syntax import text_at
-from replica.mutations.commands import is_clear, is_mutation
-from replica.sql_engine.syntax import Node, children, to_sql
+from replica.definition.metadata.table_syntax import text_at
+from replica.definition.sql_engine.syntax import Node, children, to_sql
+from replica.replication.mutations.commands import is_clear, is_mutation
 
 
 def parse_alter(tree: Node, context: Context) -> list[Command]:

@@ -18,7 +18,7 @@ from replica.api.commands import (
     ReplacePartition,
 )
 from replica.api.errors import BadArguments, NotImplementedInModel, SupportIsDisabled
-from replica.sql_engine.syntax import Node, string_of, to_sql
+from replica.definition.sql_engine.syntax import Node, string_of, to_sql
 
 
 def parse_partition_action(action: Node, name: tuple[str, str], context: Context) -> PartitionCommand | None:

@@ -6,10 +6,10 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager
 
 from replica.api.errors import QueryWasCancelled
-from replica.sql_engine.connection import ChildConnection
-from replica.sql_engine.engine import ENGINE
-from replica.sql_engine.port import Connection
-from replica.sql_engine.process import EngineProcess
+from replica.definition.sql_engine.connection import ChildConnection
+from replica.definition.sql_engine.engine import ENGINE
+from replica.definition.sql_engine.port import Connection
+from replica.definition.sql_engine.process import EngineProcess
 
 
 class Cancellation:

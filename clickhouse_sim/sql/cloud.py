@@ -11,8 +11,8 @@ from clickhouse_sim.sql.references import references
 from clickhouse_sim.sql.servers import Servers
 from replica.api.commands import MovePartition, Mutate, ReplacePartition, SyncMode, SyncReplica
 from replica.api.errors import BadArguments, NotImplementedInModel, SupportIsDisabled, UnknownStorage
-from replica.mutations.commands import statement_of
-from replica.sql_engine.syntax import Node, children, string_of
+from replica.definition.sql_engine.syntax import Node, children, string_of
+from replica.replication.mutations.commands import statement_of
 
 _MERGE_TREE = re.compile(r"(?:Replicated|Shared)?(\w*MergeTree)")
 _ENTITY_TYPES = ("CreateSQLFunctionQuery", "EntityQuery")

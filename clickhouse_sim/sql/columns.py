@@ -11,10 +11,10 @@ from clickhouse_sim.sql.query.result import QueryResult
 from clickhouse_sim.sql.query.sources import ClusterSource
 from clickhouse_sim.sql.servers import OneServer, Replica
 from replica.api.commands import ColumnDefinition
+from replica.definition.sql_engine.engine import connect
+from replica.definition.sql_engine.rows import ANY_TYPE, describe
 from replica.protocol.quoting import backquote, string_literal
 from replica.schema import TableSchema
-from replica.sql_engine.engine import connect
-from replica.sql_engine.rows import ANY_TYPE, describe
 
 
 def select_columns(select: str, context: Context, server: Replica) -> list[ColumnDefinition]:

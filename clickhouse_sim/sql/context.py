@@ -10,10 +10,10 @@ from dataclasses import dataclass, field, replace
 
 from clickhouse_sim.sql.query_settings import release_defaults
 from replica.api.errors import NotImplementedInModel
-from replica.metadata.releases import CURRENT
-from replica.metadata.stored_settings import version_numbers
+from replica.definition.metadata.releases import CURRENT
+from replica.definition.metadata.stored_settings import version_numbers
+from replica.definition.sql_engine.syntax import Node
 from replica.protocol.configured import DEFAULT_USER, Configured, UserProfile
-from replica.sql_engine.syntax import Node
 
 
 @dataclass(frozen=True, eq=False)

@@ -31,8 +31,8 @@ from clickhouse_sim.sql.session import Session
 from clickhouse_sim.sql.statements import Parsed, parse_statement
 from replica.api.commands import AlterSettings, AlterTable, UseCluster
 from replica.api.errors import IncorrectQuery
-from replica.ddl_queue.entry import DdlEntry
-from replica.ddl_queue.statements import Compiled, Prepared
+from replica.cluster.ddl_queue.entry import DdlEntry
+from replica.cluster.ddl_queue.statements import Compiled, Prepared
 from replica.protocol.quoting import unescape
 
 T = TypeVar("T")

@@ -15,8 +15,8 @@ from clickhouse_sim.sql.servers import Replica
 from clickhouse_sim.sql.statements import Parsed
 from replica.api.commands import AwaitDdl
 from replica.api.errors import TimeoutExceeded
-from replica.ddl_queue.entry import ExecutionStatus
-from replica.sql_engine.syntax import settings_of, walk
+from replica.cluster.ddl_queue.entry import ExecutionStatus
+from replica.definition.sql_engine.syntax import settings_of, walk
 
 _MODE, _TIMEOUT = "distributed_ddl_output_mode", "distributed_ddl_task_timeout"
 _OF_THE_LOG = ("distributed_ddl", "allow_distributed_ddl", "database_replicated", "ignore_on_cluster")

@@ -77,10 +77,10 @@ from replica.api.errors import (
     UnknownDatabase,
     UnknownTable,
 )
-from replica.mutations.commands import unknown_status
-from replica.runtime.insert_memory import INSERT_MEMORY, Reservation
+from replica.definition.sql_engine.syntax import parse
+from replica.replication.mutations.commands import unknown_status
 from replica.schema import TableSchema
-from replica.sql_engine.syntax import parse
+from replica.storage.runtime.insert_memory import INSERT_MEMORY, Reservation
 
 Kill = KillMutations | KillQueries
 

@@ -13,11 +13,11 @@ from clickhouse_sim.sql.query_settings import amount
 from clickhouse_sim.sql.select import Answer, Query, query_of
 from replica.api.commands import Mutate
 from replica.api.errors import ClickHouseError
-from replica.expression.engine_evaluator import non_deterministic_functions
-from replica.mutations.commands import statement_of
-from replica.mutations.names import in_scope
+from replica.definition.expression.engine_evaluator import non_deterministic_functions
+from replica.definition.sql_engine.syntax import Node, children, parse, parse_expressions, to_sql
 from replica.protocol.quoting import string_literal
-from replica.sql_engine.syntax import Node, children, parse, parse_expressions, to_sql
+from replica.replication.mutations.commands import statement_of
+from replica.replication.mutations.names import in_scope
 
 _TAKE_A_SET = ("in", "notIn", "globalIn", "globalNotIn", "nullIn", "notNullIn", "exists")
 

@@ -19,12 +19,12 @@ from clickhouse_sim.sql.select import Query, query_of
 from clickhouse_sim.sql.setting_rules import refuse_settings
 from replica.api.commands import ColumnDefinition, InsertOptions, RowSource
 from replica.api.errors import BadArguments, NotImplementedInModel, SupportIsDisabled
-from replica.runtime.insert_memory import Reservation
+from replica.definition.sql_engine.engine import connect
+from replica.definition.sql_engine.rows import describe
+from replica.definition.sql_engine.syntax import Node, children, to_sql, walk
 from replica.schema import TableSchema
 from replica.schema.table import refuse_duplicates
-from replica.sql_engine.engine import connect
-from replica.sql_engine.rows import describe
-from replica.sql_engine.syntax import Node, children, to_sql, walk
+from replica.storage.runtime.insert_memory import Reservation
 
 INPUT = TableName("_table_function", "input")
 THROW_IF_ASYNC_VIEW_DEDUPLICATION = "throw_if_deduplication_in_dependent_materialized_views_enabled_with_async_insert"

@@ -15,9 +15,9 @@ from clickhouse_sim.sql.query.sources import SYSTEM, ClusterSource, described_sc
 from clickhouse_sim.sql.servers import OneServer, Replica
 from replica.api.commands import InsertOptions, RowSource
 from replica.api.errors import TableIsReadOnly
-from replica.expression.engine_evaluator import looked_up
+from replica.definition.expression.engine_evaluator import looked_up
+from replica.definition.sql_engine.port import Connection
 from replica.schema import TableSchema
-from replica.sql_engine.port import Connection
 
 
 def schema_of(client: Replica, database: str, table: str) -> TableSchema:

@@ -13,10 +13,10 @@ from clickhouse_sim.sql.ddl.lenient import parse_leniently
 from clickhouse_sim.sql.script import split_script, tokens
 from replica.api.commands import ColumnDefinition, CreateMemoryTable, CreateTable
 from replica.api.errors import BadArguments, SqlSyntaxError, UnknownStorage
-from replica.metadata.shadow_table import KEY_SETTINGS, normalised
-from replica.metadata.table_syntax import column_of, text_at
+from replica.definition.metadata.shadow_table import KEY_SETTINGS, normalised
+from replica.definition.metadata.table_syntax import column_of, text_at
+from replica.definition.sql_engine.syntax import Node, children, name_parts, settings_of, string_of, walk
 from replica.schema.table import refuse_duplicates
-from replica.sql_engine.syntax import Node, children, name_parts, settings_of, string_of, walk
 
 _COMPUTED = ("MATERIALIZED", "ALIAS", "EPHEMERAL")
 _COLUMN_KEYS = ("name", "data_type", "null_modifier", "default_expression", "default_specifier")

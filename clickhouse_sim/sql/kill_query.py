@@ -12,7 +12,7 @@ from clickhouse_sim.sql.select import Answer, Query, query_of
 from clickhouse_sim.sql.servers import Replica, Servers
 from replica.api.commands import KillQuery
 from replica.api.errors import error_class
-from replica.sql_engine.syntax import Node, parse, to_sql
+from replica.definition.sql_engine.syntax import Node, parse, to_sql
 
 _COLUMNS = ("kill_status", "query_id", "user", "query")
 _POLL_SECONDS = 0.05

@@ -15,11 +15,11 @@ from clickhouse_sim.sql.servers import Replica
 from clickhouse_sim.sql.setting_rules import refuse_settings
 from replica.api.commands import KillMutation, KillPartMove, Mutate
 from replica.api.errors import BadArguments, NotImplementedInModel, SupportIsDisabled, error_with_code
-from replica.expression.settings import is_function_setting
-from replica.mutations.commands import PRUNING, VALIDATION_SETTINGS, is_clear, statement_of
-from replica.mutations.delete_mode import DELETE_SETTINGS
-from replica.sql_engine.syntax import Node, children, parse, parse_expressions, string_node, to_sql, walk
-from replica.storage.row_mask import ROW_EXISTS
+from replica.definition.expression.settings import is_function_setting
+from replica.definition.sql_engine.syntax import Node, children, parse, parse_expressions, string_node, to_sql, walk
+from replica.replication.mutations.commands import PRUNING, VALIDATION_SETTINGS, is_clear, statement_of
+from replica.replication.mutations.delete_mode import DELETE_SETTINGS
+from replica.storage.parts.row_mask import ROW_EXISTS
 
 _ALTER_OF_COLUMN_IS_FORBIDDEN = 524
 KILL_COLUMNS = ("kill_status", "database", "table", "mutation_id", "command")

@@ -10,8 +10,8 @@ from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.query_settings import amount
 from replica.api.commands import OptimizeTable
 from replica.api.errors import BadArguments, NotImplementedInModel
+from replica.definition.sql_engine.syntax import Node, children, to_sql, walk
 from replica.schema import TableSchema
-from replica.sql_engine.syntax import Node, children, to_sql, walk
 
 
 @dataclass(frozen=True, slots=True)

@@ -18,12 +18,12 @@ from typing import Any
 from clickhouse_sim.formats.settings import BLOCK_DEFAULTS
 from replica.api.commands import InsertOptions
 from replica.api.errors import AccessDenied, BadArguments, ClickHouseError, NotImplementedInModel, UnknownSetting
-from replica.distributed.settings import SendSettings
-from replica.expression.settings import is_function_setting
+from replica.cluster.distributed.settings import SendSettings
+from replica.definition.expression.settings import is_function_setting
+from replica.definition.sql_engine.configuration import FILE_SETTINGS
+from replica.definition.sql_engine.engine import ENGINE, connect
 from replica.protocol.quoting import abbreviated, did_you_mean
-from replica.quorum.size import quorum_size
-from replica.sql_engine.configuration import FILE_SETTINGS
-from replica.sql_engine.engine import ENGINE, connect
+from replica.replication.quorum.size import quorum_size
 
 _NOT_MODELLED = frozenset(
     """

@@ -15,9 +15,9 @@ from clickhouse_sim.sql.script import tokens
 from clickhouse_sim.sql.servers import Replica
 from clickhouse_sim.sql.statements import Parsed
 from replica.api.errors import NotImplementedInModel, UnknownFormatVersion
-from replica.metadata.alter_actions import changes_settings, is_local
+from replica.definition.metadata.alter_actions import changes_settings, is_local
+from replica.definition.sql_engine.syntax import Node, children, copied, name_parts, to_sql
 from replica.protocol.quoting import backquote_if_needed
-from replica.sql_engine.syntax import Node, children, copied, name_parts, to_sql
 
 DATABASE_SETTING = "database"
 _NEWEST_VERSION = 7

@@ -7,8 +7,8 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 
 from replica.api.errors import BadArguments, NotImplementedInModel
-from replica.sql_engine.guard import CLUSTER_FUNCTIONS, is_view_call
-from replica.sql_engine.syntax import Node, children, name_parts, string_node, string_of, subtrees, walk
+from replica.definition.sql_engine.guard import CLUSTER_FUNCTIONS, is_view_call
+from replica.definition.sql_engine.syntax import Node, children, name_parts, string_node, string_of, subtrees, walk
 
 _IN = re.compile(r"(global)?(not)?(null)?in(IgnoreSet)?", re.IGNORECASE)
 _LOOKUP = re.compile(r"dict(Get\w*|Has|IsIn|ionary)|joinGet(OrNull)?|hasColumnInTable", re.IGNORECASE)

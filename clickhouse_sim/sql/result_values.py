@@ -8,10 +8,10 @@ from clickhouse_sim.sql.answer import Answer as Answer  # released here
 from clickhouse_sim.sql.answer import Shape
 from clickhouse_sim.sql.named_tuple import NamedTuple as NamedTuple  # released here
 from replica.api.errors import ClickHouseError
+from replica.definition.sql_engine.port import Connection
 from replica.schema import DataType, Kind, parse_type
 from replica.schema.types.containers import Tuple
 from replica.schema.types.moments import DateTime64
-from replica.sql_engine.port import Connection
 
 LOSSLESS_JSON = {
     "date_time_output_format": "simple",

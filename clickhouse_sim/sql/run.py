@@ -22,9 +22,9 @@ from clickhouse_sim.sql.servers import OneServer, Replica, Servers
 from clickhouse_sim.sql.show import ExistsTable
 from replica.api.commands import Command, Definition, DescribeTable, ListTables, OptimizeTable, ShowCreateTable
 from replica.api.errors import ClickHouseError
-from replica.expression.engine_evaluator import looked_up
-from replica.runtime.insert_memory import Reservation
+from replica.definition.expression.engine_evaluator import looked_up
 from replica.schema import TableSchema
+from replica.storage.runtime.insert_memory import Reservation
 
 OPTIMIZE_COLUMNS = ("partition_id", "new_part", "reason")
 

@@ -14,9 +14,9 @@ from itertools import accumulate, pairwise
 
 from clickhouse_sim.access.redaction import without_passwords
 from replica.api.errors import BadQueryParameter, SqlSyntaxError, UnknownQueryParameter
+from replica.definition.sql_engine.engine import connect
+from replica.definition.sql_engine.syntax import parse, walk
 from replica.protocol.quoting import backquote
-from replica.sql_engine.engine import connect
-from replica.sql_engine.syntax import parse, walk
 
 _QUOTED = r"""'(?>[^'\\]++|\\.|'')*+'|`(?>[^`\\]++|\\.|``)*+`|"(?>[^"\\]++|\\.|"")*+\""""
 _TOKEN = re.compile(

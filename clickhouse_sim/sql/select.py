@@ -22,9 +22,9 @@ from clickhouse_sim.sql.session import parse_change
 from clickhouse_sim.sql.setting_rules import refuse_settings
 from clickhouse_sim.sql.znode_paths import ZOOKEEPER, path_expressions
 from replica.api.errors import NotImplementedInModel, SqlSyntaxError
-from replica.expression.settings import function_settings
+from replica.definition.expression.settings import function_settings
+from replica.definition.sql_engine.syntax import Node, children, parse, string_of, to_sql, walk
 from replica.schema import TableSchema, readable
-from replica.sql_engine.syntax import Node, children, parse, string_of, to_sql, walk
 
 __all__ = ["Answer", "Query", "TableName", "parse_select", "query_of", "scanned"]
 

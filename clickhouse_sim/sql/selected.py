@@ -15,12 +15,12 @@ from clickhouse_sim.formats.settings import engine_memory, numeric_setting
 from clickhouse_sim.formats.squashing import clickhouse_blocks
 from clickhouse_sim.formats.staging import Staging
 from replica.api.errors import NumberOfColumnsDoesntMatch
+from replica.definition.sql_engine.port import Connection
+from replica.definition.sql_engine.rows import describe
+from replica.definition.sql_engine.syntax import children, parse, to_sql
 from replica.protocol.plurals import counted
-from replica.runtime.insert_memory import Reservation
 from replica.schema import Column, TableSchema, conform, parse_type
-from replica.sql_engine.port import Connection
-from replica.sql_engine.rows import describe
-from replica.sql_engine.syntax import children, parse, to_sql
+from replica.storage.runtime.insert_memory import Reservation
 
 _NUMBER = re.compile(r"(?:(?:Nullable|LowCardinality)\()*(U?Int(?:8|16|32|64)|Float\d+|Decimal\(\d+, \d+\))\)*")
 

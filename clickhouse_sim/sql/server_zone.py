@@ -12,8 +12,8 @@ from contextlib import contextmanager
 
 from clickhouse_sim.sql.mirror.cache import MIRRORS
 from replica.api.errors import BadArguments
+from replica.definition.sql_engine.engine import ENGINE
 from replica.protocol.time_zone import SERVER_ZONE
-from replica.sql_engine.engine import ENGINE
 
 _LOCK = threading.Lock()
 _HOLDERS: list[str] = []

@@ -10,9 +10,9 @@ from clickhouse_sim.sql.context import CLICKHOUSE, Context, Profile, name_at
 from clickhouse_sim.sql.query_settings import canonical_name, checked_settings, default_of, setting_type
 from clickhouse_sim.sql.temporary.tables import TemporaryTables
 from replica.api.errors import NotImplementedInModel, error_class
+from replica.definition.sql_engine.syntax import Node, settings_of, walk
 from replica.protocol.configured import UserProfile
 from replica.protocol.quoting import abbreviated
-from replica.sql_engine.syntax import Node, settings_of, walk
 
 PROFILE = "profile"
 """Not a setting: it stands for the settings and constraints of a profile (Context.cpp, `setSettingWithLock`)."""

@@ -14,9 +14,9 @@ from dataclasses import replace
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.query_settings import amount, default_of, require_default
 from replica.api.errors import NotImplementedInModel
-from replica.metadata.table_syntax import KEYS
+from replica.definition.metadata.table_syntax import KEYS
+from replica.definition.sql_engine.syntax import Node, children, copied, settings_of, string_of, to_sql, walk
 from replica.protocol.time_zone import SERVER_ZONE
-from replica.sql_engine.syntax import Node, children, copied, settings_of, string_of, to_sql, walk
 
 _OF_READING = """
     force_data_skipping_indexes force_index_by_date force_optimize_projection force_optimize_projection_name

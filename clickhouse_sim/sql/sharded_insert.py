@@ -19,8 +19,8 @@ from clickhouse_sim.sql.servers import Member, Servers
 from clickhouse_sim.sql.temporary.names import TEMPORARY_DATABASE
 from replica.api.commands import InsertOptions, ProbeTable, RowSource
 from replica.api.errors import AllConnectionTriesFailed, UnknownDatabase, UnknownTable, UnsupportedMethod
-from replica.distributed.settings import SendSettings
-from replica.sql_engine.syntax import children, copied, parse
+from replica.cluster.distributed.settings import SendSettings
+from replica.definition.sql_engine.syntax import children, copied, parse
 
 
 @dataclass(frozen=True, slots=True)

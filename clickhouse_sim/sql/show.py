@@ -20,8 +20,8 @@ from clickhouse_sim.sql.select import Query, query_of
 from clickhouse_sim.sql.setting_rules import refuse_settings
 from replica.api.commands import CheckTable, DescribeTable, ShowCreateTable
 from replica.api.errors import NotImplementedInModel
+from replica.definition.sql_engine.syntax import Node, children, formatted, name_parts, parse, to_sql
 from replica.protocol.quoting import string_literal
-from replica.sql_engine.syntax import Node, children, formatted, name_parts, parse, to_sql
 
 _ABOUT_ONE_OBJECT = re.compile(
     r"((?:DESCRIBE|EXISTS|SHOW CREATE) (?:(?:TEMPORARY )?TABLE|VIEW|DICTIONARY|DATABASE)|SHOW SETTING) (.*)", re.S

@@ -34,9 +34,9 @@ from clickhouse_sim.sql.temporary.names import TEMPORARY_DATABASE, bind_temporar
 from replica.api.commands import Command, CreateMemoryTable, DropTable
 from replica.api.commands.entities import CreateEntities, DropEntities
 from replica.api.errors import BadArguments, ClickHouseError, NotImplementedInModel, SqlSyntaxError, SupportIsDisabled
-from replica.metadata.shadow_table import SUSPICIOUS_TYPES
-from replica.sql_engine.guard import check_access
-from replica.sql_engine.syntax import Node, check_nesting, children, copied, name_parts, parse, to_sql
+from replica.definition.metadata.shadow_table import SUSPICIOUS_TYPES
+from replica.definition.sql_engine.guard import check_access
+from replica.definition.sql_engine.syntax import Node, check_nesting, children, copied, name_parts, parse, to_sql
 
 __all__ = [
     "Parsed",

@@ -29,11 +29,11 @@ from replica.api.commands import (
     ShowCreateTable,
 )
 from replica.api.errors import BadArguments, ClusterDoesntExist, NotImplementedInModel, error_class
-from replica.metadata.distributed import distributed_engine
-from replica.metadata.shadow_table import ALLOW_DIMENSIONS, normalised
-from replica.mutations.delete_mode import lightweight_update_obstacle
+from replica.definition.metadata.distributed import distributed_engine
+from replica.definition.metadata.shadow_table import ALLOW_DIMENSIONS, normalised
+from replica.definition.sql_engine.syntax import Node, children, parse, settings_of, walk
 from replica.protocol.macros import as_engine_argument
-from replica.sql_engine.syntax import Node, children, parse, settings_of, walk
+from replica.replication.mutations.delete_mode import lightweight_update_obstacle
 
 _NotSupportedInView = error_class(397, "QUERY_IS_NOT_SUPPORTED_IN_MATERIALIZED_VIEW")
 

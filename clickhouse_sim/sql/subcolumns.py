@@ -5,8 +5,8 @@ from __future__ import annotations
 import json
 
 from clickhouse_sim.sql.answer import Answer
-from replica.sql_engine.engine import connect
-from replica.sql_engine.rows import ANY_TYPE
+from replica.definition.sql_engine.engine import connect
+from replica.definition.sql_engine.rows import ANY_TYPE
 
 
 def with_subcolumns(description: Answer) -> Answer:

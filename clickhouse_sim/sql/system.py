@@ -28,7 +28,7 @@ from replica.api.commands import (
 )
 from replica.api.commands.databases import DatabaseLogCommand
 from replica.api.errors import BadArguments, NotImplementedInModel, SqlSyntaxError
-from replica.sql_engine.syntax import Node, settings_of
+from replica.definition.sql_engine.syntax import Node, settings_of
 
 # There are no caches or other disks, and logs are not buffered.
 _NOTHING_TO_DO = re.compile(r"FLUSH LOGS|(CLEAR|DROP) [A-Z ]*CACHES?|(STOP|START) MOVES")

@@ -8,7 +8,7 @@ from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.servers import Replica
 from replica.api.commands import AttachTable, CheckTable, DetachTable, RenameTable
 from replica.api.errors import NotImplementedInModel
-from replica.sql_engine.syntax import Node
+from replica.definition.sql_engine.syntax import Node
 
 
 def parse_detach(tree: Node, context: Context) -> DetachTable:

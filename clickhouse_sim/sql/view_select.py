@@ -14,14 +14,14 @@ from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.sql.selected import selected_rows
 from clickhouse_sim.sql.setting_rules import refuse_settings
 from replica.api.errors import NotFoundColumnInBlock
-from replica.runtime.environment import OtherTables, Snapshot
+from replica.definition.sql_engine.rows import describe
+from replica.definition.sql_engine.syntax import children, parse, to_sql, walk
 from replica.schema import Column, TableSchema, parse_type
-from replica.sql_engine.rows import describe
-from replica.sql_engine.syntax import children, parse, to_sql, walk
+from replica.storage.runtime.environment import OtherTables, Snapshot
 
 
 class ViewEngine:
-    """The adapter of `replica.runtime.environment.QueryEngine`.
+    """The adapter of `replica.storage.runtime.environment.QueryEngine`.
 
     `defaults` are the settings of a SELECT that no INSERT has started, such as that of a refresh or a dictionary.
     """

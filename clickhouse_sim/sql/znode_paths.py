@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from clickhouse_sim.sql.references import Reference, TableName
 from replica.api.errors import BadArguments
-from replica.sql_engine.syntax import Node, children, name_parts, string_of, subtrees
+from replica.definition.sql_engine.syntax import Node, children, name_parts, string_of, subtrees
 
 ZOOKEEPER = TableName("system", "zookeeper")
 

@@ -47,10 +47,10 @@ from clickhouse_sim.testing.stored_schema import StoredSchema, StoredState, chan
 from replica.api.commands import ArmFault
 from replica.api.errors import BadArguments, ClickHouseError, TimeoutExceeded
 from replica.api.fault_points import ConnectionDropped
-from replica.metadata.settings import ServerSettings
+from replica.definition.metadata.settings import ServerSettings
 from replica.protocol.macros import ConfiguredNames
-from replica.runtime.workers import ThreadWorkers
-from replica.service.server import Server
+from replica.server.service.server import Server
+from replica.storage.runtime.workers import ThreadWorkers
 
 T = TypeVar("T")
 

@@ -28,11 +28,20 @@ from coordinator.clients.local_service import LocalService
 from replica.api.commands import BlockOutcome, Command, InsertOptions, ListFaults
 from replica.api.errors import NetworkError
 from replica.api.fault_points import ConnectionDropped
-from replica.runtime.clock import WallClock
-from replica.runtime.environment import Environment, PartFiles, PartRequest, PartSource, Peer, Peers, Startup, Workers
-from replica.runtime.randomness import SystemChance
-from replica.service.server import Server, ServerConfig
-from replica.storage.part_codec import ArrowCodec
+from replica.server.service.server import Server, ServerConfig
+from replica.storage.parts.part_codec import ArrowCodec
+from replica.storage.runtime.clock import WallClock
+from replica.storage.runtime.environment import (
+    Environment,
+    PartFiles,
+    PartRequest,
+    PartSource,
+    Peer,
+    Peers,
+    Startup,
+    Workers,
+)
+from replica.storage.runtime.randomness import SystemChance
 
 T = TypeVar("T")
 

@@ -34,15 +34,15 @@ from replica.api.errors import (
     Unfinished,
 )
 from replica.api.fault_points import ConnectionDropped
-from replica.background.attach import FORCE_FILE
-from replica.distributed.table import DistributedTable
-from replica.metadata.settings import ServerSettings
+from replica.cluster.distributed.table import DistributedTable
+from replica.definition.metadata.settings import ServerSettings
 from replica.protocol.log_entry import MERGE_TYPES
 from replica.protocol.macros import ConfiguredNames
 from replica.protocol.topology import Topology
-from replica.runtime.environment import Workers
-from replica.service.server import ServerConfig
-from replica.state.replicated import TableState
+from replica.replication.background.attach import FORCE_FILE
+from replica.replication.state.replicated import TableState
+from replica.server.service.server import ServerConfig
+from replica.storage.runtime.environment import Workers
 
 _POLL_SECONDS = 0.005
 _SEND_ATTEMPTS = 5  # more than the faults of one run

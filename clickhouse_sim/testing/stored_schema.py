@@ -31,7 +31,7 @@ from replica.api.commands import (
     RenameTable,
 )
 from replica.api.commands.entities import EntityCommand
-from replica.runtime.environment import Startup
+from replica.storage.runtime.environment import Startup
 
 _Durable = (
     AlterSettings

@@ -4,7 +4,7 @@ ClickHouse: MergeTreeDeduplicationLog.cpp. Each line of `deduplication_log_<numb
 (id added) or 2 (part dropped), the part name and the id. Replaying all files in order gives the last `window` ids. A
 file is rotated at twice `window` records, and deleted once the newer files hold at least `window` records.
 
-This module is pure. `replica.storage.local_log_files` reads, validates and writes the files.
+This module is pure. `replica.storage.parts.local_log_files` reads, validates and writes the files.
 """
 
 from __future__ import annotations

@@ -1,1 +1,1 @@
-"""Copying the log to the queue, and executing the queue."""
+"""The protocol of one table: the log, the queue, inserts, merges, mutations and recovery."""

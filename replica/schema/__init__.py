@@ -1,6 +1,6 @@
 """Table schemas: types (`types`), columns (`table`), validation (`conform`) and display (`readable`).
 
-DEFAULT values are computed one layer up, in `replica.expression.defaults`.
+DEFAULT values are computed one layer up, in `replica.definition.expression.defaults`.
 """
 
 from replica.schema.conform import conform

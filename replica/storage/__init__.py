@@ -1,1 +1,1 @@
-"""What a part is made of, and the disk it lies on."""
+"""Where parts are kept and how they travel, with the ports for time, disk and network."""

@@ -91,7 +91,7 @@ def test_commands_and_their_processes_ignore_the_working_directory(tmp_path):
 def test_the_engine_of_a_program_ignores_the_path_of_that_program(tmp_path):
     write(tmp_path, BROKEN, "own/json.py", "own/chdb.py", "own/replica.py")
     program = (
-        "import sys; from replica.sql_engine.engine import connect; sys.path.insert(0, 'own')\n"
+        "import sys; from replica.definition.sql_engine.engine import connect; sys.path.insert(0, 'own')\n"
         "with connect() as engine: print(engine.query('SELECT 7').text)"
     )
     done = run(tmp_path, sys.executable, "-c", program)

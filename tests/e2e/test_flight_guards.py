@@ -11,8 +11,8 @@ from clickhouse_sim.cluster.cluster import Cluster
 from clickhouse_sim.cluster.folder import ClusterFolder
 from replica.api.commands import InsertStatus, ListTables, SyncReplica
 from replica.api.errors import AuthenticationFailed, LimitExceeded
-from replica.runtime.environment import PartRequest
-from replica.transfer.flight_client import PartClients
+from replica.storage.runtime.environment import PartRequest
+from replica.storage.transfer.flight_client import PartClients
 from tests.support.cluster import ROOT, definition, rows
 
 

@@ -21,9 +21,25 @@ from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.slow
 
-HEAVY = {"aiohttp", "chdb", "numba", "pandas", "psycopg", "rich", "sqlglot", "replica.state", "pyarrow.parquet"}
+HEAVY = {
+    "aiohttp",
+    "chdb",
+    "numba",
+    "pandas",
+    "psycopg",
+    "rich",
+    "sqlglot",
+    "replica.replication.state",
+    "pyarrow.parquet",
+}
 HEAVY |= {"clickhouse_sim.sql.dispatch", "clickhouse_sim.inspector.diagnosis.diagnosis"}
-OF_DATA = {"numpy", "pyarrow.compute", "replica.schema", "replica.api.commands", "replica.sql_engine.engine"}
+OF_DATA = {
+    "numpy",
+    "pyarrow.compute",
+    "replica.schema",
+    "replica.api.commands",
+    "replica.definition.sql_engine.engine",
+}
 OF_ZNODES = {"asyncio", "kazoo"}
 UNUSED = {
     "queue": OF_DATA,

@@ -5,7 +5,7 @@ from random import Random
 import pytest
 
 from clickhouse_sim.testing import ThrowawayCluster
-from replica.sql_engine.engine import ENGINE
+from replica.definition.sql_engine.engine import ENGINE
 
 CREATE = (
     "CREATE TABLE t (p Int32, k Int32, v Int64, m Int64 MATERIALIZED v * 2) "

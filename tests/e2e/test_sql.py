@@ -19,7 +19,7 @@ from clickhouse_sim.endpoints.peers import asked_native
 from clickhouse_sim.sql.request import Request, run_request
 from clickhouse_sim.sql.session import Session
 from replica.api.errors import ClickHouseError
-from replica.sql_engine.engine import SqlEngine
+from replica.definition.sql_engine.engine import SqlEngine
 from tests.support.chsim import Chsim
 from tests.support.paths import DATA
 

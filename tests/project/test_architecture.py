@@ -23,16 +23,16 @@ PURE_CORE = [
     "replica/protocol/part_name.py",
     "replica/protocol/part_set.py",
     "replica/protocol/log_entry.py",
-    "replica/scheduling/execution_order.py",
-    "replica/scheduling/queue.py",
-    "replica/scheduling/selection.py",
-    "replica/metadata/partition.py",
-    "replica/metadata/partition_id.py",
+    "replica/replication/scheduling/execution_order.py",
+    "replica/replication/scheduling/queue.py",
+    "replica/replication/scheduling/selection.py",
+    "replica/definition/metadata/partition.py",
+    "replica/definition/metadata/partition_id.py",
     "replica/protocol/znodes.py",
-    "replica/async_insert/buffers.py",
-    "replica/async_insert/busy_timeout.py",
-    "replica/insert/batch_outcomes.py",
-    "replica/quorum/status.py",
+    "replica/replication/async_insert/buffers.py",
+    "replica/replication/async_insert/busy_timeout.py",
+    "replica/replication/insert/batch_outcomes.py",
+    "replica/replication/quorum/status.py",
     "clickhouse_sim/ingest/gateway/errors.py",
     "clickhouse_sim/ingest/gateway/gateway.py",
     "clickhouse_sim/ingest/gateway/identity.py",
@@ -48,7 +48,7 @@ PURE_CORE = [
             *("messages", "push", "retention", "settings", "soft_map", "sql_transaction", "storage", "validation"),
         )
     ),
-    *(str(path.relative_to(ROOT)) for path in (ROOT / "replica" / "expression").glob("*.py")),
+    *(str(path.relative_to(ROOT)) for path in (ROOT / "replica" / "definition" / "expression").glob("*.py")),
     *(str(path.relative_to(ROOT)) for path in (ROOT / "replica" / "schema").rglob("*.py")),
     *(str(path.relative_to(ROOT)) for path in (ROOT / "replica" / "dedup").glob("*.py")),
     *(str(path.relative_to(ROOT)) for path in (ROOT / "replica" / "hashing").glob("*.py")),
@@ -60,24 +60,24 @@ OUTSIDE = {
 
 # The adapters of replica/ that may reach past the ports, and to what.
 ADAPTERS = {
-    "replica/runtime/randomness.py": {"random", "uuid"},  # a UUID's bits are drawn through the port
+    "replica/storage/runtime/randomness.py": {"random", "uuid"},  # a UUID's bits are drawn through the port
     "replica/protocol/part_move.py": {"uuid"},  # only parses them
-    "replica/runtime/insert_memory.py": {"threading"},  # the threads of the endpoints share it
-    "replica/runtime/clock.py": {"time"},
-    "replica/sql_engine/channel.py": {"socket"},
-    "replica/sql_engine/child.py": {"os", "socket", "threading", "time"},
-    "replica/sql_engine/connection.py": {"threading"},
-    "replica/sql_engine/engine.py": {"os", "threading"},
-    "replica/sql_engine/functions.py": {"threading"},
-    "replica/sql_engine/json_arguments.py": {"secrets"},
-    "replica/sql_engine/landlock.py": {"os"},
-    "replica/sql_engine/process.py": {"os", "socket", "subprocess", "threading"},
-    "replica/storage/disk.py": {"os", "threading"},
-    "replica/storage/stored_names.py": {"os", "threading"},
-    "replica/transfer/flight_client.py": {"threading"},
-    "replica/transfer/flight_host.py": {"concurrent", "os", "socket", "threading"},
-    "replica/transfer/flight_transfer.py": {"threading"},
-    "replica/runtime/thread_pool.py": {"concurrent", "threading"},
+    "replica/storage/runtime/insert_memory.py": {"threading"},  # the threads of the endpoints share it
+    "replica/storage/runtime/clock.py": {"time"},
+    "replica/definition/sql_engine/channel.py": {"socket"},
+    "replica/definition/sql_engine/child.py": {"os", "socket", "threading", "time"},
+    "replica/definition/sql_engine/connection.py": {"threading"},
+    "replica/definition/sql_engine/engine.py": {"os", "threading"},
+    "replica/definition/sql_engine/functions.py": {"threading"},
+    "replica/definition/sql_engine/json_arguments.py": {"secrets"},
+    "replica/definition/sql_engine/landlock.py": {"os"},
+    "replica/definition/sql_engine/process.py": {"os", "socket", "subprocess", "threading"},
+    "replica/storage/parts/disk.py": {"os", "threading"},
+    "replica/storage/parts/stored_names.py": {"os", "threading"},
+    "replica/storage/transfer/flight_client.py": {"threading"},
+    "replica/storage/transfer/flight_host.py": {"concurrent", "os", "socket", "threading"},
+    "replica/storage/transfer/flight_transfer.py": {"threading"},
+    "replica/storage/runtime/thread_pool.py": {"concurrent", "threading"},
 }
 PORTS = {"time", "random", "secrets", "socket", "os", "threading", "subprocess", "uuid", "concurrent"}
 
@@ -123,9 +123,12 @@ def test_the_core_calls_the_sql_engine_only_from_the_documented_modules() -> Non
     callers = [
         module
         for module in PURE_CORE
-        if any(name.startswith("replica.sql_engine.") for name in source(ROOT / module).imports)
+        if any(name.startswith("replica.definition.sql_engine.") for name in source(ROOT / module).imports)
     ]
-    assert sorted(callers) == ["replica/expression/engine_evaluator.py", "replica/expression/key.py"]
+    assert sorted(callers) == [
+        "replica/definition/expression/engine_evaluator.py",
+        "replica/definition/expression/key.py",
+    ]
 
 
 def test_replicas_reach_the_outside_through_their_ports() -> None:

@@ -31,19 +31,19 @@ REVIEWED: dict[str, list[tuple[str, str]]] = {
     "coordinator/clients/local_client.py": [("die", "marks the SessionLost that it has just set")],
     "coordinator/primitives/shielded.py": [("_heard", "the caller is gone; the simulator checks the task itself")],
     "coordinator/service/server.py": [("_fail", "logged, and raised by wait_failed")],
-    "replica/async_insert/queue.py": [
+    "replica/replication/async_insert/queue.py": [
         ("_outcome_of", "reports everything but ClickHouseError to the loop"),
         ("_heard", "marks the ClickHouseError from _outcome_of"),
     ],
-    "replica/database/worker.py": [("run", "_report reports everything but known errors to the loop")],
-    "replica/ddl_queue/worker.py": [
+    "replica/cluster/database/worker.py": [("run", "_report reports everything but known errors to the loop")],
+    "replica/cluster/ddl_queue/worker.py": [
         ("_executed", "_status_of reports everything but known errors to the loop"),
         ("_outcome", "as in _executed"),
     ],
     "clickhouse_sim/daemons/flight_peers.py": [("call", "raised in the task that awaits the request")],
     "clickhouse_sim/sql/ddl_statements.py": [("run", "raised in the task that awaits the statement")],
-    "replica/runtime/thread_pool.py": [("_execute", "raised in the task that awaits the job")],
-    "replica/transfer/flight_host.py": [("answer", "returned to the client; not used in the simulator")],
+    "replica/storage/runtime/thread_pool.py": [("_execute", "raised in the task that awaits the job")],
+    "replica/storage/transfer/flight_host.py": [("answer", "returned to the client; not used in the simulator")],
     "clickhouse_sim/cli/output/failures.py": [("invoke", "raises unknown errors")],
     "clickhouse_sim/cli/output/watch.py": [("_refreshed", "raises unknown errors")],
     "clickhouse_sim/client/flight.py": [("carry", "raised in the calling thread")],

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from dataclasses import fields
 
-from replica.metadata.settings import SETTINGS, ServerSettings
+from replica.definition.metadata.settings import SETTINGS, ServerSettings
 from tests.support.paths import ROOT
 
 SERVER_DOCUMENT = ROOT / "docs" / "reference" / "server-settings.md"

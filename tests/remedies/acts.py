@@ -7,8 +7,8 @@ import re
 from contextlib import suppress
 
 from clickhouse_sim.simulation.world.tape import Tape
-from replica.background.attach import FORCE_FILE
-from replica.storage.file_names import DETACHED, table_folder
+from replica.replication.background.attach import FORCE_FILE
+from replica.storage.parts.file_names import DETACHED, table_folder
 from tests.remedies.deployment import Deployment
 from tests.remedies.inventory import Inventory, detached_folders, union
 

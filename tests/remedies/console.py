@@ -19,7 +19,7 @@ from clickhouse_sim.simulation.scenarios.sql import in_greenlet, wait
 from clickhouse_sim.simulation.world.clock import EPOCH
 from coordinator.api import CoordinationError
 from replica.api.errors import ClickHouseError
-from replica.storage.file_names import DETACHED, table_folder
+from replica.storage.parts.file_names import DETACHED, table_folder
 from tests.remedies.deployment import Deployment, TableName, server_of
 from tests.remedies.shortcuts import QuickRoutes
 

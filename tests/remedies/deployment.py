@@ -23,11 +23,11 @@ from clickhouse_sim.sql.session import Session
 from coordinator.clients.local_service import LocalService
 from replica.api.commands import DeduplicateInsert, InsertOptions
 from replica.api.errors import ClickHouseError
-from replica.metadata.settings import ServerSettings
+from replica.definition.metadata.settings import ServerSettings
 from replica.protocol.topology import Topology
-from replica.runtime.environment import Environment
-from replica.service.server import ServerConfig
-from replica.storage.file_names import FETCH_PREFIX, table_folder
+from replica.server.service.server import ServerConfig
+from replica.storage.parts.file_names import FETCH_PREFIX, table_folder
+from replica.storage.runtime.environment import Environment
 from tests.remedies.shortcuts import RememberingViews
 
 TableName = tuple[str, str]

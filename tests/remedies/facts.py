@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from replica.storage.file_names import DETACHED, table_folder
+from replica.storage.parts.file_names import DETACHED, table_folder
 from tests.remedies.deployment import Deployment, Keys, TableName
 from tests.remedies.inventory import keys_in
 

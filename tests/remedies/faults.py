@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from clickhouse_sim.simulation.world.clock import EPOCH
 from coordinator.core.tree import Tree
-from replica.storage.file_names import table_folder
+from replica.storage.parts.file_names import table_folder
 from tests.remedies.deployment import DISTRIBUTED, TABLE, Deployment, Keys, TableName
 from tests.remedies.inventory import keys_on_disk, stored_parts, union
 

@@ -17,11 +17,11 @@ from clickhouse_sim.simulation.world.disk_image import DiskImage
 from replica.api.errors import ClickHouseError
 from replica.protocol.part_name import PartName
 from replica.protocol.part_set import PartSet
-from replica.runtime.environment import PartFiles
-from replica.state.replicated import TableState
-from replica.storage.file_names import DETACHED, table_folder
-from replica.storage.part_codec import ArrowCodec
-from replica.storage.part_files import read_part, verified_part
+from replica.replication.state.replicated import TableState
+from replica.storage.parts.file_names import DETACHED, table_folder
+from replica.storage.parts.part_codec import ArrowCodec
+from replica.storage.parts.part_files import read_part, verified_part
+from replica.storage.runtime.environment import PartFiles
 from tests.remedies.deployment import Deployment, Keys, Rows, TableName
 
 

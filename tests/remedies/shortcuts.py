@@ -14,7 +14,7 @@ import pyarrow as pa
 
 from clickhouse_sim.sql.view_select import ViewEngine
 from replica.api.errors import ClickHouseError
-from replica.expression import defaults
+from replica.definition.expression import defaults
 from tests.support.one_url import QuickConnection
 
 _ROUTE = re.compile(r"(?<=clusterAllReplicas\(')\w+(?=', )")

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from zlib import crc32
 
 from clickhouse_sim.simulation.world.tape import Tape
-from replica.storage.file_names import DETACHED, table_folder
+from replica.storage.parts.file_names import DETACHED, table_folder
 from tests.remedies.deployment import COLUMNS, KEYS, SMALL, TABLE, Deployment, replicated
 from tests.remedies.faults import lose_keeper, switch
 from tests.remedies.inventory import detached_folders

@@ -42,13 +42,13 @@ from replica.api.commands import (
     SwitchAction,
 )
 from replica.api.errors import ClickHouseError, TableIsReadOnly
-from replica.engines.replicated_merge_tree import ReplicatedTable
-from replica.metadata.settings import ServerSettings
+from replica.definition.metadata.settings import ServerSettings
 from replica.protocol.topology import Topology
 from replica.protocol.znodes import sequence_number
-from replica.runtime.environment import Environment
-from replica.service.server import Server, ServerConfig
-from replica.state.replicated import TableState
+from replica.replication.state.replicated import TableState
+from replica.server.engines.replicated_merge_tree import ReplicatedTable
+from replica.server.service.server import Server, ServerConfig
+from replica.storage.runtime.environment import Environment
 from tests.support.image_path import ImagePath
 
 T = TypeVar("T")

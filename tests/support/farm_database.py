@@ -18,7 +18,7 @@ from clickhouse_sim.sql.request import Request, run_request
 from clickhouse_sim.sql.session import Session
 from replica.api.errors import ClickHouseError
 from replica.protocol.topology import Topology
-from replica.service.database_tables import DatabaseTables
+from replica.server.service.database_tables import DatabaseTables
 from tests.support.cluster import SESSION_SECONDS, Cluster, _Servers, let_run
 
 ROOT = "/estates/farm"

@@ -11,24 +11,24 @@ from typing import Any
 from coordinator.api import Operation, Result
 from coordinator.clients.local_client import LocalCoordinator
 from replica.api.commands import BlockOutcome
-from replica.async_insert.queue import AsyncInserts
 from replica.dedup.tokens import SourceToken
-from replica.engines.replicated_merge_tree import ReplicatedTable
-from replica.insert.piece import Piece
-from replica.insert.sink import prepare_block
-from replica.keeper.session import ServerSession, SessionKeeper, open_server_session
-from replica.merges.assigner import MergeAssigner
 from replica.protocol.log_entry import EntryType, LogEntry
 from replica.protocol.part_name import PartName
 from replica.protocol.znodes import Host
-from replica.replication.log_puller import LogPuller
-from replica.runtime.environment import Environment
-from replica.scheduling.pools import Pools
-from replica.service.catalog import Catalog
-from replica.state.replicated import TableState
-from replica.state.stored_table import ServerShare
-from replica.system_tables import Asked, scan_system_table
-from replica.telemetry.zookeeper_log import ZooKeeperLog
+from replica.replication.async_insert.queue import AsyncInserts
+from replica.replication.insert.piece import Piece
+from replica.replication.insert.sink import prepare_block
+from replica.replication.keeper.session import ServerSession, SessionKeeper, open_server_session
+from replica.replication.log.log_puller import LogPuller
+from replica.replication.merges.assigner import MergeAssigner
+from replica.replication.scheduling.pools import Pools
+from replica.replication.state.replicated import TableState
+from replica.replication.state.stored_table import ServerShare
+from replica.server.engines.replicated_merge_tree import ReplicatedTable
+from replica.server.service.catalog import Catalog
+from replica.server.system_tables import Asked, scan_system_table
+from replica.storage.runtime.environment import Environment
+from replica.storage.telemetry.zookeeper_log import ZooKeeperLog
 from tests.support.cluster import Cluster, definition, rows
 
 HOST = Host("r", 9009, 0, "default", "t")

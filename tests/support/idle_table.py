@@ -11,8 +11,8 @@ import pyarrow as pa
 
 from replica.api.commands import BlockOutcome, InsertOptions
 from replica.dedup.tokens import SourceToken
-from replica.insert.sink import insert_block, insert_tokens
-from replica.telemetry.profile_events import ProfileEvent
+from replica.replication.insert.sink import insert_block, insert_tokens
+from replica.storage.telemetry.profile_events import ProfileEvent
 from tests.support.cluster import ROOT, Cluster, rows
 from tests.support.idle import IdleReplica, activate, idle_replica
 

@@ -15,7 +15,7 @@ from clickhouse_sim.inspector.sources.snapshot_file import parse
 from clickhouse_sim.inspector.sources.system_tables import server_report
 from replica.protocol.mutation_entry import MutationEntry
 from replica.protocol.znodes import Host, ReplicaContents, TableZnodes, replica_creation, table_creation
-from replica.storage.checksums import PartHeader
+from replica.storage.parts.checksums import PartHeader
 from tests.support.paths import ROOT
 
 NOW = 1_700_000_000

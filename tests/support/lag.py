@@ -14,10 +14,10 @@ import pytest
 
 from clickhouse_sim.simulation.world.loop import SimulatedLoop
 from clickhouse_sim.sql.dispatch import Dispatcher
-from replica.merges.non_replicated import PlainMerges
-from replica.replication import executor
-from replica.replication.log_puller import LogPuller
-from replica.service.server import Server
+from replica.replication.log import executor
+from replica.replication.log.log_puller import LogPuller
+from replica.replication.merges.non_replicated import PlainMerges
+from replica.server.service.server import Server
 
 SECONDS = 0.2
 

@@ -18,7 +18,7 @@ from clickhouse_sim.sql.statements import parse_script
 from replica.api.commands import ListClusters
 from replica.api.errors import ClickHouseError, NetworkError
 from replica.protocol.quoting import unescape
-from replica.system_tables import SYSTEM_TABLES
+from replica.server.system_tables import SYSTEM_TABLES
 
 _STRING = re.compile(r"'((?:[^'\\]|\\.)*)'")
 _COLUMN = re.compile(r"`(\w+)`|toString\((\w+)")

@@ -18,12 +18,12 @@ from coordinator.clients.local_client import LocalCoordinator
 from coordinator.clients.local_service import LocalService
 from replica.api.errors import NetworkError
 from replica.protocol.topology import Topology
-from replica.runtime.clock import WallClock
-from replica.runtime.environment import Environment, PartFiles, PartRequest, PartSource
-from replica.runtime.randomness import SystemChance
-from replica.runtime.workers import ThreadWorkers
-from replica.storage.disk import LocalDisk
-from replica.storage.part_codec import ArrowCodec
+from replica.storage.parts.disk import LocalDisk
+from replica.storage.parts.part_codec import ArrowCodec
+from replica.storage.runtime.clock import WallClock
+from replica.storage.runtime.environment import Environment, PartFiles, PartRequest, PartSource
+from replica.storage.runtime.randomness import SystemChance
+from replica.storage.runtime.workers import ThreadWorkers
 from tests.support.cluster import PATIENT, Cluster, Reliable, Replica
 
 SESSION_TIMEOUT_SECONDS = 2.0

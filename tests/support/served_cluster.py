@@ -26,11 +26,11 @@ from coordinator.clients.kazoo_client import KazooCoordinator
 from coordinator.clients.local_client import LocalCoordinator
 from coordinator.service.server import CoordinatorServer
 from replica.api.causes import CAUSES
-from replica.metadata.settings import ServerSettings
-from replica.runtime.environment import Environment
-from replica.runtime.workers import ThreadWorkers
-from replica.service.flight_endpoint import Endpoint
-from replica.service.server import Server, ServerConfig
+from replica.definition.metadata.settings import ServerSettings
+from replica.server.service.flight_endpoint import Endpoint
+from replica.server.service.server import Server, ServerConfig
+from replica.storage.runtime.environment import Environment
+from replica.storage.runtime.workers import ThreadWorkers
 
 T = TypeVar("T")
 

@@ -4,7 +4,7 @@
 pytest loads it as a plug-in. Each pytest worker has one log, to which its children append too:
 
     test    slow    tests/e2e/test_sql.py::test_insert
-    branch  replica/keeper/block_number.py:41:96:120
+    branch  replica/replication/keeper/block_number.py:41:96:120
     call    1.52    passed
 
 coverage.py does not fit: it saves a process's data at the exit, and many tests kill their servers.

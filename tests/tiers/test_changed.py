@@ -13,7 +13,7 @@ FILES = {
     "tests/support/plugin.py": "",
     "tests/support/rows.py": 'DATA / "flights"',
     "tests/support/tables.py": "from tests.support import plugin_like, rows",
-    "tests/replica/insert/test_insert.py": "from tests.support.tables import TABLE",
+    "tests/replica/replication/insert/test_insert.py": "from tests.support.tables import TABLE",
     "tests/replica/queue/conftest.py": "from tests.support.rows import ROWS",
     "tests/replica/queue/test_queue.py": "",
     "tests/mutants/test_mutants.py": "",
@@ -42,7 +42,7 @@ def checkout(tmp_path):
         ("clickhouse_sim/_moved.py", "clickhouse_sim"),
         ("clickhouse_sim/sql/script.py", "clickhouse_sim/verify verdicts"),
         (
-            "replica/insert/commit.py tests/replica/queue/test_queue.py",
+            "replica/replication/insert/commit.py tests/replica/queue/test_queue.py",
             "clickhouse_sim/verify mutants replica verdicts",
         ),
         ("tests/replica/queue/test_queue.py tests/replica/test_deleted.py", "replica/queue/test_queue.py"),
@@ -57,7 +57,7 @@ def test_a_change_selects_its_tests(checkout, changed, expected):
 
 @pytest.mark.parametrize("changed", ["tests/support/plugin.py", "pyproject.toml"])
 def test_a_plugin_or_a_dependency_selects_all_tests(checkout, changed):
-    assert select_tests([changed, "replica/insert/commit.py"], checkout) == ["tests"]
+    assert select_tests([changed, "replica/replication/insert/commit.py"], checkout) == ["tests"]
 
 
 def test_the_table_names_existing_paths():

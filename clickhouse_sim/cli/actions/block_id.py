@@ -22,7 +22,7 @@ from clickhouse_sim.sql.inserted_table import parse_inserted_table
 from coordinator.api import NoNode, Session
 from replica.api.commands import CreateTable
 from replica.api.errors import BadArguments, ClickHouseError
-from replica.metadata.table_structure import TableStructure
+from replica.definition.metadata.table_structure import TableStructure
 from replica.protocol.macros import expanded_where_known
 from replica.protocol.znodes import TableZnodes
 from replica.schema.types.moments import uses_server_zone

@@ -37,12 +37,12 @@ from clickhouse_sim.sql.table_name import parse_table_name
 from clickhouse_sim.terminal.standard_streams import standard_input
 from replica.api.commands import CreateTable, DescribeDatabase, ShowCreateTable
 from replica.api.errors import ClickHouseError, IllegalColumn, IllegalTypeOfArgument, UnknownTable
-from replica.expression.key import compile_key
-from replica.insert.partition_limit import partition_limit
-from replica.metadata.table_structure import TableStructure
+from replica.definition.expression.key import compile_key
+from replica.definition.metadata.table_structure import TableStructure
+from replica.definition.sql_engine.syntax import parse_expressions, to_sql
 from replica.protocol.quoting import backquote_if_needed
+from replica.replication.insert.partition_limit import partition_limit
 from replica.schema import TableSchema
-from replica.sql_engine.syntax import parse_expressions, to_sql
 
 
 class _NoListings(Renderer):

@@ -29,7 +29,7 @@ from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport, Snapsho
 from clickhouse_sim.inspector.sources.source import LiveSource, OnlyServersRespond, RecordedSource, Source
 from replica.api.errors import ClickHouseError, UnknownTable
 from replica.protocol.part_name import PartName
-from replica.storage.stored_names import given_name, stored_path
+from replica.storage.parts.stored_names import given_name, stored_path
 
 _SERVERS_AT_ONCE = 16
 

@@ -9,11 +9,11 @@ from pathlib import Path
 from clickhouse_sim.inspector.model.decoding import decode_tables
 from clickhouse_sim.inspector.sources.snapshot import Row, Snapshot
 from replica.api.errors import ClickHouseError
-from replica.runtime.environment import PartFiles
-from replica.storage.file_names import table_folder
-from replica.storage.part_codec import ArrowCodec, ParquetCodec
-from replica.storage.part_files import checked_header
-from replica.storage.stored_names import stored_path
+from replica.storage.parts.file_names import table_folder
+from replica.storage.parts.part_codec import ArrowCodec, ParquetCodec
+from replica.storage.parts.part_files import checked_header
+from replica.storage.parts.stored_names import stored_path
+from replica.storage.runtime.environment import PartFiles
 
 
 def verified_copies(

@@ -23,7 +23,7 @@ def adopt_configuration(folder: ClusterFolder) -> Configured:
 
 def is_strict(folder: ClusterFolder) -> bool:
     """Return the server setting `strict`, which a client that parses its own statements must apply."""
-    from replica.metadata.settings import ServerSettings  # `chsim insert` does not need it
+    from replica.definition.metadata.settings import ServerSettings  # `chsim insert` does not need it
 
     return folder.has_cluster() and ServerSettings.from_text(folder.settings().server_settings).strict
 

@@ -42,7 +42,7 @@ class _ServerSetting(click.ParamType[tuple[str, str]]):
         self, value: str | tuple[str, str], param: click.Parameter | None, context: click.Context | None
     ) -> tuple[str, str]:
         from replica.api.errors import ClickHouseError
-        from replica.metadata.settings import ServerSettings
+        from replica.definition.metadata.settings import ServerSettings
 
         if isinstance(value, tuple):
             return value
@@ -226,7 +226,7 @@ def serve_replica(
     chsim replica serve --name r1 --zookeeper 127.0.0.1:2181 --dir r1
     """
     from clickhouse_sim.daemons.replica import ReplicaOptions, serve
-    from replica.metadata.settings import ServerSettings
+    from replica.definition.metadata.settings import ServerSettings
     from replica.protocol.macros import ConfiguredNames
 
     if layout is not None:

@@ -83,7 +83,7 @@ def sql(
 
 def _start_engine() -> None:
     """Let the SQL engine load while the caller imports its modules."""
-    from replica.sql_engine.engine import ENGINE
+    from replica.definition.sql_engine.engine import ENGINE
 
     ENGINE.start()
 

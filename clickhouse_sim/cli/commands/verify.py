@@ -499,7 +499,7 @@ def verify(
     Exit codes: 0 all cells are right or accepted, 1 rows were lost, duplicated or wrong, 2 usage error, 3 a gap:
     something could not be checked, or the program gave up, 130 interrupted.
     """
-    from replica.sql_engine.engine import ENGINE
+    from replica.definition.sql_engine.engine import ENGINE
 
     ENGINE.start()  # it loads while the modules below are imported
     from clickhouse_sim.cli.actions.verify import run_verify

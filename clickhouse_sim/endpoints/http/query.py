@@ -41,8 +41,8 @@ from clickhouse_sim.sql.session import ContextChange, Session
 from clickhouse_sim.sql.temporary.external import external_tables
 from replica.api.errors import ClickHouseError, InvalidSessionTimeout, LimitExceeded, NotImplementedInModel
 from replica.api.fault_points import ConnectionDropped, ErrorAfterHeaders
-from replica.sql_engine.engine import connect
-from replica.sql_engine.port import Output
+from replica.definition.sql_engine.engine import connect
+from replica.definition.sql_engine.port import Output
 
 _MEMORY_BUFFER_BYTES = 2**20
 _MAX_BUFFER_BYTES = 2**33

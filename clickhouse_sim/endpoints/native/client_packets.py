@@ -11,7 +11,7 @@ from clickhouse_sim.endpoints.native.settings import read_parameters, read_setti
 from clickhouse_sim.formats.native.binary import IncorrectData, Reader
 from clickhouse_sim.formats.native.block import Block, read_block
 from clickhouse_sim.formats.native.revisions import Since
-from replica.runtime.insert_memory import Reservation
+from replica.storage.runtime.insert_memory import Reservation
 
 _TCP_INTERFACE, _HTTP_INTERFACE = 1, 2
 _NO_QUERY, _SECONDARY_QUERY = 0, 2

@@ -14,8 +14,8 @@ from clickhouse_sim.formats.native.block import Block
 from clickhouse_sim.sql.query_settings import amount
 from clickhouse_sim.sql.script import tokens
 from replica.api.errors import NotImplementedInModel
-from replica.sql_engine.configuration import FILE_SETTINGS
-from replica.sql_engine.syntax import Node, children, walk
+from replica.definition.sql_engine.configuration import FILE_SETTINGS
+from replica.definition.sql_engine.syntax import Node, children, walk
 
 _APPLIED_BY_INITIATOR = (
     *("run_query_in_background", "discard_query_data", "framing_output_format", "http_response_headers"),

@@ -28,9 +28,9 @@ from clickhouse_sim.sql.session import Session
 from clickhouse_sim.sql.temporary.external import ExternalTable, external_tables
 from replica.api.errors import ClickHouseError, IncompatibleColumns, NetworkError, QueryWasCancelled
 from replica.api.fault_points import ConnectionDropped
-from replica.runtime.insert_memory import INSERT_MEMORY, Reservation
+from replica.definition.sql_engine.syntax import to_sql
 from replica.schema import TableSchema
-from replica.sql_engine.syntax import to_sql
+from replica.storage.runtime.insert_memory import INSERT_MEMORY, Reservation
 
 _CANCEL = bytes([ClientPacket.CANCEL])
 

@@ -14,10 +14,10 @@ from clickhouse_sim.sql.progress import Summary
 from clickhouse_sim.sql.query.native_blocks import native_blocks, with_header
 from clickhouse_sim.sql.query.result import QueryResult
 from clickhouse_sim.sql.query.staging import TOTALS_MARK
+from replica.definition.sql_engine.engine import connect
+from replica.definition.sql_engine.port import Connection, Output
+from replica.definition.sql_engine.rows import create_table, describe
 from replica.schema import DataType, Kind, TableSchema
-from replica.sql_engine.engine import connect
-from replica.sql_engine.port import Connection, Output
-from replica.sql_engine.rows import create_table, describe
 
 
 def result_blocks(

@@ -12,9 +12,9 @@ from clickhouse_sim.formats.native.block import Block
 from clickhouse_sim.formats.native.revisions import REVISION, Since
 from clickhouse_sim.sql.progress import Summary
 from replica.api.errors import ClickHouseError
+from replica.definition.sql_engine.engine import connect
 from replica.protocol.time_zone import SERVER_ZONE
 from replica.schema import TableSchema
-from replica.sql_engine.engine import connect
 
 PONG = varints(ServerPacket.PONG)
 END_OF_STREAM = varints(ServerPacket.END_OF_STREAM)

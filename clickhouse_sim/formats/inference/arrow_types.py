@@ -7,12 +7,12 @@ from functools import cache
 import pyarrow as pa
 
 from replica.api.errors import ClickHouseError, TypeMismatch
+from replica.definition.sql_engine.engine import connect
+from replica.definition.sql_engine.rows import arrow_stream, describe
 from replica.protocol.quoting import backquote_if_needed
 from replica.schema import parse_type
 from replica.schema.types import plain
 from replica.schema.types.containers import is_list, pairs_of
-from replica.sql_engine.engine import connect
-from replica.sql_engine.rows import arrow_stream, describe
 
 
 class ArrowType:

@@ -10,8 +10,8 @@ import re
 
 from clickhouse_sim.formats.native.binary import Reader, varints
 from replica.api.errors import ClickHouseError
-from replica.sql_engine.engine import connect
-from replica.sql_engine.rows import create_table
+from replica.definition.sql_engine.engine import connect
+from replica.definition.sql_engine.rows import create_table
 
 _TRUNCATED = ("CANNOT_READ_ALL_DATA", "ATTEMPT_TO_READ_AFTER_EOF")
 _FIELD_BYTES = 2**24 - 1  # the longest FixedString

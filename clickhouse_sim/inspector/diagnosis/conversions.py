@@ -31,7 +31,7 @@ from clickhouse_sim.inspector.model.table import Replica
 from clickhouse_sim.inspector.sources.discovery import is_below, sql_name
 from clickhouse_sim.inspector.sources.system_tables import PART_HASH
 from replica.protocol.quoting import backquote_if_needed, string_literal
-from replica.storage.file_names import escape_for_file_name
+from replica.storage.parts.file_names import escape_for_file_name
 
 Group = list[Copy]
 """Copies that replicate to each other, or one non-replicated copy."""

@@ -20,7 +20,7 @@ from replica.api.errors import ChecksumDoesntMatch, ClickHouseError
 from replica.protocol.log_entry import MERGE_TYPES
 from replica.protocol.part_name import PartName
 from replica.protocol.plurals import counted
-from replica.storage.checksums import PartHeader, compare
+from replica.storage.parts.checksums import PartHeader, compare
 
 _LIMITS = {
     "parts_to_delay_insert": 1000,

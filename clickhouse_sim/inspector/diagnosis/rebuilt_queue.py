@@ -10,8 +10,8 @@ from clickhouse_sim.inspector.model.table import Replica
 from replica.api.errors import LogicalError
 from replica.protocol.log_entry import MERGE_TYPES, EntryType, LogEntry
 from replica.protocol.part_name import MAX_BLOCK_NUMBER, PartName
-from replica.scheduling.queue import ReplicationQueue
-from replica.scheduling.selection import Limits, postponement
+from replica.replication.scheduling.queue import ReplicationQueue
+from replica.replication.scheduling.selection import Limits, postponement
 
 _NO_LIMITS = Limits()
 

@@ -26,7 +26,7 @@ from clickhouse_sim.inspector.model.table import ServerState, Table
 from clickhouse_sim.inspector.sources.discovery import is_below, sql_name
 from clickhouse_sim.inspector.sources.snapshot import Snapshot, Structure
 from replica.protocol.quoting import backquote_if_needed
-from replica.storage.file_names import escape_for_file_name
+from replica.storage.parts.file_names import escape_for_file_name
 
 _DATABASE_PATH = re.compile(r"Replicated\('(/[^'{]*)'")
 

@@ -26,7 +26,7 @@ from clickhouse_sim.inspector.sources.snapshot import (
     parent_of,
 )
 from replica.api.errors import CannotParseText
-from replica.ddl_queue.entry import DdlEntry
+from replica.cluster.ddl_queue.entry import DdlEntry
 
 _NAME = r"(?:`(?:[^`\\]|\\.)*`|\w+)"
 _OBJECT = re.compile(

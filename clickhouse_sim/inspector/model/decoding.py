@@ -15,7 +15,7 @@ from clickhouse_sim.inspector.sources.snapshot import NOT_RECORDED, Node, Snapsh
 from replica.api.errors import ClickHouseError
 from replica.protocol.mutation_entry import MutationEntry
 from replica.protocol.znodes import TableZnodes, sequence_number
-from replica.quorum.status import QuorumStatus
+from replica.replication.quorum.status import QuorumStatus
 
 T = TypeVar("T")
 

@@ -17,7 +17,7 @@ from replica.protocol.mutation_entry import MutationEntry
 from replica.protocol.part_name import PartName
 from replica.protocol.part_set import PartSet
 from replica.protocol.znodes import Host
-from replica.quorum.status import QuorumStatus
+from replica.replication.quorum.status import QuorumStatus
 
 _OLD_CHECKSUMS = b"checksums format version: 5\n"
 

@@ -8,7 +8,7 @@ from clickhouse_sim.simulation.faults.at_a_moment import CRASH, FULL_DISK, AtAMo
 from clickhouse_sim.simulation.faults.kinds import Scene
 from clickhouse_sim.simulation.model.names import Name, named
 from replica.protocol.part_name import PartName
-from replica.storage.file_names import DETACHED
+from replica.storage.parts.file_names import DETACHED
 
 # At once, or before the next operations of the same statement are over.
 _AFTER = tuple(step / 10_000 for step in range(30))

@@ -20,8 +20,8 @@ from coordinator.core.tree import NodeDeleted
 from replica.protocol.part_name import PartName
 from replica.protocol.part_set import PartSet
 from replica.protocol.znodes import TableZnodes
-from replica.runtime.environment import Chance
-from replica.service.server import Server
+from replica.server.service.server import Server
+from replica.storage.runtime.environment import Chance
 
 
 class Destruction:

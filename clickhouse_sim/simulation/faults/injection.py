@@ -20,7 +20,7 @@ from clickhouse_sim.simulation.faults.swarm import drawn_rates
 from clickhouse_sim.simulation.harness.report import Course
 from clickhouse_sim.simulation.harness.sharded import ShardedCluster
 from clickhouse_sim.simulation.model.names import DISPLAY_NAMES, Name, display, named
-from replica.runtime.environment import Chance
+from replica.storage.runtime.environment import Chance
 
 
 class Faults:

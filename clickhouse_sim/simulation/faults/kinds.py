@@ -18,8 +18,8 @@ from clickhouse_sim.simulation.world.marks import NO_DETAIL, Detail, Label, Mark
 from clickhouse_sim.simulation.world.network import HEALTHY, INSERT_COMMIT, PART_COMMIT, NetworkConditions
 from clickhouse_sim.simulation.world.world import COORDINATOR, World
 from coordinator.core import requests as ask
-from replica.runtime.environment import Chance, PartFiles
-from replica.service.server import Server
+from replica.server.service.server import Server
+from replica.storage.runtime.environment import Chance, PartFiles
 
 End = Callable[[], None]
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 
 from clickhouse_sim.simulation.model.names import Name, display, named
-from replica.runtime.environment import Chance
+from replica.storage.runtime.environment import Chance
 
 _RATES = (0, 0, 1, 1, 4)
 _OFTEN = 8

@@ -29,9 +29,9 @@ from coordinator.clients.delivery import Message
 from coordinator.clients.local_service import Exchange
 from replica.api.commands import Action
 from replica.protocol.znodes import ReplicaZnodes, TableZnodes
-from replica.service.server import Server
-from replica.state.replicated import TableState
-from replica.state.stored_table import StoredTable
+from replica.replication.state.replicated import TableState
+from replica.replication.state.stored_table import StoredTable
+from replica.server.service.server import Server
 
 
 class Cluster(Protocol):

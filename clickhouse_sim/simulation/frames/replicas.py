@@ -13,11 +13,11 @@ from replica.api.commands import Action
 from replica.protocol.pool_kinds import PoolKind, pool_of
 from replica.protocol.quoting import abbreviated
 from replica.protocol.znodes import ReplicaZnodes
-from replica.scheduling.queue import QueuedEntry
-from replica.state.replicated import TableState
-from replica.state.stored_table import StoredTable
-from replica.storage.part_store import PartState, StoredPart
-from replica.telemetry.running_operations import RunningFetch, RunningMerge
+from replica.replication.scheduling.queue import QueuedEntry
+from replica.replication.state.replicated import TableState
+from replica.replication.state.stored_table import StoredTable
+from replica.storage.parts.part_store import PartState, StoredPart
+from replica.storage.telemetry.running_operations import RunningFetch, RunningMerge
 
 _SHOWN_PARTS = 2 * SHOWN_ROWS
 _PART_STATES = {PartState.PRE_ACTIVE: "committing", PartState.ACTIVE: "active"}

@@ -17,8 +17,8 @@ from clickhouse_sim.simulation.world.peers import table_from_bytes, table_to_byt
 from replica.api.commands import BlockOutcome, Command, InsertOptions, InsertStatus, from_json, to_json
 from replica.api.errors import BadArguments, ClickHouseError, NetworkError
 from replica.dedup.tokens import SourceToken
-from replica.runtime.environment import Chance
-from replica.service.server import DEFAULT_DATABASE, Server
+from replica.server.service.server import DEFAULT_DATABASE, Server
+from replica.storage.runtime.environment import Chance
 
 LONGEST_WAY_SECONDS = 15
 """A message is never longer on its way: a statement that was not answered has come by then, or never will."""

@@ -25,17 +25,17 @@ from coordinator.clients.local_client import LocalCoordinator
 from coordinator.clients.local_service import Observer, TransactionObserver
 from replica.api.commands import CreateTable
 from replica.api.errors import ChecksumDoesntMatch, CorruptedData
-from replica.metadata.settings import ServerSettings
+from replica.definition.metadata.settings import ServerSettings
 from replica.protocol.znodes import TableZnodes, sequence_number
-from replica.runtime.environment import Environment, PartFiles, QueryEngine
-from replica.runtime.fault_points import FaultPoints
-from replica.scheduling.queue import QueuedEntry
-from replica.service.catalog import Catalog
-from replica.service.server import DEFAULT_DATABASE, SERVER_UUID_FILE, Server, ServerConfig
-from replica.state.replicated import TableState
-from replica.state.stored_table import StoredTable
-from replica.storage.part_files import checked_header
-from replica.storage.part_store import PartState
+from replica.replication.scheduling.queue import QueuedEntry
+from replica.replication.state.replicated import TableState
+from replica.replication.state.stored_table import StoredTable
+from replica.server.service.catalog import Catalog
+from replica.server.service.server import DEFAULT_DATABASE, SERVER_UUID_FILE, Server, ServerConfig
+from replica.storage.parts.part_files import checked_header
+from replica.storage.parts.part_store import PartState
+from replica.storage.runtime.environment import Environment, PartFiles, QueryEngine
+from replica.storage.runtime.fault_points import FaultPoints
 
 DEFAULTS = ServerSettings()
 NO_TARGETS: Mapping[str, TableZnodes] = MappingProxyType({})

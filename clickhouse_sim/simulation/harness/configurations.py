@@ -6,7 +6,7 @@ from types import MappingProxyType
 
 from clickhouse_sim.simulation.harness.cluster import DEFAULTS
 from replica.dedup.hashes import DeduplicationVersion
-from replica.metadata.settings import ServerSettings
+from replica.definition.metadata.settings import ServerSettings
 
 # The default, or so few that entries wait for slots. The bandwidths allow a few small parts a second.
 POOLS = (

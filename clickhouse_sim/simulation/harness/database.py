@@ -14,12 +14,12 @@ from clickhouse_sim.sql.view_select import ViewEngine
 from coordinator.api import Session
 from replica.api.commands import Command, Definition, ReplicateDdl, to_json
 from replica.api.errors import SupportIsDisabled
-from replica.database.znodes import DatabaseZnodes
-from replica.ddl_queue.entry import DdlEntry
-from replica.ddl_queue.statements import Compiled, Prepared
+from replica.cluster.database.znodes import DatabaseZnodes
+from replica.cluster.ddl_queue.entry import DdlEntry
+from replica.cluster.ddl_queue.statements import Compiled, Prepared
 from replica.protocol.topology import Topology
 from replica.protocol.znodes import sequence_number
-from replica.state.replicated import TableState
+from replica.replication.state.replicated import TableState
 
 DATABASE = "d"
 ZNODES = DatabaseZnodes("/databases/d", "")

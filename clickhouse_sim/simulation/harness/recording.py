@@ -25,8 +25,8 @@ from coordinator.clients.local_service import Exchange
 from replica.api.commands import InsertStatus
 from replica.protocol.log_entry import EntryType
 from replica.protocol.znodes import TableZnodes
-from replica.scheduling.queue import QueuedEntry
-from replica.state.replicated import TableState
+from replica.replication.scheduling.queue import QueuedEntry
+from replica.replication.state.replicated import TableState
 
 FOLLOWED_ENTRIES = 100
 """Queues are scanned at every event, so only the head of a long one is followed."""

@@ -18,7 +18,7 @@ from clickhouse_sim.simulation.world.tape import Tape
 from coordinator.api import Session
 from replica.api.errors import TableIsReadOnly, UnknownTable
 from replica.protocol.znodes import TableZnodes
-from replica.runtime.environment import Chance
+from replica.storage.runtime.environment import Chance
 
 CONVERGENCE_SECONDS = 900
 

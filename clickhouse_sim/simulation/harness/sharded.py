@@ -13,8 +13,8 @@ from clickhouse_sim.simulation.world.tape import Tape
 from coordinator.api import Session
 from replica.api.commands import Command
 from replica.protocol.topology import Topology
-from replica.service.server import ServerConfig
-from replica.state.replicated import TableState
+from replica.replication.state.replicated import TableState
+from replica.server.service.server import ServerConfig
 
 _CLIENT_SECONDS = 3600
 

@@ -24,8 +24,8 @@ from replica.api.commands import (
     CreateView,
 )
 from replica.protocol.znodes import TableZnodes
-from replica.runtime.environment import Chance
-from replica.service.server import DEFAULT_DATABASE
+from replica.server.service.server import DEFAULT_DATABASE
+from replica.storage.runtime.environment import Chance
 
 Row = tuple[int, str, int]
 """The key of a derived row, the text of its block, and how many rows it stands for."""

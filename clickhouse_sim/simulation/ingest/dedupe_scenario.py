@@ -39,7 +39,7 @@ from clickhouse_sim.simulation.properties.no_unhandled_exception import run_chec
 from clickhouse_sim.simulation.world.marks import Detail, Label, Mark
 from clickhouse_sim.simulation.world.tape import Tape
 from replica.api.errors import ClickHouseError
-from replica.runtime.environment import Chance, Clock, Environment
+from replica.storage.runtime.environment import Chance, Clock, Environment
 
 WINDOW_SECONDS = 20
 CLEANUP_SECONDS = 5

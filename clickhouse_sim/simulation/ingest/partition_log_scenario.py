@@ -41,7 +41,7 @@ from clickhouse_sim.simulation.properties.no_unhandled_exception import fail_run
 from clickhouse_sim.simulation.world.clock import SimulatedClock
 from clickhouse_sim.simulation.world.marks import Detail, Label, Mark
 from clickhouse_sim.simulation.world.tape import Tape
-from replica.runtime.environment import Chance, Environment
+from replica.storage.runtime.environment import Chance, Environment
 
 WINDOW_SECONDS = 20
 LEASE_SECONDS = 8

@@ -18,7 +18,7 @@ from clickhouse_sim.simulation.world.marks import Detail, Mark
 from clickhouse_sim.simulation.world.network import HEALTHY, NetworkConditions
 from clickhouse_sim.simulation.world.tape import Tape
 from clickhouse_sim.simulation.world.world import World
-from replica.runtime.environment import Chance, Environment
+from replica.storage.runtime.environment import Chance, Environment
 
 CRASH = named("crash")
 MESSAGE_LOSS = named("lose messages", "message loss")

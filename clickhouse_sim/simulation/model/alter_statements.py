@@ -6,7 +6,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from typing import Literal, NamedTuple
 
-from replica.runtime.environment import Chance
+from replica.storage.runtime.environment import Chance
 
 NAMES = ("a", "b", "c")
 """Few names, so that dropped and renamed columns are soon followed by others of the same name."""

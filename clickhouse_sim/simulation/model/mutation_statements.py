@@ -10,7 +10,7 @@ import pyarrow as pa
 
 from clickhouse_sim.simulation.model.standard_table import DEFINITION
 from replica.api.commands import ColumnDefinition
-from replica.runtime.environment import Chance
+from replica.storage.runtime.environment import Chance
 
 MUTATED_TABLE = replace(
     DEFINITION, columns=(*DEFINITION.columns, ColumnDefinition("m", "Nullable(Int64)", "x + 1", "MATERIALIZED"))

@@ -7,10 +7,10 @@ from replica.api.commands import ColumnDefinition, CreateTable
 from replica.api.errors import ClickHouseError
 from replica.protocol.part_name import PartName
 from replica.protocol.znodes import TableZnodes
-from replica.runtime.environment import PartFiles
-from replica.storage.file_names import table_folder
-from replica.storage.part_codec import ArrowCodec
-from replica.storage.part_files import read_part
+from replica.storage.parts.file_names import table_folder
+from replica.storage.parts.part_codec import ArrowCodec
+from replica.storage.parts.part_files import read_part
+from replica.storage.runtime.environment import PartFiles
 
 REPLICAS = ["r1", "r2", "r3"]
 TABLE = TableZnodes("/clickhouse/tables/01/t")

@@ -16,7 +16,7 @@ from clickhouse_sim.simulation.scenarios.play import play_scenario
 from clickhouse_sim.simulation.scenarios.scenario import Scenario
 from clickhouse_sim.simulation.world.tape import Tape
 from replica.api.commands import CreateTable
-from replica.sql_engine.engine import ENGINE
+from replica.definition.sql_engine.engine import ENGINE
 
 MOST_REPLICAS = 5
 MOST_STEPS = 2000

@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence, Set
 from clickhouse_sim.simulation.model.client_history import ROWS_PER_BLOCK, InsertHistory
 from clickhouse_sim.simulation.properties.block_ids import BlockIds, Id, most_copies
 from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
-from replica.service.server import DEFAULT_DATABASE, Server
+from replica.server.service.server import DEFAULT_DATABASE, Server
 
 NAME = INVARIANTS.add("every acknowledged block is there exactly once", "acknowledged blocks are stored exactly once")
 

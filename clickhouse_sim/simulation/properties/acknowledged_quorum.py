@@ -14,8 +14,8 @@ from clickhouse_sim.simulation.properties.part_holders import PartHolders
 from coordinator.core.tree import DataSet, NodeCreated, NodeDeleted
 from replica.api.commands import BlockOutcome, InsertOptions, InsertStatus, PartOutcome
 from replica.protocol.part_name import PartName
-from replica.quorum.size import quorum_size
-from replica.quorum.status import QuorumStatus
+from replica.replication.quorum.size import quorum_size
+from replica.replication.quorum.status import QuorumStatus
 
 NAME = INVARIANTS.add("who asked for a quorum has one", "acknowledged quorum inserts have their quorum")
 

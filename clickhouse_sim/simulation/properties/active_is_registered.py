@@ -11,7 +11,7 @@ from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBrok
 from coordinator.core.tree import Node
 from replica.api.errors import TableIsReadOnly, UnknownTable
 from replica.protocol.znodes import TableZnodes
-from replica.service.server import DEFAULT_DATABASE, Server
+from replica.server.service.server import DEFAULT_DATABASE, Server
 
 NAME = INVARIANTS.add("what is shown is registered", "active parts are registered")
 

@@ -11,7 +11,7 @@ from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBrok
 from clickhouse_sim.simulation.properties.deduplication_ledger import DeduplicationLedger
 from clickhouse_sim.simulation.properties.log_ledger import LogContradiction, LogLedger, Replay
 from replica.protocol.part_name import PartName
-from replica.service.server import DEFAULT_DATABASE, Server
+from replica.server.service.server import DEFAULT_DATABASE, Server
 
 AS_LOGGED = INVARIANTS.add("what is there is what the log says", "rows match the replication log")
 

@@ -26,7 +26,7 @@ from clickhouse_sim.simulation.properties.settings_are_restored import check_set
 from clickhouse_sim.simulation.properties.views_match_ddl import check_views
 from clickhouse_sim.simulation.properties.virtual_parts import check_queue
 from coordinator.api import Session
-from replica.service.server import DEFAULT_DATABASE, Server
+from replica.server.service.server import DEFAULT_DATABASE, Server
 
 
 @dataclass(slots=True)

@@ -10,10 +10,10 @@ from clickhouse_sim.simulation.model.client_history import InsertHistory, block_
 from replica.dedup.hashes import DeduplicationVersion, HashKind
 from replica.dedup.info import DeduplicationInfo
 from replica.dedup.tokens import SourceToken
-from replica.insert.piece import Recipe, pieces_of
-from replica.metadata.table_structure import TableStructure
+from replica.definition.metadata.table_structure import TableStructure
+from replica.replication.insert.piece import Recipe, pieces_of
 from replica.schema import conform
-from replica.storage.part_codec import ArrowCodec
+from replica.storage.parts.part_codec import ArrowCodec
 
 Id = tuple[HashKind, str]
 """A deduplication id: its generation, which is its directory, and its name there."""

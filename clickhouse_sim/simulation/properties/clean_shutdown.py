@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from clickhouse_sim.simulation.world.world import World
-from replica.service.server import Server
+from replica.server.service.server import Server
 
 NAME = INVARIANTS.add("a server that stops leaves nothing behind", "no task survives a shutdown")
 

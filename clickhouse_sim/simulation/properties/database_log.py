@@ -16,9 +16,9 @@ from clickhouse_sim.simulation.properties.no_unhandled_exception import fail_run
 from coordinator.core.processor import Transaction
 from coordinator.core.tree import DataSet, NodeCreated, NodeDeleted
 from replica.api.commands import AlterTable, Command, CreateView, Definition, DropPartition, DropTable
-from replica.database.metadata import digest_of, is_replicated, query_of_metadata
-from replica.database.znodes import DatabaseZnodes
-from replica.ddl_queue.entry import DdlEntry
+from replica.cluster.database.metadata import digest_of, is_replicated, query_of_metadata
+from replica.cluster.database.znodes import DatabaseZnodes
+from replica.cluster.ddl_queue.entry import DdlEntry
 from replica.protocol.log_entry import EntryType, LogEntry
 from replica.protocol.znodes import sequence_number
 

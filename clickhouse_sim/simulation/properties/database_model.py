@@ -17,8 +17,8 @@ from replica.api.commands import (
     DropTable,
     RenameTable,
 )
-from replica.database.metadata import is_replicated
-from replica.metadata.inner_table import with_inner_name
+from replica.cluster.database.metadata import is_replicated
+from replica.definition.metadata.inner_table import with_inner_name
 
 
 @dataclass(slots=True)

@@ -11,10 +11,10 @@ from dataclasses import dataclass
 
 from coordinator.core.processor import Transaction
 from coordinator.core.tree import NodeCreated, NodeDeleted
-from replica.background.deduplication_window import window_of
 from replica.dedup.hashes import HashKind
-from replica.metadata.settings import MergeTreeSettings
+from replica.definition.metadata.settings import MergeTreeSettings
 from replica.protocol.znodes import TableZnodes
+from replica.replication.background.deduplication_window import window_of
 
 # As long as a session lives without an answer.
 _LONGEST_REQUEST_MS = 30_000

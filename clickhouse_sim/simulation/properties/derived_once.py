@@ -12,7 +12,7 @@ from collections import Counter
 from clickhouse_sim.simulation.harness.seen_by_views import SeenByViews
 from clickhouse_sim.simulation.harness.views import ViewShape
 from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
-from replica.service.server import DEFAULT_DATABASE, Server
+from replica.server.service.server import DEFAULT_DATABASE, Server
 
 NAME = INVARIANTS.add("what views make of a block is there exactly once", "view output is stored exactly once")
 

@@ -34,7 +34,7 @@ from coordinator.clients.local_service import Exchange
 from coordinator.core.processor import Transaction
 from replica.api.commands import BlockOutcome, InsertOptions
 from replica.protocol.znodes import TableZnodes
-from replica.service.server import Server
+from replica.server.service.server import Server
 
 
 class Follower(Protocol):

@@ -7,7 +7,7 @@ from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBrok
 from coordinator.core.tree import NodeCreated, NodeDeleted
 from replica.api.errors import TableIsBeingRestarted, TableIsReadOnly, UnknownTable
 from replica.protocol.part_name import PartName
-from replica.service.server import DEFAULT_DATABASE, Server
+from replica.server.service.server import DEFAULT_DATABASE, Server
 
 NAME = INVARIANTS.add("what failed its quorum is not shown", "parts that failed their quorum are not active")
 

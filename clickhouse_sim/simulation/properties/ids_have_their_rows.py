@@ -9,7 +9,7 @@ from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBrok
 from coordinator.api import Session
 from replica.dedup.hashes import HashKind
 from replica.protocol.znodes import TableZnodes
-from replica.service.server import DEFAULT_DATABASE, Server
+from replica.server.service.server import DEFAULT_DATABASE, Server
 
 NAME = INVARIANTS.add("no id is there without its rows", "every deduplication id has its rows")
 

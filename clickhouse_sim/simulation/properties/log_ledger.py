@@ -16,15 +16,15 @@ from clickhouse_sim.simulation.properties.block_ids import Id, ids_of_blocks
 from coordinator.core.processor import Transaction
 from coordinator.core.tree import NodeCreated
 from replica.dedup.hashes import HashKind
-from replica.metadata.table_structure import TableStructure
+from replica.definition.metadata.table_structure import TableStructure
 from replica.protocol.log_entry import EntryType, LogEntry
 from replica.protocol.part_name import PartName
 from replica.protocol.part_set import PartSet
 from replica.protocol.znodes import TableZnodes, sequence_number
 from replica.schema import conform
-from replica.storage.checksums import PartHeader
-from replica.storage.part_codec import ArrowCodec
-from replica.storage.part_files import build_part
+from replica.storage.parts.checksums import PartHeader
+from replica.storage.parts.part_codec import ArrowCodec
+from replica.storage.parts.part_files import build_part
 
 Keys = tuple[int, ...]
 """The rows of a part, by their keys in order."""

@@ -22,8 +22,8 @@ from clickhouse_sim.simulation.world.loop import SimulatedLoop, SimulationError,
 from clickhouse_sim.simulation.world.tape import Tape
 from coordinator.api import CoordinationError
 from replica.api.errors import ClickHouseError, observing_logical_errors
-from replica.operations.not_done import NotDone
-from replica.scheduling.pools import NoFreeSlot
+from replica.replication.operations.not_done import NotDone
+from replica.replication.scheduling.pools import NoFreeSlot
 
 T = TypeVar("T")
 

@@ -10,7 +10,7 @@ from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBrok
 from clickhouse_sim.simulation.properties.part_holders import PartHolders
 from coordinator.core.tree import DataSet, NodeCreated, NodeDeleted
 from replica.protocol.part_name import PartName
-from replica.quorum.status import QuorumStatus
+from replica.replication.quorum.status import QuorumStatus
 
 NAME = INVARIANTS.add("a quorum has its holders", "a completed quorum has enough copies")
 

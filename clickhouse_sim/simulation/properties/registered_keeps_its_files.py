@@ -12,7 +12,7 @@ from clickhouse_sim.simulation.model.places import TableTransaction
 from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from coordinator.core.tree import NodeCreated, NodeDeleted
 from replica.protocol.part_name import PartName
-from replica.storage.file_names import DETACHED
+from replica.storage.parts.file_names import DETACHED
 
 NAME = INVARIANTS.add("a registered part has its files")
 

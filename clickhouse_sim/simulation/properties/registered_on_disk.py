@@ -5,7 +5,7 @@ from __future__ import annotations
 from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from coordinator.api import Session
 from replica.protocol.znodes import TableZnodes
-from replica.service.server import Server
+from replica.server.service.server import Server
 
 NAME = INVARIANTS.add("what is registered is on the disk", "registered parts are on disk")
 

@@ -12,8 +12,8 @@ from clickhouse_sim.simulation.model.client_history import ROWS_PER_BLOCK, Inser
 from clickhouse_sim.simulation.model.standard_table import TABLE, keys_in
 from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from clickhouse_sim.simulation.world.world import World
-from replica.quorum.status import QuorumStatus
-from replica.service.server import Server
+from replica.replication.quorum.status import QuorumStatus
+from replica.server.service.server import Server
 
 NAME = INVARIANTS.add("a sequential read has what is settled", "sequential reads are consistent")
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
-from replica.service.server import DEFAULT_DATABASE, Server
+from replica.server.service.server import DEFAULT_DATABASE, Server
 
 NAME = INVARIANTS.add("what was altered and reset is as it was created", "RESET SETTING restores the settings")
 

@@ -19,12 +19,12 @@ from coordinator.core.requests import ErrorCode
 from coordinator.core.tree import DataSet, NodeCreated, NodeDeleted
 from replica.api.commands import BlockOutcome, InsertOptions, InsertStatus
 from replica.api.errors import InsertWasDeduplicated
-from replica.keeper.session import SESSIONS_PATH
 from replica.protocol.log_entry import EntryType, LogEntry
 from replica.protocol.part_name import PartName
 from replica.protocol.znodes import TableZnodes
-from replica.quorum.status import QuorumStatus
-from replica.telemetry.part_log import PartEvent, PartEventType
+from replica.replication.keeper.session import SESSIONS_PATH
+from replica.replication.quorum.status import QuorumStatus
+from replica.storage.telemetry.part_log import PartEvent, PartEventType
 
 NAMES = Names()
 ALLOCATION_CONFLICT = NAMES.add("a block was known when its number was asked for", "duplicate found at allocation")

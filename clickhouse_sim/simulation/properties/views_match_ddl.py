@@ -6,7 +6,7 @@ from clickhouse_sim.simulation.harness.seen_by_views import SeenByViews
 from clickhouse_sim.simulation.harness.views import ViewShape
 from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from replica.api.commands import ListTables
-from replica.service.server import Server
+from replica.server.service.server import Server
 
 NAME = INVARIANTS.add("a replica has the views that were created there", "views match CREATE and DROP")
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from replica.api.errors import LogicalError, TableIsReadOnly, UnknownTable, observing_logical_errors
 from replica.protocol.part_set import PartSet
-from replica.service.server import DEFAULT_DATABASE, Server
+from replica.server.service.server import DEFAULT_DATABASE, Server
 
 NAME = INVARIANTS.add("virtual parts are current parts and the queue", "virtual parts match parts and queue")
 

@@ -20,10 +20,10 @@ from clickhouse_sim.inspector.model.entries import decode_detached
 from clickhouse_sim.inspector.model.table import Table
 from replica.api.commands import ColumnDefinition
 from replica.protocol.part_name import PartName
-from replica.runtime.environment import PartFiles
 from replica.schema import TableSchema
-from replica.storage.part_codec import ArrowCodec
-from replica.storage.part_files import PartImage, build_part, read_part
+from replica.storage.parts.part_codec import ArrowCodec
+from replica.storage.parts.part_files import PartImage, build_part, read_part
+from replica.storage.runtime.environment import PartFiles
 
 COLUMN = ColumnDefinition("blocks", "UInt32")
 

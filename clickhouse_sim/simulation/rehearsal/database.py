@@ -29,7 +29,7 @@ from clickhouse_sim.simulation.world.tape import Tape
 from coordinator.api import CoordinationError
 from replica.api import commands
 from replica.api.errors import ClickHouseError, NotImplementedInModel
-from replica.database.definition import DatabaseSettings, database_znodes
+from replica.cluster.database.definition import DatabaseSettings, database_znodes
 
 ASSUMPTIONS = (
     "The queues of the tables work and their parts are intact; `chsim check` reports on them.",

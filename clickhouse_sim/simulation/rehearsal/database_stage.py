@@ -33,14 +33,14 @@ from clickhouse_sim.sql.view_select import ViewEngine
 from coordinator.core.tree import Node, Tree
 from replica.api import commands
 from replica.api.errors import CannotParseText
-from replica.database.metadata import digest_of, metadata_text
-from replica.database.worker import DatabaseWorker
-from replica.database.znodes import DATABASE_MARK
-from replica.ddl_queue.entry import DdlEntry
-from replica.metadata.settings import ServerSettings
-from replica.service.catalog import Catalog
-from replica.service.server import ServerConfig
-from replica.storage.file_names import table_folder
+from replica.cluster.database.metadata import digest_of, metadata_text
+from replica.cluster.database.worker import DatabaseWorker
+from replica.cluster.database.znodes import DATABASE_MARK
+from replica.cluster.ddl_queue.entry import DdlEntry
+from replica.definition.metadata.settings import ServerSettings
+from replica.server.service.catalog import Catalog
+from replica.server.service.server import ServerConfig
+from replica.storage.parts.file_names import table_folder
 
 _EMPTY = Tree().nodes()["/"]._replace(data=b"")
 _OWN_ZNODES = ("log", "metadata", "replicas", "max_log_ptr", "logs_to_keep")

@@ -9,7 +9,7 @@ from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.model.table import Table
 from clickhouse_sim.inspector.sources.discovery import sql_name
 from replica.protocol.quoting import string_literal
-from replica.storage.file_names import escape_for_file_name
+from replica.storage.parts.file_names import escape_for_file_name
 
 _PARTS_CHECKED_BY_NAME = 10
 

@@ -19,13 +19,13 @@ from clickhouse_sim.simulation.rehearsal.facts import Fact, Unknown
 from clickhouse_sim.simulation.rehearsal.incident_znodes import ZnodeTranslation
 from clickhouse_sim.simulation.rehearsal.obstacles import ON_DISK, failures_of, hidden_stops, stops_of
 from replica.api.commands import Action, CreateTable
-from replica.metadata.table_structure import TableStructure
+from replica.definition.metadata.table_structure import TableStructure
 from replica.protocol.log_entry import MERGE_TYPES, EntryType, LogEntry
 from replica.protocol.part_name import PartName
 from replica.protocol.part_set import PartSet
 from replica.protocol.znodes import TableZnodes
-from replica.service.registry import DEFAULT_DATABASE
-from replica.storage.detached import DetachedName
+from replica.server.service.registry import DEFAULT_DATABASE
+from replica.storage.parts.detached import DetachedName
 
 Copy = tuple[str, PartName]
 """A replica and one of its parts."""

@@ -16,7 +16,7 @@ from clickhouse_sim.simulation.rehearsal.blocks import Blocks
 from clickhouse_sim.simulation.world.clock import EPOCH
 from coordinator.api import Create
 from coordinator.core.tree import Node, Tree
-from replica.metadata.table_structure import TableStructure
+from replica.definition.metadata.table_structure import TableStructure
 from replica.protocol.log_entry import AlterMetadata, LogEntry, MergeType
 from replica.protocol.part_name import PartName
 from replica.protocol.znodes import Host, ReplicaContents, TableZnodes, table_creation

@@ -21,7 +21,7 @@ from clickhouse_sim.sql.session import Session
 from replica.api import commands
 from replica.api.errors import MetadataMismatch
 from replica.protocol.part_name import PartName
-from replica.storage.file_names import DETACHED, MERGE_PREFIX
+from replica.storage.parts.file_names import DETACHED, MERGE_PREFIX
 
 _DETACHED_OR_LOST = (
     "the snapshot does not show whether {} has detached the table or lost it. Without --sql, both cases are rehearsed"

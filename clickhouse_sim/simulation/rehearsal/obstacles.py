@@ -16,8 +16,8 @@ from clickhouse_sim.inspector.sources.snapshot import Row, name_of
 from clickhouse_sim.simulation.rehearsal.blocks import Blocks, rows_in
 from replica.api.commands import Action
 from replica.protocol.log_entry import EntryType
-from replica.runtime.environment import Disk
-from replica.storage.file_names import FETCH_PREFIX, MERGE_PREFIX, MUTATION_PREFIX
+from replica.storage.parts.file_names import FETCH_PREFIX, MERGE_PREFIX, MUTATION_PREFIX
+from replica.storage.runtime.environment import Disk
 
 _STOPS = {
     "fetches-stopped": Action.FETCHES,

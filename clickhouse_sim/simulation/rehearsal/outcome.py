@@ -15,7 +15,7 @@ from clickhouse_sim.simulation.harness.cluster import SimulatedCluster
 from clickhouse_sim.simulation.rehearsal.stage import Stage
 from clickhouse_sim.simulation.world.clock import EPOCH
 from coordinator.api import Session
-from replica.storage.file_names import DETACHED
+from replica.storage.parts.file_names import DETACHED
 
 
 @dataclass(frozen=True, slots=True)

@@ -25,14 +25,14 @@ from coordinator.api import Session as CoordinatorSession
 from coordinator.core.tree import Tree
 from replica.api import commands
 from replica.api.errors import ClickHouseError
-from replica.metadata.settings import ServerSettings
+from replica.definition.metadata.settings import ServerSettings
 from replica.protocol.part_name import PartName
-from replica.runtime.environment import Disk, Environment
-from replica.service.catalog import Catalog
-from replica.service.registry import DEFAULT_DATABASE
-from replica.state.replicated import TableState
-from replica.storage.file_names import DETACHED, table_folder
-from replica.storage.part_codec import ArrowCodec
+from replica.replication.state.replicated import TableState
+from replica.server.service.catalog import Catalog
+from replica.server.service.registry import DEFAULT_DATABASE
+from replica.storage.parts.file_names import DETACHED, table_folder
+from replica.storage.parts.part_codec import ArrowCodec
+from replica.storage.runtime.environment import Disk, Environment
 
 PATIENCE_SECONDS = 330
 """A table has stalled after this long without a change. The longest backoff and part check delay are 300 s."""

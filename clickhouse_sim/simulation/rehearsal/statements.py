@@ -20,7 +20,7 @@ from clickhouse_sim.sql.statements import Question, parse_script
 from replica.api import commands
 from replica.api.commands import BlockOutcome, Command
 from replica.api.errors import ClickHouseError
-from replica.metadata.partition import PartitionKey
+from replica.definition.metadata.partition import PartitionKey
 from replica.schema import TableSchema
 
 # These do the same whatever the columns and rows are.

@@ -28,11 +28,11 @@ from coordinator.core.processor import Transaction
 from coordinator.core.tree import NodeCreated
 from replica.api.commands import AwaitDdl, CreateDatabase, DropPartition, EnqueueDdl, ShowCreateTable
 from replica.api.errors import ClickHouseError
-from replica.ddl_queue.entry import QUEUE, DdlEntry, ExecutionStatus, TaskZnodes
-from replica.ddl_queue.once_per_shard import MOST_TRIES
-from replica.ddl_queue.statements import Prepared
+from replica.cluster.ddl_queue.entry import QUEUE, DdlEntry, ExecutionStatus, TaskZnodes
+from replica.cluster.ddl_queue.once_per_shard import MOST_TRIES
+from replica.cluster.ddl_queue.statements import Prepared
 from replica.protocol.topology import Topology
-from replica.service.server import Server
+from replica.server.service.server import Server
 
 IN_ORDER = INVARIANTS.add("each DDL task runs on each of its hosts in order")
 NOT_REPEATED = INVARIANTS.add("only a restart makes a host repeat a DDL task")

@@ -50,8 +50,8 @@ from coordinator.api import Session
 from coordinator.core.processor import Transaction
 from replica.api.commands import Engine
 from replica.api.errors import ChecksumDoesntMatch, ClickHouseError, CorruptedData
-from replica.service.server import DEFAULT_DATABASE
-from replica.storage.file_names import table_folder
+from replica.server.service.server import DEFAULT_DATABASE
+from replica.storage.parts.file_names import table_folder
 
 _LONGEST_WORK_SECONDS = 3600
 

@@ -37,10 +37,10 @@ from clickhouse_sim.simulation.world.marks import Mark
 from clickhouse_sim.simulation.world.tape import Tape
 from replica.api.commands import BlockOutcome, InsertOptions
 from replica.api.errors import ClickHouseError
-from replica.engines.merge_tree import PlainTable
-from replica.metadata.table_structure import TableStructure
-from replica.service.server import DEFAULT_DATABASE
-from replica.storage.file_names import table_folder
+from replica.definition.metadata.table_structure import TableStructure
+from replica.server.engines.merge_tree import PlainTable
+from replica.server.service.server import DEFAULT_DATABASE
+from replica.storage.parts.file_names import table_folder
 
 SERVER = "r1"
 FOLDER = table_folder(DEFAULT_DATABASE, "t")

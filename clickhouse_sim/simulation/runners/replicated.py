@@ -47,9 +47,9 @@ from coordinator.core.processor import Transaction
 from replica.api.commands import BlockOutcome, InsertOptions
 from replica.api.errors import ChecksumDoesntMatch, CorruptedData
 from replica.dedup.hashes import HashKind
-from replica.metadata.settings import MergeTreeSettings
+from replica.definition.metadata.settings import MergeTreeSettings
 from replica.protocol.log_entry import EntryType
-from replica.service.server import DEFAULT_DATABASE
+from replica.server.service.server import DEFAULT_DATABASE
 
 # In addition to the pauses of a workload, for statements that wait for replicas.
 _LONGEST_WORK_SECONDS = 3 * 3600

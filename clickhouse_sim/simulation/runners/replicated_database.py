@@ -33,7 +33,7 @@ from replica.api.commands import (
     RestoreDatabaseReplica,
 )
 from replica.api.errors import ClickHouseError, DatabaseNotEmpty
-from replica.database.znodes import DatabaseZnodes
+from replica.cluster.database.znodes import DatabaseZnodes
 from replica.protocol.topology import Shard, Topology
 
 _STRIKES = {

@@ -36,7 +36,7 @@ from replica.api.commands import (
 from replica.api.errors import ClickHouseError
 from replica.api.fault_points import Point
 from replica.protocol.topology import Shard, Topology
-from replica.runtime.fault_points import FaultPoints
+from replica.storage.runtime.fault_points import FaultPoints
 
 ON_ITS_SHARD = INVARIANTS.add("a row is only on the shard that its key selects")
 DELIVERED = INVARIANTS.add("an acknowledged row reaches its shard")

@@ -11,7 +11,7 @@ from clickhouse_sim.faults.injector import Host, Injector
 from clickhouse_sim.simulation.world.world import World
 from coordinator.api import Coordinator
 from replica.api.fault_points import Point
-from replica.service.server import Server
+from replica.server.service.server import Server
 
 _PARTS_FOLDER = "data"
 

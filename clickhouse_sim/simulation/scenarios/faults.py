@@ -12,7 +12,7 @@ from clickhouse_sim.simulation.scenarios.scenario import Step
 from replica.api.commands import ArmFault, ListFaults
 from replica.api.errors import BadArguments
 from replica.api.fault_points import Point
-from replica.runtime.environment import Environment
+from replica.storage.runtime.environment import Environment
 
 # How the multis of a replica begin.
 _MULTIS = {"commit": "Create,Delete", "block number": "CheckNotExists,Create", "pull": "Create,SetData"}

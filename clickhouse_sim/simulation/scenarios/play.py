@@ -32,8 +32,8 @@ from clickhouse_sim.sql.statements import parse_statements
 from clickhouse_sim.sql.view_select import ViewEngine
 from replica.api.commands import InsertOptions
 from replica.api.errors import ClickHouseError, NetworkError
+from replica.definition.sql_engine.syntax import parse, settings_of
 from replica.protocol.topology import Shard, Topology
-from replica.sql_engine.syntax import parse, settings_of
 
 EXPECTED = INVARIANTS.add("what the scenario expects", "an expectation of the scenario")
 _LONGEST_WAIT_SECONDS = 3600

@@ -28,14 +28,14 @@ from replica.api.errors import ClickHouseError
 from replica.protocol.part_name import PartName
 from replica.protocol.plurals import counted
 from replica.protocol.quoting import abbreviated
-from replica.runtime.environment import PartFiles
+from replica.replication.state.replicated import TableState
+from replica.replication.state.stored_table import StoredTable
 from replica.schema import TableSchema, conform
-from replica.state.replicated import TableState
-from replica.state.stored_table import StoredTable
-from replica.storage.file_names import table_folder
-from replica.storage.part_codec import ArrowCodec
-from replica.storage.part_files import read_part
-from replica.storage.part_store import PartState
+from replica.storage.parts.file_names import table_folder
+from replica.storage.parts.part_codec import ArrowCodec
+from replica.storage.parts.part_files import read_part
+from replica.storage.parts.part_store import PartState
+from replica.storage.runtime.environment import PartFiles
 
 MOST_ROWS = 10_000
 

@@ -15,7 +15,7 @@ from clickhouse_sim.simulation.frames.frame import Kind
 from clickhouse_sim.simulation.model.errors import ScenarioError
 from replica.api.errors import ClickHouseError
 from replica.api.fault_points import Point
-from replica.metadata.settings import ServerSettings
+from replica.definition.metadata.settings import ServerSettings
 
 OUTCOMES = ("stored", "queued", "duplicate", "not stored", "unknown", "done", "refused", "no rows")
 _EXPECTATION = re.compile(rf"(.*?) -> ((?:{'|'.join(OUTCOMES)})(?: \(.*\))?|rows \(.*)")

@@ -31,7 +31,7 @@ from clickhouse_sim.sql.session import Session
 from clickhouse_sim.sql.statements import parse_script
 from replica.api.commands import BlockOutcome, Command, CreateReplicatedDatabase, EnqueueDdl, InsertOptions, Question
 from replica.api.errors import ClickHouseError, NetworkError
-from replica.service.server import Server
+from replica.server.service.server import Server
 
 T = TypeVar("T")
 

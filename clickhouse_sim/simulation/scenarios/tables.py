@@ -30,10 +30,10 @@ from replica.api.errors import ClickHouseError
 from replica.protocol.macros import expanded_where_known
 from replica.protocol.plurals import counted
 from replica.protocol.znodes import TableZnodes
+from replica.replication.state.replicated import TableState
 from replica.schema import conform
-from replica.service.server import ServerConfig
-from replica.state.replicated import TableState
-from replica.storage.file_names import table_folder
+from replica.server.service.server import ServerConfig
+from replica.storage.parts.file_names import table_folder
 
 Name = tuple[str, str]
 

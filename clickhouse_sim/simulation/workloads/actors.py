@@ -32,8 +32,8 @@ from clickhouse_sim.simulation.workloads.reads import read_now_and_again, sync_n
 from clickhouse_sim.simulation.workloads.view_changes import change_views
 from coordinator.api import MAX_REQUEST_BYTES
 from replica.api.commands import CreateTable
-from replica.metadata.table_structure import TableStructure
-from replica.runtime.environment import Chance
+from replica.definition.metadata.table_structure import TableStructure
+from replica.storage.runtime.environment import Chance
 
 
 class Actors:

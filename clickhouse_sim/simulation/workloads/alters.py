@@ -15,8 +15,8 @@ from clickhouse_sim.simulation.properties.metadata_versions import REFUSED
 from clickhouse_sim.simulation.properties.schema_model import SchemaModel
 from replica.api.commands import AlterTable, InsertOptions
 from replica.api.errors import ClickHouseError
-from replica.runtime.environment import Chance
-from replica.service.server import DEFAULT_DATABASE
+from replica.server.service.server import DEFAULT_DATABASE
+from replica.storage.runtime.environment import Chance
 
 
 @dataclass(frozen=True, slots=True)

@@ -19,7 +19,7 @@ from clickhouse_sim.simulation.model.client_history import rows_of as rows_of
 from replica.api.commands import BlockOutcome, InsertOptions, InsertStatus
 from replica.api.errors import ClickHouseError, TooFewLiveReplicas
 from replica.dedup.tokens import SourceToken
-from replica.runtime.environment import Chance
+from replica.storage.runtime.environment import Chance
 
 NO_QUORUM = (InsertOptions(),)
 MOSTLY_NO_QUORUM = (

@@ -15,8 +15,8 @@ from clickhouse_sim.simulation.harness.client import LONGEST_WAY_SECONDS, Simula
 from clickhouse_sim.simulation.harness.cluster import SimulatedCluster
 from coordinator.core.tree import Node
 from replica.api.commands import CreateTable, DropReplica, DropTable, RestartReplica
-from replica.runtime.environment import Chance
-from replica.service.server import DEFAULT_DATABASE
+from replica.server.service.server import DEFAULT_DATABASE
+from replica.storage.runtime.environment import Chance
 
 
 @dataclass(frozen=True, slots=True)

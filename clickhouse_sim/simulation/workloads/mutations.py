@@ -27,8 +27,8 @@ from replica.api.commands import (
 )
 from replica.api.errors import ClickHouseError
 from replica.protocol.part_name import PartName
-from replica.runtime.environment import Chance
-from replica.service.server import DEFAULT_DATABASE
+from replica.server.service.server import DEFAULT_DATABASE
+from replica.storage.runtime.environment import Chance
 
 _TABLE = (DEFAULT_DATABASE, "t")
 

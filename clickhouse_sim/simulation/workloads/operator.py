@@ -20,8 +20,8 @@ from replica.api.commands import (
     SyncMode,
     SyncReplica,
 )
-from replica.runtime.environment import Chance
-from replica.service.server import DEFAULT_DATABASE
+from replica.server.service.server import DEFAULT_DATABASE
+from replica.storage.runtime.environment import Chance
 
 _WAYS = (
     OptimizeTable(DEFAULT_DATABASE, "t"),

@@ -19,8 +19,8 @@ from replica.api.commands import (
     ReplacePartition,
 )
 from replica.api.errors import ClickHouseError
-from replica.runtime.environment import Chance
-from replica.service.server import DEFAULT_DATABASE
+from replica.server.service.server import DEFAULT_DATABASE
+from replica.storage.runtime.environment import Chance
 
 SOURCE_TABLE = "s"
 SOURCE_BLOCK = 1_000_000

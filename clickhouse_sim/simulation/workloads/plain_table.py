@@ -21,8 +21,8 @@ from replica.api.commands import (
     PartitionCommand,
 )
 from replica.api.errors import ClickHouseError, NetworkError
-from replica.runtime.environment import Chance
-from replica.service.server import DEFAULT_DATABASE
+from replica.server.service.server import DEFAULT_DATABASE
+from replica.storage.runtime.environment import Chance
 
 WINDOW = "non_replicated_deduplication_window"
 

@@ -9,8 +9,8 @@ from clickhouse_sim.simulation.properties.sequential_reads import check_sequenti
 from clickhouse_sim.simulation.properties.sync_is_current import check_synced, log_end
 from replica.api.commands import SyncMode, SyncReplica
 from replica.api.errors import ClickHouseError
-from replica.runtime.environment import Chance
-from replica.service.server import DEFAULT_DATABASE
+from replica.server.service.server import DEFAULT_DATABASE
+from replica.storage.runtime.environment import Chance
 
 
 async def read_now_and_again(cluster: SimulatedCluster, chance: Chance, times: int, history: InsertHistory) -> None:

@@ -11,8 +11,8 @@ from clickhouse_sim.simulation.harness.run import pause
 from clickhouse_sim.simulation.properties.metadata_versions import MetadataVersions
 from coordinator.api import BadVersion, CoordinationError, Session
 from replica.api.commands import RestartReplica
-from replica.runtime.environment import Chance
-from replica.service.server import DEFAULT_DATABASE
+from replica.server.service.server import DEFAULT_DATABASE
+from replica.storage.runtime.environment import Chance
 
 _RESTART = RestartReplica(DEFAULT_DATABASE, "t")
 

@@ -11,7 +11,7 @@ from clickhouse_sim.simulation.world.disk_image import DiskImage
 from clickhouse_sim.simulation.world.gate import Gate
 from clickhouse_sim.simulation.world.trace import Trace, fingerprint
 from replica.api.errors import BadArguments
-from replica.runtime.environment import Chance
+from replica.storage.runtime.environment import Chance
 
 T = TypeVar("T")
 

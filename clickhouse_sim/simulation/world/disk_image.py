@@ -15,8 +15,8 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from replica.api.errors import BadArguments
-from replica.runtime.environment import Chance
-from replica.storage.disk import check_names, path_steps
+from replica.storage.parts.disk import check_names, path_steps
+from replica.storage.runtime.environment import Chance
 
 
 @dataclass(eq=False, slots=True)

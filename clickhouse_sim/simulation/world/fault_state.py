@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from replica.runtime.environment import PartFiles
+from replica.storage.runtime.environment import PartFiles
 
 
 @dataclass(slots=True)

@@ -17,7 +17,7 @@ from clickhouse_sim.simulation.world.trace import Trace, fingerprint
 from coordinator.clients.delivery import Message
 from coordinator.core import requests as ask
 from replica.api.errors import ClickHouseError, NetworkError, error_from_json
-from replica.runtime.environment import Chance
+from replica.storage.runtime.environment import Chance
 
 Answer = Callable[[bytes], Awaitable[bytes]]
 

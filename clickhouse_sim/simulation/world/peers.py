@@ -11,7 +11,7 @@ import pyarrow as pa
 from clickhouse_sim.simulation.world.gate import Gate
 from clickhouse_sim.simulation.world.network import Answer, Network
 from replica.api.commands import BlockOutcome, Command, InsertOptions, from_json, to_json
-from replica.runtime.environment import Peer, Peers
+from replica.storage.runtime.environment import Peer, Peers
 
 
 def peer_address(name: str) -> str:

@@ -12,7 +12,7 @@ from clickhouse_sim.simulation.world.fault_state import MachineFaults
 from clickhouse_sim.simulation.world.gate import Gate
 from clickhouse_sim.simulation.world.network import Network
 from replica.api.errors import NetworkError
-from replica.runtime.environment import PartFiles, PartRequest, PartSource
+from replica.storage.runtime.environment import PartFiles, PartRequest, PartSource
 
 _PORT = 9009
 

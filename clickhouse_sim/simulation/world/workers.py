@@ -9,7 +9,7 @@ from typing import TypeVar
 from clickhouse_sim.simulation.world.fault_state import MachineFaults
 from clickhouse_sim.simulation.world.gate import Gate
 from clickhouse_sim.simulation.world.trace import Trace
-from replica.runtime.environment import Chance
+from replica.storage.runtime.environment import Chance
 
 T = TypeVar("T")
 

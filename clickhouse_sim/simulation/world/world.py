@@ -29,8 +29,8 @@ from clickhouse_sim.simulation.world.workers import SimulatedWorkers
 from coordinator.clients.local_client import LocalCoordinator
 from coordinator.clients.local_service import Exchange, LocalService
 from coordinator.core.processor import Transaction
-from replica.runtime.environment import Environment, Peer, QueryEngine
-from replica.storage.part_codec import ArrowCodec
+from replica.storage.parts.part_codec import ArrowCodec
+from replica.storage.runtime.environment import Environment, Peer, QueryEngine
 
 COORDINATOR = "coordinator"
 

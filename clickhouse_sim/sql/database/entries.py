@@ -21,12 +21,12 @@ from clickhouse_sim.sql.servers import Servers
 from clickhouse_sim.sql.statements import parse_statement
 from replica.api.commands import Command, Definition, InsertOptions
 from replica.api.errors import IncorrectQuery
-from replica.ddl_queue.entry import DdlEntry
-from replica.ddl_queue.statements import Compiled
-from replica.metadata.stored_settings import clickhouse_defaults
-from replica.runtime.insert_memory import INSERT_MEMORY, Reservation
+from replica.cluster.ddl_queue.entry import DdlEntry
+from replica.cluster.ddl_queue.statements import Compiled
+from replica.definition.metadata.stored_settings import clickhouse_defaults
+from replica.definition.sql_engine.syntax import copied, parse, to_sql
 from replica.schema import TableSchema
-from replica.sql_engine.syntax import copied, parse, to_sql
+from replica.storage.runtime.insert_memory import INSERT_MEMORY, Reservation
 
 _ALREADY_APPLIED = ("data_type_default_nullable", "create_if_not_exists")
 _PERMISSIONS = ("allow_suspicious_", "allow_statistics", "allow_minmax_index", "allow_materialized_view_with_bad_")

@@ -11,9 +11,9 @@ from dataclasses import replace
 from clickhouse_sim.sql.context import Context
 from replica.api.commands import CreateTable, CreateView, Definition
 from replica.api.errors import BadArguments, IncorrectQuery, SupportIsDisabled, UnknownStorage
-from replica.database.metadata import is_replicated
-from replica.metadata.clauses import engine_name
-from replica.metadata.table_syntax import DEFAULT_REPLICA_NAME, DEFAULT_ZOOKEEPER_PATH
+from replica.cluster.database.metadata import is_replicated
+from replica.definition.metadata.clauses import engine_name
+from replica.definition.metadata.table_syntax import DEFAULT_REPLICA_NAME, DEFAULT_ZOOKEEPER_PATH
 
 _UUID = "database_replicated_allow_explicit_uuid"
 _ARGUMENTS = "database_replicated_allow_replicated_engine_arguments"

@@ -17,7 +17,7 @@ from replica.api.commands import (
     ReplacePartition,
 )
 from replica.api.errors import BadArguments
-from replica.database.refusals import MetadataChange, check_one_kind
+from replica.cluster.database.refusals import MetadataChange, check_one_kind
 
 
 def logging_database(step: Statement, parsed: Parsed, servers: Servers) -> str:

@@ -43,10 +43,10 @@ from replica.api.commands import (
 )
 from replica.api.commands.tables import REPLACEMENT_PREFIX
 from replica.api.errors import ClickHouseError, TableAlreadyExists
-from replica.database import metadata
-from replica.database.refusals import on_cluster_refusal
-from replica.runtime.insert_memory import INSERT_MEMORY
-from replica.sql_engine.syntax import to_sql
+from replica.cluster.database import metadata
+from replica.cluster.database.refusals import on_cluster_refusal
+from replica.definition.sql_engine.syntax import to_sql
+from replica.storage.runtime.insert_memory import INSERT_MEMORY
 
 _COLUMNS = (
     "shard String, replica String, status Enum8('OK' = 0, 'IN_PROGRESS' = 1, 'QUEUED' = 2, 'UNFINISHED' = 3), "

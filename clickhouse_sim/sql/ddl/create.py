@@ -44,9 +44,19 @@ from replica.api.errors import (
     NotImplementedInModel,
     UnknownDatabaseEngine,
 )
-from replica.metadata.table_syntax import KEYS, columns_of, comment_of
+from replica.definition.metadata.table_syntax import KEYS, columns_of, comment_of
+from replica.definition.sql_engine.syntax import (
+    Node,
+    children,
+    copied,
+    name_parts,
+    parse,
+    settings_of,
+    string_of,
+    to_sql,
+    walk,
+)
 from replica.protocol.quoting import backquote, string_literal
-from replica.sql_engine.syntax import Node, children, copied, name_parts, parse, settings_of, string_of, to_sql, walk
 
 _UNSUPPORTED = {
     "is_window_view": "WINDOW VIEW is not supported: use a materialized view",

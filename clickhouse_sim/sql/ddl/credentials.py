@@ -5,7 +5,7 @@ from __future__ import annotations
 from clickhouse_sim.access.redaction import HIDDEN, is_secret, without_passwords
 from clickhouse_sim.sql.ddl.declared import is_declared
 from replica.api.errors import SqlSyntaxError
-from replica.sql_engine.syntax import Node, children, parse, parse_expressions, string_node, to_sql, walk
+from replica.definition.sql_engine.syntax import Node, children, parse, parse_expressions, string_node, to_sql, walk
 
 _EXECUTED = ("query", "where", "invalidate_query")  # in SOURCE(CLICKHOUSE(…))
 

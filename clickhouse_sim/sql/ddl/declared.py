@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from clickhouse_sim.sql.references import identifier
 from replica.api.commands import DECLARED_ENGINES, DICTIONARY_TABLE, TABLE_FUNCTIONS
-from replica.sql_engine.syntax import Node, walk
+from replica.definition.sql_engine.syntax import Node, walk
 
 DECLARED_DATABASES = (
     *("PostgreSQL", "MaterializedPostgreSQL", "MySQL", "MaterializedMySQL", "SQLite", "DataLakeCatalog", "Iceberg"),

@@ -10,13 +10,13 @@ from clickhouse_sim.sql.query_settings import checked_settings
 from clickhouse_sim.sql.references import qualify, table_references
 from replica.api.commands import ColumnDefinition, CreateMemoryTable, CreateSpecialTable
 from replica.api.errors import BadArguments
-from replica.metadata.clauses import qualified
-from replica.metadata.shadow_table import normalised
+from replica.definition.metadata.clauses import qualified
+from replica.definition.metadata.shadow_table import normalised
+from replica.definition.sql_engine.engine import ENGINE
+from replica.definition.sql_engine.guard import check_access
+from replica.definition.sql_engine.rows import assignments
+from replica.definition.sql_engine.syntax import Node, children, copied, parse, settings_of, string_of, to_sql, walk
 from replica.protocol.quoting import backquote
-from replica.sql_engine.engine import ENGINE
-from replica.sql_engine.guard import check_access
-from replica.sql_engine.rows import assignments
-from replica.sql_engine.syntax import Node, children, copied, parse, settings_of, string_of, to_sql, walk
 
 _THIS_SERVER = ("localhost", "127.0.0.1", "::1")
 _NO_SOURCE = "CREATE DICTIONARY d (k UInt64) PRIMARY KEY k SOURCE(NULL()) LAYOUT(DIRECT())"

@@ -5,7 +5,7 @@ from __future__ import annotations
 from clickhouse_sim.sql.context import Context
 from replica.api.commands import DropDatabase, DropTable
 from replica.api.errors import NotImplementedInModel
-from replica.sql_engine.syntax import Node
+from replica.definition.sql_engine.syntax import Node
 
 SYNCHRONOUS_DROP = "database_atomic_wait_for_drop_and_detach_synchronously"
 

@@ -20,9 +20,9 @@ from replica.api.commands.entities import (
     Right,
 )
 from replica.api.errors import NotImplementedInModel
-from replica.metadata.rights import has_parameter
+from replica.definition.metadata.rights import has_parameter
+from replica.definition.sql_engine.syntax import Node, formatted, parse
 from replica.protocol.quoting import backquote, string_literal, unescape
-from replica.sql_engine.syntax import Node, formatted, parse
 
 _KINDS = "USER|ROLE|QUOTA|SETTINGS PROFILE|WORKLOAD|RESOURCE|NAMED COLLECTION|FUNCTION|ROW POLICY|MASKING POLICY"
 _NAME = r"(?:\w+|`(?:[^`\\]|\\.)*`|'(?:[^'\\]|\\.)*')(?:@(?:\w+|'[^']*'|`[^`]*`))?"

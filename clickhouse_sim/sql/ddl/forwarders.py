@@ -15,10 +15,10 @@ from replica.api.errors import (
     TypeMismatch,
     error_class,
 )
-from replica.metadata.distributed import check_settings
-from replica.metadata.shadow_table import normalised
-from replica.metadata.table_syntax import KEYS, columns_of
-from replica.sql_engine.syntax import (
+from replica.definition.metadata.distributed import check_settings
+from replica.definition.metadata.shadow_table import normalised
+from replica.definition.metadata.table_syntax import KEYS, columns_of
+from replica.definition.sql_engine.syntax import (
     Node,
     children,
     name_parts,

@@ -13,10 +13,10 @@ from clickhouse_sim.sql.query.server_functions import replace_call
 from clickhouse_sim.sql.servers import Servers
 from replica.api.commands.entities import CreateEntities, DropEntities
 from replica.api.errors import BadArguments, NumberOfArgumentsDoesntMatch, error_class
-from replica.sql_engine.engine import connect
-from replica.sql_engine.functions import built_in_functions
-from replica.sql_engine.guard import called_functions
-from replica.sql_engine.syntax import (
+from replica.definition.sql_engine.engine import connect
+from replica.definition.sql_engine.functions import built_in_functions
+from replica.definition.sql_engine.guard import called_functions
+from replica.definition.sql_engine.syntax import (
     Node,
     children,
     copied,

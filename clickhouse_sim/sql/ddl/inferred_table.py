@@ -9,7 +9,7 @@ from clickhouse_sim.sql.servers import Servers
 from replica.api.errors import TableAlreadyExists
 from replica.protocol.quoting import backquote, backquote_if_needed, string_literal
 from replica.schema import TableSchema
-from replica.storage.file_names import escape_for_file_name
+from replica.storage.parts.file_names import escape_for_file_name
 
 _LINE_WIDTH = 100
 # Unquoted, these words begin another clause of CREATE TABLE.

@@ -10,12 +10,12 @@ from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.script import tokens
 from replica.api.commands import ColumnDefinition, CreateTable, TableDefinition
 from replica.api.errors import ClickHouseError, SqlSyntaxError
-from replica.expression import compile_expression
-from replica.metadata.shadow_table import SUSPICIOUS_TYPES
-from replica.metadata.table_structure import TableStructure
+from replica.definition.expression import compile_expression
+from replica.definition.metadata.shadow_table import SUSPICIOUS_TYPES
+from replica.definition.metadata.table_structure import TableStructure
+from replica.definition.sql_engine.syntax import Node, parse
 from replica.protocol.quoting import backquote
 from replica.schema.types import Kind
-from replica.sql_engine.syntax import Node, parse
 
 _CREATE_TABLE = re.compile(r"(CREATE|ATTACH)\s+(OR\s+REPLACE\s+)?TABLE\b", re.IGNORECASE)
 _ELEMENT_KEYWORDS = ("INDEX", "CONSTRAINT", "PROJECTION")

@@ -6,7 +6,7 @@ from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.references import table_references
 from replica.api.commands import CreatePlainView
 from replica.api.errors import NotImplementedInModel
-from replica.sql_engine.syntax import Node, to_sql, walk
+from replica.definition.sql_engine.syntax import Node, to_sql, walk
 
 
 def is_parameterized(tree: Node) -> bool:

@@ -7,7 +7,7 @@ from dataclasses import fields
 from clickhouse_sim.sql.references import identifier
 from replica.api.commands import CreateRefreshableView, CreateView, Interval, Refresh
 from replica.api.errors import BadArguments, NotImplementedInModel, UnknownSetting
-from replica.sql_engine.syntax import Node, children, copied, name_parts, to_sql
+from replica.definition.sql_engine.syntax import Node, children, copied, name_parts, to_sql
 
 _KEYS = {"type", "children", "schedule_kind", "period", "offset", "spread", "settings", "dependencies", "append"}
 _SETTINGS = ("refresh_retries", "refresh_retry_initial_backoff_ms", "refresh_retry_max_backoff_ms")

@@ -17,13 +17,13 @@ from replica.api.commands import (
     ListTables,
 )
 from replica.api.errors import BadArguments, NotImplementedInModel, NumberOfArgumentsDoesntMatch, error_class
-from replica.metadata.clauses import elements_text
-from replica.metadata.merge_patterns import merged_tables
-from replica.metadata.table_syntax import KEYS
+from replica.definition.metadata.clauses import elements_text
+from replica.definition.metadata.merge_patterns import merged_tables
+from replica.definition.metadata.table_syntax import KEYS
+from replica.definition.sql_engine.engine import connect
+from replica.definition.sql_engine.rows import describe
+from replica.definition.sql_engine.syntax import Node, children, settings_of, string_node, string_of, to_sql, walk
 from replica.protocol.quoting import string_literal
-from replica.sql_engine.engine import connect
-from replica.sql_engine.rows import describe
-from replica.sql_engine.syntax import Node, children, settings_of, string_node, string_of, to_sql, walk
 
 SPECIAL_ENGINES = ("Merge", "Join", "Set", "KeeperMap")
 JOIN_SETTINGS = (

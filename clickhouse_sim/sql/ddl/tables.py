@@ -40,18 +40,27 @@ from replica.api.errors import (
     UnknownStorage,
     error_class,
 )
-from replica.expression.settings import is_function_setting
-from replica.metadata.clauses import column_text
-from replica.metadata.merge_patterns import merged_tables
-from replica.metadata.settings import is_table_setting, shapes_definition
-from replica.metadata.shadow_table import normalised
-from replica.metadata.stored_settings import clickhouse_defaults
-from replica.metadata.table_syntax import KEYS, table_definition
+from replica.definition.expression.settings import is_function_setting
+from replica.definition.metadata.clauses import column_text
+from replica.definition.metadata.merge_patterns import merged_tables
+from replica.definition.metadata.settings import is_table_setting, shapes_definition
+from replica.definition.metadata.shadow_table import normalised
+from replica.definition.metadata.stored_settings import clickhouse_defaults
+from replica.definition.metadata.table_syntax import KEYS, table_definition
+from replica.definition.sql_engine.syntax import (
+    Node,
+    children,
+    parse,
+    settings_of,
+    string_node,
+    string_of,
+    to_sql,
+    walk,
+)
 from replica.protocol.configured import Configured
 from replica.protocol.time_zone import SERVER_ZONE
 from replica.schema import parse_type
 from replica.schema.types.moments import uses_server_zone
-from replica.sql_engine.syntax import Node, children, parse, settings_of, string_node, string_of, to_sql, walk
 
 _LOG_ENGINES = ("Log", "TinyLog", "StripeLog")
 _VALIDATION_SETTINGS = (

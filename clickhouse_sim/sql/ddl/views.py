@@ -7,10 +7,10 @@ from clickhouse_sim.sql.ddl.tables import fold_arguments, parse_storing_table
 from clickhouse_sim.sql.references import table_references
 from replica.api.commands import ColumnDefinition, CreateMemoryTable, CreatePlainView, CreateView
 from replica.api.errors import BadArguments, NotImplementedInModel, ThereIsNoColumn
-from replica.metadata.shadow_table import normalised
-from replica.metadata.table_syntax import columns_of
+from replica.definition.metadata.shadow_table import normalised
+from replica.definition.metadata.table_syntax import columns_of
+from replica.definition.sql_engine.syntax import Node, children, to_sql
 from replica.protocol.quoting import backquote, string_literal
-from replica.sql_engine.syntax import Node, children, to_sql
 
 
 def parse_materialized_view(tree: Node, context: Context) -> CreateView:

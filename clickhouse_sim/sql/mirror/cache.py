@@ -18,13 +18,13 @@ from clickhouse_sim.sql.mirror.objects import ABSENT, Mirrored
 from clickhouse_sim.sql.mirror.part_folders import PartFolder, attach_statement, attaching, batches, write_parts
 from clickhouse_sim.sql.references import TableName
 from replica.api.errors import ClickHouseError, TooManySimultaneousQueries
+from replica.definition.sql_engine.configuration import WITH_TABLES
+from replica.definition.sql_engine.connection import ChildConnection
+from replica.definition.sql_engine.engine import ENGINE, SqlEngine
+from replica.definition.sql_engine.port import Connection
+from replica.definition.sql_engine.process import EngineProcess
+from replica.definition.sql_engine.rows import ANY_TYPE, insert_blocks
 from replica.protocol.quoting import backquote
-from replica.sql_engine.configuration import WITH_TABLES
-from replica.sql_engine.connection import ChildConnection
-from replica.sql_engine.engine import ENGINE, SqlEngine
-from replica.sql_engine.port import Connection
-from replica.sql_engine.process import EngineProcess
-from replica.sql_engine.rows import ANY_TYPE, insert_blocks
 
 Objects = Mapping[TableName, Mirrored]
 """In the order of creation. A database has an empty table name."""

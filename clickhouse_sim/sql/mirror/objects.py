@@ -9,9 +9,9 @@ from functools import cached_property
 
 import pyarrow as pa
 
+from replica.definition.sql_engine.rows import arrow_stream
 from replica.protocol.part_name import PartName
 from replica.schema import Column, TableSchema, parse_type
-from replica.sql_engine.rows import arrow_stream
 
 _NO_ROWS = TableSchema((Column("dummy", parse_type("UInt8")),))
 

@@ -18,9 +18,9 @@ import pyarrow as pa
 
 from clickhouse_sim.sql.mirror.objects import Mirrored, Part
 from replica.api.errors import ClickHouseError
-from replica.sql_engine.port import Connection
-from replica.sql_engine.rows import insert_blocks
-from replica.storage.row_mask import ROW_EXISTS
+from replica.definition.sql_engine.port import Connection
+from replica.definition.sql_engine.rows import insert_blocks
+from replica.storage.parts.row_mask import ROW_EXISTS
 
 SCRATCH_DATABASE = "`@chsim`"
 

@@ -15,9 +15,9 @@ from typing import Any, TypeVar
 
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.query.usage import STRUCTURE_NODES, are_harmless
+from replica.definition.sql_engine.port import Output
+from replica.definition.sql_engine.syntax import Node, children, parse, string_of, walk
 from replica.protocol.time_zone import SERVER_ZONE
-from replica.sql_engine.port import Output
-from replica.sql_engine.syntax import Node, children, parse, string_of, walk
 
 T = TypeVar("T")
 

@@ -12,7 +12,7 @@ from clickhouse_sim.sql.query.sources import Source
 from clickhouse_sim.sql.references import Reference
 from clickhouse_sim.sql.znode_paths import ZOOKEEPER, path_expressions
 from replica.api.errors import ClickHouseError, NotImplementedInModel
-from replica.sql_engine.syntax import Node, children, parse, string_of, to_sql
+from replica.definition.sql_engine.syntax import Node, children, parse, string_of, to_sql
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,10 +9,10 @@ import pyarrow as pa
 from clickhouse_sim.sql.mirror.objects import Mirrored
 from clickhouse_sim.sql.query.usage import needed_columns
 from clickhouse_sim.sql.references import TableName
-from replica.expression.engine_evaluator import without_lookup
+from replica.definition.expression.engine_evaluator import without_lookup
+from replica.definition.sql_engine.syntax import children, parse, to_sql
 from replica.protocol.quoting import backquote, string_literal
 from replica.schema import Column, TableSchema, parse_type
-from replica.sql_engine.syntax import children, parse, to_sql
 
 _LAYOUTS = {"cache": "hashed", "ssd_cache": "hashed", "direct": "hashed"}
 

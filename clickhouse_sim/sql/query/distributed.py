@@ -18,8 +18,8 @@ from clickhouse_sim.sql.references import Reference, TableName, identifier, is_l
 from clickhouse_sim.sql.setting_rules import refuse_settings
 from clickhouse_sim.sql.znode_paths import ZOOKEEPER
 from replica.api.errors import NotImplementedInModel
+from replica.definition.sql_engine.syntax import Node, children, string_node, to_sql
 from replica.protocol.quoting import backquote, string_literal
-from replica.sql_engine.syntax import Node, children, string_node, to_sql
 
 SHARD_NUM = "_shard_num"
 TIE_BREAK = "_chsim_tie_break"  # the alias of a row number that only orders ties, so that any numbering is right

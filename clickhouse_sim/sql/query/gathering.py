@@ -16,11 +16,11 @@ from clickhouse_sim.sql.query.system_views import is_built_in
 from clickhouse_sim.sql.query.usage import needed_columns
 from clickhouse_sim.sql.references import TableName
 from replica.api.errors import NotImplementedInModel
+from replica.definition.sql_engine.port import Connection
+from replica.definition.sql_engine.rows import describe
+from replica.definition.sql_engine.syntax import Node, parse, parse_expressions, walk
 from replica.protocol.quoting import backquote
 from replica.schema import Column, TableSchema, parse_type
-from replica.sql_engine.port import Connection
-from replica.sql_engine.rows import describe
-from replica.sql_engine.syntax import Node, parse, parse_expressions, walk
 
 Stage = Callable[[Node, Context, Source], AbstractContextManager[tuple[Connection, str]]]
 

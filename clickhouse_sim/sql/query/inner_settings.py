@@ -8,7 +8,7 @@ from clickhouse_sim.sql.query_settings import select_settings
 from clickhouse_sim.sql.references import Reference
 from clickhouse_sim.sql.session import PROFILE, parse_change
 from replica.api.errors import NotImplementedInModel
-from replica.sql_engine.syntax import (
+from replica.definition.sql_engine.syntax import (
     Node,
     string_node,
     walk,

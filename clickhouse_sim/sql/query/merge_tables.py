@@ -10,13 +10,13 @@ from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.sql.temporary.names import TEMPORARY_DATABASE
 from replica.api.commands import ListTables
 from replica.api.errors import BadArguments, NotImplementedInModel
-from replica.metadata.merge_patterns import matching_tables
-from replica.protocol.quoting import string_literal
-from replica.sql_engine.syntax import (
+from replica.definition.metadata.merge_patterns import matching_tables
+from replica.definition.sql_engine.syntax import (
     Node,
     children,
     string_node,
 )
+from replica.protocol.quoting import string_literal
 
 
 def matched_tables(call: Node, source: Source, database: str, constant: Callable[[Node], str]) -> list[TableName]:

@@ -13,8 +13,8 @@ from clickhouse_sim.formats.native.block import Block, blocks_in
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.query.result import is_streamable
 from replica.api.errors import NotImplementedInModel
-from replica.sql_engine.port import Connection, Output
-from replica.sql_engine.rows import describe
+from replica.definition.sql_engine.port import Connection, Output
+from replica.definition.sql_engine.rows import describe
 
 _BINARY_TYPES = "output_format_native_encode_types_in_binary_format"
 

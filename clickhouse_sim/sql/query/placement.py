@@ -29,11 +29,11 @@ from replica.api.errors import (
     UnknownDatabase,
     UnknownTable,
 )
+from replica.definition.sql_engine.port import PRIVATE_MARK
+from replica.definition.sql_engine.syntax import Node, parse, parse_expressions, to_sql
 from replica.protocol.quoting import string_literal
 from replica.schema import Column, TableSchema, parse_type
 from replica.schema.virtual_columns import VIRTUAL_COLUMNS
-from replica.sql_engine.port import PRIVATE_MARK
-from replica.sql_engine.syntax import Node, parse, parse_expressions, to_sql
 
 _MAX_DEPTH = 32
 _SHARD_NUM = Column(SHARD_NUM, parse_type("UInt32"), "1", "ALIAS")

@@ -28,9 +28,9 @@ from clickhouse_sim.sql.query.usage import mentioned_names, only_counts, takes_a
 from clickhouse_sim.sql.references import Reference, TableName, lookups, possible_tables, references, requalify
 from replica.api.commands import DECLARED_ENGINES
 from replica.api.errors import UnknownDatabase, UnknownFunction, UnknownTable
-from replica.sql_engine.guard import check_access
-from replica.sql_engine.port import PRIVATE_MARK
-from replica.sql_engine.syntax import Node, parse, parse_expressions, settings_of, walk
+from replica.definition.sql_engine.guard import check_access
+from replica.definition.sql_engine.port import PRIVATE_MARK
+from replica.definition.sql_engine.syntax import Node, parse, parse_expressions, settings_of, walk
 
 
 class Plan:

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pyarrow as pa
 
+from replica.definition.sql_engine.engine import connect
+from replica.definition.sql_engine.rows import describe
 from replica.schema import Column, TableSchema, conform, parse_type
 from replica.schema.readable import TYPE_KEY
-from replica.sql_engine.engine import connect
-from replica.sql_engine.rows import describe
 
 
 def typed_rows(rows: pa.Table) -> tuple[pa.Table, TableSchema]:

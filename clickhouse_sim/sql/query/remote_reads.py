@@ -15,8 +15,8 @@ from clickhouse_sim.sql.query.scopes import Scopes
 from clickhouse_sim.sql.query.shards import Remote, chosen_servers, distributed_table, remote_of
 from clickhouse_sim.sql.query.sources import Source, reads_rows
 from clickhouse_sim.sql.references import Reference, TableName
+from replica.definition.sql_engine.syntax import Node, walk
 from replica.schema import TableSchema
-from replica.sql_engine.syntax import Node, walk
 
 
 @dataclass(frozen=True, slots=True)

@@ -17,8 +17,8 @@ from clickhouse_sim.sql.query.constant_results import remembered
 from clickhouse_sim.sql.query.sources import Source
 from clickhouse_sim.sql.query.staging import TOTALS_MARK, staged
 from clickhouse_sim.sql.result_values import answer_text
-from replica.sql_engine.port import Connection, Output
-from replica.sql_engine.syntax import Node, copied, parse
+from replica.definition.sql_engine.port import Connection, Output
+from replica.definition.sql_engine.syntax import Node, copied, parse
 
 T = TypeVar("T")
 

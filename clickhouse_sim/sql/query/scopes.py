@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from clickhouse_sim.sql.query.usage import mentioned_names
-from replica.sql_engine.syntax import Node, children, copied, subtrees, to_sql, walk
+from replica.definition.sql_engine.syntax import Node, children, copied, subtrees, to_sql, walk
 
 
 class Scopes:

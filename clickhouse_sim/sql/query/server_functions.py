@@ -11,9 +11,8 @@ from clickhouse_sim.sql.query.sources import SYSTEM, Source
 from clickhouse_sim.sql.query_settings import INSERT_SETTINGS, canonical_name, select_settings, setting_type
 from clickhouse_sim.sql.references import TableName
 from replica.api.errors import NoElementsInConfig, NotImplementedInModel
-from replica.protocol.quoting import string_literal
-from replica.sql_engine.engine import connect
-from replica.sql_engine.syntax import (
+from replica.definition.sql_engine.engine import connect
+from replica.definition.sql_engine.syntax import (
     Node,
     children,
     parse_expressions,
@@ -24,6 +23,7 @@ from replica.sql_engine.syntax import (
     to_sql,
     walk,
 )
+from replica.protocol.quoting import string_literal
 
 _HOST = ("hostname", "fqdn", "fullhostname", "displayname")
 _USER = ("currentuser", "user", "current_user")

@@ -31,8 +31,8 @@ from clickhouse_sim.sql.references import (
 )
 from clickhouse_sim.sql.temporary.names import TEMPORARY_DATABASE
 from replica.api.errors import DistributedInJoinSubqueryDenied, NotImplementedInModel, UnknownDatabase, UnknownTable
-from replica.sql_engine.rows import describe
-from replica.sql_engine.syntax import (
+from replica.definition.sql_engine.rows import describe
+from replica.definition.sql_engine.syntax import (
     Node,
     children,
     copied,

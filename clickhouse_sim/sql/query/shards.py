@@ -21,10 +21,10 @@ from replica.api.errors import (
     UnknownDatabase,
     UnknownTable,
 )
-from replica.metadata.distributed import distributed_engine
+from replica.definition.metadata.distributed import distributed_engine
+from replica.definition.sql_engine.syntax import Node, children, to_sql
 from replica.protocol.topology import Shard
 from replica.schema import TableSchema
-from replica.sql_engine.syntax import Node, children, to_sql
 
 _MAX_DELAY_SECONDS = "300"
 _OF_BALANCING = ("load_balancing", "distributed_replica_")

@@ -19,13 +19,13 @@ from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.sql.servers import Member, Replica, Servers
 from replica.api.commands import ColumnDefinition, DescribeStorage, DescribeTable, ListParts
 from replica.api.errors import NotImplementedInModel, UnknownTable
-from replica.expression.settings import Settings
+from replica.definition.expression.settings import Settings
+from replica.definition.sql_engine.rows import arrow_stream
 from replica.protocol.part_name import PartName
 from replica.schema import TableSchema, conform
 from replica.schema.queue_columns import with_queue_columns
 from replica.schema.virtual_columns import PART
-from replica.sql_engine.rows import arrow_stream
-from replica.storage.row_mask import with_mask
+from replica.storage.parts.row_mask import with_mask
 
 SYSTEM = "system"
 

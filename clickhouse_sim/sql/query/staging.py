@@ -18,15 +18,15 @@ from clickhouse_sim.sql.query.usage import rows_for_limit
 from clickhouse_sim.sql.query_settings import select_settings
 from clickhouse_sim.sql.references import TableName, references
 from replica.api.errors import ClickHouseError, NoSuchDataPart
-from replica.protocol.quoting import backquote
-from replica.sql_engine.configuration import WITH_TABLES
-from replica.sql_engine.port import Connection
-from replica.sql_engine.rows import assignments
-from replica.sql_engine.syntax import (
+from replica.definition.sql_engine.configuration import WITH_TABLES
+from replica.definition.sql_engine.port import Connection
+from replica.definition.sql_engine.rows import assignments
+from replica.definition.sql_engine.syntax import (
     Node,
     copied,
     to_sql,
 )
+from replica.protocol.quoting import backquote
 
 TOTALS_MARK = " /* totals */"
 """Ends the SQL if the result may have totals, which can come from a view."""

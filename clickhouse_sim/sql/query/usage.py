@@ -8,9 +8,9 @@ from collections.abc import Collection, Mapping
 from functools import lru_cache
 
 from clickhouse_sim.sql.query_settings import select_settings
-from replica.expression.settings import is_function_setting
+from replica.definition.expression.settings import is_function_setting
+from replica.definition.sql_engine.syntax import Node, children, walk
 from replica.schema import TableSchema
-from replica.sql_engine.syntax import Node, children, walk
 
 STRUCTURE_NODES = {"SelectWithUnionQuery", "SelectQuery", "ExpressionList", "TablesInSelectQuery"}
 _TABLE = {"TablesInSelectQueryElement", "TableExpression", "TableIdentifier"}

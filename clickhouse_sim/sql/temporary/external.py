@@ -16,12 +16,12 @@ from clickhouse_sim.sql.session import ContextChange, Session, checked_changes
 from clickhouse_sim.sql.temporary.names import TEMPORARY_DATABASE
 from replica.api.commands import ColumnDefinition, CreateMemoryTable
 from replica.api.errors import BadArguments, ClickHouseError
-from replica.metadata.table_structure import compile_schema
+from replica.definition.metadata.table_structure import compile_schema
+from replica.definition.sql_engine.engine import connect
+from replica.definition.sql_engine.rows import describe
 from replica.protocol.quoting import backquote, string_literal
-from replica.runtime.insert_memory import INSERT_MEMORY, Reservation
 from replica.schema import TableSchema
-from replica.sql_engine.engine import connect
-from replica.sql_engine.rows import describe
+from replica.storage.runtime.insert_memory import INSERT_MEMORY, Reservation
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,7 +8,7 @@ from __future__ import annotations
 from clickhouse_sim.sql.context import Context, name_at
 from clickhouse_sim.sql.references import identifier, references
 from replica.api.errors import BadDatabaseForTemporaryTable, IncorrectQuery, NotImplementedInModel
-from replica.sql_engine.syntax import Node, name_parts
+from replica.definition.sql_engine.syntax import Node, name_parts
 
 TEMPORARY_DATABASE = "_temporary_and_external_tables"
 

@@ -14,7 +14,7 @@ from clickhouse_sim.sql.servers import BlockSink, Member, Replica, Servers
 from clickhouse_sim.sql.temporary.names import TEMPORARY_DATABASE
 from clickhouse_sim.sql.temporary.tables import TemporaryTables
 from replica.api.commands import Command, InsertOptions, ListTables
-from replica.expression.defaults import with_columns
+from replica.definition.expression.defaults import with_columns
 from replica.schema import TableSchema, conform
 
 

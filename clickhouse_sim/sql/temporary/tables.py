@@ -34,12 +34,12 @@ from replica.api.errors import (
     UnknownTable,
 )
 from replica.dedup.mode import Deduplication
-from replica.expression import rows_to_store
-from replica.expression.defaults import with_columns
-from replica.metadata.clauses import described_column, engine_name
-from replica.metadata.create_statement import create_table_query, laid_out
-from replica.metadata.system_columns import column_rows
-from replica.metadata.table_structure import compile_schema
+from replica.definition.expression import rows_to_store
+from replica.definition.expression.defaults import with_columns
+from replica.definition.metadata.clauses import described_column, engine_name
+from replica.definition.metadata.create_statement import create_table_query, laid_out
+from replica.definition.metadata.system_columns import column_rows
+from replica.definition.metadata.table_structure import compile_schema
 from replica.schema import TableSchema, conform
 
 

@@ -14,7 +14,7 @@ from clickhouse_sim.sql.script import next_statement, substitute, tokens
 from clickhouse_sim.verify.history.facts import Facts
 from clickhouse_sim.verify.history.scope import CURRENT_TIME
 from replica.api.errors import AccessDenied, ClickHouseError
-from replica.sql_engine.syntax import Node, children, name_parts, parse, settings_of, string_of, walk
+from replica.definition.sql_engine.syntax import Node, children, name_parts, parse, settings_of, string_of, walk
 
 _KINDS = {
     f"{name}Query": kind

@@ -7,9 +7,9 @@ from contextlib import suppress
 
 from clickhouse_sim.access.redaction import redacted
 from replica.api.errors import ClickHouseError
+from replica.definition.sql_engine.syntax import Node, children, copied, parse, to_sql, walk
 from replica.protocol.plurals import counted
 from replica.protocol.quoting import abbreviated
-from replica.sql_engine.syntax import Node, children, copied, parse, to_sql, walk
 
 RunQuery = Callable[[str], Sequence[object]]
 """Returns the values of all rows, one row after the other. Raises ClickHouseError."""

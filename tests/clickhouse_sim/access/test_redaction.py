@@ -22,7 +22,7 @@ from clickhouse_sim.sql.statements import first_words
 from clickhouse_sim.testing import ThrowawayCluster
 from clickhouse_sim.verify.options import Options
 from replica.api.errors import ClickHouseError
-from replica.sql_engine.engine import connect
+from replica.definition.sql_engine.engine import connect
 
 
 @pytest.fixture(autouse=True)

@@ -16,8 +16,8 @@ from clickhouse_sim.sql.query_settings import INSERT_SETTINGS, insert_options
 from clickhouse_sim.sql.statements import parse_statements
 from replica.api.commands import InsertOptions
 from replica.api.errors import BadArguments, CannotParseText, ClickHouseError
-from replica.metadata.settings import SETTINGS, MergeTreeSettings, ServerSettings
-from replica.metadata.table_structure import TableStructure
+from replica.definition.metadata.settings import SETTINGS, MergeTreeSettings, ServerSettings
+from replica.definition.metadata.table_structure import TableStructure
 from scripts.cli_reference import commands
 from tests.support.paths import ROOT
 

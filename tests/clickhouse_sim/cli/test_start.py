@@ -60,7 +60,10 @@ def test_the_help_of_a_command_imports_click_and_nothing_heavy(arguments: list[s
 def test_the_sql_client_does_not_import_the_server():
     code = "import sys, clickhouse_sim.cli.actions.sql; print(*sys.modules)"
     done = subprocess.run([sys.executable, "-c", code], cwd=ROOT, capture_output=True, text=True, check=True)
-    assert set(done.stdout.split()) & {"replica.state", "replica.keeper", "pyarrow.parquet"} == set()
+    assert (
+        set(done.stdout.split()) & {"replica.replication.state", "replica.replication.keeper", "pyarrow.parquet"}
+        == set()
+    )
 
 
 def test_the_reference_and_the_help_page_are_those_of_the_code() -> None:

@@ -11,7 +11,7 @@ from coordinator.core import requests as ask
 from coordinator.core.processor import Processor
 from replica.api.causes import caused_by
 from replica.api.commands import InsertOptions
-from replica.telemetry import zookeeper_log
+from replica.storage.telemetry import zookeeper_log
 from tests.support.served_cluster import serving
 
 OP_NUMS = {"Delete": "Remove", "SetData": "Set", "GetData": "Get", "GetChildren": "List"}

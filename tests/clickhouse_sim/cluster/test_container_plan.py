@@ -34,7 +34,7 @@ from clickhouse_sim.cluster.folder import ClusterFolder
 from clickhouse_sim.cluster.runtime import Condition
 from clickhouse_sim.cluster.settings import Backend, Settings
 from coordinator.service.server import CoordinatorServer
-from replica.service.flight_endpoint import Endpoint
+from replica.server.service.flight_endpoint import Endpoint
 from tests.support.fake_engine import FakeEngine
 from tests.support.paths import ROOT
 

@@ -7,7 +7,7 @@ import pytest
 from clickhouse_sim.cluster.errors import ClusterError
 from clickhouse_sim.cluster.folder import ClusterFolder
 from clickhouse_sim.cluster.settings import Settings, decode_settings, encode_settings
-from replica.storage.versioned_json import NewerFormat
+from replica.storage.parts.versioned_json import NewerFormat
 from tests.support.damage import every_damage
 
 SETTINGS = Settings(3, 6.5, 2181, server_settings={"background_pool_size": "2"})

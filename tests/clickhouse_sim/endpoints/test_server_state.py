@@ -19,8 +19,8 @@ from clickhouse_sim.endpoints.running_queries import RunningQueries
 from clickhouse_sim.sql.cancellation import Cancellation
 from clickhouse_sim.sql.context import Context
 from replica.api.errors import SessionIsLocked, SessionNotFound, TooManySimultaneousQueries
-from replica.runtime.clock import WallClock
-from replica.telemetry.query_log import QueryLog
+from replica.storage.runtime.clock import WallClock
+from replica.storage.telemetry.query_log import QueryLog
 
 
 def test_a_session_expires_only_while_idle():

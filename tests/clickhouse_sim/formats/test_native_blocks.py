@@ -9,7 +9,7 @@ import pytest
 from clickhouse_sim.formats.native.binary import Reader, strings, varints
 from clickhouse_sim.formats.native.block import Block, EncodedColumn, blocks_in, read_block
 from replica.api.errors import CannotReadAllData, ClickHouseError
-from replica.sql_engine.engine import connect
+from replica.definition.sql_engine.engine import connect
 from tests.support.fuzzing import RUNS, mutations
 from tests.support.native import SAMPLES
 

@@ -10,7 +10,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from clickhouse_sim.cli.main import main
-from replica.sql_engine.rows import arrow_stream
+from replica.definition.sql_engine.rows import arrow_stream
 from tests.support.paths import ROOT
 
 FILES = ROOT / "tests/data/files"

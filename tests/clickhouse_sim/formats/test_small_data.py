@@ -10,9 +10,9 @@ from clickhouse_sim.formats.staging import Staging
 from clickhouse_sim.sql.context import Context, network_profile
 from clickhouse_sim.sql.insert import parse_insert
 from replica.api.commands import ColumnDefinition
+from replica.definition.sql_engine.engine import connect
+from replica.definition.sql_engine.syntax import parse
 from replica.schema import TableSchema
-from replica.sql_engine.engine import connect
-from replica.sql_engine.syntax import parse
 
 COLUMNS = {
     "k": ("UInt8", "number"),

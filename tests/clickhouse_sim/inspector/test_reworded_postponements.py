@@ -5,9 +5,9 @@ import pytest
 from clickhouse_sim.inspector.sources.snapshot_file import save
 from replica.protocol.log_entry import EntryType, LogEntry, ReplacedPart, ReplaceRange
 from replica.protocol.part_name import PartName
-from replica.scheduling.postponement import Postponement
-from replica.scheduling.queue import ReplicationQueue
-from replica.scheduling.selection import Limits, select
+from replica.replication.scheduling.postponement import Postponement
+from replica.replication.scheduling.queue import ReplicationQueue
+from replica.replication.scheduling.selection import Limits, select
 from tests.support.inspected import NOW, Tree, get, merge, records
 
 REWORDED = "See queue-0000000007 and all_9_9_0."

@@ -5,7 +5,7 @@ from itertools import count
 import pytest
 
 from clickhouse_sim.simulation.scenarios.sql import wait
-from replica.engines.reads import Reads
+from replica.server.engines.reads import Reads
 from tests.support.sql_session import SqlSession
 
 MERGE_TREE = "ReplicatedMergeTree ORDER BY k"

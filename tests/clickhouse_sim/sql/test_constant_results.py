@@ -16,9 +16,9 @@ from clickhouse_sim.sql.query.sources import GivenSource
 from clickhouse_sim.sql.server_zone import holding_server_zone
 from clickhouse_sim.testing import ThrowawayCluster
 from replica.api.errors import BadArguments, QueryWasCancelled
+from replica.definition.sql_engine.connection import ChildConnection
+from replica.definition.sql_engine.syntax import parse
 from replica.protocol.configured import UserProfile
-from replica.sql_engine.connection import ChildConnection
-from replica.sql_engine.syntax import parse
 
 CONTEXT = Context(profile=CLICKHOUSE)
 SETTING = "SELECT value, changed, readonly, min, max FROM system.settings WHERE name = 'async_insert'"

@@ -6,7 +6,7 @@ import pytest
 
 from clickhouse_sim.sql.statements import parse_statements
 from replica.api.errors import TooDeepAst
-from replica.sql_engine.syntax import MAX_LEVELS
+from replica.definition.sql_engine.syntax import MAX_LEVELS
 from tests.support.sql_session import SqlSession
 
 TABLE = "CREATE TABLE t (k UInt32, d DateTime, {}) ENGINE = ReplicatedMergeTree {}"

@@ -7,8 +7,8 @@ import pytest
 
 from clickhouse_sim.testing import ThrowawayCluster
 from replica.api.errors import MemoryLimitExceeded
-from replica.metadata.settings import ServerSettings
-from replica.runtime.insert_memory import INSERT_MEMORY, InsertMemory
+from replica.definition.metadata.settings import ServerSettings
+from replica.storage.runtime.insert_memory import INSERT_MEMORY, InsertMemory
 from tests.support.http_cluster import HttpReplica
 
 MIB = 2**20

@@ -7,7 +7,7 @@ import pytest
 from clickhouse_sim.sql.inserted_table import parse_inserted_table
 from replica.api.commands import ColumnDefinition
 from replica.api.errors import ClickHouseError
-from replica.metadata.table_structure import TableStructure
+from replica.definition.metadata.table_structure import TableStructure
 
 SHOWN = r"""
 CREATE TABLE d.a UUID '00000000-0000-4000-8000-000000000001' ON CLUSTER '{cluster}'

@@ -14,7 +14,7 @@ from clickhouse_sim.sql.select import parse_select
 from clickhouse_sim.sql.servers import OneServer
 from clickhouse_sim.sql.session import Session
 from replica.api.errors import ClickHouseError
-from replica.sql_engine.engine import ENGINE
+from replica.definition.sql_engine.engine import ENGINE
 from tests.support.sql_session import SqlSession
 
 pytestmark = pytest.mark.slow

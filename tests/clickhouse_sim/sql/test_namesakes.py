@@ -4,7 +4,7 @@ import pytest
 
 from clickhouse_sim.sql.mirror.cache import MIRRORS
 from clickhouse_sim.testing import ThrowawayCluster
-from replica.sql_engine.engine import ENGINE
+from replica.definition.sql_engine.engine import ENGINE
 
 pytestmark = pytest.mark.slow
 

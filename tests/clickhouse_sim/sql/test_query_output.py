@@ -7,9 +7,9 @@ from clickhouse_sim.sql.query.result import QueryResult
 from clickhouse_sim.sql.query.sources import GivenSource
 from clickhouse_sim.testing import ThrowawayCluster
 from replica.api.errors import AccessDenied
-from replica.sql_engine.engine import connect
-from replica.sql_engine.guard import check_access
-from replica.sql_engine.syntax import parse
+from replica.definition.sql_engine.engine import connect
+from replica.definition.sql_engine.guard import check_access
+from replica.definition.sql_engine.syntax import parse
 
 BINARY_TYPES = {"output_format_binary_encode_types_in_binary_format": "1"}
 

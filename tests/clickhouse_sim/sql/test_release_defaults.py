@@ -6,11 +6,11 @@ import pytest
 
 from clickhouse_sim.sql.insert import THROW_IF_ASYNC_VIEW_DEDUPLICATION
 from clickhouse_sim.testing import ThrowawayCluster
-from replica.metadata.releases import CURRENT, RELEASES
-from replica.metadata.settings import SETTINGS
-from replica.sql_engine.engine import connect
-from replica.sql_engine.rows import create_table
-from tests.replica.sql_engine.test_rows import VALUES
+from replica.definition.metadata.releases import CURRENT, RELEASES
+from replica.definition.metadata.settings import SETTINGS
+from replica.definition.sql_engine.engine import connect
+from replica.definition.sql_engine.rows import create_table
+from tests.replica.definition.sql_engine.test_rows import VALUES
 from tests.support.http_cluster import HttpReplica
 
 pytestmark = pytest.mark.slow

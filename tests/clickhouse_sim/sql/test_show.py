@@ -13,9 +13,9 @@ from clickhouse_sim.sql.show import ExistsTable
 from clickhouse_sim.sql.statements import parse_statements
 from replica.api.commands import ColumnDefinition, Command, CreateTable, ShowCreateTable, from_json, to_json
 from replica.api.errors import SqlSyntaxError
-from replica.metadata.clauses import engine_full
-from replica.metadata.create_statement import canonical, create_table_query, laid_out
-from replica.metadata.table_structure import TableStructure
+from replica.definition.metadata.clauses import engine_full
+from replica.definition.metadata.create_statement import canonical, create_table_query, laid_out
+from replica.definition.metadata.table_structure import TableStructure
 
 CREATE = "CREATE TABLE t (a UInt64) ENGINE = ReplicatedMergeTree('/t', '{replica}') ORDER BY a"
 

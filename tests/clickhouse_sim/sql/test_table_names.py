@@ -3,7 +3,7 @@
 import pytest
 
 from replica.api.errors import ClickHouseError
-from replica.sql_engine.engine import SqlEngine
+from replica.definition.sql_engine.engine import SqlEngine
 from tests.support.sql_session import SqlSession
 
 SCHEMA = """

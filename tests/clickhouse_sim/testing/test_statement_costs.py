@@ -11,7 +11,7 @@ import pytest
 from clickhouse_sim.testing import ThrowawayCluster
 from coordinator.clients.local_service import LocalService
 from replica.api.errors import ClickHouseError
-from replica.sql_engine.connection import ChildConnection
+from replica.definition.sql_engine.connection import ChildConnection
 
 pytestmark = pytest.mark.slow
 

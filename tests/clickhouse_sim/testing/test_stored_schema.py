@@ -11,7 +11,7 @@ from clickhouse_sim.testing.pytest_plugin import chsim_cluster  # noqa: F401  # 
 from clickhouse_sim.testing.stored_schema import storable
 from replica.api.commands import Definition
 from replica.api.errors import BadArguments, ClickHouseError
-from replica.service.server import Server
+from replica.server.service.server import Server
 
 TABLE = "CREATE TABLE {} (id UInt64) ENGINE = ReplicatedMergeTree ORDER BY id;"
 SCHEMA = """

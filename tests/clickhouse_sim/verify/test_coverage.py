@@ -152,7 +152,7 @@ def test_only_a_job_log_may_have_rows_from_each_start(verify, program, verdict):
 
 
 def test_a_lagging_replica_may_execute_an_alter_on_cluster(verify, monkeypatch):
-    monkeypatch.setattr("replica.ddl_queue.worker._INITIATOR_FIRST_SECONDS", 3600)  # a client would time out
+    monkeypatch.setattr("replica.cluster.ddl_queue.worker._INITIATOR_FIRST_SECONDS", 3600)  # a client would time out
     program = "put('stage', 1, insert_quorum=2); put('stage', 2); run('SYSTEM SYNC REPLICA {} stage')\n"
     program += "run('ALTER TABLE events ON CLUSTER default REPLACE PARTITION tuple() FROM stage')"
     assert finding(default(verify, program.format(""), options="--faults lag")) == ("lost", "stale-read")

@@ -14,7 +14,7 @@ from clickhouse_sim.faults import catalog
 from clickhouse_sim.verify.backends.model import contents
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.verification import runs
-from replica.async_insert.queue import AsyncInserts
+from replica.replication.async_insert.queue import AsyncInserts
 from tests.clickhouse_sim.verify.programs import PASSED, PRELUDE, TABLE, finding
 
 pytestmark = pytest.mark.usefixtures("no_clock_tick")

@@ -7,7 +7,7 @@ from itertools import count
 import pytest
 
 from replica.protocol.log_entry import MERGE_TYPES
-from replica.service.server import Server
+from replica.server.service.server import Server
 from tests.clickhouse_sim.verify.programs import NATIVE, PASSED, TABLE, finding
 from tests.support.lag import slow_down
 

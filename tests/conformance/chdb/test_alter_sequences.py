@@ -6,7 +6,7 @@ import pytest
 
 from clickhouse_sim.testing import ThrowawayCluster
 from replica.api.errors import ClickHouseError
-from replica.sql_engine.engine import connect
+from replica.definition.sql_engine.engine import connect
 
 COLUMNS = "(k UInt32, a Int32, b Int64)"
 ROWS = "SELECT toString(arraySort(groupArray(formatRowNoNewline('TSKV', *) || toTypeName(tuple(*))))) FROM t"

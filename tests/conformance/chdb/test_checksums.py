@@ -9,7 +9,7 @@ from pathlib import Path
 import pyarrow as pa
 import pytest
 
-from replica.storage.checksums import FileChecksum, hash_of_files
+from replica.storage.parts.checksums import FileChecksum, hash_of_files
 
 pytestmark = pytest.mark.chdb
 

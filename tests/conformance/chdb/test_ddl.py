@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from replica.api.errors import ClickHouseError
-from replica.sql_engine.connection import engine_error
+from replica.definition.sql_engine.connection import engine_error
 from tests.support.sql_session import SqlSession
 
 pytestmark = [pytest.mark.chdb, pytest.mark.slow]

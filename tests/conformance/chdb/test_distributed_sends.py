@@ -12,7 +12,7 @@ from urllib.request import urlopen
 import pytest
 
 from clickhouse_sim.testing.cluster import ThrowawayCluster
-from replica.service.server import Server
+from replica.server.service.server import Server
 
 COLUMNS = "k Int64, v String DEFAULT 'initiator'"
 SMALL = "max_block_size = 2, min_insert_block_size_rows = 2, min_insert_block_size_bytes = 0"

@@ -4,7 +4,7 @@ import json
 
 from replica.api import errors
 from replica.api.errors import ClickHouseError
-from replica.sql_engine.engine import connect
+from replica.definition.sql_engine.engine import connect
 
 
 def test_names_match_codes():

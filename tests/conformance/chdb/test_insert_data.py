@@ -10,10 +10,10 @@ from clickhouse_sim.sql.selected import selected_blocks
 from replica.api.commands import ColumnDefinition
 from replica.dedup.block_id import block_id, insert_extension
 from replica.dedup.chunk_number import chunk_number
+from replica.definition.sql_engine.engine import connect
+from replica.definition.sql_engine.port import Connection
+from replica.definition.sql_engine.rows import column_list, create_table
 from replica.schema import TableSchema
-from replica.sql_engine.engine import connect
-from replica.sql_engine.port import Connection
-from replica.sql_engine.rows import column_list, create_table
 
 pytestmark = pytest.mark.chdb
 

@@ -9,13 +9,13 @@ from dataclasses import fields
 import pyarrow as pa
 import pytest
 
-from replica.expression import compile_key, sort_block
-from replica.merges.selector import PartToMerge, select_merge
-from replica.metadata.settings import MergeTreeSettings
+from replica.definition.expression import compile_key, sort_block
+from replica.definition.metadata.settings import MergeTreeSettings
 from replica.protocol.part_name import PartName
 from replica.protocol.quoting import readable_size
+from replica.replication.merges.selector import PartToMerge, select_merge
 from replica.schema import Column, TableSchema, parse_type
-from replica.storage.merge_rows import merge_rows
+from replica.storage.parts.merge_rows import merge_rows
 
 pytestmark = pytest.mark.chdb
 

@@ -9,8 +9,8 @@ import pytest
 
 from clickhouse_sim.sql.query_settings import checked_settings
 from replica.api.errors import ClickHouseError, NotImplementedInModel
-from replica.sql_engine.engine import SqlEngine
-from replica.sql_engine.rows import assignments
+from replica.definition.sql_engine.engine import SqlEngine
+from replica.definition.sql_engine.rows import assignments
 from tests.support.sql_session import SqlSession
 
 pytestmark = pytest.mark.chdb

@@ -5,7 +5,7 @@ import random
 import pytest
 
 from replica.api.errors import ClickHouseError
-from replica.sql_engine.engine import SqlEngine
+from replica.definition.sql_engine.engine import SqlEngine
 from tests.support.sql_session import SqlSession
 
 ENGINES = ("MergeTree", "ReplacingMergeTree", "SummingMergeTree(v)", "CollapsingMergeTree(sign)")

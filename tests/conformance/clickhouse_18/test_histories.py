@@ -9,12 +9,12 @@ from typing import Any
 import pytest
 
 from replica.api.errors import BadDataPartName, LogicalError
-from replica.metadata.settings import MergeTreeSettings
+from replica.definition.metadata.settings import MergeTreeSettings
 from replica.protocol.log_entry import EntryType, LogEntry
 from replica.protocol.part_name import PartName
-from replica.scheduling.merge_limits import max_bytes_to_merge
-from replica.scheduling.queue import ReplicationQueue
-from replica.scheduling.selection import Limits, postponement, select
+from replica.replication.scheduling.merge_limits import max_bytes_to_merge
+from replica.replication.scheduling.queue import ReplicationQueue
+from replica.replication.scheduling.selection import Limits, postponement, select
 from tests.conformance.clickhouse_18.histories import (
     ExpectedParts,
     History,

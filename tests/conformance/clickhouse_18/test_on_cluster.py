@@ -5,7 +5,7 @@ import re
 import pytest
 
 from clickhouse_sim.inspector.znodes import subtree, with_session
-from replica.ddl_queue.entry import QUEUE, DdlEntry, ExecutionStatus
+from replica.cluster.ddl_queue.entry import QUEUE, DdlEntry, ExecutionStatus
 from replica.protocol.topology import Topology
 from tests.conformance.clickhouse_18.shards import real_shards
 from tests.support.cluster import play

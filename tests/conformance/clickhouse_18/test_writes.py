@@ -8,7 +8,7 @@ from collections.abc import Iterable
 
 from coordinator.api import Check, CheckNotExists, Create, Delete, Operation, Set
 from replica.api.commands import DeduplicateInsert, OptimizeTable
-from replica.telemetry.zookeeper_log import Failure, MessageType, Multi
+from replica.storage.telemetry.zookeeper_log import Failure, MessageType, Multi
 from tests.conformance.clickhouse_18.histories import History, histories, history
 from tests.conformance.clickhouse_18.version_differences import Change, comparable_writes
 from tests.support.cluster import QUICK_CLEANUP, ROOT, Cluster, Replica, eventually, rows

@@ -26,7 +26,7 @@ from clickhouse_sim.sql.statements import parse_statements
 from replica.api.commands import InsertStatus
 from replica.api.errors import ClickHouseError, UnknownStatusOfInsert
 from replica.protocol.log_entry import LogEntry
-from replica.telemetry.part_log import error_code
+from replica.storage.telemetry.part_log import error_code
 from tests.conformance.clickhouse_18.twin_script import REPLICAS, Act, Step
 from tests.conformance.clickhouse_18.version_differences import setting_here
 

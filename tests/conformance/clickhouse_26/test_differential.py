@@ -41,7 +41,7 @@ def test_the_sample_detects_a_model_that_ignores_tokens(systems, monkeypatch):
     def without_token(rows, token, number, **others):
         return SourceToken(rows, "", number, **others)
 
-    monkeypatch.setattr("replica.insert.sink.SourceToken", without_token)
+    monkeypatch.setattr("replica.replication.insert.sink.SourceToken", without_token)
     assert any(systems.first_difference(generated(seed)) for seed in SAMPLE)
 
 

@@ -19,8 +19,8 @@ from clickhouse_sim.cluster.processes import ProcessId, spawn
 from coordinator.api import Create, Operation, Result
 from replica.api.commands import InsertStatus
 from replica.api.errors import ClickHouseError
-from replica.keeper.session import ServerSession
-from replica.metadata.settings import ServerSettings
+from replica.definition.metadata.settings import ServerSettings
+from replica.replication.keeper.session import ServerSession
 from tests.support.cluster import Cluster, Replica, rows
 from tests.support.real_time_cluster import SESSION_TIMEOUT_SECONDS, SeverableKazooCoordinator, ZooKeeperCluster
 

@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from replica.sql_engine.engine import connect
+from replica.definition.sql_engine.engine import connect
 
 pytestmark = pytest.mark.slow
 

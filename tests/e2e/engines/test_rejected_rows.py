@@ -3,7 +3,7 @@
 import pytest
 
 from replica.api.errors import ClickHouseError
-from replica.sql_engine.engine import connect
+from replica.definition.sql_engine.engine import connect
 
 
 @pytest.mark.parametrize("engine", ["CollapsingMergeTree(s)", "ReplacingMergeTree(k, d)"])

@@ -15,7 +15,7 @@ import pyarrow as pa
 import pytest
 from clickhouse_connect.driver.exceptions import DatabaseError, StreamFailureError
 
-from replica.sql_engine.engine import connect
+from replica.definition.sql_engine.engine import connect
 from tests.support.http_cluster import FAILS_LATE
 
 pytestmark = pytest.mark.slow

@@ -20,10 +20,10 @@ from replica.dedup import block_id
 from replica.dedup.column_stream import column_stream
 from replica.dedup.tokens import SourceToken
 from replica.hashing.siphash import siphash128
-from replica.insert.sink import insert_tokens
+from replica.replication.insert.sink import insert_tokens
 from replica.schema.table import TableSchema
 from replica.schema.types import DataType
-from replica.telemetry.profile_events import ProfileEvent
+from replica.storage.telemetry.profile_events import ProfileEvent
 from tests.support.cluster import Cluster, Replica, definition, eventually, rows
 from tests.support.idle_table import IdleTable, idle_table
 

@@ -11,8 +11,8 @@ from replica.api.errors import UnknownType
 from replica.schema import Column, TableSchema, readable
 from replica.schema.types import converted, parse_type
 from replica.schema.types.depth import check_depth
-from replica.service.catalog import Catalog
-from replica.storage.part_codec import ArrowCodec, ParquetCodec
+from replica.server.service.catalog import Catalog
+from replica.storage.parts.part_codec import ArrowCodec, ParquetCodec
 
 
 @pytest.mark.parametrize(("opening", "deepest"), [("Array(", 49), ("Tuple(", 63), ("Map(Int8, ", 31)])

@@ -13,7 +13,7 @@ from replica.protocol.log_entry import MERGE_TYPES, LogEntry
 from replica.protocol.mutation_entry import MutationEntry
 from replica.protocol.part_name import PartName
 from replica.protocol.part_set import PartSet
-from replica.storage.file_names import EMPTY_PREFIX
+from replica.storage.parts.file_names import EMPTY_PREFIX
 
 
 class LogFeed:

@@ -17,10 +17,10 @@ from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBrok
 from clickhouse_sim.simulation.world.disk_image import DiskImage
 from replica.protocol.log_entry import LogEntry
 from replica.protocol.part_name import PartName
-from replica.runtime.environment import PartFiles
-from replica.storage.part_codec import ArrowCodec
-from replica.storage.part_files import read_part
-from replica.storage.row_mask import ROW_EXISTS
+from replica.storage.parts.part_codec import ArrowCodec
+from replica.storage.parts.part_files import read_part
+from replica.storage.parts.row_mask import ROW_EXISTS
+from replica.storage.runtime.environment import PartFiles
 
 APPLIES_ONCE = INVARIANTS.add("a mutation applies once, to the rows before it")
 AS_MODELLED = INVARIANTS.add("rows equal the reference model")

@@ -11,7 +11,7 @@ from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBrok
 from clickhouse_sim.simulation.properties.plain.parts_model import Copy, Keys, PartsModel, keys_of
 from clickhouse_sim.simulation.properties.plain.statements import Statements
 from replica.protocol.part_name import PartName
-from replica.storage.file_names import ATTACHING_PREFIX, DELETING_PREFIX, DETACHED
+from replica.storage.parts.file_names import ATTACHING_PREFIX, DELETING_PREFIX, DETACHED
 
 NAME = INVARIANTS.add("what is detached is kept", "detached parts are kept")
 

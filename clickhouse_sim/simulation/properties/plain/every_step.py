@@ -22,7 +22,7 @@ from clickhouse_sim.simulation.properties.plain.statements import Statement, Sta
 from clickhouse_sim.simulation.world.disk_image import DiskImage
 from replica.api.commands import BlockOutcome, InsertStatus, PartOutcome
 from replica.protocol.part_name import PartName
-from replica.storage.file_names import DETACHED
+from replica.storage.parts.file_names import DETACHED
 
 
 class TableInvariants:

@@ -5,8 +5,8 @@ from __future__ import annotations
 from clickhouse_sim.simulation.properties.broken import INVARIANTS
 from clickhouse_sim.simulation.properties.plain.parts_model import PartsModel
 from clickhouse_sim.simulation.world.disk_image import DiskImage
-from replica.storage.file_names import ATTACHING_PREFIX, DELETING_PREFIX, DETACHED
-from replica.storage.local_log_files import TORN_FOLDER
+from replica.storage.parts.file_names import ATTACHING_PREFIX, DELETING_PREFIX, DETACHED
+from replica.storage.parts.local_log_files import TORN_FOLDER
 
 NAME = INVARIANTS.add("a plain table leaves nothing over", "no leftover part directories")
 _LOGS = "deduplication_logs"

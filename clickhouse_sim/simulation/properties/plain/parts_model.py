@@ -12,10 +12,10 @@ from dataclasses import dataclass
 from clickhouse_sim.simulation.world.disk_image import DiskImage
 from replica.protocol.part_name import PartName
 from replica.protocol.part_set import PartSet
-from replica.runtime.environment import PartFiles
-from replica.storage.file_names import DETACHED
-from replica.storage.part_codec import ArrowCodec
-from replica.storage.part_files import read_part
+from replica.storage.parts.file_names import DETACHED
+from replica.storage.parts.part_codec import ArrowCodec
+from replica.storage.parts.part_files import read_part
+from replica.storage.runtime.environment import PartFiles
 
 Keys = tuple[int, ...]
 """The keys of rows, sorted."""

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 from clickhouse_sim.sql.context import name_at
 from clickhouse_sim.sql.references import TableName, references
-from replica.sql_engine.syntax import Node, children, parse, string_of, walk
+from replica.definition.sql_engine.syntax import Node, children, parse, string_of, walk
 
 _TARGET_ARGUMENT = {"Buffer": 0, "Distributed": 1}
 

@@ -14,7 +14,7 @@ from typing import NamedTuple
 from clickhouse_sim.sql.references import TableName, lookups, references
 from clickhouse_sim.verify.backends.clock.definitions import Definitions
 from clickhouse_sim.verify.history.scope import CLOCK_FUNCTION
-from replica.sql_engine.syntax import Node, children, name_parts, string_of, subtrees, walk
+from replica.definition.sql_engine.syntax import Node, children, name_parts, string_of, subtrees, walk
 
 UNKNOWN = "*"  # the name for any number of columns whose names are not known
 _QUERIES = ("Subquery", "SelectWithUnionQuery", "SelectIntersectExceptQuery", "SelectQuery")

@@ -21,7 +21,7 @@ from clickhouse_sim.verify.history.statements import Statement
 from clickhouse_sim.verify.oracle.clock_values import Clock
 from clickhouse_sim.verify.report import Cause
 from replica.api.errors import ClickHouseError
-from replica.sql_engine.syntax import Node, children, parse
+from replica.definition.sql_engine.syntax import Node, children, parse
 
 _GAP = "clock-partition"
 _REMEDY = (

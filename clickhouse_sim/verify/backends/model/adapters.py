@@ -32,15 +32,15 @@ from replica.api.commands import (
     SyncReplica,
 )
 from replica.api.fault_points import Point
-from replica.ddl_queue.entry import DdlEntry
-from replica.ddl_queue.queue import DdlQueue
-from replica.ddl_queue.statements import Compiled, Prepared, Statements
-from replica.distributed.connections import REPLICA_DRAW
-from replica.distributed.table import DistributedTable
+from replica.cluster.ddl_queue.entry import DdlEntry
+from replica.cluster.ddl_queue.queue import DdlQueue
+from replica.cluster.ddl_queue.statements import Compiled, Prepared, Statements
+from replica.cluster.distributed.connections import REPLICA_DRAW
+from replica.cluster.distributed.table import DistributedTable
 from replica.protocol.log_entry import LogEntry
-from replica.runtime.environment import Chance, Peer, Peers
-from replica.runtime.fault_points import FaultPoints, Sharding
-from replica.service.server import Server
+from replica.server.service.server import Server
+from replica.storage.runtime.environment import Chance, Peer, Peers
+from replica.storage.runtime.fault_points import FaultPoints, Sharding
 
 T = TypeVar("T")
 

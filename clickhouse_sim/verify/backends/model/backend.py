@@ -30,7 +30,7 @@ from clickhouse_sim.verify.options import BadOptions, Options
 from clickhouse_sim.verify.plan.places import Places
 from clickhouse_sim.verify.report import Cause
 from replica.api import errors
-from replica.metadata.releases import CURRENT
+from replica.definition.metadata.releases import CURRENT
 
 _KEEP_ALIVE_SECONDS = 86_400  # closing an idle connection would be a fault that no run has recorded
 _SETTLE_SECONDS = 60.0

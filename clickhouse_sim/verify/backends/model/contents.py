@@ -26,15 +26,15 @@ from clickhouse_sim.verify.backends.model.shards import (
 from clickhouse_sim.verify.backends.rows import read_rows, rows_in, types_of
 from clickhouse_sim.verify.history.tables import Contents, Roles, Rows, Tables
 from replica.api.commands import DECLARED_ENGINES, CreateSpecialTable
-from replica.expression import compile_expression
-from replica.expression.key import Key
-from replica.metadata.table_structure import TableStructure
+from replica.definition.expression import compile_expression
+from replica.definition.expression.key import Key
+from replica.definition.metadata.table_structure import TableStructure
+from replica.definition.sql_engine.engine import connect
+from replica.definition.sql_engine.rows import INLINE_INPUT, inline_rows
+from replica.replication.state.replicated import TableState
 from replica.schema import TableSchema, conform
 from replica.schema.virtual_columns import PART, with_part
-from replica.sql_engine.engine import connect
-from replica.sql_engine.rows import INLINE_INPUT, inline_rows
-from replica.state.replicated import TableState
-from replica.storage.replacing import latest_rows
+from replica.storage.parts.replacing import latest_rows
 
 _INNER = ".inner_id."
 

@@ -13,7 +13,7 @@ from clickhouse_sim.testing.replica_set import ReplicaSet
 from clickhouse_sim.verify.history.statements import Statement
 from replica.api.fault_points import ConnectionDropped
 from replica.protocol.znodes import sequence_number
-from replica.service.server import Server
+from replica.server.service.server import Server
 
 
 def log_of(task: str) -> str:

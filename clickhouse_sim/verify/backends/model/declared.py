@@ -11,8 +11,8 @@ from collections.abc import Iterator, Set
 from clickhouse_sim.verify.report import Cause
 from replica.api.commands import STREAM_ENGINES, CreateRefreshableView, CreateSpecialTable
 from replica.api.errors import OnlyDeclared
-from replica.engines.views import Forwarder, Name, Views
-from replica.metadata.clauses import engine_name
+from replica.definition.metadata.clauses import engine_name
+from replica.server.engines.views import Forwarder, Name, Views
 
 
 def check_read(views: Views, name: Name) -> None:

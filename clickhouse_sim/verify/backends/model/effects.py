@@ -19,9 +19,9 @@ from replica.api.commands import (
     ReplacePartition,
 )
 from replica.api.errors import ClickHouseError
-from replica.mutations.commands import parse_commands
-from replica.service.server import Server
-from replica.state.replicated import TableState
+from replica.replication.mutations.commands import parse_commands
+from replica.replication.state.replicated import TableState
+from replica.server.service.server import Server
 
 _Write = (
     AlterTable

@@ -17,9 +17,9 @@ from clickhouse_sim.sql.query.usage import mentioned_names, needed_columns, take
 from clickhouse_sim.sql.references import references
 from clickhouse_sim.testing.cluster import ThrowawayCluster
 from replica.api.errors import ClickHouseError
+from replica.definition.sql_engine.syntax import parse, walk
 from replica.schema import TableSchema
 from replica.schema.virtual_columns import with_part
-from replica.sql_engine.syntax import parse, walk
 
 # With any other function, such as now() or dictGet(), the result may depend on more than the rows.
 _PURE_FUNCTION = re.compile(

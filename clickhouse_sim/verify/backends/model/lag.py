@@ -25,11 +25,11 @@ from clickhouse_sim.verify.history.statements import Statement
 from coordinator.api import CoordinationError
 from replica.api.commands import Action, AlterSettings, AlterTable, Mutate, OptimizeTable, SyncMode, SyncReplica
 from replica.api.errors import ClickHouseError, TableIsReadOnly
-from replica.mutations.loading import load_mutations
 from replica.protocol.log_entry import INSERT_TYPES, MERGE_TYPES, EntryType, LogEntry
-from replica.replication.sync import LIGHTWEIGHT_TYPES
-from replica.state.replicated import TableState
-from replica.state.stored_table import StoredTable
+from replica.replication.log.sync import LIGHTWEIGHT_TYPES
+from replica.replication.mutations.loading import load_mutations
+from replica.replication.state.replicated import TableState
+from replica.replication.state.stored_table import StoredTable
 
 _CATCH_UP_SECONDS = 30.0
 _POLL_SECONDS = 0.002

@@ -13,7 +13,7 @@ from clickhouse_sim.verify.history.statements import Statement
 from coordinator.api import CoordinationError
 from replica.api.errors import ClickHouseError
 from replica.protocol.log_entry import LogEntry
-from replica.state.replicated import TableState
+from replica.replication.state.replicated import TableState
 
 _FETCH_SECONDS = 10.0
 _POLL_SECONDS = 0.002

@@ -8,10 +8,10 @@ from contextlib import suppress
 
 from coordinator.api import CoordinationError
 from replica.api.errors import TableIsReadOnly
-from replica.mutations.loading import load_mutations
 from replica.protocol.log_entry import LogEntry
 from replica.protocol.part_name import PartName
-from replica.state.replicated import TableState
+from replica.replication.mutations.loading import load_mutations
+from replica.replication.state.replicated import TableState
 
 _WAIT_SECONDS = 10.0  # the mutation may fail, or the program may have stopped it
 _POLL_SECONDS = 0.002

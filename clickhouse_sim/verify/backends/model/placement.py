@@ -12,11 +12,11 @@ import numpy as np
 from clickhouse_sim.verify.backends.column_roles import key_sources
 from clickhouse_sim.verify.history.attempts import Attempt, Route
 from replica.api.errors import ClickHouseError
-from replica.distributed.settings import SendSettings
-from replica.distributed.sharding import sharding_key
-from replica.engines.views import Name, Views
-from replica.runtime.fault_points import Sharding
+from replica.cluster.distributed.settings import SendSettings
+from replica.cluster.distributed.sharding import sharding_key
 from replica.schema import TableSchema
+from replica.server.engines.views import Name, Views
+from replica.storage.runtime.fault_points import Sharding
 
 _FEW_ROWS = 20  # rand() sends so many to one of two shards once in half a million inserts
 

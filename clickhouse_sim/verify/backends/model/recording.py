@@ -71,15 +71,15 @@ from replica.api.commands import (
 from replica.api.errors import ClickHouseError, OnlyDeclared
 from replica.api.fault_points import ConnectionDropped, Point
 from replica.dedup.tokens import SourceToken
-from replica.engines.views import Name
-from replica.keeper.metadata_transaction import current_transaction
-from replica.metadata.clauses import engine_name
-from replica.metadata.releases import CURRENT
-from replica.mutations.commands import parse_commands
-from replica.runtime.environment import Environment
-from replica.service.server import Server, ServerConfig
-from replica.state.dictionary import Dictionary
-from replica.state.memory import MemoryTable
+from replica.definition.metadata.clauses import engine_name
+from replica.definition.metadata.releases import CURRENT
+from replica.replication.keeper.metadata_transaction import current_transaction
+from replica.replication.mutations.commands import parse_commands
+from replica.replication.state.dictionary import Dictionary
+from replica.replication.state.memory import MemoryTable
+from replica.server.engines.views import Name
+from replica.server.service.server import Server, ServerConfig
+from replica.storage.runtime.environment import Environment
 
 _HOOK_SECONDS = 3600.0
 _LOCAL_ENGINES = ("Dictionary", "Join", "Set", "Memory")

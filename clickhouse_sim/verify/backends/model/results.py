@@ -9,7 +9,7 @@ from clickhouse_sim.sql.statements import Parsed
 from clickhouse_sim.verify.history.schedule import Conditions, Reversal
 from clickhouse_sim.verify.history.statements import History, Statement
 from replica.api.commands import CreatePlainView
-from replica.engines.views import Views
+from replica.server.engines.views import Views
 
 _CATALOGS = ("system", "information_schema", "INFORMATION_SCHEMA")
 

@@ -14,7 +14,7 @@ from clickhouse_sim.testing.replica_host import ReplicaHost
 from clickhouse_sim.testing.replica_set import ReplicaSet
 from clickhouse_sim.verify.history.attempts import Attempt
 from replica.api.errors import ClickHouseError
-from replica.distributed.table import DistributedTable
+from replica.cluster.distributed.table import DistributedTable
 
 _ROUNDS = 8  # more than the faults of one run, and than max_distributed_depth
 

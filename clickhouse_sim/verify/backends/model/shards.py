@@ -13,12 +13,12 @@ from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.sql.servers import Member, Servers
 from clickhouse_sim.testing.cluster import ThrowawayCluster
 from clickhouse_sim.verify.backends.column_roles import mentions
-from replica.distributed.table import DistributedTable
-from replica.engines.views import Name
+from replica.cluster.distributed.table import DistributedTable
+from replica.replication.state.replicated import TableState
 from replica.schema import TableSchema
 from replica.schema.virtual_columns import with_part
-from replica.service.server import Server
-from replica.state.replicated import TableState
+from replica.server.engines.views import Name
+from replica.server.service.server import Server
 
 Groups = list[list[str]]
 

@@ -53,12 +53,12 @@ from replica.api.commands import (
 )
 from replica.api.errors import ClickHouseError, OnlyDeclared
 from replica.api.fault_points import ConnectionDropped, Point
-from replica.background.deduplication_window import DeduplicationWindows, window_of
 from replica.dedup.hashes import HashKind
 from replica.protocol.plurals import counted
-from replica.quorum.size import quorum_size
-from replica.runtime.fault_points import Sharding
-from replica.state.replicated import TableState
+from replica.replication.background.deduplication_window import DeduplicationWindows, window_of
+from replica.replication.quorum.size import quorum_size
+from replica.replication.state.replicated import TableState
+from replica.storage.runtime.fault_points import Sharding
 
 _COORDINATOR_STEPS = {Point.BLOCK_NUMBER_ALLOCATED: "allocate a block number", Point.AFTER_COMMIT: "commit a part"}
 

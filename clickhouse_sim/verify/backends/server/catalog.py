@@ -15,8 +15,8 @@ from clickhouse_sim.verify.backends.description import destinations, tables_in
 from clickhouse_sim.verify.backends.server.connection import Server, literals
 from replica.api.commands import ColumnDefinition
 from replica.api.errors import TableIsDropped, UnknownTable
+from replica.definition.sql_engine.syntax import Node, parse, walk
 from replica.protocol.quoting import string_literal
-from replica.sql_engine.syntax import Node, parse, walk
 
 STORING_ENGINES = re.compile(r"(?!Shared)\w*MergeTree|Memory|(Tiny|Stripe)?Log|Join|EmbeddedRocksDB")
 PASSING_ENGINES = re.compile(r"(Materialized)?View|Buffer|Distributed|Null|Merge|Set|Dictionary|GenerateRandom")

@@ -20,8 +20,8 @@ from urllib.parse import parse_qsl, unquote, urlencode, urlsplit
 from clickhouse_sim.access.redaction import redacted
 from clickhouse_sim.verify.options import BadOptions
 from replica.api.errors import ClickHouseError, NetworkError, error_class
+from replica.definition.sql_engine.engine import connect
 from replica.protocol.quoting import abbreviated, string_literal, unescape
-from replica.sql_engine.engine import connect
 
 T = TypeVar("T")
 

@@ -23,9 +23,9 @@ from clickhouse_sim.verify.backends.stated import ONE_SELECT
 from clickhouse_sim.verify.history.tables import Contents, Roles, Rows, Tables
 from clickhouse_sim.verify.report import Difference
 from replica.api.errors import BadArguments, NotImplementedInModel
+from replica.definition.sql_engine.syntax import children, walk
 from replica.protocol.quoting import string_literal
 from replica.schema import Column, TableSchema
-from replica.sql_engine.syntax import children, walk
 
 _INSERT_ENTRY = re.compile(r"^source replica: (.+)\n(?:.*\n){0,4}get\n([^_]+)_", re.MULTILINE)
 

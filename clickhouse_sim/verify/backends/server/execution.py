@@ -30,8 +30,8 @@ from clickhouse_sim.verify.report import PROGRAM, Cause
 from replica.api.commands import Command, Question
 from replica.api.errors import ClickHouseError, NetworkError, SqlSyntaxError
 from replica.api.fault_points import ConnectionDropped, Point
+from replica.definition.sql_engine.syntax import to_sql
 from replica.protocol.quoting import string_literal
-from replica.sql_engine.syntax import to_sql
 
 _VALUES_BYTES = 2**18  # as on the model, with the default max_query_size
 _WATCH_SECONDS = 0.1

@@ -38,8 +38,8 @@ from replica.api.commands import (
 from replica.api.errors import ClickHouseError
 from replica.api.fault_points import Point
 from replica.dedup.mode import Deduplication, deduplication_of
+from replica.definition.sql_engine.syntax import children, settings_of, to_sql
 from replica.schema import TableSchema
-from replica.sql_engine.syntax import children, settings_of, to_sql
 
 # The behavior of a release that lacks these settings.
 _EARLIER = {

@@ -10,7 +10,7 @@ from clickhouse_sim.endpoints.native.client_packets import read_data, read_hello
 from clickhouse_sim.formats.native.binary import Reader, strings, varints
 from clickhouse_sim.formats.native.block import Block
 from replica.api.errors import ClickHouseError
-from replica.runtime.insert_memory import Reservation
+from replica.storage.runtime.insert_memory import Reservation
 from tests.support.fuzzing import RUNS, mutations
 from tests.support.http_cluster import HttpReplica, wait_until
 from tests.support.native import (

@@ -11,7 +11,7 @@ from clickhouse_driver.errors import ServerException
 from clickhouse_sim.access.redaction import without_passwords
 from replica.api.commands import ReportQuery
 from replica.api.errors import QueryWasCancelled
-from replica.telemetry import query_log
+from replica.storage.telemetry import query_log
 from tests.support.http_cluster import wait_until
 
 ENDLESS = "SELECT count() FROM system.numbers WHERE NOT ignore(sleep(0.01))"

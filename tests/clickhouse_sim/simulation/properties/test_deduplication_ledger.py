@@ -9,7 +9,7 @@ from clickhouse_sim.simulation.properties.deduplication_ledger import Deduplicat
 from clickhouse_sim.simulation.properties.ids_stay_in_the_window import check_forgotten
 from coordinator.core.processor import Transaction
 from coordinator.core.tree import NodeCreated, NodeDeleted
-from replica.metadata.settings import MergeTreeSettings
+from replica.definition.metadata.settings import MergeTreeSettings
 from replica.protocol.znodes import TableZnodes
 
 TABLE = TableZnodes("/t")

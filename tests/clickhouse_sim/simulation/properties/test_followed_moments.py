@@ -30,7 +30,7 @@ from replica.api.commands import BlockOutcome, InsertOptions, InsertStatus, Part
 from replica.protocol.log_entry import EntryType, LogEntry
 from replica.protocol.part_name import PartName
 from replica.protocol.znodes import TableZnodes
-from replica.quorum.status import QuorumStatus
+from replica.replication.quorum.status import QuorumStatus
 
 TABLE = TableZnodes("/t")
 R1 = TABLE.replica("r1")

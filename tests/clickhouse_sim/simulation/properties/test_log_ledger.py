@@ -14,13 +14,13 @@ from clickhouse_sim.simulation.workloads.inserts import token_of
 from coordinator.core.processor import Transaction
 from coordinator.core.tree import Change, NodeCreated
 from replica.dedup.hashes import HashKind
-from replica.metadata.table_structure import TableStructure
+from replica.definition.metadata.table_structure import TableStructure
 from replica.protocol.log_entry import EntryType, LogEntry
 from replica.protocol.part_name import PartName
 from replica.schema import conform
-from replica.storage.checksums import PartHeader
-from replica.storage.part_codec import ArrowCodec
-from replica.storage.part_files import build_part
+from replica.storage.parts.checksums import PartHeader
+from replica.storage.parts.part_codec import ArrowCodec
+from replica.storage.parts.part_files import build_part
 
 STRUCTURE = TableStructure.from_definition(DEFINITION)
 EVEN = {5: (20, 22), 0: (0, 2), 2: (8, 10)}

@@ -26,9 +26,9 @@ from clickhouse_sim.simulation.world.tape import Tape
 from coordinator.api import SessionLost
 from coordinator.primitives.shielded import shielded
 from replica.api.errors import Aborted, ClickHouseError, LogicalError
-from replica.insert.local_commit import LocalCommit
-from replica.replication import executor
-from replica.service.server import Server
+from replica.replication.insert.local_commit import LocalCommit
+from replica.replication.log import executor
+from replica.server.service.server import Server
 
 HEALTHY = Plan(blocks_per_client=2, faults=0)
 

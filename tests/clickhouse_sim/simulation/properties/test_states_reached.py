@@ -17,14 +17,14 @@ from coordinator.core.requests import ErrorCode, Reply
 from coordinator.core.tree import Change, DataSet, NodeCreated, NodeDeleted
 from replica.api.commands import BlockOutcome, InsertOptions, InsertStatus, PartOutcome
 from replica.api.errors import InsertWasDeduplicated, TooManyParts
-from replica.expression.key import Key
-from replica.keeper.session import SESSIONS_PATH
-from replica.metadata.partition import PartitionKey
+from replica.definition.expression.key import Key
+from replica.definition.metadata.partition import PartitionKey
 from replica.protocol.log_entry import EntryType, LogEntry
 from replica.protocol.part_name import PartName
 from replica.protocol.znodes import TableZnodes
-from replica.quorum.status import QuorumStatus
-from replica.telemetry.part_log import PartEvent, PartEventType, TableOfEvents
+from replica.replication.keeper.session import SESSIONS_PATH
+from replica.replication.quorum.status import QuorumStatus
+from replica.storage.telemetry.part_log import PartEvent, PartEventType, TableOfEvents
 
 TABLE = TableZnodes("/t")
 LOG = "/t/log/log-0000000001"

@@ -12,8 +12,8 @@ from clickhouse_sim.simulation.model.plans import PLANS
 from clickhouse_sim.simulation.properties.derived_once import NAME
 from clickhouse_sim.simulation.reports.verdict import judge
 from clickhouse_sim.simulation.runners.replicated import simulate
-from replica.engines.writes import Writes
-from replica.insert.dependents import Route
+from replica.replication.insert.dependents import Route
+from replica.server.engines.writes import Writes
 from tests.support.seeds import SEARCH
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(3600)]

@@ -19,7 +19,7 @@ from clickhouse_sim.simulation.world.tape import Tape
 from clickhouse_sim.simulation.world.world import COORDINATOR, World
 from coordinator.api import CoordinationError, Create, MultiFailed, NodeExists, Watch
 from replica.api.errors import NetworkError, NoSuchDataPart
-from replica.runtime.environment import Environment, PartFiles, PartRequest
+from replica.storage.runtime.environment import Environment, PartFiles, PartRequest
 
 NAMES = ("r1", "r2", "r3")
 

@@ -19,8 +19,8 @@ from clickhouse_sim.simulation.world.gate import Gate
 from clickhouse_sim.simulation.world.tape import Tape
 from clickhouse_sim.simulation.world.trace import Trace
 from replica.api.errors import BadArguments
-from replica.runtime.environment import Disk
-from replica.storage.disk import LocalDisk
+from replica.storage.parts.disk import LocalDisk
+from replica.storage.runtime.environment import Disk
 
 BLANK = Tape.replaying([])
 

@@ -23,7 +23,7 @@ from clickhouse_sim.simulation.world.workers import SimulatedWorkers
 from coordinator.clients.delivery import Message
 from coordinator.core.requests import Check, Create, Event, EventKind, Exists, Multi, Request
 from replica.api.errors import ClickHouseError, NetworkError, NoSuchDataPart
-from replica.runtime.environment import PartFiles, PartRequest
+from replica.storage.runtime.environment import PartFiles, PartRequest
 
 
 class Stage:

@@ -14,7 +14,7 @@ from clickhouse_sim.simulation.world.tape import Tape
 from clickhouse_sim.simulation.world.trace import Trace
 from clickhouse_sim.simulation.world.transfer import SimulatedTransfer
 from replica.api.errors import NetworkError
-from replica.runtime.environment import PartRequest
+from replica.storage.runtime.environment import PartRequest
 
 
 def test_no_send_outlives_the_stop() -> None:

@@ -16,7 +16,7 @@ from clickhouse_sim.simulation.world.trace import first_difference
 from clickhouse_sim.simulation.world.world import COORDINATOR, World
 from coordinator.api import CoordinationError, NodeExists, Session, SessionLost
 from replica.api.errors import NetworkError
-from replica.runtime.environment import Environment, PartFiles, PartRequest
+from replica.storage.runtime.environment import Environment, PartFiles, PartRequest
 
 Script = Callable[[str, Environment], Coroutine[Any, Any, None]]
 

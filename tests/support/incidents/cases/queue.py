@@ -4,7 +4,7 @@ import os
 import signal
 
 from clickhouse_sim.simulation.world.network import NetworkConditions
-from replica.metadata.settings import ServerSettings
+from replica.definition.metadata.settings import ServerSettings
 from tests.support.incidents.registry import incident, lacks
 
 NO_QUOTA = "the test cannot limit the disk of a real server"

@@ -4,9 +4,9 @@ import asyncio
 from unittest.mock import patch
 
 from replica.api.errors import MemoryLimitExceeded
-from replica.operations import merge_parts, mutate_part
-from replica.replication import executor
-from replica.scheduling.postponement import Postponement, Wait
+from replica.replication.log import executor
+from replica.replication.operations import merge_parts, mutate_part
+from replica.replication.scheduling.postponement import Postponement, Wait
 from tests.support.incidents.cases.replicas import NO_METADATA_VERSION
 from tests.support.incidents.registry import incident, lacks
 

@@ -35,8 +35,8 @@ from clickhouse_sim.verify.backends.server.connection import CATALOGS, literals
 from clickhouse_sim.verify.backends.server.ownership.ledger import PREFIX, Claim, Ledger, Object, table_claim
 from clickhouse_sim.verify.backends.server.ownership.replication import Replication
 from replica.api.errors import CannotGetCreateTableQuery, UnknownDatabase, UnknownTable
+from replica.definition.sql_engine.syntax import Node, children, settings_of, string_of, walk
 from replica.protocol.quoting import backquote, string_literal
-from replica.sql_engine.syntax import Node, children, settings_of, string_of, walk
 
 _TRUSTED_SECONDS = 0.5  # to ask before every insert of a series would slow a loader down
 _LOCAL_DATABASES = ("Atomic", "Ordinary", "Memory")

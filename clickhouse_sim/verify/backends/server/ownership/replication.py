@@ -13,8 +13,8 @@ from clickhouse_sim.verify.backends.server.catalog import Table
 from clickhouse_sim.verify.backends.server.connection import Server
 from clickhouse_sim.verify.backends.server.ownership.ledger import Claim, Ledger, Object
 from replica.api.errors import KeeperException, UnknownTable
+from replica.definition.sql_engine.syntax import Node, children, string_of
 from replica.protocol.quoting import string_literal
-from replica.sql_engine.syntax import Node, children, string_of
 
 _MACRO = re.compile(r"\{([^{}]*)\}")
 _MACRO_LEVELS = 10  # Macros.cpp

@@ -19,7 +19,7 @@ from clickhouse_sim.verify.backends.description import Refusal
 from clickhouse_sim.verify.backends.server.connection import Server, server_error
 from clickhouse_sim.verify.backends.server.proxy.request import Sink, Wire
 from replica.api.errors import ClickHouseError
-from replica.sql_engine.engine import connect
+from replica.definition.sql_engine.engine import connect
 
 LATEST_REVISION = int(Since.TOTAL_BYTES)
 """The proxy offers no later one to either side. Those add sparse columns and other framings."""

@@ -1,0 +1,1 @@
+"""What spans shards and tables: Distributed tables, part moves, ON CLUSTER and Replicated databases."""

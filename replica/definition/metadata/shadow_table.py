@@ -1,0 +1,140 @@
+"""Validate and normalise a table definition by creating it, empty and not replicated, in the SQL engine."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Mapping
+from dataclasses import replace
+from functools import lru_cache
+from typing import TypeVar, cast
+
+from replica.api.commands import CreateMemoryTable, CreateSpecialTable, CreateTable, Engine, TableDefinition
+from replica.api.errors import NotImplementedInModel
+from replica.definition.metadata.clauses import comment_clause, elements_text, engine_full
+from replica.definition.metadata.masked_lookups import MaskedLookups
+from replica.definition.metadata.settings import SETTINGS, MergeTreeSettings
+from replica.definition.metadata.stored_settings import UNCHECKED
+from replica.definition.metadata.table_syntax import table_definition
+from replica.definition.sql_engine.engine import connect
+from replica.definition.sql_engine.guard import check_access, is_lookup
+from replica.definition.sql_engine.syntax import Node, children, parse, to_sql, walk
+
+SHADOW = "shadow"
+"""The name by which a statement passed to `normalised` refers to the table."""
+
+_T = TypeVar("_T", bound=TableDefinition)
+
+SUSPICIOUS_TYPES = tuple(f"allow_suspicious_{name}_types" for name in ("low_cardinality", "fixed_string", "variant"))
+"""These guard against slow tables. They default to 1, because earlier releases accepted such definitions."""
+ALLOW_DIMENSIONS = "allow_dimensions_outside_sorting_key"
+"""Defaults to 1, because published schemas predate this check."""
+
+_LENIENT = dict.fromkeys(SUSPICIOUS_TYPES, "1")
+# An existing table may have been created with these, whatever the session that alters it has set.
+_WAIVERS = ("allow_suspicious_ttl_expressions", "allow_suspicious_primary_key", "allow_suspicious_codecs")
+_SAMPLE_CHECK = "check_sample_column_is_correct"
+_MUTATION = (
+    "SELECT groupArray(command) FROM system.mutations "
+    "WHERE table = (SELECT '_tmp_' || toString(uuid) FROM system.tables WHERE database = '' AND is_temporary)"
+)
+KEY_SETTINGS = ("allow_nullable_key", "allow_floating_point_partition_key")
+
+
+def normalised(definition: _T, statement: str = "", settings: Mapping[str, str] | None = None) -> _T:
+    """Return the definition as ClickHouse stores it, after `statement`, an optional ALTER of `SHADOW`.
+
+    Types are inferred and spelled out, Nested is flattened and codecs get their parameters. The table's identity,
+    replication and settings are kept. `settings` are those of the query. Blocks, and raises ClickHouse's error.
+    """
+    return run_on_shadow(definition, statement, settings or {})[0]
+
+
+def run_on_shadow(definition: _T, statement: str, settings: Mapping[str, str]) -> tuple[_T, tuple[str, ...]]:
+    """As `normalised`, and also return the commands of the mutation that the statement starts."""
+    if isinstance(definition, CreateSpecialTable):  # its engine must never run there
+        shown_as = {name: getattr(definition, name) for name in ("columns", "constraints", "comment")}
+        memory, started = run_on_shadow(CreateMemoryTable(*definition.name, **shown_as), statement, settings)
+        return cast("_T", replace(definition, **{name: getattr(memory, name) for name in shown_as})), started
+    local = _local(definition)
+    statements = [statement] if statement else []
+    if statement and isinstance(local, CreateTable) and local.sample_by and _SAMPLE_CHECK not in local.settings:
+        # ClickHouse does not check the key of an existing table, or an invalid one could not be removed.
+        local = replace(local, settings={**local.settings, _SAMPLE_CHECK: "0"})
+        statements.insert(0, f"ALTER TABLE {SHADOW} RESET SETTING {_SAMPLE_CHECK}")
+    create = f"CREATE TEMPORARY TABLE {SHADOW} {elements_text(local)} ENGINE = {engine_full(local)} "
+    # An inferred type or the command of a mutation may depend on the time, so those are not cached.
+    run = _executed if statement or not all(each.type for each in local.columns) else _cached
+    result, commands = run((create + comment_clause(local.comment), *statements), tuple(settings.items()))
+    kept = ["database", "table", "uuid", "if_not_exists", "or_replace", "must_exist"]
+    if isinstance(definition, CreateTable):
+        kept += ["engine", "zookeeper_path", "replica_name", "settings"]
+    return cast("_T", replace(result, **{name: getattr(definition, name) for name in kept})), commands
+
+
+def _executed(
+    statements: tuple[str, ...], changed: tuple[tuple[str, str], ...]
+) -> tuple[TableDefinition, tuple[str, ...]]:
+    """The session is fresh and sees no tables, so the arguments are all that the engine has."""
+    trees, settings = list(map(parse, statements)), dict(changed)
+    check_access(trees[0])
+    masked = MaskedLookups(trees[0], trees[1:])
+    _refuse_lookups([node for tree in trees for node in walk(tree)])
+    with connect() as connection:
+        for tree in trees:
+            is_existing = tree is not trees[-1]
+            waived = {name: "1" if is_existing else settings.get(name, "0") for name in _WAIVERS}
+            if is_existing:
+                waived |= _LENIENT
+            connection.set({**_LENIENT, **settings, **waived, "alter_sync": "0"})
+            check_access(tree)
+            _mark_moves(tree)
+            connection.query(to_sql(tree))
+        shown = parse(connection.query(f"SHOW CREATE TEMPORARY TABLE {SHADOW}", "RawBLOB").text)
+        commands = json.loads(connection.query(_MUTATION, "JSONCompactEachRow").text)[0] if trees[1:] else []
+    _unmark_moves(shown)
+    masked.restore(shown, is_altered=bool(trees[1:]))
+    return table_definition(shown, "", SHADOW), tuple(commands)
+
+
+_cached = lru_cache(maxsize=1024)(_executed)
+
+
+def _local(definition: TableDefinition) -> TableDefinition:
+    if not isinstance(definition, CreateTable):
+        return definition
+    MergeTreeSettings.from_text(definition.settings)
+    settings = {
+        name: text
+        for name, text in definition.settings.items()
+        if name in KEY_SETTINGS or not (name in SETTINGS or name in UNCHECKED)
+    }
+    return replace(definition, engine=Engine.MERGE_TREE, settings={ALLOW_DIMENSIONS: "1", **settings})
+
+
+def _refuse_lookups(nodes: list[Node]) -> None:
+    """Each replica would evaluate these over stored rows, with its own tables."""
+    calls = [(node, children(node, "arguments")) for node in nodes if node["type"] == "Function"]
+    local = {node["name"] for node in nodes if node["type"] == "ColumnDeclaration"}
+    local |= {node["alias"] for node in nodes if "alias" in node}
+    local |= {each.get("name") for call, given in calls if call["name"] == "lambda" for each in walk(given[0])}
+    for call, given in calls:
+        is_in = re.fullmatch(r"(?i)(global)?(not)?(null)?in", call["name"]) and len(given) == 2
+        if is_lookup(call) or (is_in and given[1]["type"] == "Identifier" and given[1]["name"] not in local):
+            raise NotImplementedInModel(
+                f"{to_sql(call)} is not supported here: a key, TTL, constraint or ALTER cannot read another "
+                "table or a dictionary. Use dictGet or joinGet in a default of CREATE TABLE, or a materialized view"
+            )
+
+
+def _mark_moves(tree: Node) -> None:
+    """Add IF EXISTS to TTL moves, as the engine lacks the volumes. A prefix of the name records the original."""
+    for node in walk(tree):
+        if node["type"] == "TTLElement" and node["mode"] == "MOVE":
+            node.update(if_exists=True, destination_name=f"{node.get('if_exists', 0):d}{node['destination_name']}")
+
+
+def _unmark_moves(tree: Node) -> None:
+    for node in children(tree["storage"], "ttl_table"):
+        if node["mode"] == "MOVE":
+            node.update(if_exists=node["destination_name"][0] == "1", destination_name=node["destination_name"][1:])

@@ -1,5 +1,0 @@
-"""The execution of each type of log entry."""
-
-from replica.operations.execute import execute
-
-__all__ = ["execute"]

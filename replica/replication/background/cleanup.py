@@ -1,0 +1,78 @@
+"""Removes what has had its time: covered parts, log entries that everybody has copied, old deduplication ids.
+
+ClickHouse: ReplicatedMergeTreeCleanupThread.cpp, `iterate`; StorageReplicatedMergeTree.cpp,
+`clearOldPartsAndRemoveFromZK`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+
+from coordinator.api import CoordinationError, Delete, MultiFailed, NoNode, SessionLost
+from replica.api.commands import Action
+from replica.api.errors import ClickHouseError, LogicalError
+from replica.replication.background.cleanup_period import Cleaned, CleanupPeriod
+from replica.replication.background.deduplication_window import DeduplicationWindows
+from replica.replication.background.empty_parts import drop_empty_parts
+from replica.replication.background.log_trimming import trim_log
+from replica.replication.keeper.session import ServerSession
+from replica.replication.mutations.removal import remove_old_mutations
+from replica.replication.state.replicated import TableState
+from replica.storage.parts.part_store import StoredPart
+from replica.storage.runtime.environment import drawn_factor
+
+log = logging.getLogger(__name__)
+
+
+async def clean_up(state: TableState, session: ServerSession) -> None:
+    """Clean up now, periodically, and after a range is dropped, until the session is lost.
+
+    A change of settings restarts the period.
+    """
+    period = CleanupPeriod(state.structure.settings)
+    windows = DeduplicationWindows(state, session)
+    while True:
+        await state.blockers.wait_until_going(Action.CLEANUP)
+        state.cleanup_wanted.clear()
+        settings = state.structure.settings
+        if period.settings is not settings:
+            period = CleanupPeriod(settings)
+        try:
+            cleaned = Cleaned(
+                parts=await remove_old_parts(state, session),
+                log_entries=await trim_log(state, session),
+                deduplication_ids=await windows.forget_outside(),
+            )
+            await remove_old_mutations(state, session)
+            await drop_empty_parts(state)
+        except SessionLost:
+            return
+        except LogicalError:
+            raise
+        except (ClickHouseError, CoordinationError, OSError) as problem:
+            log.warning("%s: cannot clean up: %s", state.full_name, problem)
+            cleaned = Cleaned()
+        spread = drawn_factor(state.environment.chance, "cleanup delay", 0, settings.cleanup_delay_period_random_add)
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(period.after(cleaned, spread)):
+                await state.cleanup_wanted.wait()
+
+
+async def remove_old_parts(state: TableState, session: ServerSession) -> int:
+    """Unregister and delete the parts that are outdated for longer than `old_parts_lifetime`; how many those were."""
+    old = state.store.outdated_before(state.now() - state.structure.settings.old_parts_lifetime)
+    for part in old:
+        await _unregister(state, session, part)
+        await state.delete(part)
+    return len(old)
+
+
+async def _unregister(state: TableState, session: ServerSession, part: StoredPart) -> None:
+    # The znode goes first: a part that is registered must be on the disk.
+    try:
+        await session.multi_checked([Delete(state.znodes.part(str(part.name)))])
+    except MultiFailed as failure:
+        if not isinstance(failure.error, NoNode):
+            raise failure.error from failure

@@ -1,0 +1,222 @@
+"""Makes a replica active under each new session, and read-only in between.
+
+ClickHouse: ReplicatedMergeTreeRestartingThread.cpp. The order matters: `is_active` first, because cleaners
+respect the log pointer of active replicas only; then the queue from its znodes; then the log.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+
+from coordinator.api import CoordinationError, Create, Delete, MultiFailed, NodeExists, NoNode, Set, Watch
+from replica.api.commands.clients import StartupPhase
+from replica.api.errors import ClickHouseError, LogicalError, ReplicaIsAlreadyActive, as_clickhouse_error
+from replica.cluster.part_moves.orchestrator import Orchestrator
+from replica.protocol.log_entry import LogEntry
+from replica.protocol.part_name import PartName
+from replica.protocol.znodes import Host
+from replica.replication.background.attach import fetch_missing_parts
+from replica.replication.background.cleanup import clean_up
+from replica.replication.background.lost_replica import clone_if_lost
+from replica.replication.background.part_check import check_parts
+from replica.replication.background.taken_place import TakenPlace
+from replica.replication.background.uncertain_parts import settle_uncertain_parts
+from replica.replication.keeper.entry_znode import read_entry
+from replica.replication.keeper.session import ServerSession
+from replica.replication.log.executor import Executor
+from replica.replication.log.log_puller import LogPuller
+from replica.replication.membership.restoration import (
+    attach_restored_parts,
+    check_registered,
+    release_parts_if_joined,
+)
+from replica.replication.merges.assigner import MergeAssigner
+from replica.replication.mutations.finalisation import finalise_mutations
+from replica.replication.mutations.loading import loading_mutations, watch_mutations
+from replica.replication.operations.alter_metadata import load_metadata_version
+from replica.replication.quorum.confirm import confirm_own_parts
+from replica.replication.quorum.failure import put_failed_parts_away
+from replica.replication.state.replicated import TableState
+from replica.storage.runtime.cancellation import resume_cancellation
+
+log = logging.getLogger(__name__)
+
+_SHORTEST_RETRY_SECONDS = 0.5
+LONGEST_RETRY_SECONDS = 10.0
+
+
+async def keep_active(state: TableState, host: Host, identifier: str) -> None:
+    """Activate under every session of the server, until cancelled.
+
+    `identifier` names this process in `is_active`, so that a restart within it knows its own left-over.
+    """
+    retry_seconds = _SHORTEST_RETRY_SECONDS
+    place = TakenPlace(state.znodes)
+    while True:
+        session = await state.server.sessions.live()
+        try:
+            puller = await _try_to_activate(state, session, host, identifier)
+            if puller is not None:
+                await _work_until_lost(state, session, puller)
+                state.become_readonly("its session was lost" if not session.alive else "its znodes are gone")
+                retry_seconds = _SHORTEST_RETRY_SECONDS
+                continue
+        except ReplicaIsAlreadyActive:
+            await _wait_for_place(state, session, place)
+            continue
+        except Exception as problem:  # it must not stop the other tables. The loop logs it, or fails a simulation.
+            message = f"{state.full_name} failed and is read-only"
+            asyncio.get_running_loop().call_exception_handler({"message": message, "exception": problem})
+            resume_cancellation()
+            state.become_readonly(_first_error(problem).message)
+        await _withdraw(state, session)
+        await asyncio.sleep(retry_seconds)
+        retry_seconds = min(2 * retry_seconds, LONGEST_RETRY_SECONDS)
+
+
+def _first_error(problem: Exception) -> ClickHouseError:
+    return (
+        _first_error(problem.exceptions[0]) if isinstance(problem, ExceptionGroup) else as_clickhouse_error(problem)
+    )
+
+
+async def _try_to_activate(
+    state: TableState, session: ServerSession, host: Host, identifier: str
+) -> LogPuller | None:
+    """Return None if the replica stays read-only for a known reason. Raises ReplicaIsAlreadyActive."""
+    try:
+        return await _activate(state, session, host, identifier)
+    except ReplicaIsAlreadyActive:
+        raise
+    except (ClickHouseError, CoordinationError, OSError) as problem:  # a simulation sees each LogicalError anyway
+        state.become_readonly(str(problem))
+        log.warning("%s stays read-only: %s", state.full_name, problem)
+        return None
+
+
+async def _withdraw(state: TableState, session: ServerSession) -> None:
+    """Remove this session's `is_active`, so that no other replica waits for one that executes nothing."""
+    with contextlib.suppress(CoordinationError):
+        stat = await session.exists(state.znodes.is_active)
+        if stat is not None and stat.ephemeral_owner == session.session_id:
+            await session.multi_checked([Delete(state.znodes.is_active)])
+
+
+async def _wait_for_place(state: TableState, session: ServerSession, place: TakenPlace) -> None:
+    """Read-only with the reason and how long it may take, until `is_active` goes, or it is time to look again."""
+    watch = Watch()
+    try:
+        stat = await session.exists(state.znodes.is_active, watch)
+    except CoordinationError:
+        return  # the session is over: the next one will see
+    if stat is None:
+        return
+    reason = place.reason(stat.ephemeral_owner, state.now(), session.timeout_seconds)
+    state.become_readonly(reason, StartupPhase.AWAITING_EXPIRY)
+    log.warning("%s stays read-only: %s", state.full_name, state.readonly_reason)
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(LONGEST_RETRY_SECONDS):
+            await watch.wait()
+
+
+async def _activate(state: TableState, session: ServerSession, host: Host, identifier: str) -> LogPuller:
+    await check_registered(state, session)
+    await _announce(state, session, host, identifier)
+    await put_failed_parts_away(state, session)
+    await clone_if_lost(state, session)
+    await release_parts_if_joined(state, session)
+    async with loading_mutations(state, session):
+        await _load_queue(state, session)
+    await fetch_missing_parts(state, session)
+    await confirm_own_parts(state, session)
+    puller = LogPuller(state, session)
+    await puller.pull()
+    await load_metadata_version(state, session)
+    await state.list_ids(session)
+    return puller
+
+
+async def _announce(state: TableState, session: ServerSession, host: Host, identifier: str) -> None:
+    """Make `is_active`, which lives as long as the session, and say where this replica is reached."""
+    znodes = state.znodes
+    try:
+        value, _ = await session.get(znodes.is_active)
+        if value.decode("utf-8", "replace") == identifier:
+            await session.delete(znodes.is_active)
+    except NoNode:
+        pass
+    try:
+        await session.multi_checked(
+            [Create(znodes.is_active, identifier.encode(), ephemeral=True), Set(znodes.host, host.to_text().encode())]
+        )
+    except MultiFailed as failure:
+        if isinstance(failure.error, NodeExists):
+            raise ReplicaIsAlreadyActive(f"Replica {znodes.root} appears to be already active") from failure
+        raise failure.error from failure
+
+
+async def _load_queue(state: TableState, session: ServerSession) -> None:
+    """Rebuild the in-memory queue from the znodes of the parts and the queue, without reading the disk."""
+    znodes = state.znodes
+    parts = [PartName.parse(name) for name in await session.children(znodes.parts)]
+    names = await session.children(znodes.queue)
+    found = await session.get_many([znodes.queue_entry(name) for name in names])
+    entries = [
+        (name, read_entry(znodes.queue_entry(name), *answer, state.structure.settings))
+        for name, answer in zip(names, found, strict=True)
+        if answer is not None
+    ]
+    try:
+        _fill_queue(state, parts, entries)
+    except LogicalError as problem:
+        state.last_queue_update_exception = reason = (
+            f"Cannot load the queue of {znodes.root}: {problem.message} Remove the wrong znode from its queue/ or "
+            "parts/, or drop the table on this replica and create it again"
+        )
+        raise LogicalError(reason) from None
+    earliest = str(state.queue.min_unprocessed_insert_time).encode()
+    if (await session.get(znodes.min_unprocessed_insert_time))[0] not in (earliest, b""):
+        await session.set(znodes.min_unprocessed_insert_time, earliest)
+    await state.note_progress()
+
+
+def _fill_queue(state: TableState, parts: list[PartName], entries: list[tuple[str, LogEntry]]) -> None:
+    state.queue.initialize(parts)
+    for name, entry in entries:
+        state.queue.insert(name, entry)
+
+
+async def _work_until_lost(state: TableState, session: ServerSession, puller: LogPuller) -> None:
+    assigner = MergeAssigner(state, session, puller)
+    state.become_active(session, assigner, puller)
+    log.info("%s is active", state.full_name)
+    tasks = (
+        Executor(state, session).run(),
+        assigner.run(),
+        clean_up(state, session),
+        settle_uncertain_parts(state, session),
+        attach_restored_parts(state, session),
+        check_parts(state, session, puller),
+        watch_mutations(state, session),
+        finalise_mutations(state, session, puller),
+    )
+    async with asyncio.TaskGroup() as group:
+        pulling, dead = group.create_task(puller.run()), group.create_task(session.wait_dead())
+        running = [pulling, dead, *(group.create_task(task) for task in tasks)]
+
+        def start_part_moves() -> None:  # only where they are enabled, so that other tables do not poll
+            if state.structure.settings.part_moves_between_shards_enable:
+                state.on_new_settings = None
+                running.append(group.create_task(Orchestrator(state, session).run()))
+
+        state.on_new_settings = start_part_moves
+        try:
+            start_part_moves()
+            await asyncio.wait([pulling, dead], return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            state.on_new_settings = None
+        for task in running:
+            task.cancel()
+        await asyncio.wait(running)  # before Python 3.13, a failure while the group exits counts as a cancellation

@@ -1,0 +1,1 @@
+"""Copying the log to the queue, and executing the queue."""

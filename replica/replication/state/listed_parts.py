@@ -1,0 +1,80 @@
+"""Read a table in two steps, so that a reader can keep the parts that it has seen: list them, then scan some."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import lru_cache
+from itertools import count
+from typing import Any
+from urllib.parse import parse_qsl, unquote, urlencode
+
+import pyarrow as pa
+
+from replica.api.errors import NoSuchDataPart
+from replica.definition.expression import compile_expression
+from replica.definition.expression.settings import Settings
+from replica.protocol.part_name import PartName
+from replica.replication.state.scan import Readable, scan_parts
+from replica.replication.state.stored_table import StoredTable
+from replica.storage.parts.checksums import PartChecksums
+from replica.storage.parts.part_store import StoredPart
+
+KEY_PREFIX = "part:"
+
+_reads = count()
+
+
+def listed_parts(table: StoredTable, readable: Readable, settings: Settings = ()) -> list[dict[str, Any]]:
+    """Return the rows of `ListParts`."""
+    active = {part.name: part for part in table.store.active_parts()}
+    parts = (active[name] for name in readable(list(active)))
+    return [
+        {
+            "name": str(p.name),
+            "key": _key(table, p) + _variant(table, p, settings),
+            "rows": p.rows,
+            "is_masked": p.has_mask,
+        }
+        | ({"uuid": p.uuid} if p.uuid else {})
+        for p in parts
+    ]
+
+
+async def scan_listed(
+    table: StoredTable, keys: Sequence[str], columns: list[str] | None, enough_rows: int | None
+) -> pa.Table:
+    """As `scan_parts`, for the parts with these keys. Raises NoSuchDataPart unless all are still active."""
+    query = max((key.partition("?")[2] for key in keys), default="")
+    keys = [key.partition("?")[0] for key in keys]
+
+    def listed(_: Sequence[PartName]) -> list[PartName]:
+        active = {_key(table, part): part.name for part in table.store.active_parts()}
+        if not active.keys() >= set(keys):
+            raise NoSuchDataPart(f"The parts of {table.full_name} have changed since they were listed: try again")
+        return [active[key] for key in keys]
+
+    return await scan_parts(table, columns, listed, enough_rows, tuple(parse_qsl(query, keep_blank_values=True)))
+
+
+def _variant(table: StoredTable, part: StoredPart, settings: Settings) -> str:
+    """Return the suffix that distinguishes the reads of a part that lacks columns with defaults.
+
+    `?` and the settings stay in the key of a scan. A space and a new number follow for defaults such as now().
+    """
+    schema = table.structure.schema
+    if part.metadata_version == table.definition.metadata_version:
+        return ""
+    stored = _stored_columns(part.checksums)
+    defaults = [column.default for column in schema.stored.columns if column.default and column.name not in stored]
+    is_stable = all(compile_expression(default, schema).deterministic for default in defaults)
+    return (f"?{urlencode(settings)}" if defaults and settings else "") + ("" if is_stable else f" {next(_reads)}")
+
+
+@lru_cache(maxsize=4096)
+def _stored_columns(checksums: bytes) -> set[str]:
+    return {unquote(each.name.removesuffix(".bin")) for each in PartChecksums.parse(checksums.decode()).columns}
+
+
+def _key(table: StoredTable, part: StoredPart) -> str:
+    """The serial number makes each replica read its own files, and read them again after a restart."""
+    return f"{KEY_PREFIX}{part.header.total}:{part.serial}:{table.definition.metadata_version}"

@@ -1,0 +1,1 @@
+"""One server: its table engines, its system tables and the service that runs them."""

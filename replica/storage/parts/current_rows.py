@@ -1,0 +1,86 @@
+"""Read a part under the table's current schema, whichever ALTERs lie between the two.
+
+Rows that a lightweight DELETE has masked are left out, unless `_row_exists` is among the requested columns.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+import pyarrow as pa
+
+from replica.api.errors import Aborted
+from replica.definition.expression.conversion import converted
+from replica.definition.expression.settings import Settings
+from replica.schema import TableSchema
+from replica.storage.parts.part_files import BATCH_ROWS, claimed_rows, part_schema, read_batches, read_part
+from replica.storage.parts.row_mask import ROW_EXISTS, existing, with_mask
+from replica.storage.runtime.environment import PartCodec, PartFiles
+
+
+def read_as_current(
+    part: PartFiles, schema: TableSchema, codec: PartCodec, names: Sequence[str] | None = None
+) -> pa.Table:
+    """Return the named columns of a part, or all stored ones for a rewrite. A pure job for `Workers`.
+
+    Raises as `read_part` and `converted`. Without `names`, raises Aborted if the part is newer than the schema,
+    because a rewrite would lose its new columns.
+    """
+    rows = read_part(part, codec)
+    if names is None:
+        check_rewritable(part, schema)
+    return _as_current(rows, part_schema(part), schema, schema.stored.names if names is None else names)
+
+
+def read_with_mask(part: PartFiles, schema: TableSchema, codec: PartCodec) -> pa.Table:
+    """As `read_as_current` for a rewrite that keeps the masked rows, and the mask if the part has one."""
+    return read_as_current(part, with_mask(schema) if is_masked(part, schema) else schema, codec)
+
+
+def batches_as_current(
+    part: PartFiles,
+    schema: TableSchema,
+    codec: PartCodec,
+    names: Sequence[str],
+    max_rows: int,
+    settings: Settings = (),
+) -> Iterator[pa.Table]:
+    """Yield the named columns in batches. Raises as `read_batches` and `converted`."""
+    written = part_schema(part)
+    read: Sequence[str] = written.names  # a default may depend on any column
+    if written.layout in (schema.layout, with_mask(schema).layout):
+        read = [name for name in read if name in names or (name == ROW_EXISTS and name not in schema)] or read[:1]
+    for rows in read_batches(part, codec, read, max_rows):
+        yield _as_current(rows, written, schema, names, settings)
+
+
+def is_masked(part: PartFiles, schema: TableSchema) -> bool:
+    return ROW_EXISTS not in schema and ROW_EXISTS in part_schema(part)
+
+
+def existing_rows(part: PartFiles, schema: TableSchema, codec: PartCodec) -> int:
+    """Return the number of rows that are not masked. Raises as `read_batches`."""
+    if not is_masked(part, schema):
+        return claimed_rows(part)
+    return sum(existing(mask, schema).num_rows for mask in read_batches(part, codec, [ROW_EXISTS], BATCH_ROWS))
+
+
+def check_rewritable(part: PartFiles, schema: TableSchema) -> None:
+    """Raise Aborted if the part is newer than the schema."""
+    written = part_schema(part)
+    if written.version > schema.version:
+        raise Aborted(
+            f"A part has metadata version {written.version}, but this replica is still at {schema.version}. "
+            "Try again when it has executed ALTER_METADATA"
+        )
+
+
+def _as_current(
+    rows: pa.Table, written: TableSchema, schema: TableSchema, names: Sequence[str], settings: Settings = ()
+) -> pa.Table:
+    if ROW_EXISTS in names:
+        schema = with_mask(schema)
+    rows = existing(rows, schema)
+    return (
+        rows.select(names) if written.layout == schema.layout else converted(rows, written, schema, names, settings)
+    )

@@ -1,0 +1,139 @@
+"""A table's `detached/` folder: parts that an operator can inspect, attach or remove.
+
+A part that was detached on purpose keeps its name; one that was put away has a reason before it, as in
+`ignored_all_1_1_0`, and `_try1` behind it when the name was taken (MergeTreePartInfo.cpp, `DetachedPartInfo`).
+"""
+
+from __future__ import annotations
+
+import itertools
+import re
+from dataclasses import dataclass
+
+from replica.api.errors import BadDataPartName, IncorrectFileName
+from replica.protocol.part_name import PartName
+from replica.storage.parts.file_names import ATTACHING_PREFIX, DELETING_PREFIX, DETACHED, make_durable_folder
+from replica.storage.parts.part_files import CHECKSUMS_FILE, load_part
+from replica.storage.runtime.environment import Disk, PartFiles
+
+_PUT_AWAY = re.compile(r"(?P<reason>[a-z-]+)_(?P<part>.+?)(?:_try[0-9]+)?", re.ASCII)
+_REASONS = "broken broken-on-start covered-by-broken unexpected noquorum ignored clone attaching deleting restoring"
+_PREFIXES = tuple(f"{reason}_" for reason in _REASONS.split())
+
+
+@dataclass(frozen=True, slots=True)
+class DetachedName:
+    """The name of a folder in `detached/`: `part` is None where it names none, `reason` says why it was put away."""
+
+    folder: str
+    part: PartName | None
+    reason: str = ""
+
+    @classmethod
+    def parse(cls, folder: str) -> DetachedName:
+        # With a numeric partition id, `broken_7_0_5_1` is also a valid name. A known reason wins, as in ClickHouse.
+        part = None if folder.startswith(_PREFIXES) else PartName.try_parse(folder)
+        if part is not None:
+            return cls(folder, part)
+        match = _PUT_AWAY.fullmatch(folder)
+        part = None if match is None else PartName.try_parse(match["part"])
+        return cls(folder, None) if match is None or part is None else cls(folder, part, match["reason"])
+
+
+class DetachedParts:
+    """Those of one table."""
+
+    def __init__(self, disk: Disk, table_folder: str) -> None:
+        self._disk = disk
+        self._folder = f"{table_folder}/{DETACHED}"
+
+    async def names(self) -> list[DetachedName]:
+        """All there are, in order of their folders' names."""
+        try:
+            return [DetachedName.parse(name) for name in await self._disk.list(self._folder)]
+        except FileNotFoundError:
+            return []
+
+    async def files(self, folder: str) -> PartFiles:
+        """The files of one of them, nothing verified. Raises BadDataPartName when it is not there."""
+        try:
+            return await load_part(self._disk, self._path(folder))
+        except (FileNotFoundError, NotADirectoryError):
+            raise _not_found(folder) from None
+
+    async def size(self, folder: str) -> int:
+        """Bytes of all files of one of them; 0 when it is gone, or no folder of files."""
+        try:
+            return sum(len(content) for _, content in (await load_part(self._disk, self._path(folder))).files)
+        except OSError:
+            return 0
+
+    async def written(self, folder: str) -> float:
+        """Return when one of them was written, in Unix seconds; 0 when it is gone. DETACH writes a new folder."""
+        try:
+            return await self._disk.modified(self._path(folder))
+        except OSError:
+            return 0
+
+    async def has(self, name: PartName, files: PartFiles) -> bool:
+        """Whether a part of that name and content is there already."""
+        path = f"{self._path(str(name))}/{CHECKSUMS_FILE}"
+        return await self._disk.exists(path) and await self._disk.read(path) == dict(files.files).get(CHECKSUMS_FILE)
+
+    async def take_in(self, folder: str, name: str) -> None:
+        """Move a folder here, under the name or the next free one after it."""
+        await make_durable_folder(self._disk, self._folder)
+        taken = set(await self._disk.list(self._folder))
+        target = next(
+            candidate
+            for number in itertools.count()
+            if (candidate := name + (f"_try{number}" if number else "")) not in taken
+        )
+        await self._disk.rename(folder, self._path(target), fsync=True)
+
+    async def begin_attaching(self, folder: str) -> tuple[str, PartFiles]:
+        """Claim a part and return its path and files. Raises BadDataPartName when it is not there."""
+        path = self._path(f"{ATTACHING_PREFIX}{folder}")
+        try:
+            await self._disk.rename(self._path(folder), path)
+        except FileNotFoundError:
+            raise _not_found(folder) from None
+        try:
+            return path, await load_part(self._disk, path)
+        except OSError:
+            await self.take_in(path, folder)
+            raise
+
+    async def set_aside(self, folder: str, reason: str) -> None:
+        """Give one of them a reason why it is not to be attached."""
+        await self.take_in(self._path(folder), f"{reason}_{folder}")
+
+    async def remove(self, folder: str) -> None:
+        """Delete a detached part durably. Raises BadDataPartName when it is not there."""
+        path = self._path(f"{DELETING_PREFIX}{folder}")
+        try:
+            await self._disk.rename(self._path(folder), path, fsync=True)
+        except FileNotFoundError:
+            raise _not_found(folder) from None
+        await self._disk.remove(path)
+
+    async def end_what_a_crash_interrupted(self) -> None:
+        """At a start: what was being attached is detached as before, what was being deleted goes.
+
+        (ClickHouse leaves both where they are, and no statement takes them any more: MergeTreeData.cpp, the TODO in
+        `~PartsTemporaryRename`, and its issue 111433.)
+        """
+        for folder in [each.folder for each in await self.names()]:
+            if folder.startswith(ATTACHING_PREFIX):
+                await self.take_in(self._path(folder), folder.removeprefix(ATTACHING_PREFIX))
+            elif folder.startswith(DELETING_PREFIX):
+                await self._disk.remove(self._path(folder))
+
+    def _path(self, folder: str) -> str:
+        if not folder or "/" in folder or folder in (".", ".."):
+            raise IncorrectFileName(f"Invalid part name {folder!r}")
+        return f"{self._folder}/{folder}"
+
+
+def _not_found(folder: str) -> BadDataPartName:
+    return BadDataPartName(f'Detached part "{folder}" not found')

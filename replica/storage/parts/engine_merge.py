@@ -1,0 +1,92 @@
+"""Combine rows of equal sorting key as the table's engine does, in a temporary table of the SQL engine.
+
+Every function blocks. ClickHouse: MergeTreeDataWriter.cpp, `mergeBlock`; MergeTask.cpp, `MergePartsStep`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+import pyarrow as pa
+
+from replica.api.commands import MergingMode
+from replica.definition.metadata.table_structure import TableStructure
+from replica.definition.sql_engine.engine import connect
+from replica.definition.sql_engine.port import Connection
+from replica.definition.sql_engine.rows import (
+    INLINE_INPUT,
+    column_list,
+    create_table,
+    inline_rows,
+    insert_rows,
+    select_rows,
+)
+from replica.protocol.quoting import backquote
+from replica.schema import TableSchema
+from replica.storage.parts.replacing import latest_rows
+
+LeveledRows = tuple[int, pa.Table]
+"""The level and the rows of a part."""
+
+_TABLE = "merged"
+_ONE_PART_IN_ORDER = (
+    f"min_insert_block_size_rows = {2**40}, min_insert_block_size_bytes = {2**40}, max_threads = 1, "
+    "max_insert_threads = 1, async_insert = 0"
+)
+
+
+def load_parts(
+    connection: Connection, table: str, engine: str, parts: Iterable[LeveledRows], schema: TableSchema
+) -> None:
+    """Insert each part by itself, in order.
+
+    The engine's algorithms assume that a part above level 0 is already merged, and `optimize_on_insert` is the way
+    to give an inserted part such a level. Summing ignores levels, and would lose rows that were updated to zero.
+    """
+    for level, rows in parts:
+        _insert(connection, table, rows, schema, optimize=level > 0 and not engine.startswith(MergingMode.SUMMING))
+
+
+def inserted_rows(structure: TableStructure, rows: pa.Table, level: int) -> pa.Table:
+    """Return the sorted rows of a new part, merged unless its level is 0. Raises the engine's errors."""
+    if level and (latest := latest_rows(structure, rows)) is not None:
+        return rows.take(latest)
+    with connect() as connection:
+        _create(connection, structure)
+        _insert(connection, _TABLE, rows, structure.schema.stored, optimize=level > 0)
+        return _read(connection, structure)
+
+
+def combined_rows(structure: TableStructure, parts: Iterable[LeveledRows], *, cleanup: bool) -> pa.Table:
+    """Return the rows that a merge of the parts leaves. Raises the engine's errors."""
+    with connect() as connection:
+        _create(connection, structure)
+        load_parts(connection, _TABLE, structure.merging.copy_engine, parts, structure.schema.stored)
+        mode = "FINAL CLEANUP" if cleanup else "FINAL"
+        connection.query(f"OPTIMIZE TABLE {_TABLE} {mode}")
+        return _read(connection, structure)
+
+
+def _create(connection: Connection, structure: TableStructure) -> None:
+    connection.set({"max_threads": "1", "allow_suspicious_primary_key": "1"})
+    create_table(connection, _TABLE, column_list(structure.schema.stored), structure.merging.copy_engine)
+
+
+def _insert(connection: Connection, table: str, rows: pa.Table, schema: TableSchema, *, optimize: bool) -> None:
+    """Use INSERT … SELECT, because `Connection.load` cannot report the errors of a merging engine."""
+    names = ", ".join(map(backquote, rows.column_names))
+    insert = (
+        f"INSERT INTO {backquote(table)} ({names}) SETTINGS {_ONE_PART_IN_ORDER}, optimize_on_insert = {optimize:d}"
+    )
+    if tuple(rows.column_names) == schema.names and (inline := inline_rows(rows, schema)):
+        connection.query(f"{insert}, {INLINE_INPUT} SELECT {names} FROM {inline}")
+        return
+    source = f"{table}.source"
+    create_table(connection, source, column_list(schema))
+    insert_rows(connection, source, rows, schema)
+    connection.query(f"{insert} SELECT {names} FROM {backquote(source)}")
+    connection.query(f"DROP TEMPORARY TABLE {backquote(source)}")
+
+
+def _read(connection: Connection, structure: TableStructure) -> pa.Table:
+    return select_rows(connection, f"SELECT * FROM {_TABLE}", structure.schema.stored)

@@ -1,0 +1,82 @@
+"""Apply TTL rules to the rows of a part (ClickHouse: TTLTransform.cpp). Pure jobs for `Workers`.
+
+The time is always an argument: the SQL engine's own TTL would use the wall clock, and replicas would diverge.
+"""
+
+from __future__ import annotations
+
+import numpy as np
+import pyarrow as pa
+
+from replica.definition.expression import complete, sort_block
+from replica.definition.metadata.table_structure import TableStructure
+from replica.definition.metadata.ttl import TtlKind, TtlRule
+from replica.definition.sql_engine.engine import connect
+from replica.definition.sql_engine.rows import column_list, create_table, insert_rows, select_rows
+from replica.protocol.quoting import backquote
+from replica.schema import Column, TableSchema, parse_type
+from replica.storage.parts.part_files import PartImage, build_part
+from replica.storage.parts.row_mask import existing, schema_of
+from replica.storage.parts.ttl_file import TtlRange
+from replica.storage.runtime.environment import PartCodec
+
+_POSITION, _RUN = "__position", "__run"
+
+
+def part_with_ttl(rows: pa.Table, structure: TableStructure, codec: PartCodec, time: int | None = None) -> PartImage:
+    """Build a part with its `ttl.txt` from sorted rows. With `time`, first remove what has expired by then."""
+    for rule in structure.ttl_rules:
+        if time is not None:
+            rows = _apply(rule, rows, structure, time)
+    ranges = []
+    for rule in structure.ttl_rules:
+        times = rule.times(rows)
+        pending = times[times != 0 if time is None else times > time]
+        if pending.size:
+            ranges.append(TtlRange(rule.kind, rule.name, int(pending.min()), int(pending.max())))
+    return build_part(rows, schema_of(rows, structure.schema), codec, tuple(ranges))
+
+
+def changes_expiry(structure: TableStructure, before: pa.Table, after: pa.Table) -> bool:
+    """Return whether an update of rows changed a time of expiry, or a column that has a TTL."""
+    return any(
+        not np.array_equal(rule.times(before), rule.times(after))
+        or (rule.kind is TtlKind.COLUMN and before[rule.name] != after[rule.name])
+        for rule in structure.ttl_rules
+    )
+
+
+def _apply(rule: TtlRule, rows: pa.Table, structure: TableStructure, time: int) -> pa.Table:
+    times = rule.times(rows)
+    expired = (times != 0) & (times <= time)
+    if not expired.any():
+        return rows
+    if rule.kind is TtlKind.COLUMN:
+        cleared = complete(rows.filter(expired).drop_columns([rule.name]), schema_of(rows, structure.schema))
+        positions = np.where(expired, len(rows) + np.cumsum(expired) - 1, np.arange(len(rows)))
+        return pa.concat_tables([rows, cleared]).take(positions)
+    if rule.kind is TtlKind.GROUP_BY:
+        if (kept := existing(rows, structure.schema)) is not rows:  # a deleted row must not enter an aggregate
+            return _apply(rule, kept, structure, time)
+        return sort_block(_aggregated(rule, rows, expired, structure.schema.stored), structure.sorting_key)
+    return rows.filter(~expired)
+
+
+def _aggregated(rule: TtlRule, rows: pa.Table, expired: np.ndarray, schema: TableSchema) -> pa.Table:
+    """Replace each run of adjacent expired rows with equal keys by one row (TTLAggregationAlgorithm.cpp)."""
+    assigned = dict(rule.assignments)
+    values = ", ".join(assigned.get(name, f"any({backquote(name)})") for name in schema.names)
+    positions = np.arange(len(rows))
+    placed = TableSchema((*schema.columns, Column(_POSITION, parse_type("Int64"))))
+    in_runs = TableSchema((*placed.columns, Column(_RUN, parse_type("Int64"))))
+    columns = [*rows.columns, pa.array(positions), pa.array(np.cumsum(~expired))]
+    with connect() as connection:
+        connection.set({"max_threads": "1"})
+        create_table(connection, "expired", column_list(in_runs))
+        create_table(connection, "grouped", column_list(placed))
+        insert_rows(connection, "expired", pa.table(columns, schema=in_runs.arrow_schema).filter(expired), in_runs)
+        keys = ", ".join((*rule.group_by, _RUN))
+        connection.query(f"INSERT INTO grouped SELECT {values}, min({_POSITION}) FROM expired GROUP BY {keys}")
+        groups = select_rows(connection, "SELECT * FROM grouped", placed)
+    order = np.argsort(np.concatenate([groups[_POSITION].to_numpy(), positions[~expired]]))
+    return pa.concat_tables([groups.drop_columns([_POSITION]), rows.filter(~expired)]).take(order)

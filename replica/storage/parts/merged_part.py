@@ -1,0 +1,58 @@
+"""The result of a merge, for replicated and non-replicated tables (ClickHouse: MergeTask.cpp)."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+
+from replica.definition.metadata.table_structure import TableStructure
+from replica.protocol.part_name import PartName
+from replica.storage.parts.current_rows import batches_as_current, check_rewritable, existing_rows, read_as_current
+from replica.storage.parts.engine_merge import combined_rows
+from replica.storage.parts.expiry import part_with_ttl
+from replica.storage.parts.merge_batches import NotSorted, merge_batches, regrouped
+from replica.storage.parts.merge_rows import merge_rows
+from replica.storage.parts.part_files import BATCH_ROWS, PartImage, build_large_part, checked_header, claimed_rows
+from replica.storage.runtime.environment import PartCodec, PartFiles
+
+_MAX_SHARES = 16  # the sources share one batch, but tiny shares would make the merge slow
+
+
+@dataclass(frozen=True, slots=True)
+class MergeTask:
+    """What determines the result, apart from the table's structure and the rows."""
+
+    sources: tuple[PartName, ...]
+    deduplicate: bool
+    deduplicate_by: tuple[str, ...]
+    cleanup: bool
+    ttl_time: int | None  # None keeps expired data
+
+
+def merged_image(
+    structure: TableStructure, codec: PartCodec, task: MergeTask, files: Sequence[PartFiles]
+) -> PartImage:
+    """Return the merged part: a pure job for `Workers`, with the same result on every replica."""
+    only_sorts = not (structure.merging.mode or structure.ttl_rules or task.deduplicate)
+    if only_sorts and sum(map(claimed_rows, files)) > BATCH_ROWS:
+        with suppress(NotSorted):
+            return _merged_in_batches(structure, codec, files)
+    tables = [read_as_current(each, structure.schema, codec) for each in files]
+    if structure.merging.mode:
+        parts = zip((name.level for name in task.sources), tables, strict=True)
+        tables = [combined_rows(structure, parts, cleanup=task.cleanup)]
+    rows = merge_rows(tables, structure.sorting_key, task.deduplicate, task.deduplicate_by)
+    return part_with_ttl(rows, structure, codec, task.ttl_time)
+
+
+def _merged_in_batches(structure: TableStructure, codec: PartCodec, files: Sequence[PartFiles]) -> PartImage:
+    schema, stored = structure.schema, structure.schema.stored
+    for part in files:
+        checked_header(part, codec)  # so that a corrupted version is reported as corruption
+        check_rewritable(part, schema)
+    rows = BATCH_ROWS // min(len(files), _MAX_SHARES)
+    sources = [batches_as_current(each, schema, codec, stored.names, rows) for each in files]
+    merged = merge_batches(sources, stored.arrow_schema, structure.sorting_key, rows)
+    count = sum(existing_rows(each, schema, codec) for each in files)
+    return build_large_part(regrouped(merged, BATCH_ROWS // 2), count, schema, codec)

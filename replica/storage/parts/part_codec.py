@@ -1,0 +1,179 @@
+"""The two file formats of a part's rows: Parquet to keep, Arrow IPC for speed.
+
+Both write a canonical form: chunks joined, schema metadata dropped, zeros under the NULLs, so that tables with
+equal columns and rows give equal bytes (under one version of pyarrow).
+"""
+
+from __future__ import annotations
+
+import base64
+import io
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.ipc as ipc
+import pyarrow.parquet as pq
+
+from replica.api.errors import CorruptedData
+from replica.storage.runtime.environment import BatchCodec, PartCodec
+
+_ROWS_PER_GROUP = 1 << 17
+
+
+@dataclass(frozen=True, slots=True)
+class ParquetCodec:
+    """`data.parquet`: one zstd-compressed file with page checksums, which any Parquet reader opens."""
+
+    @property
+    def file_name(self) -> str:
+        return "data.parquet"
+
+    def encode(self, rows: pa.Table) -> bytes:
+        sink = pa.BufferOutputStream()
+        self._write(sink, rows.schema, [rows])
+        return bytes(sink.getvalue())
+
+    def encode_batches(self, schema: pa.Schema, batches: Iterable[pa.Table]) -> bytes:
+        sink = io.BytesIO()  # slower for a small file, but its value is not copied
+        self._write(sink, schema, batches)
+        return sink.getvalue()
+
+    def _write(self, sink: pa.NativeFile | io.BytesIO, schema: pa.Schema, batches: Iterable[pa.Table]) -> None:
+        schema = _without_metadata(schema)
+        # Every option that shapes the bytes is pinned here, whatever the library's defaults become.
+        with pq.ParquetWriter(
+            sink,
+            schema,
+            version="2.6",
+            data_page_version="1.0",
+            data_page_size=1 << 18,
+            write_batch_size=1024,
+            use_dictionary=False,  # on distinct values it doubles the time, and zstd finds repeated ones
+            compression="zstd",
+            compression_level=1,
+            write_statistics=False,
+            write_page_index=False,
+            write_page_checksum=True,
+            store_schema=True,
+        ) as writer:
+            for rows in batches:
+                # Parquet stores values and not buffers, so a column in one piece needs no copy.
+                columns = [each if _is_one_piece(each) else _canonical_column(each) for each in rows.columns]
+                writer.write_table(pa.Table.from_arrays(columns, schema=schema), _ROWS_PER_GROUP)
+
+    def decode(self, data: bytes) -> pa.Table:
+        try:
+            with pq.ParquetFile(pa.BufferReader(data), page_checksum_verification=True) as file:
+                return _validated(_with_schema(file.read(use_threads=False), _schema_as_written(file)))
+        except _DECODING_PROBLEMS as problem:
+            raise _corrupted(self.file_name, problem) from problem
+
+    def decode_batches(self, data: bytes, names: Sequence[str], max_rows: int) -> Iterator[pa.Table]:
+        try:
+            with pq.ParquetFile(pa.BufferReader(data), page_checksum_verification=True, pre_buffer=False) as file:
+                schema = pa.schema(map(_schema_as_written(file).field, names))
+                for group in range(file.num_row_groups):
+                    for batch in file.iter_batches(max_rows, [group], list(names), use_threads=False):
+                        yield _validated(_with_schema(pa.Table.from_batches([batch]).select(names), schema))
+        except (*_DECODING_PROBLEMS, KeyError) as problem:
+            raise _corrupted(self.file_name, problem) from problem
+
+
+@dataclass(frozen=True, slots=True)
+class ArrowCodec:
+    """`data.arrow`: an uncompressed Arrow IPC file, about as cheap as a copy."""
+
+    @property
+    def file_name(self) -> str:
+        return "data.arrow"
+
+    def encode(self, rows: pa.Table) -> bytes:
+        return self.encode_batches(rows.schema, [rows])
+
+    def encode_batches(self, schema: pa.Schema, batches: Iterable[pa.Table]) -> bytes:
+        schema = _without_metadata(schema)
+        sink = pa.BufferOutputStream()
+        options = ipc.IpcWriteOptions(metadata_version=ipc.MetadataVersion.V5, compression=None, use_threads=False)
+        with ipc.new_file(sink, schema, options=options) as writer:
+            for rows in batches:
+                writer.write_table(_canonical(rows, schema))
+        return bytes(sink.getvalue())
+
+    def decode(self, data: bytes) -> pa.Table:
+        try:
+            with ipc.open_file(pa.BufferReader(data)) as reader:
+                return _validated(reader.read_all())
+        except _DECODING_PROBLEMS as problem:
+            raise _corrupted(self.file_name, problem) from problem
+
+    def decode_batches(self, data: bytes, names: Sequence[str], max_rows: int) -> Iterator[pa.Table]:
+        rows = self.decode(data)  # refers to `data` without a copy
+        if missing := sorted(set(names) - set(rows.column_names)):
+            raise _corrupted(self.file_name, ValueError(f"it lacks the columns {missing}"))
+        for start in range(0, rows.num_rows, max_rows):
+            yield rows.select(names).slice(start, max_rows)
+
+
+def _with_schema(rows: pa.Table, schema: pa.Schema) -> pa.Table:
+    return rows if rows.schema.equals(schema, check_metadata=True) else rows.cast(schema)
+
+
+def _schema_as_written(file: pq.ParquetFile) -> pa.Schema:
+    """The Arrow schema that the writer keeps in the file: Parquet alone has no timestamps in seconds, for one."""
+    kept = (file.metadata.metadata or {}).get(b"ARROW:schema")
+    if kept is None:
+        raise ValueError("its Arrow type metadata is missing")
+    return ipc.read_schema(pa.py_buffer(base64.b64decode(kept, validate=True)))
+
+
+# What pyarrow raises on bytes that are not a file of the format, ArrowException being the base of its own.
+_DECODING_PROBLEMS = (pa.ArrowException, OSError, ValueError, OverflowError, MemoryError)
+
+
+def _without_metadata(schema: pa.Schema) -> pa.Schema:
+    return pa.schema([field.remove_metadata() for field in schema])
+
+
+def _canonical(rows: pa.Table, schema: pa.Schema) -> pa.Table:
+    return pa.Table.from_arrays([_canonical_column(column) for column in rows.columns], schema=schema)
+
+
+def _is_one_piece(column: pa.ChunkedArray) -> bool:
+    return column.num_chunks == 1 and not column.type.num_fields
+
+
+def _canonical_column(column: pa.ChunkedArray) -> pa.Array:
+    joined = column.combine_chunks()
+    if joined.null_count:
+        # Gathering leaves zeros where the source has a NULL over whatever bytes.
+        joined = joined.take(pa.array(np.arange(len(joined))))
+    return joined
+
+
+def _validated(rows: pa.Table) -> pa.Table:
+    rows.validate(full=True)
+    return rows
+
+
+def _corrupted(file_name: str, problem: Exception) -> CorruptedData:
+    return CorruptedData(f"{file_name} cannot be read as the rows of a part: {problem}")
+
+
+def batched(codec: PartCodec) -> BatchCodec:
+    return codec if isinstance(codec, BatchCodec) else _WholeParts(codec)
+
+
+@dataclass(frozen=True, slots=True)
+class _WholeParts:
+    """Adapts a codec that has only `encode` and `decode`."""
+
+    codec: PartCodec
+
+    def encode_batches(self, schema: pa.Schema, batches: Iterable[pa.Table]) -> bytes:
+        return self.codec.encode(pa.concat_tables([schema.empty_table(), *batches]))
+
+    def decode_batches(self, data: bytes, names: Sequence[str], max_rows: int) -> Iterator[pa.Table]:
+        rows = self.codec.decode(data).select(names)
+        return (rows.slice(start, max_rows) for start in range(0, rows.num_rows, max_rows))
