@@ -22,9 +22,9 @@ from playwright.sync_api import Browser, Error, Page, sync_playwright
 from benchmarks.processes import NotMeasured, Process
 from benchmarks.releases import WORKING_TREE
 from benchmarks.report import Row, compared, in_turns
+from clickhouse_sim.play.runs import free_cluster, run_scenario
 from clickhouse_sim.simulation.harness.recording import Recording
 from clickhouse_sim.simulation.model.standard_table import TABLE
-from clickhouse_sim.simulation.playground.runs import free_cluster, run_scenario
 from clickhouse_sim.simulation.reports.batch import silence
 from clickhouse_sim.simulation.reports.story.page import document_page, story_page
 from clickhouse_sim.simulation.reports.verdict import Ending

@@ -14,7 +14,7 @@ from clickhouse_sim.inspector.sources.snapshot import ServerReport, Snapshot
 from clickhouse_sim.inspector.sources.source import LiveSource, OnlyServersRespond
 from clickhouse_sim.inspector.sources.sql.source import SqlSource
 from clickhouse_sim.inspector.sources.system_tables import COLUMNS, server_report
-from clickhouse_sim.simulation.rehearsal.operations import operate
+from clickhouse_sim.rehearsal.operations import operate
 from clickhouse_sim.simulation.scenarios.sql import in_greenlet, wait
 from clickhouse_sim.simulation.world.clock import EPOCH
 from coordinator.api import CoordinationError

@@ -11,9 +11,9 @@ from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from itertools import count
 
+from clickhouse_sim.rehearsal.statements import Identifiers
 from clickhouse_sim.simulation.harness.sharded import ShardedCluster
 from clickhouse_sim.simulation.model.client_history import InsertHistory, keys_of, rows_of
-from clickhouse_sim.simulation.rehearsal.statements import Identifiers
 from clickhouse_sim.simulation.scenarios.sql import Link
 from clickhouse_sim.simulation.workloads.inserts import NO_QUORUM, insert_blocks
 from clickhouse_sim.simulation.workloads.operator import optimize_now_and_again

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
-from clickhouse_sim.simulation.rehearsal.operations import set_znode
+from clickhouse_sim.rehearsal.operations import set_znode
 from clickhouse_sim.simulation.world.clock import SimulatedClock
 from coordinator.clients.local_service import LocalService
 from coordinator.core.tree import Tree

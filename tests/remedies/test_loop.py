@@ -10,8 +10,8 @@ from clickhouse_sim.inspector.diagnosis.gate import Gate, Review
 from clickhouse_sim.inspector.diagnosis.restore_order import TableRestore
 from clickhouse_sim.inspector.diagnosis.steps import Action, Alternative, Step
 from clickhouse_sim.inspector.sources.source import LiveSource
-from clickhouse_sim.simulation.rehearsal.rehearsal import Rehearsal
-from clickhouse_sim.simulation.rehearsal.safety import Safety
+from clickhouse_sim.rehearsal.rehearsal import Rehearsal
+from clickhouse_sim.rehearsal.safety import Safety
 from tests.remedies import loop
 from tests.remedies.acts import ACTS
 from tests.remedies.facts import Facts

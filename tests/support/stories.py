@@ -4,8 +4,8 @@ import json
 import threading
 from contextlib import contextmanager
 
-from clickhouse_sim.simulation.playground.runs import run_scenario
-from clickhouse_sim.simulation.playground.server import PlayServer
+from clickhouse_sim.play.runs import run_scenario
+from clickhouse_sim.play.server import PlayServer
 from clickhouse_sim.simulation.scenarios.lessons import lessons
 
 LESSONS = {lesson.name: lesson.text for lesson in lessons()}

@@ -12,8 +12,8 @@ import click
 
 from clickhouse_sim.cli.output.messages import narrate
 from clickhouse_sim.cli.output.screen import write
-from clickhouse_sim.simulation.playground.runs import limit_sql_time, run_scenario
-from clickhouse_sim.simulation.playground.server import PlayServer
+from clickhouse_sim.play.runs import limit_sql_time, run_scenario
+from clickhouse_sim.play.server import PlayServer
 from clickhouse_sim.simulation.reports.batch import silence
 from clickhouse_sim.simulation.reports.story.page import document_page
 from clickhouse_sim.simulation.scenarios.lessons import lessons, scenario_text

@@ -18,9 +18,9 @@ from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.model.ddl import Database
 from clickhouse_sim.inspector.model.table import Table
 from clickhouse_sim.inspector.sources.capture import Detail
-from clickhouse_sim.simulation.rehearsal.database import DatabaseRehearsal, stalls
-from clickhouse_sim.simulation.rehearsal.facts import Unknown
-from clickhouse_sim.simulation.rehearsal.rehearsal import Rehearsal, Report, Verdict, rehearsals_of, unshared_report
+from clickhouse_sim.rehearsal.database import DatabaseRehearsal, stalls
+from clickhouse_sim.rehearsal.facts import Unknown
+from clickhouse_sim.rehearsal.rehearsal import Rehearsal, Report, Verdict, rehearsals_of, unshared_report
 from clickhouse_sim.simulation.reports.story import story_page
 from clickhouse_sim.sql.script import split_script
 from clickhouse_sim.sql.session import Session

@@ -12,10 +12,10 @@ from clickhouse_sim.cli.output.screen import write
 from clickhouse_sim.inspector.diagnosis.advice import step_text
 from clickhouse_sim.inspector.diagnosis.steps import Step
 from clickhouse_sim.inspector.diagnosis.wording import listed
-from clickhouse_sim.simulation.rehearsal.database import DatabaseReport, DatabaseRun
-from clickhouse_sim.simulation.rehearsal.outcome import Range
-from clickhouse_sim.simulation.rehearsal.rehearsal import Report, Run, Verdict
-from clickhouse_sim.simulation.rehearsal.safety import Safety
+from clickhouse_sim.rehearsal.database import DatabaseReport, DatabaseRun
+from clickhouse_sim.rehearsal.outcome import Range
+from clickhouse_sim.rehearsal.rehearsal import Report, Run, Verdict
+from clickhouse_sim.rehearsal.safety import Safety
 from clickhouse_sim.terminal.escaping import printable, printable_json
 
 _RANGES_SHOWN = 10

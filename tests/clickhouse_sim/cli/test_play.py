@@ -8,8 +8,8 @@ import pytest
 from click.testing import CliRunner
 
 from clickhouse_sim.cli.main import main
-from clickhouse_sim.simulation.playground.runs import run_scenario
-from clickhouse_sim.simulation.playground.server import PlayServer
+from clickhouse_sim.play.runs import run_scenario
+from clickhouse_sim.play.server import PlayServer
 from replica.definition.sql_engine.engine import ENGINE
 from tests.support.paths import ROOT
 from tests.support.stories import LESSONS, document_in, steps_in

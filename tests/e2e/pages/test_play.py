@@ -7,7 +7,7 @@ from itertools import combinations
 
 import pytest
 
-from clickhouse_sim.simulation.playground.runs import free_cluster
+from clickhouse_sim.play.runs import free_cluster
 from tests.support.chsim import Chsim
 from tests.support.paths import ROOT
 from tests.support.stories import LESSONS, serving

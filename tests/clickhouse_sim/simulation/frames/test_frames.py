@@ -2,11 +2,11 @@
 
 import pytest
 
+from clickhouse_sim.play.runs import run_scenario
 from clickhouse_sim.simulation.frames import recorder
 from clickhouse_sim.simulation.frames.camera import Camera
 from clickhouse_sim.simulation.harness.recording import Recording
 from clickhouse_sim.simulation.model.standard_table import TABLE
-from clickhouse_sim.simulation.playground.runs import run_scenario
 from clickhouse_sim.simulation.reports.story import story_page
 from clickhouse_sim.simulation.reports.verdict import judge
 from clickhouse_sim.simulation.runners.registry import ALL_PLANS

@@ -2,7 +2,7 @@
 
 import pytest
 
-from clickhouse_sim.simulation.playground.runs import run_scenario
+from clickhouse_sim.play.runs import run_scenario
 from clickhouse_sim.simulation.scenarios import rows
 from tests.support.stories import lesson, step_with, texts
 

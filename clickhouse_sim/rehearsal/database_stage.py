@@ -17,11 +17,11 @@ from clickhouse_sim.inspector.diagnosis.steps import Action, Step
 from clickhouse_sim.inspector.model.ddl import Database, DatabaseReplica
 from clickhouse_sim.inspector.sources.discovery import is_below
 from clickhouse_sim.inspector.sources.snapshot import Snapshot, child_of, parent_of
+from clickhouse_sim.rehearsal.operations import operate
+from clickhouse_sim.rehearsal.outcome import diagnose_cluster
+from clickhouse_sim.rehearsal.statements import Identifiers, NotRehearsed
 from clickhouse_sim.simulation.harness.cluster import SimulatedCluster
 from clickhouse_sim.simulation.model.standard_table import TABLE
-from clickhouse_sim.simulation.rehearsal.operations import operate
-from clickhouse_sim.simulation.rehearsal.outcome import diagnose_cluster
-from clickhouse_sim.simulation.rehearsal.statements import Identifiers, NotRehearsed
 from clickhouse_sim.simulation.scenarios.sql import Link, start_ddl_workers
 from clickhouse_sim.simulation.world.disk import SimulatedDisk
 from clickhouse_sim.simulation.world.gate import Gate

@@ -17,7 +17,7 @@ from clickhouse_sim.inspector.diagnosis.waits import Waits
 from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.model.database_servers import may_replicate_ddl
 from clickhouse_sim.inspector.model.table import Table
-from clickhouse_sim.simulation.rehearsal.blocks import inserts_with_reused_numbers
+from clickhouse_sim.rehearsal.blocks import inserts_with_reused_numbers
 from clickhouse_sim.sql.mutations import KillMutations
 from clickhouse_sim.sql.optimize import Optimization
 from clickhouse_sim.sql.session import Session

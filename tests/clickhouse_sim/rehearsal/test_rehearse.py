@@ -7,7 +7,7 @@ import pytest
 from clickhouse_sim.inspector.diagnosis.steps import Action, Step
 from clickhouse_sim.inspector.sources.snapshot import ServerReport, Snapshot
 from clickhouse_sim.inspector.sources.snapshot_file import save
-from clickhouse_sim.simulation.rehearsal.rehearsal import Rehearsal
+from clickhouse_sim.rehearsal.rehearsal import Rehearsal
 from replica.protocol.znodes import Host
 from tests.support.inspected import HEAD, Tree, alter, chsim, get, header, merge, mutate
 from tests.support.paths import ROOT

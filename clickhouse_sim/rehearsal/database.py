@@ -19,11 +19,11 @@ from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.model.database_servers import DatabaseServer, have_parts, may_have_rows
 from clickhouse_sim.inspector.model.ddl import Database, DatabaseReplica
 from clickhouse_sim.inspector.sources.snapshot import Node, Row, name_of
-from clickhouse_sim.simulation.rehearsal.database_stage import DatabaseStage, Machine
-from clickhouse_sim.simulation.rehearsal.facts import Unknown
-from clickhouse_sim.simulation.rehearsal.rehearsal import Verdict
-from clickhouse_sim.simulation.rehearsal.safety import Safety, statements_of
-from clickhouse_sim.simulation.rehearsal.statements import NotRehearsed
+from clickhouse_sim.rehearsal.database_stage import DatabaseStage, Machine
+from clickhouse_sim.rehearsal.facts import Unknown
+from clickhouse_sim.rehearsal.rehearsal import Verdict
+from clickhouse_sim.rehearsal.safety import Safety, statements_of
+from clickhouse_sim.rehearsal.statements import NotRehearsed
 from clickhouse_sim.simulation.world.loop import SimulationError, run
 from clickhouse_sim.simulation.world.tape import Tape
 from coordinator.api import CoordinationError

@@ -6,16 +6,16 @@ import json
 import threading
 from typing import Any
 
+from clickhouse_sim.play.actions import act, new_insert, repeated_insert
+from clickhouse_sim.play.runs import MOST_REPLICAS, Run, free_cluster, run_scenario
 from clickhouse_sim.simulation.model.errors import ScenarioError
-from clickhouse_sim.simulation.playground.actions import act, new_insert, repeated_insert
-from clickhouse_sim.simulation.playground.runs import MOST_REPLICAS, Run, free_cluster, run_scenario
 from clickhouse_sim.simulation.reports.story.document import Document
 from clickhouse_sim.simulation.reports.story.page import document_page
 from clickhouse_sim.simulation.scenarios.lessons import lessons
 from clickhouse_sim.web.server import LoopbackServer, PageHandler
 
 _MOST_BYTES = 1 << 20
-_FILES = [("clickhouse_sim.simulation.playground", f"actions.{suffix}") for suffix in ("html", "css", "js")]
+_FILES = [("clickhouse_sim.play", f"actions.{suffix}") for suffix in ("html", "css", "js")]
 _DEFAULT_REPLICAS = 3
 
 

@@ -8,7 +8,7 @@ from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.diagnosis.steps import Action, Step
 from clickhouse_sim.inspector.sources.snapshot import Snapshot
 from clickhouse_sim.inspector.sources.snapshot_file import load, save
-from clickhouse_sim.simulation.rehearsal.rehearsal import rehearsals_of
+from clickhouse_sim.rehearsal.rehearsal import rehearsals_of
 from tests.support.inspected import HEAD, NOW, Tree, chsim, get, mutate
 from tests.support.paths import ROOT
 

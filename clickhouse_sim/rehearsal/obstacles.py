@@ -13,7 +13,7 @@ from clickhouse_sim.inspector.diagnosis.stops import STOP_KINDS, startable_actio
 from clickhouse_sim.inspector.diagnosis.waits import Waits
 from clickhouse_sim.inspector.model.table import Replica
 from clickhouse_sim.inspector.sources.snapshot import Row, name_of
-from clickhouse_sim.simulation.rehearsal.blocks import Blocks, rows_in
+from clickhouse_sim.rehearsal.blocks import Blocks, rows_in
 from replica.api.commands import Action
 from replica.protocol.log_entry import EntryType
 from replica.storage.parts.file_names import FETCH_PREFIX, MERGE_PREFIX, MUTATION_PREFIX

@@ -8,14 +8,14 @@ from dataclasses import replace
 from typing import cast
 
 from clickhouse_sim.inspector.model.table import Replica
+from clickhouse_sim.rehearsal.blocks import rows_in
+from clickhouse_sim.rehearsal.facts import Fact, Unknown
+from clickhouse_sim.rehearsal.incident import Incident
+from clickhouse_sim.rehearsal.obstacles import FailingDisk, Failures
+from clickhouse_sim.rehearsal.operations import delete_znode, set_znode
 from clickhouse_sim.simulation.harness.client import SimulatedClient
 from clickhouse_sim.simulation.harness.cluster import SimulatedCluster
 from clickhouse_sim.simulation.harness.recording import FOLLOWED_ENTRIES, Recording
-from clickhouse_sim.simulation.rehearsal.blocks import rows_in
-from clickhouse_sim.simulation.rehearsal.facts import Fact, Unknown
-from clickhouse_sim.simulation.rehearsal.incident import Incident
-from clickhouse_sim.simulation.rehearsal.obstacles import FailingDisk, Failures
-from clickhouse_sim.simulation.rehearsal.operations import delete_znode, set_znode
 from clickhouse_sim.simulation.world.disk import SimulatedDisk
 from clickhouse_sim.simulation.world.gate import Gate
 from clickhouse_sim.simulation.world.tape import Tape

@@ -14,10 +14,10 @@ from clickhouse_sim.inspector.model.entries import DecodedEntry, decode_detached
 from clickhouse_sim.inspector.model.table import Lock, Replica, Table
 from clickhouse_sim.inspector.sources.discovery import TableName
 from clickhouse_sim.inspector.sources.snapshot import name_of
-from clickhouse_sim.simulation.rehearsal.blocks import COLUMN, Blocks
-from clickhouse_sim.simulation.rehearsal.facts import Fact, Unknown
-from clickhouse_sim.simulation.rehearsal.incident_znodes import ZnodeTranslation
-from clickhouse_sim.simulation.rehearsal.obstacles import ON_DISK, failures_of, hidden_stops, stops_of
+from clickhouse_sim.rehearsal.blocks import COLUMN, Blocks
+from clickhouse_sim.rehearsal.facts import Fact, Unknown
+from clickhouse_sim.rehearsal.incident_znodes import ZnodeTranslation
+from clickhouse_sim.rehearsal.obstacles import ON_DISK, failures_of, hidden_stops, stops_of
 from replica.api.commands import Action, CreateTable
 from replica.definition.metadata.table_structure import TableStructure
 from replica.protocol.log_entry import MERGE_TYPES, EntryType, LogEntry

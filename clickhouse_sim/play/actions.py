@@ -8,10 +8,10 @@ from __future__ import annotations
 
 import re
 
+from clickhouse_sim.play.runs import Run, run_scenario
 from clickhouse_sim.simulation.frames.frame import Frame, Kind
 from clickhouse_sim.simulation.model.errors import ScenarioError
 from clickhouse_sim.simulation.model.standard_table import DEFINITION
-from clickhouse_sim.simulation.playground.runs import Run, run_scenario
 from clickhouse_sim.simulation.scenarios.scenario import Step, written_lines
 from replica.protocol.quoting import backquote_if_needed
 

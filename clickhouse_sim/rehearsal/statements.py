@@ -11,7 +11,7 @@ from typing import Any
 import pyarrow as pa
 
 from clickhouse_sim.inspector.model.entries import decode_part
-from clickhouse_sim.simulation.rehearsal.incident import Incident
+from clickhouse_sim.rehearsal.incident import Incident
 from clickhouse_sim.simulation.scenarios.sql import Link
 from clickhouse_sim.sql.ddl.create import DerivedCreate
 from clickhouse_sim.sql.insert import InsertStatement

@@ -6,10 +6,10 @@ import pytest
 from click.testing import CliRunner
 
 from clickhouse_sim.cli.main import main
+from clickhouse_sim.play import runs
+from clickhouse_sim.play.actions import act, new_insert, repeated_insert
+from clickhouse_sim.play.runs import free_cluster, run_scenario
 from clickhouse_sim.simulation.model.errors import ScenarioError
-from clickhouse_sim.simulation.playground import runs
-from clickhouse_sim.simulation.playground.actions import act, new_insert, repeated_insert
-from clickhouse_sim.simulation.playground.runs import free_cluster, run_scenario
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
 from clickhouse_sim.simulation.properties.commit_is_atomic import CommitIsAtomic
 from tests.support.paths import ROOT

@@ -5,7 +5,7 @@ import pytest
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.diagnosis.steps import Action, Step
 from clickhouse_sim.inspector.sources.snapshot_file import load
-from clickhouse_sim.simulation.rehearsal.safety import TableReview
+from clickhouse_sim.rehearsal.safety import TableReview
 from tests.support.inspected import HEAD, Tree
 from tests.support.paths import ROOT
 

@@ -11,11 +11,11 @@ from clickhouse_sim.inspector.diagnosis.steps import Action, Step
 from clickhouse_sim.inspector.diagnosis.wording import listed, mutation_label
 from clickhouse_sim.inspector.model.entries import decode_part
 from clickhouse_sim.inspector.sources.discovery import is_below, sql_name
-from clickhouse_sim.simulation.rehearsal.facts import Fact, Unknown
-from clickhouse_sim.simulation.rehearsal.operations import operate
-from clickhouse_sim.simulation.rehearsal.outcome import Outcome
-from clickhouse_sim.simulation.rehearsal.stage import Stage
-from clickhouse_sim.simulation.rehearsal.statements import Identifiers, NotRehearsed, PlaceholderLink
+from clickhouse_sim.rehearsal.facts import Fact, Unknown
+from clickhouse_sim.rehearsal.operations import operate
+from clickhouse_sim.rehearsal.outcome import Outcome
+from clickhouse_sim.rehearsal.stage import Stage
+from clickhouse_sim.rehearsal.statements import Identifiers, NotRehearsed, PlaceholderLink
 from clickhouse_sim.sql.context import STRICT
 from clickhouse_sim.sql.session import Session
 from replica.api import commands

@@ -5,7 +5,7 @@ import json
 import pytest
 import urllib3
 
-from clickhouse_sim.simulation.playground.runs import free_cluster
+from clickhouse_sim.play.runs import free_cluster
 from tests.support.stories import serving, steps_in
 
 KILL = {"scenario": free_cluster(2), "step": 0, "line": "r1 is killed"}

@@ -12,7 +12,7 @@ from clickhouse_sim.inspector.model.table import Lock, Table
 from clickhouse_sim.inspector.sources.capture import ID_DIRECTORIES
 from clickhouse_sim.inspector.sources.discovery import TableName
 from clickhouse_sim.inspector.sources.snapshot import child_of, name_of, parent_of
-from clickhouse_sim.simulation.rehearsal.blocks import Blocks
+from clickhouse_sim.rehearsal.blocks import Blocks
 from clickhouse_sim.simulation.world.clock import EPOCH
 from coordinator.api import Create
 from coordinator.core.tree import Node, Tree

@@ -27,16 +27,16 @@ from clickhouse_sim.inspector.diagnosis.waits import Waits
 from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.model.entries import DecodedEntry, decode_part
 from clickhouse_sim.inspector.model.shards import has_pinned_parts, unfinished_moves
+from clickhouse_sim.rehearsal.blocks import inserts_with_reused_numbers
+from clickhouse_sim.rehearsal.facts import Fact, Unknown
+from clickhouse_sim.rehearsal.incident import Incident, name_in_model
+from clickhouse_sim.rehearsal.intervention import Intervention
+from clickhouse_sim.rehearsal.obstacles import hidden_stops
+from clickhouse_sim.rehearsal.outcome import Outcome, diagnose, outcome_of
+from clickhouse_sim.rehearsal.safety import Safety, TableReview, requested_deletions
+from clickhouse_sim.rehearsal.stage import PATIENCE_SECONDS, Stage
+from clickhouse_sim.rehearsal.statements import NotRehearsed
 from clickhouse_sim.simulation.harness.recording import Recording
-from clickhouse_sim.simulation.rehearsal.blocks import inserts_with_reused_numbers
-from clickhouse_sim.simulation.rehearsal.facts import Fact, Unknown
-from clickhouse_sim.simulation.rehearsal.incident import Incident, name_in_model
-from clickhouse_sim.simulation.rehearsal.intervention import Intervention
-from clickhouse_sim.simulation.rehearsal.obstacles import hidden_stops
-from clickhouse_sim.simulation.rehearsal.outcome import Outcome, diagnose, outcome_of
-from clickhouse_sim.simulation.rehearsal.safety import Safety, TableReview, requested_deletions
-from clickhouse_sim.simulation.rehearsal.stage import PATIENCE_SECONDS, Stage
-from clickhouse_sim.simulation.rehearsal.statements import NotRehearsed
 from clickhouse_sim.simulation.world.loop import SimulationError, run
 from clickhouse_sim.simulation.world.tape import Tape
 from coordinator.api import CoordinationError
