@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 import pyarrow as pa
 
-from clickhouse_sim.inspector.diagnosis.rollbacks import find_rollback
+from clickhouse_sim.inspector.diagnosis.recovery.rollbacks import find_rollback
 from clickhouse_sim.inspector.model.entries import decode_detached
 from clickhouse_sim.inspector.model.table import Table
 from replica.api.commands import ColumnDefinition

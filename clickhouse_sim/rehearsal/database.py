@@ -11,10 +11,10 @@ from typing import Any
 from urllib.parse import unquote
 
 from clickhouse_sim.access.redaction import HIDDEN
-from clickhouse_sim.inspector.diagnosis.database_remedies import not_recovered
+from clickhouse_sim.inspector.diagnosis.databases.database_remedies import not_recovered
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity
-from clickhouse_sim.inspector.diagnosis.steps import Action, Step
+from clickhouse_sim.inspector.diagnosis.remedies.steps import Action, Step
 from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.model.database_servers import DatabaseServer, have_parts, may_have_rows
 from clickhouse_sim.inspector.model.ddl import Database, DatabaseReplica

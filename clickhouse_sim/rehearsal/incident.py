@@ -8,8 +8,8 @@ from dataclasses import replace
 from itertools import permutations
 
 from clickhouse_sim.inspector.diagnosis.causes import STUCK_AFTER_SECONDS, Verdict
-from clickhouse_sim.inspector.diagnosis.mutations import lock_cause
-from clickhouse_sim.inspector.diagnosis.waits import Waits
+from clickhouse_sim.inspector.diagnosis.waits.mutations import lock_cause
+from clickhouse_sim.inspector.diagnosis.waits.waits import Waits
 from clickhouse_sim.inspector.model.entries import DecodedEntry, decode_detached, decode_part, outermost
 from clickhouse_sim.inspector.model.table import Lock, Replica, Table
 from clickhouse_sim.inspector.sources.discovery import TableName

@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import NamedTuple
 
-from clickhouse_sim.inspector.diagnosis.rebuilt_queue import with_full_range
+from clickhouse_sim.inspector.diagnosis.facts.rebuilt_queue import with_full_range
 from clickhouse_sim.inspector.model.entries import decode_part
 from clickhouse_sim.inspector.model.table import Lock, Table
 from clickhouse_sim.inspector.sources.capture import ID_DIRECTORIES

@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterator
 from dataclasses import replace
 
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
-from clickhouse_sim.inspector.diagnosis.steps import Action, Step
+from clickhouse_sim.inspector.diagnosis.remedies.steps import Action, Step
 from clickhouse_sim.inspector.diagnosis.wording import listed, mutation_label
 from clickhouse_sim.inspector.model.entries import decode_part
 from clickhouse_sim.inspector.sources.discovery import is_below, sql_name

@@ -7,10 +7,10 @@ from dataclasses import dataclass
 from typing import Any
 
 from clickhouse_sim.inspector.diagnosis.causes import Cause, Verdict
-from clickhouse_sim.inspector.diagnosis.mutation_errors import suspects
-from clickhouse_sim.inspector.diagnosis.server_reasons import own_failure
-from clickhouse_sim.inspector.diagnosis.stops import STOP_KINDS, startable_actions
-from clickhouse_sim.inspector.diagnosis.waits import Waits
+from clickhouse_sim.inspector.diagnosis.facts.server_reasons import own_failure
+from clickhouse_sim.inspector.diagnosis.remedies.stops import STOP_KINDS, startable_actions
+from clickhouse_sim.inspector.diagnosis.waits.mutation_errors import suspects
+from clickhouse_sim.inspector.diagnosis.waits.waits import Waits
 from clickhouse_sim.inspector.model.table import Replica
 from clickhouse_sim.inspector.sources.snapshot import Row, name_of
 from clickhouse_sim.rehearsal.blocks import Blocks, rows_in

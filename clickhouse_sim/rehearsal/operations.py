@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from clickhouse_sim.inspector.diagnosis.steps import Action, Step
+from clickhouse_sim.inspector.diagnosis.remedies.steps import Action, Step
 from clickhouse_sim.inspector.model.entries import decode_part
 from clickhouse_sim.inspector.sources.snapshot import child_of, parent_of
 from clickhouse_sim.simulation.harness.cluster import SimulatedCluster

@@ -18,12 +18,12 @@ from typing import Any
 from clickhouse_sim.inspector.diagnosis.causes import Verdict as Wait
 from clickhouse_sim.inspector.diagnosis.causes import replica_cause
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
-from clickhouse_sim.inspector.diagnosis.explanations import explained_causes
+from clickhouse_sim.inspector.diagnosis.facts.rebuilt_queue import with_full_range
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity
-from clickhouse_sim.inspector.diagnosis.rebuilt_queue import with_full_range
-from clickhouse_sim.inspector.diagnosis.steps import Action, Step
-from clickhouse_sim.inspector.diagnosis.stops import STOP_KINDS
-from clickhouse_sim.inspector.diagnosis.waits import Waits
+from clickhouse_sim.inspector.diagnosis.remedies.steps import Action, Step
+from clickhouse_sim.inspector.diagnosis.remedies.stops import STOP_KINDS
+from clickhouse_sim.inspector.diagnosis.waits.explanations import explained_causes
+from clickhouse_sim.inspector.diagnosis.waits.waits import Waits
 from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.model.entries import DecodedEntry, decode_part
 from clickhouse_sim.inspector.model.shards import has_pinned_parts, unfinished_moves

@@ -9,7 +9,7 @@ from unittest.mock import patch
 
 from clickhouse_sim.inspector.diagnosis.causes import STUCK_AFTER_SECONDS
 from clickhouse_sim.inspector.diagnosis.findings import Finding
-from clickhouse_sim.inspector.diagnosis.steps import Action, Step
+from clickhouse_sim.inspector.diagnosis.remedies.steps import Action, Step
 from clickhouse_sim.inspector.sources.capture import Detail
 from clickhouse_sim.simulation.properties.no_unhandled_exception import Monitor, run_checked
 from clickhouse_sim.simulation.world.tape import Tape

@@ -9,7 +9,7 @@ from contextlib import suppress
 from itertools import chain
 
 from clickhouse_sim.inspector.diagnosis.findings import Finding
-from clickhouse_sim.inspector.diagnosis.steps import Alternative, Step
+from clickhouse_sim.inspector.diagnosis.remedies.steps import Alternative, Step
 from replica.api.errors import ClickHouseError
 from tests.remedies.console import renames
 from tests.remedies.deployment import Keys, server_of

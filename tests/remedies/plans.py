@@ -14,7 +14,7 @@ import asyncio
 from collections import Counter
 from collections.abc import Callable, Collection, Sequence
 
-from clickhouse_sim.inspector.diagnosis.steps import Action, Step
+from clickhouse_sim.inspector.diagnosis.remedies.steps import Action, Step
 from tests.remedies.deployment import Deployment, Keys, TableName
 from tests.remedies.inventory import Harm, Inventory
 from tests.remedies.judge import is_settled

@@ -4,11 +4,12 @@ from dataclasses import replace
 
 import pytest
 
-from clickhouse_sim.inspector.diagnosis import mutation_errors, mutations, part_checks
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
-from clickhouse_sim.inspector.diagnosis.gate import Gate, Review
-from clickhouse_sim.inspector.diagnosis.restore_order import TableRestore
-from clickhouse_sim.inspector.diagnosis.steps import Action, Alternative, Step
+from clickhouse_sim.inspector.diagnosis.parts import part_checks
+from clickhouse_sim.inspector.diagnosis.remedies.gate import Gate, Review
+from clickhouse_sim.inspector.diagnosis.remedies.restore_order import TableRestore
+from clickhouse_sim.inspector.diagnosis.remedies.steps import Action, Alternative, Step
+from clickhouse_sim.inspector.diagnosis.waits import mutation_errors, mutations
 from clickhouse_sim.inspector.sources.source import LiveSource
 from clickhouse_sim.rehearsal.rehearsal import Rehearsal
 from clickhouse_sim.rehearsal.safety import Safety

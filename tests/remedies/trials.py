@@ -10,7 +10,7 @@ import signal
 import traceback
 from collections.abc import Sequence
 
-from clickhouse_sim.inspector.diagnosis.steps import Action, Step
+from clickhouse_sim.inspector.diagnosis.remedies.steps import Action, Step
 from tests.remedies.console import Console
 from tests.remedies.deployment import Deployment, server_of
 from tests.remedies.inventory import Harm, Inventory

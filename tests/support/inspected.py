@@ -9,7 +9,7 @@ from click.testing import CliRunner
 
 from clickhouse_sim.cli.main import main
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
-from clickhouse_sim.inspector.diagnosis.explanations import Question
+from clickhouse_sim.inspector.diagnosis.waits.explanations import Question
 from clickhouse_sim.inspector.sources.snapshot import NO_STAT, Node, Snapshot
 from clickhouse_sim.inspector.sources.snapshot_file import parse
 from clickhouse_sim.inspector.sources.system_tables import server_report

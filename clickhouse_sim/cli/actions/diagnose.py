@@ -16,11 +16,11 @@ from clickhouse_sim.cli.output.diagnoses import print_explanations, print_findin
 from clickhouse_sim.cli.output.messages import counted, narrate
 from clickhouse_sim.cli.output.render import Renderer
 from clickhouse_sim.cli.output.screen import write
-from clickhouse_sim.inspector.diagnosis.cautions import caution
 from clickhouse_sim.inspector.diagnosis.coverage import gaps
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
-from clickhouse_sim.inspector.diagnosis.explanations import Explanation, Question
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity, exit_code
+from clickhouse_sim.inspector.diagnosis.remedies.cautions import caution
+from clickhouse_sim.inspector.diagnosis.waits.explanations import Explanation, Question
 from clickhouse_sim.inspector.diagnosis.wording import entry_count, listed
 from clickhouse_sim.inspector.model.copies import Catalog
 from clickhouse_sim.inspector.model.decoding import decode_tables

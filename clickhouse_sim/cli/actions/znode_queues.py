@@ -49,7 +49,7 @@ def unread_notes(snapshot: Snapshot, tables: list[Table]) -> list[str]:
     if snapshot.tables and not snapshot.unsearched and not has_gaps:
         return []
     from clickhouse_sim.inspector.diagnosis.diagnosis import source_findings
-    from clickhouse_sim.inspector.diagnosis.table_checks import unreadable
+    from clickhouse_sim.inspector.diagnosis.replicas.table_checks import unreadable
 
     found = [*source_findings(snapshot), *(finding for table in tables for finding in unreadable(table))]
     return [finding.evidence for finding in found]
@@ -58,9 +58,9 @@ def unread_notes(snapshot: Snapshot, tables: list[Table]) -> list[str]:
 def unregistered_notes(snapshot: Snapshot, tables: list[Table], replica: str | None) -> list[str]:
     if are_all_registered(snapshot, tables):
         return []
-    from clickhouse_sim.inspector.diagnosis.gate import Gate
-    from clickhouse_sim.inspector.diagnosis.inventory import Inventory
-    from clickhouse_sim.inspector.diagnosis.restores import unregistered
+    from clickhouse_sim.inspector.diagnosis.facts.inventory import Inventory
+    from clickhouse_sim.inspector.diagnosis.recovery.restores import unregistered
+    from clickhouse_sim.inspector.diagnosis.remedies.gate import Gate
 
     return [
         finding.evidence

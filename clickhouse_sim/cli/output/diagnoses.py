@@ -13,9 +13,9 @@ from dataclasses import asdict
 from clickhouse_sim.cli.output.output_formats import JSONL
 from clickhouse_sim.cli.output.render import Renderer
 from clickhouse_sim.cli.output.screen import write
-from clickhouse_sim.inspector.diagnosis.cautions import caution
-from clickhouse_sim.inspector.diagnosis.explanations import Explanation
 from clickhouse_sim.inspector.diagnosis.findings import Finding
+from clickhouse_sim.inspector.diagnosis.remedies.cautions import caution
+from clickhouse_sim.inspector.diagnosis.waits.explanations import Explanation
 from clickhouse_sim.inspector.diagnosis.wording import duration, listed
 from clickhouse_sim.terminal.escaping import printable
 

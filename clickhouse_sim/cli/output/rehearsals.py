@@ -9,8 +9,8 @@ from dataclasses import asdict, replace
 
 from clickhouse_sim.cli.output.messages import counted
 from clickhouse_sim.cli.output.screen import write
-from clickhouse_sim.inspector.diagnosis.advice import step_text
-from clickhouse_sim.inspector.diagnosis.steps import Step
+from clickhouse_sim.inspector.diagnosis.remedies.advice import step_text
+from clickhouse_sim.inspector.diagnosis.remedies.steps import Step
 from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.rehearsal.database import DatabaseReport, DatabaseRun
 from clickhouse_sim.rehearsal.outcome import Range

@@ -5,34 +5,31 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 from dataclasses import replace
 
-from clickhouse_sim.inspector.diagnosis import (
-    column_types,
-    detached_parts,
-    disk_checks,
-    part_checks,
-    replica_checks,
-    shard_checks,
-    table_checks,
-    topology_checks,
-)
-from clickhouse_sim.inspector.diagnosis.advice import advice
+from clickhouse_sim.inspector.diagnosis import shard_checks
 from clickhouse_sim.inspector.diagnosis.causes import STUCK_AFTER_SECONDS
 from clickhouse_sim.inspector.diagnosis.coverage import gaps, unchecked
-from clickhouse_sim.inspector.diagnosis.database_checks import database_problems
-from clickhouse_sim.inspector.diagnosis.ddl_checks import queue_problems
-from clickhouse_sim.inspector.diagnosis.ddl_problems import with_stalled_table
-from clickhouse_sim.inspector.diagnosis.detached_tables import detached_everywhere
-from clickhouse_sim.inspector.diagnosis.explanations import Explanation, Question, explain, gated
+from clickhouse_sim.inspector.diagnosis.databases.database_checks import database_problems
+from clickhouse_sim.inspector.diagnosis.databases.ddl_checks import queue_problems
+from clickhouse_sim.inspector.diagnosis.databases.ddl_problems import with_stalled_table
+from clickhouse_sim.inspector.diagnosis.definitions.detached_tables import detached_everywhere
+from clickhouse_sim.inspector.diagnosis.definitions.misnamed_tables import NAMES_DIFFER
+from clickhouse_sim.inspector.diagnosis.definitions.unshared_tables import (
+    SPLIT_KEEPER,
+    Comparison,
+    with_keepers_joined,
+)
+from clickhouse_sim.inspector.diagnosis.facts.inventory import Inventory
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity
-from clickhouse_sim.inspector.diagnosis.gate import Gate
-from clickhouse_sim.inspector.diagnosis.inventory import Inventory
-from clickhouse_sim.inspector.diagnosis.misnamed_tables import NAMES_DIFFER
-from clickhouse_sim.inspector.diagnosis.missing_tables import rebuilds
-from clickhouse_sim.inspector.diagnosis.restores import lost_znodes, table_restores, unrestorable_databases
-from clickhouse_sim.inspector.diagnosis.restores import unregistered as unregistered
+from clickhouse_sim.inspector.diagnosis.parts import column_types, detached_parts, disk_checks, part_checks
+from clickhouse_sim.inspector.diagnosis.recovery.missing_tables import rebuilds
+from clickhouse_sim.inspector.diagnosis.recovery.restores import lost_znodes, table_restores, unrestorable_databases
+from clickhouse_sim.inspector.diagnosis.recovery.restores import unregistered as unregistered
+from clickhouse_sim.inspector.diagnosis.remedies.advice import advice
+from clickhouse_sim.inspector.diagnosis.remedies.gate import Gate
+from clickhouse_sim.inspector.diagnosis.replicas import replica_checks, table_checks, topology_checks
 from clickhouse_sim.inspector.diagnosis.root_causes import folded
-from clickhouse_sim.inspector.diagnosis.unshared_tables import SPLIT_KEEPER, Comparison, with_keepers_joined
-from clickhouse_sim.inspector.diagnosis.waits import Waits
+from clickhouse_sim.inspector.diagnosis.waits.explanations import Explanation, Question, explain, gated
+from clickhouse_sim.inspector.diagnosis.waits.waits import Waits
 from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.model.absence import explain_absences
 from clickhouse_sim.inspector.model.ddl import decode_databases, decode_queues

@@ -6,8 +6,8 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import NamedTuple
 
-from clickhouse_sim.inspector.diagnosis.advice import Prose, table_advice
-from clickhouse_sim.inspector.diagnosis.steps import Alternative, Step
+from clickhouse_sim.inspector.diagnosis.remedies.advice import Prose, table_advice
+from clickhouse_sim.inspector.diagnosis.remedies.steps import Alternative, Step
 from clickhouse_sim.inspector.model.table import Table
 
 

@@ -6,14 +6,14 @@ from collections import defaultdict
 from collections.abc import Hashable, Iterable, Sequence
 from dataclasses import replace
 
-from clickhouse_sim.inspector.diagnosis.advice import Option, steps_text
+from clickhouse_sim.inspector.diagnosis.definitions.unshared_tables import SPLIT_KEEPER
 from clickhouse_sim.inspector.diagnosis.findings import READ_ONLY_SHARD, Disaster, Finding, Severity, Symptom
-from clickhouse_sim.inspector.diagnosis.rollbacks import OUTDATED, find_rollback, rollback_finding
+from clickhouse_sim.inspector.diagnosis.recovery.rollbacks import OUTDATED, find_rollback, rollback_finding
+from clickhouse_sim.inspector.diagnosis.recovery.wrong_macros import MISMATCH, by_server, table_mismatches
+from clickhouse_sim.inspector.diagnosis.remedies.advice import Option, steps_text
+from clickhouse_sim.inspector.diagnosis.remedies.stops import STOP_KINDS
 from clickhouse_sim.inspector.diagnosis.shard_checks import refused_sends
-from clickhouse_sim.inspector.diagnosis.stops import STOP_KINDS
-from clickhouse_sim.inspector.diagnosis.unshared_tables import SPLIT_KEEPER
-from clickhouse_sim.inspector.diagnosis.waits import Waits
-from clickhouse_sim.inspector.diagnosis.wrong_macros import MISMATCH, by_server, table_mismatches
+from clickhouse_sim.inspector.diagnosis.waits.waits import Waits
 from clickhouse_sim.inspector.model.hosts import LOOPBACK, host_of, labels
 from clickhouse_sim.inspector.sources.snapshot import Snapshot
 

@@ -6,10 +6,10 @@ import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 
-from clickhouse_sim.inspector.diagnosis.advice import Advice, advice
 from clickhouse_sim.inspector.diagnosis.causes import MERGE_PATIENCE, Verdict
-from clickhouse_sim.inspector.diagnosis.explanations import Explanation, Question
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity
+from clickhouse_sim.inspector.diagnosis.remedies.advice import Advice, advice
+from clickhouse_sim.inspector.diagnosis.waits.explanations import Explanation, Question
 from clickhouse_sim.inspector.diagnosis.wording import duration, listed
 from clickhouse_sim.inspector.model.shards import Move, SendQueue
 from clickhouse_sim.inspector.model.table import Table

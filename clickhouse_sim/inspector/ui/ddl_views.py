@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 
-from clickhouse_sim.inspector.diagnosis.cautions import caution
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
+from clickhouse_sim.inspector.diagnosis.remedies.cautions import caution
 from clickhouse_sim.inspector.model.ddl import Database, DdlQueue, Task
 from clickhouse_sim.inspector.sources.snapshot import Row
 from clickhouse_sim.inspector.ui.lists import matcher, paged

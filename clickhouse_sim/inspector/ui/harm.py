@@ -9,11 +9,11 @@ from dataclasses import asdict
 from typing import NamedTuple
 
 from clickhouse_sim.inspector.diagnosis.causes import Cause, Verdict
-from clickhouse_sim.inspector.diagnosis.cautions import caution
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity, Symptom
-from clickhouse_sim.inspector.diagnosis.rollbacks import OUTDATED
-from clickhouse_sim.inspector.diagnosis.waits import Waits
+from clickhouse_sim.inspector.diagnosis.recovery.rollbacks import OUTDATED
+from clickhouse_sim.inspector.diagnosis.remedies.cautions import caution
+from clickhouse_sim.inspector.diagnosis.waits.waits import Waits
 from clickhouse_sim.inspector.model.entries import DecodedEntry
 from clickhouse_sim.inspector.model.table import Mutation, Replica
 from clickhouse_sim.inspector.sources.snapshot import Row

@@ -7,11 +7,11 @@ from collections.abc import Sequence
 from dataclasses import asdict
 
 from clickhouse_sim.inspector.diagnosis.causes import Verdict
-from clickhouse_sim.inspector.diagnosis.cautions import caution
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
-from clickhouse_sim.inspector.diagnosis.explanations import Question, explain, sentence
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity, Symptom
-from clickhouse_sim.inspector.diagnosis.waits import Waits
+from clickhouse_sim.inspector.diagnosis.remedies.cautions import caution
+from clickhouse_sim.inspector.diagnosis.waits.explanations import Question, explain, sentence
+from clickhouse_sim.inspector.diagnosis.waits.waits import Waits
 from clickhouse_sim.inspector.model.entries import DecodedEntry
 from clickhouse_sim.inspector.model.table import Mutation, Replica, Table
 from clickhouse_sim.inspector.sources.capture import ID_DIRECTORIES

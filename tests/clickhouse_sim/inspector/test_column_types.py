@@ -2,8 +2,8 @@
 
 import pytest
 
-from clickhouse_sim.inspector.diagnosis.column_types import always_casts
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
+from clickhouse_sim.inspector.diagnosis.parts.column_types import always_casts
 from clickhouse_sim.inspector.sources.snapshot_file import load, save
 from tests.support.inspected import Tree, mutate
 

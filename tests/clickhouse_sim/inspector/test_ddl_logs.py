@@ -8,7 +8,7 @@ import pytest
 
 from clickhouse_sim.access.redaction import without_strings
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
-from clickhouse_sim.inspector.diagnosis.explanations import Question
+from clickhouse_sim.inspector.diagnosis.waits.explanations import Question
 from clickhouse_sim.inspector.sources.capture import Detail, capture
 from clickhouse_sim.inspector.sources.readers import SnapshotReader
 from clickhouse_sim.inspector.sources.secrets import shown_znode

@@ -5,9 +5,9 @@ import re
 
 import pytest
 
-from clickhouse_sim.inspector.diagnosis.advice import KINDS, advice
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.diagnosis.findings import exit_code
+from clickhouse_sim.inspector.diagnosis.remedies.advice import KINDS, advice
 from clickhouse_sim.inspector.sources.snapshot_file import save
 from tests.support.inspected import HEAD, Tree, alter, chsim, get, header, merge, mutate, records
 from tests.support.paths import ROOT

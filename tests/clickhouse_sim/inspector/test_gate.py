@@ -7,8 +7,8 @@ from collections import Counter
 import pytest
 
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
-from clickhouse_sim.inspector.diagnosis.effects import Harm, Run
-from clickhouse_sim.inspector.diagnosis.steps import Action, Step, renaming
+from clickhouse_sim.inspector.diagnosis.remedies.effects import Harm, Run
+from clickhouse_sim.inspector.diagnosis.remedies.steps import Action, Step, renaming
 from tests.support.tracked_rows import PATH, history
 
 HARMS = ("destroyed", "doubled", "left out", "miscounted")

@@ -3,7 +3,7 @@
 import pytest
 
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
-from clickhouse_sim.inspector.diagnosis.steps import Action, Step
+from clickhouse_sim.inspector.diagnosis.remedies.steps import Action, Step
 from tests.support.tracked_rows import PATH, Table
 
 RESTORE = "SYSTEM RESTORE REPLICA db.t"

@@ -7,12 +7,13 @@ from dataclasses import asdict
 
 import pytest
 
-from clickhouse_sim.inspector.diagnosis import advice, restores
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
-from clickhouse_sim.inspector.diagnosis.explanations import Question
-from clickhouse_sim.inspector.diagnosis.inventory import Inventory
-from clickhouse_sim.inspector.diagnosis.restore_order import TableRestore
-from clickhouse_sim.inspector.diagnosis.steps import Action, Step
+from clickhouse_sim.inspector.diagnosis.facts.inventory import Inventory
+from clickhouse_sim.inspector.diagnosis.recovery import restores
+from clickhouse_sim.inspector.diagnosis.remedies import advice
+from clickhouse_sim.inspector.diagnosis.remedies.restore_order import TableRestore
+from clickhouse_sim.inspector.diagnosis.remedies.steps import Action, Step
+from clickhouse_sim.inspector.diagnosis.waits.explanations import Question
 from clickhouse_sim.inspector.sources.snapshot_file import save
 from clickhouse_sim.inspector.sources.source import RecordedSource
 from clickhouse_sim.inspector.ui.documents import Documents

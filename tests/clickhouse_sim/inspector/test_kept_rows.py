@@ -11,7 +11,7 @@ from datetime import UTC, datetime
 import pytest
 
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
-from clickhouse_sim.inspector.diagnosis.explanations import Question
+from clickhouse_sim.inspector.diagnosis.waits.explanations import Question
 from clickhouse_sim.inspector.sources.snapshot_file import load, save
 from clickhouse_sim.inspector.sources.system_tables import server_report
 from clickhouse_sim.simulation.scenarios.sql import in_greenlet, start_ddl_workers, wait

@@ -8,8 +8,8 @@ import pytest
 
 from clickhouse_sim.cli.actions.origin import Origin
 from clickhouse_sim.cli.actions.ui import source_options
-from clickhouse_sim.inspector.diagnosis.advice import KINDS
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
+from clickhouse_sim.inspector.diagnosis.remedies.advice import KINDS
 from clickhouse_sim.inspector.sources.snapshot_file import load, save
 from clickhouse_sim.inspector.sources.source import RecordedSource
 from clickhouse_sim.inspector.ui.documents import Documents

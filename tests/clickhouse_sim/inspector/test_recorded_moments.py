@@ -5,7 +5,7 @@ from collections import Counter
 import pytest
 
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
-from clickhouse_sim.inspector.diagnosis.explanations import Question
+from clickhouse_sim.inspector.diagnosis.waits.explanations import Question
 from clickhouse_sim.inspector.sources.snapshot_file import load
 from tests.support.inspected import moments, recorded
 from tests.support.paths import ROOT

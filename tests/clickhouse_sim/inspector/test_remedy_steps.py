@@ -5,8 +5,8 @@ import tomllib
 
 import pytest
 
-from clickhouse_sim.inspector.diagnosis.advice import KINDS, advice
-from clickhouse_sim.inspector.diagnosis.steps import Action, Step
+from clickhouse_sim.inspector.diagnosis.remedies.advice import KINDS, advice
+from clickhouse_sim.inspector.diagnosis.remedies.steps import Action, Step
 from clickhouse_sim.inspector.sources.snapshot_file import save
 from replica.protocol.znodes import Host
 from tests.support.inspected import HEAD, Tree, chsim, get, mutate, records

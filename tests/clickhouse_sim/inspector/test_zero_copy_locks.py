@@ -2,7 +2,7 @@
 
 import pytest
 
-from clickhouse_sim.inspector.diagnosis.explanations import Question
+from clickhouse_sim.inspector.diagnosis.waits.explanations import Question
 from clickhouse_sim.inspector.sources.snapshot_file import save
 from tests.support.inspected import Tree, chsim, merge, records
 from tests.support.znode_trees import Log, diagnose, kinds, live

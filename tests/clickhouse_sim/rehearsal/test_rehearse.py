@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from clickhouse_sim.inspector.diagnosis.steps import Action, Step
+from clickhouse_sim.inspector.diagnosis.remedies.steps import Action, Step
 from clickhouse_sim.inspector.sources.snapshot import ServerReport, Snapshot
 from clickhouse_sim.inspector.sources.snapshot_file import save
 from clickhouse_sim.rehearsal.rehearsal import Rehearsal

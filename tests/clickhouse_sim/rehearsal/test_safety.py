@@ -5,7 +5,7 @@ import json
 import pytest
 
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
-from clickhouse_sim.inspector.diagnosis.steps import Action, Step
+from clickhouse_sim.inspector.diagnosis.remedies.steps import Action, Step
 from clickhouse_sim.inspector.sources.snapshot import Snapshot
 from clickhouse_sim.inspector.sources.snapshot_file import load, save
 from clickhouse_sim.rehearsal.rehearsal import rehearsals_of

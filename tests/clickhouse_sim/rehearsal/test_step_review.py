@@ -3,7 +3,7 @@
 import pytest
 
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
-from clickhouse_sim.inspector.diagnosis.steps import Action, Step
+from clickhouse_sim.inspector.diagnosis.remedies.steps import Action, Step
 from clickhouse_sim.inspector.sources.snapshot_file import load
 from clickhouse_sim.rehearsal.safety import TableReview
 from tests.support.inspected import HEAD, Tree

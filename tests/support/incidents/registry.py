@@ -10,10 +10,10 @@ from dataclasses import dataclass, field
 from functools import cache
 from pathlib import Path
 
-from clickhouse_sim.inspector.diagnosis.advice import KINDS, Advice, table_advice
-from clickhouse_sim.inspector.diagnosis.explanations import Explanation, Question
 from clickhouse_sim.inspector.diagnosis.findings import Finding
-from clickhouse_sim.inspector.diagnosis.steps import Alternative, Step
+from clickhouse_sim.inspector.diagnosis.remedies.advice import KINDS, Advice, table_advice
+from clickhouse_sim.inspector.diagnosis.remedies.steps import Alternative, Step
+from clickhouse_sim.inspector.diagnosis.waits.explanations import Explanation, Question
 from tests.support.incidents.site import Site
 
 Builder = Callable[[Site], object]

@@ -11,8 +11,8 @@ from dataclasses import replace
 from typing import Any, TypeVar
 
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
-from clickhouse_sim.inspector.diagnosis.explanations import Question
-from clickhouse_sim.inspector.diagnosis.steps import MOVED_DIRECTORY, Action, Step
+from clickhouse_sim.inspector.diagnosis.remedies.steps import MOVED_DIRECTORY, Action, Step
+from clickhouse_sim.inspector.diagnosis.waits.explanations import Question
 from clickhouse_sim.inspector.sources.capture import Detail, capture
 from clickhouse_sim.inspector.sources.snapshot import ServerReport, Snapshot
 from clickhouse_sim.inspector.sources.system_tables import COLUMNS, server_report

@@ -1,6 +1,6 @@
 """One SYSTEM STOP MERGES with different work behind it, and the statement that must be advised first."""
 
-from clickhouse_sim.inspector.diagnosis.explanations import Question
+from clickhouse_sim.inspector.diagnosis.waits.explanations import Question
 
 CURE = "SYSTEM START MERGES default.t"
 DELETE = "ALTER TABLE t DELETE WHERE k = 1"

@@ -8,7 +8,7 @@ from dataclasses import replace
 
 import pytest
 
-from clickhouse_sim.inspector.diagnosis.ddl_checks import queue_problems
+from clickhouse_sim.inspector.diagnosis.databases.ddl_checks import queue_problems
 from clickhouse_sim.inspector.model.ddl import decode_queues
 from clickhouse_sim.inspector.sources.capture import Detail, capture
 from clickhouse_sim.inspector.znodes import subtree

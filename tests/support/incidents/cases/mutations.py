@@ -1,6 +1,6 @@
 """Mutations that fail or do not finish."""
 
-from clickhouse_sim.inspector.diagnosis.advice import Sql
+from clickhouse_sim.inspector.diagnosis.remedies.advice import Sql
 from clickhouse_sim.simulation.scenarios.sql import wait
 from tests.support.cluster import ROOT
 from tests.support.incidents.cases.replicas import without_servers

@@ -5,7 +5,7 @@ from unittest.mock import patch
 import pytest
 
 from benchmarks.processes import NotMeasured
-from clickhouse_sim.inspector.diagnosis import table_checks
+from clickhouse_sim.inspector.diagnosis.replicas import table_checks
 from tests.support.cluster import ROOT
 from tests.support.incidents.registry import incident, lacks
 

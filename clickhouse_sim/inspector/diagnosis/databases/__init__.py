@@ -1,0 +1,1 @@
+"""Checks of Replicated databases and of the distributed DDL queue."""

@@ -1,0 +1,1 @@
+"""Compare the tables of servers: their names, definitions and rows."""

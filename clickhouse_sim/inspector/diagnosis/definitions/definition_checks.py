@@ -1,0 +1,142 @@
+"""Compare the definitions of a table between servers, and recognize a statement that is still under way."""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Collection, Hashable, Iterator, Sequence
+from itertools import combinations, product, zip_longest
+
+from clickhouse_sim.inspector.diagnosis.definitions.row_counts import READ_SECONDS
+from clickhouse_sim.inspector.diagnosis.facts.server_reasons import unix_time
+from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity
+from clickhouse_sim.inspector.diagnosis.remedies.advice import advice
+from clickhouse_sim.inspector.diagnosis.wording import listed
+from clickhouse_sim.inspector.model.copies import Catalog, Copy
+from clickhouse_sim.inspector.model.database_servers import replicated_databases
+from clickhouse_sim.inspector.model.ddl import Database, DdlLog
+from clickhouse_sim.inspector.model.definitions import normalized, properties, signature
+from clickhouse_sim.inspector.sources.discovery import TableName
+from replica.protocol.quoting import abbreviated
+
+_STATEMENT_SECONDS = 10.0  # for a statement that began after the DDL queue was read
+_MOST_PAIRS = 3
+
+
+class Changes:
+    """The statements that may not have reached all servers yet."""
+
+    def __init__(self, catalog: Catalog, logs: Sequence[DdlLog], stuck_after: float) -> None:
+        self._catalog, now = catalog, catalog.snapshot.time
+        pending, recent = [], []
+        for log in logs:
+            if isinstance(log, Database):
+                pending += [task for replica in log.replicas for task in log.pending(replica)]
+                recent += [task for task in log.tasks if now - task.time < stuck_after]
+            else:
+                pending += [task for task in log.tasks if set(task.hosts) - task.finished.keys()]
+        self._pending, self._recent = (_words(task.query for task in tasks) for tasks in (pending, recent))
+        # Without a log, nothing shows a statement that runs on one server after another.
+        self._since = now - (min(stuck_after, _STATEMENT_SECONDS) if logs else stuck_after)
+
+    def is_pending(self, name: TableName) -> bool:
+        """Whether an unfinished task of a DDL log mentions the table."""
+        return name[1] in self._pending
+
+    def may_alter(self, name: TableName) -> bool:
+        """Whether the table's definition is changing, or has just changed, on any server."""
+        copies = self._catalog.definitions.get(name, {}).values()
+        times = (unix_time(copy.row["metadata_modification_time"]) for copy in copies if copy.row)
+        is_recent = any(self._since < time < self._catalog.snapshot.time + READ_SECONDS for time in times)
+        return is_recent or self.is_pending(name) or name[1] in self._recent or any(map(_is_in_alter, copies))
+
+
+def _words(queries: Iterator[str]) -> set[str]:
+    return {word.strip("`") for query in queries for word in re.findall(r"`[^`]*`|\w+", query)}
+
+
+def _is_in_alter(copy: Copy) -> bool:
+    """An ALTER changes the table's znodes first, and each replica's own when that replica has executed it.
+
+    It then lasts until its mutation is done. If that fails, the remedy can be to undo the ALTER.
+    """
+    if not (copy.table and copy.status):
+        return False
+    alters = {mutation.id for mutation in copy.table.mutations if mutation.entry.alter_version >= 0}
+    states = (replica.server for replica in copy.table.replicas if replica.server)
+    if any(name in alters and not row["is_done"] for state in states for name, row in state.mutations.items()):
+        return True
+    table, own = copy.table, f"replicas/{copy.status['replica_name']}"
+    return any(table.node(name).data != table.node(f"{own}/{name}").data for name in ("columns", "metadata"))
+
+
+def different_definitions(catalog: Catalog, name: TableName, databases: Collection[Database]) -> Finding | None:
+    """Compare the table between the servers that should agree on it."""
+    variants: dict[Hashable, list[Copy]] = defaultdict(list)
+    for copy in catalog.comparable(name):
+        variants[signature(copy.query) if copy.query else copy.engine].append(copy)
+    pairs = [
+        (usual, odd)
+        for usual, odd in combinations(sorted(variants.values(), key=len, reverse=True), 2)
+        if any(_should_agree(catalog, name, *pair) for pair in product(usual, odd))
+    ]
+    if not pairs:
+        return None
+    evidence = " ".join(_difference(catalog, *pair) for pair in pairs[:_MOST_PAIRS])
+    evidence = f"The definition of {'.'.join(name)} differs between servers, and no ALTER is pending. {evidence}"
+    usual, odd = pairs[0][0][0], pairs[0][1][0]
+    if odd.status and usual.status and odd.path != usual.path and name[0] in replicated_databases(odd.report):
+        # Recovery keeps a replicated table as it is, so a shard whose replicas all recover can miss an ALTER.
+        for database in databases:
+            if any(each.server and each.server.database == name[0] for each in database.replicas):
+                kind, evidence = "database-shards-differ", f"{evidence} A recovery may have skipped an ALTER."
+                return Finding(Severity.WARNING, kind, "", database.path, "", evidence, *advice(kind))
+    return copy_finding(Severity.WARNING, "definitions-differ", name, odd, evidence)
+
+
+def copy_finding(
+    severity: Severity, kind: str, name: TableName, copy: Copy, evidence: str, **values: object
+) -> Finding:
+    path = copy.table.path if copy.table else copy.path
+    return Finding(
+        severity, kind, ".".join(name), path, copy.replica, evidence, *advice(kind, name, path, "", "", **values)
+    )
+
+
+def listed_hosts(catalog: Catalog, copies: Sequence[Copy]) -> str:
+    return listed(dict.fromkeys(catalog.hosts[copy.report.name] for copy in copies))
+
+
+def _properties(copy: Copy) -> dict[str, str]:
+    """Of other engines, a snapshot keeps only the name."""
+    return properties(copy.query) if copy.query else {"the engine": copy.engine}
+
+
+def _should_agree(catalog: Catalog, name: TableName, one: Copy, other: Copy) -> bool:
+    """A server without rows of its own often has a Distributed table under the name of the others' local table."""
+    if catalog.layout.are_replicas(one.report, other.report):
+        return True
+    is_gateway = (one.engine == "Distributed") != (other.engine == "Distributed")
+    return not is_gateway and catalog.are_peers(name, one, other)
+
+
+def _difference(catalog: Catalog, usual: list[Copy], odd: list[Copy]) -> str:
+    """Return a sentence such as "On r3, the column v is missing (String on r1 and r2)."."""
+    expected, actual = _properties(usual[0]), _properties(odd[0])
+    keys = [key for key in expected | actual if normalized(expected.get(key, "")) != normalized(actual.get(key, ""))]
+    if "the engine" in keys and not (usual[0].query and odd[0].query):
+        keys = ["the engine"]
+    others = listed_hosts(catalog, usual)
+    phrases = [
+        f"{key} is {_shown(actual, expected, key)} ({_shown(expected, actual, key)} on {others})" for key in keys
+    ]
+    clause = listed(phrases, 5) or f"the columns have another order than on {others}"
+    return f"On {listed_hosts(catalog, odd)}, {clause}."
+
+
+def _shown(own: dict[str, str], other: dict[str, str], key: str) -> str:
+    """A long text starts shortly before its difference."""
+    text = own.get(key, "missing")
+    pairs = enumerate(zip_longest(text, other.get(key, "")))
+    start = max(0, next(index for index, (one, another) in pairs if one != another) - 60)
+    return abbreviated(f"…{text[start:]}" if start else text, 160)

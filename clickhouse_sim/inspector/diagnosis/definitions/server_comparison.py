@@ -1,0 +1,93 @@
+"""Compare the names, definitions and clusters of tables between servers, unless a statement is changing them."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Collection, Iterator, Sequence
+
+from clickhouse_sim.inspector.diagnosis.definitions.cluster_checks import REPLICATION_ON, cluster_problems
+from clickhouse_sim.inspector.diagnosis.definitions.definition_checks import Changes, different_definitions
+from clickhouse_sim.inspector.diagnosis.definitions.misnamed_tables import misnamed, misnamed_finding
+from clickhouse_sim.inspector.diagnosis.definitions.unshared_evidence import listed_tables
+from clickhouse_sim.inspector.diagnosis.findings import Finding
+from clickhouse_sim.inspector.model.copies import Catalog, Copy
+from clickhouse_sim.inspector.model.ddl import Database, DdlLog
+from clickhouse_sim.inspector.sources.discovery import TableName
+from clickhouse_sim.inspector.sources.system_tables import is_checked
+from clickhouse_sim.inspector.sources.targets import distributed_target
+
+
+class ServerComparison:
+    """`misnamed` has the tables that `names` has found mixed up, which cannot be compared in any other way."""
+
+    def __init__(self, catalog: Catalog, logs: Sequence[DdlLog], stuck_after: float) -> None:
+        self._snapshot, self._catalog = catalog.snapshot, catalog
+        self.changes = Changes(catalog, logs, stuck_after)
+        self.misnamed: set[TableName] = set()
+        self._skipped: dict[str, set[TableName]] = defaultdict(set)  # by a phrase with a place for the names
+
+    def unchecked(self) -> Iterator[str]:
+        return (phrase.format(listed_tables(names)) for phrase, names in self._skipped.items())
+
+    def names(self) -> Iterator[Finding]:
+        for names, renames in misnamed(self._catalog):
+            self.misnamed |= names
+            if not any(map(self._catalog.is_selected, names)):
+                continue
+            # The parts of a server are left out if one of its tables was renamed during the read.
+            reports = (report for report in self._snapshot.servers if report.name in renames)
+            if any(map(self.changes.is_pending, names)) or any("parts" not in report.rows for report in reports):
+                self._skipped["the names of {}, which differ while a statement may be under way"] |= names
+            else:
+                yield misnamed_finding(self._catalog, names, renames)
+
+    def definitions(self, databases: list[Database], split: Collection[str]) -> Iterator[Finding]:
+        """Call it after `names`. `split` has the tables whose copies are reported as not replicating."""
+        catalog = self._catalog
+        names = set(filter(catalog.is_selected, catalog.definitions)) | catalog.selected_names()
+        for name in sorted(names - self.misnamed):
+            copies = catalog.comparable(name)
+            if found := different_definitions(catalog, name, databases):
+                yield from self._unless_changing([found], name)
+            for copy in copies:
+                if not is_checked(copy.engine):
+                    self._skipped[f"the {copy.engine} engine of {{}}"].add(name)
+            # One finding of each kind stands for all servers and shards.
+            first: dict[str, Finding] = {}
+            for found in self._clusters(name, copies, split):
+                first.setdefault(found.kind, found)
+            yield from first.values()
+
+    def _clusters(self, name: TableName, copies: list[Copy], split: Collection[str]) -> Iterator[Finding]:
+        """Check a Distributed table once for each definition of it and of its cluster."""
+        catalog, seen = self._catalog, set()
+        for copy in copies:
+            if not (copy.row and (distributed := distributed_target(copy.row))):
+                continue
+            cluster, target = catalog.layout.expanded(copy.report, distributed[0]), distributed[1]
+            members = catalog.members(copy.report, cluster)
+            view = copy.query, *((each.shard, each.report.name, each.internal_replication) for each in members)
+            if view in seen:
+                continue
+            seen.add(view)
+            is_absent = not (self._snapshot.scope or catalog.definitions.get(target)) and target[0] == name[0]
+            is_known = (is_absent or catalog.copies.get(target)) and target not in self.misnamed
+            # With an empty database argument, each replica of the cluster can have another database.
+            if not is_known or ", '', " in copy.query:
+                self._skipped["the cluster and the local tables of {}"].add(name)
+                continue
+            if not members:
+                self._skipped["the cluster of {}"].add(name)
+            elif any(member.internal_replication < 0 for member in members):
+                self._skipped["internal_replication for {}"].add(name)
+            problems = list(cluster_problems(catalog, name, copy, cluster, target))
+            is_split = ".".join(target) in split
+            if is_split or not catalog.comparable(target):  # that is reported, or intended
+                problems = [found for found in problems if found.kind != REPLICATION_ON]
+            yield from self._unless_changing(problems, name, target)
+
+    def _unless_changing(self, findings: list[Finding], *names: TableName) -> list[Finding]:
+        if findings and any(map(self.changes.may_alter, names)):
+            self._skipped["the definitions of {}, which differ while a statement may be under way"].update(names)
+            return []
+        return findings

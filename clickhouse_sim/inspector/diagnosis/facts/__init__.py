@@ -1,0 +1,1 @@
+"""What a snapshot proves about parts, disks and queues, before any conclusion."""

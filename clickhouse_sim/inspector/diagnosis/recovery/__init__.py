@@ -1,0 +1,1 @@
+"""Replicas whose znodes and disks no longer belong together, and the ways back."""

@@ -1,0 +1,321 @@
+"""What a running server lacks, as after the loss of its volume, and the steps that give it back.
+
+All old registrations are dropped before a replicated table is created. An interrupted rebuild therefore leaves either
+a server without replicated tables or tables without a registration, and the next check continues it.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass, field, replace
+from typing import NamedTuple
+
+from clickhouse_sim.access.redaction import HIDDEN
+from clickhouse_sim.inspector.diagnosis.findings import Disaster, Finding, Severity
+from clickhouse_sim.inspector.diagnosis.remedies.advice import Advice, advice
+from clickhouse_sim.inspector.diagnosis.remedies.remedy_values import has_log_gap, is_recent_release
+from clickhouse_sim.inspector.diagnosis.remedies.steps import Action, Step
+from clickhouse_sim.inspector.diagnosis.wording import listed
+from clickhouse_sim.inspector.model.copies import predates_plain_tables
+from clickhouse_sim.inspector.model.database_servers import replicated_databases
+from clickhouse_sim.inspector.model.ddl import Database, DatabaseReplica
+from clickhouse_sim.inspector.model.hosts import macros, table_names
+from clickhouse_sim.inspector.model.table import Replica, Table
+from clickhouse_sim.inspector.sources.discovery import TableName, sql_name
+from clickhouse_sim.inspector.sources.snapshot import Node, Row, ServerReport, Snapshot, Structure
+from clickhouse_sim.inspector.sources.targets import STRING
+from replica.protocol.quoting import backquote_if_needed, string_literal
+
+_TABLE_ENGINE = re.compile(rf"( ENGINE = Replicated\w*MergeTree\()({STRING}), ({STRING})")
+_DATABASE_ENGINE = re.compile(rf"Replicated\({STRING}, ({STRING}), ({STRING})\)")
+_CREATE = re.compile(r"^CREATE (TABLE|MATERIALIZED VIEW) ")
+
+
+class MissingTable(NamedTuple):
+    """`replica` is the server's registration, if it is still there."""
+
+    table: Table
+    name: TableName
+    replica: Replica | None
+
+    @property
+    def peers(self) -> list[Replica]:
+        """The other replicas that have the table, the working ones first."""
+        others = (other for other in self.table.replicas if other is not self.replica and not has_lost_table(other))
+        return sorted(others, key=lambda other: (not other.is_working, not other.server))
+
+
+class MissingDatabase(NamedTuple):
+    """`peer` is an active replica, if possible of the same shard. `name` and `engine` are as on its `member`."""
+
+    database: Database
+    name: str
+    engine: str
+    replica: DatabaseReplica | None
+    peer: DatabaseReplica
+    member: ServerReport
+
+
+@dataclass
+class Rebuild:
+    """`name` is the server's replica name. `views` has the names and rows of materialized views that it lacks."""
+
+    snapshot: Snapshot
+    report: ServerReport
+    name: str
+    tables: list[MissingTable] = field(default_factory=list)
+    databases: list[MissingDatabase] = field(default_factory=list)
+    views: dict[TableName, Row | None] = field(default_factory=dict)
+    distributed: list[Row] = field(default_factory=list)
+    server_names: dict[str, str] = field(default_factory=dict)  # by report; without one, steps use replica names
+    # The Replicated databases that it has created again and fails to recover, each with its path and replica name
+    recovering: dict[str, tuple[str, str]] = field(default_factory=dict)
+
+    @property
+    def rejoining(self) -> set[str]:
+        """The databases that create their tables themselves, once the old replicas of those are dropped."""
+        return {missing.name for missing in self.databases}.union(self.recovering)
+
+    @property
+    def kind(self) -> str:
+        """The key of the remedy. Without system.detached_tables, a lost disk looks like a detached table."""
+        if not any(missing.replica for missing in self.tables) and not any(each.replica for each in self.databases):
+            return "table-missing"
+        is_certain = "detached_tables" in self.report.rows or self.databases
+        return "table-definition-missing" if is_certain else "table-detached"
+
+    def advice(self) -> Advice:
+        registered = [(missing, missing.replica) for missing in self.tables if missing.replica]
+        has_gap = any(has_log_gap(missing.table, replica) for missing, replica in registered)
+        names = [missing.name for missing, _ in registered]
+        return advice(self.kind, names, "", self._host, "", has_whole_log=not has_gap or None, **self.values())
+
+    def values(self) -> dict[str, object]:
+        steps = [*self._preparations(), *self._drops(), *self._creations(), Step(Action.WAIT, self._host)]
+        values: dict[str, object] = {
+            "rebuild" if self._is_safe() else "rebuild_if_gone": steps,
+            "probe": self._probe(),
+        }
+        if self.tables and "detached_tables" not in self.report.rows:
+            values["attach"] = [self._attach(missing) for missing in self.tables]
+        return values
+
+    def _is_safe(self) -> bool:
+        """A replica is dropped only if another one works, and its server has no replicated table at all."""
+        if self.kind != "table-definition-missing":
+            return self.kind == "table-missing"
+        has_sources = all(any(peer.is_working for peer in missing.peers) for missing in self.tables)
+        databases = {row["database"] for row in self.report.rows["replicas"]} | replicated_databases(self.report)
+        is_empty = databases <= self.recovering.keys()
+        return is_empty and has_sources
+
+    def _probe(self) -> str:
+        """Return a statement that fails only if the server has lost the definition."""
+        if self.databases:
+            return f"ATTACH DATABASE {backquote_if_needed(self.databases[0].name)}"
+        return f"SHOW CREATE TABLE {sql_name(self._first_table().name)}" if self.tables else ""
+
+    def _first_table(self) -> MissingTable:
+        return next((missing for missing in self.tables if missing.replica), self.tables[0])
+
+    def _attach(self, missing: MissingTable) -> Step:
+        return _sql(self._host, f"ATTACH TABLE {sql_name(missing.name)}")
+
+    @property
+    def _host(self) -> str:
+        return self.server_names.get(self.report.name, self.name)
+
+    def _on(self, peer: Replica) -> str:
+        return self.server_names.get(peer.server.server, peer.name) if peer.server else peer.name
+
+    def _drops(self) -> Iterator[Step]:
+        for missing in self.databases:
+            if missing.replica:
+                host = self.server_names.get(missing.member.name, missing.peer.host)
+                replica, database = string_literal(missing.replica.name), backquote_if_needed(missing.name)
+                yield _sql(host, f"SYSTEM DROP DATABASE REPLICA {replica} FROM DATABASE {database}")
+        databases = {missing.name for missing in self.databases}
+        yield from dict.fromkeys(
+            self._drop(each, each.replica, each.name[0] in databases) for each in self.tables if each.replica
+        )
+
+    def _drop(self, missing: MissingTable, replica: Replica, is_whole_database: bool) -> Step:
+        if not is_recent_release(replica):  # 18.16 has no SYSTEM DROP REPLICA
+            return Step(Action.DELETE_ZNODE, target=replica.path)
+        statement = f"SYSTEM DROP REPLICA {string_literal(replica.name)} FROM"
+        if not (peer := next((peer for peer in missing.peers if peer.is_working), None)):
+            return _sql(self._host, f"{statement} ZKPATH {string_literal(missing.table.path)}")
+        name = peer.table_name or missing.name
+        source = f"DATABASE {backquote_if_needed(name[0])}" if is_whole_database else f"TABLE {sql_name(name)}"
+        return _sql(self._on(peer), f"{statement} {source}")
+
+    @property
+    def _tables_to_create(self) -> list[MissingTable]:
+        return [missing for missing in self.tables if missing.name[0] not in self.rejoining]
+
+    def _preparations(self) -> Iterator[Step]:
+        """Create the non-replicated databases and the Distributed tables.
+
+        No finding shows that a Distributed table is missing, and a drop can already end this one: it lets a
+        Replicated database recover.
+        """
+        names = [*(missing.name for missing in self._tables_to_create), *self.views, *map(name_in, self.distributed)]
+        for database in sorted({name[0] for name in names} - {"default"}):
+            yield _sql(self._host, f"CREATE DATABASE IF NOT EXISTS {backquote_if_needed(database)}")
+        yield from (self._copy(name_in(row), row["create_table_query"]) for row in self.distributed)
+
+    def _creations(self) -> Iterator[Step]:
+        tables = self._tables_to_create
+        inner = {missing.name: view for missing in tables if (view := self._owner(missing))}
+        yield from (self._create_table(missing) for missing in tables if missing.name not in inner)
+        yield from map(self._create_database, self.databases)
+        yield from (self._create_table(missing, inner[missing.name]) for missing in tables if missing.name in inner)
+        for name, row in self.views.items():
+            if row not in inner.values():
+                yield self._copy(name, row["create_table_query"] if row else "")
+
+    def _owner(self, missing: MissingTable) -> Row | None:
+        """Return the materialized view that creates this inner table itself."""
+        database, name = missing.name
+        rows = (row for report in self.snapshot.servers for row in report.rows.get("tables", ()))
+        views = (row for row in rows if name.startswith(".inner") and row["database"] == database)
+        return next((row for row in views if name in (f".inner_id.{row['uuid']}", f".inner.{row['name']}")), None)
+
+    def _copy(self, name: TableName, query: str, hint: str = "") -> Step:
+        if _CREATE.match(query) and HIDDEN not in query:
+            return _sql(self._host, _CREATE.sub(r"\g<0>IF NOT EXISTS ", query))
+        reason = "has strings that this report hides" if query else "was not read"
+        text = (
+            f"create {sql_name(name)} on {self._host} with the result of SHOW CREATE TABLE on another server{hint}."
+        )
+        return Step(Action.REPAIR, self._host, "table-definition", f"{text} Its definition {reason}.")
+
+    def _create_table(self, missing: MissingTable, view: Row | None = None) -> Step:
+        """A path with {uuid} is written out, because the new table gets another UUID."""
+        if missing.name in table_names(self.report, "detached_tables"):
+            return self._attach(missing)
+        name = missing.replica.name if missing.replica else self.name
+        definitions = (peer.server.definition for peer in missing.peers if peer.server and peer.server.definition)
+        row = view or next(definitions, None)
+
+        def own(found: re.Match[str]) -> str:
+            path = string_literal(missing.table.path) if "{uuid}" in found[2] or "{" not in found[2] else found[2]
+            return f"{found[1]}{path}, {found[3] if '{' in found[3] else string_literal(name)}"
+
+        query, count = _TABLE_ENGINE.subn(own, row["create_table_query"] if row else "", 1)
+        hint = f", but with the path {string_literal(missing.table.path)} and the replica name {string_literal(name)}"
+        return self._copy(name_in(view) if view else missing.name, query if count else "", hint)
+
+    def _create_database(self, missing: MissingDatabase) -> Step:
+        shard = macros(self.report).get("shard", missing.peer.name.partition("|")[0])
+        names = missing.replica.name.split("|", 1) if missing.replica else [shard, self.name]
+        found = _DATABASE_ENGINE.match(missing.engine)
+        given = found.groups() if found else ("", "")
+        arguments = (text if "{" in text else string_literal(own) for text, own in zip(given, names, strict=True))
+        settings = missing.engine[found.end() :] if found and HIDDEN not in missing.engine else ""
+        engine = f"Replicated({string_literal(missing.database.path)}, {', '.join(arguments)}){settings}"
+        return _sql(self._host, f"CREATE DATABASE {backquote_if_needed(missing.name)} ENGINE = {engine}")
+
+    def of_database(self, missing: MissingDatabase) -> Rebuild:
+        """Return the part of this rebuild that concerns one database, with the names that its findings use."""
+        tables = [table for table in self.tables if table.name[0] == missing.name]
+        hosts = {other.member.name: other.host for other in missing.database.replicas if other.member}
+        return Rebuild(self.snapshot, self.report, self.name, tables, [missing], server_names=hosts)
+
+    def findings(self) -> Iterator[Finding]:
+        """Report what is missing and no longer registered. The rest has findings as an inactive replica."""
+
+        def finding(what: str, table: str, path: str, part: Rebuild) -> Finding:
+            evidence = f"{self.report.name} does not have {what}, although another replica of its shard does."
+            return Finding(Severity.WARNING, "table-missing", table, path, self.name, evidence, *part.advice())
+
+        alone = Rebuild(self.snapshot, self.report, self.name)
+        for database in (missing for missing in self.databases if not missing.replica):
+            yield finding(f"the database {database.name}", "", database.database.path, self.of_database(database))
+        for missing in self.tables:
+            if not missing.replica and all(missing.name[0] != database.name for database in self.databases):
+                name = ".".join(missing.name)
+                yield finding(
+                    f"the replicated table {name}", name, missing.table.path, replace(alone, tables=[missing])
+                )
+        for view, row in self.views.items():
+            yield finding(
+                f"the materialized view {'.'.join(view)}", ".".join(view), "", replace(alone, views={view: row})
+            )
+
+    def disaster(self) -> Disaster:
+        """Return one finding for all that the server lacks. It is filed under its first table or database."""
+        # The databases whose recovery waits for one of the missing tables.
+        blocked = sorted(self.recovering.keys() & {missing.name[0] for missing in self.tables})
+        table = path = ""
+        if self.tables:
+            table, path = ".".join(self._first_table().name), self._first_table().table.path
+        elif self.databases:
+            path = self.databases[0].database.path
+        severity = Severity.WARNING if self.kind == "table-missing" else Severity.ERROR
+        found = Finding(severity, self.kind, table, path, self.name, self._evidence(blocked), *self.advice())
+        return Disaster(found, self._places(blocked))
+
+    def _evidence(self, blocked: list[str]) -> str:
+        names = [f"the database {missing.name}" for missing in self.databases]
+        names += (".".join(missing.name) for missing in self.tables)
+        names += (".".join(view) for view in self.views)
+        evidence = f"The server of {self.name} responds, but does not have {listed(names)}."
+        if self.kind == "table-missing":
+            evidence += " Another replica of its shard does."
+        if self.kind == "table-missing" and "tables" not in self.report.rows and predates_plain_tables(self.snapshot):
+            evidence += (
+                " This snapshot leaves out non-replicated tables. If the server has one of that name, a conversion "
+                "is unfinished and CREATE does nothing: check the live cluster again for steps that keep its rows."
+            )
+        elif not self.report.rows["replicas"]:
+            evidence += " It has no replicated table, as after the loss of its volume."
+        if blocked:
+            evidence += f" The recovery of {listed(blocked)} cannot create tables whose old replicas are registered."
+        return evidence
+
+    def _places(self, blocked: list[str]) -> set[tuple[str, str]]:
+        """Return the path and name of each replica whose other findings this one can explain."""
+        places = {("", self.name), *(self.recovering[name] for name in blocked)}
+        for table in self.tables:
+            places.add((table.table.path, table.replica.name if table.replica else self.name))
+        for database in self.databases:
+            places.add((database.database.path, database.replica.name if database.replica else self.name))
+        return places
+
+
+def _sql(replica: str, statement: str) -> Step:
+    return Step(Action.SQL, replica, value=statement)
+
+
+def name_in(row: Row) -> TableName:
+    return row["database"], row["name"]
+
+
+def has_lost_table(replica: Replica) -> bool:
+    """Whether its server responds without the table, and does not list it as detached or dropped."""
+    if replica.report is None or replica.is_active:
+        return False
+    if replica.absence:
+        return replica.absence.kind == "table-definition-missing"
+    return "detached_tables" not in replica.report.rows
+
+
+def in_replicated_database(snapshot: Snapshot, name: TableName) -> bool:
+    """The znodes have a database's name even if no server that has it responds."""
+    paths = (f"{path}/first_replica_database_name" for path in snapshot.paths(Structure.DATABASE))
+    is_registered = any(snapshot.nodes.get(path, Node()).text == name[0] for path in paths)
+    return is_registered or any(name[0] in replicated_databases(report) for report in snapshot.servers)
+
+
+def rebuild_values(table: Table, replica: Replica) -> dict[str, object]:
+    """Return the values of the remedy for one table that a running server does not have."""
+    if not (replica.report and replica.table_name and has_lost_table(replica)):
+        return {}
+    missing = MissingTable(table, replica.table_name, replica)
+    if in_replicated_database(table.snapshot, missing.name):
+        has_database = missing.name[0] in replicated_databases(replica.report)
+        state = "has_replicated_database" if has_database else "is_in_replicated_database"
+        return {"probe": f"SHOW CREATE TABLE {sql_name(missing.name)}", state: True}
+    return Rebuild(table.snapshot, replica.report, replica.name, [missing]).values()

@@ -1,0 +1,1 @@
+"""What each queue entry and mutation waits for."""
