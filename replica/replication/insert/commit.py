@@ -42,7 +42,7 @@ from replica.replication.insert.piece_commit import Known, PieceCommit
 from replica.replication.insert.retries import KeeperRetries
 from replica.replication.keeper.block_number import BlockNumberLock, Conflict
 from replica.replication.keeper.session import ServerSession
-from replica.replication.quorum.insert_quorum import InsertQuorum, QuorumTerms, is_failed, unsettled
+from replica.replication.quorum.insert_quorum import InsertQuorum, QuorumTerms, is_failed
 from replica.replication.state.replicated import TableState
 from replica.storage.parts.part_store import PartState, StoredPart, TemporaryPart
 from replica.storage.telemetry.part_log import error_code
@@ -293,8 +293,6 @@ class PartCommit(PieceCommit):
 
     async def _wait_for_duplicates(self) -> str:
         """Wait until the original parts have this insert's quorum. Return "", or why the status is unknown."""
-        if self._quorum is None:
-            return await self._unsettled_duplicates()
         return await self._wait_for_quorum(self._duplicate_names(), repeated=True)
 
     async def _wait_for_quorum(self, names: Sequence[str], *, repeated: bool = False) -> str:
@@ -306,26 +304,6 @@ class PartCommit(PieceCommit):
                     await self._quorum.wait(self._terms, name, repeated=repeated)
             except UnknownStatusOfInsert as unknown:
                 return str(unknown)
-        return ""
-
-    async def _unsettled_duplicates(self) -> str:
-        """Check the original parts for an insert without a quorum. Return "", or why the status is unknown.
-
-        It does not wait for their quorum, but cannot succeed as the duplicate of a part that may still be removed.
-        ClickHouse does succeed, and so does a strict server.
-        """
-        names = list(filter(None, map(PartName.try_parse, self._duplicate_names())))
-        if not names or self._state.server.settings.strict:
-            return ""
-        try:
-            session = self._state.writable_session()
-            for name in names:
-                if reason := await unsettled(session, self._state.znodes.table, name):
-                    return f"Unknown quorum status: {reason}. Insert the same block again"
-        except (ClickHouseError, SessionLost) as problem:  # the table may be restarting, or be dropped
-            return (
-                f"Cannot check whether the original part reached its quorum: {problem}. Insert the same block again"
-            )
         return ""
 
     def _unknown(self, part: StoredPart) -> PartOutcome:

@@ -108,7 +108,7 @@ async def put_parts_aside(state: TableState) -> None:
     for part in store.active_parts():
         await store.detach(part, _RESTORING)
         name = str(part.name)
-        if state.server.settings.strict and await state.environment.disk.exists(f"{_detached(state)}/{name}"):
+        if await state.environment.disk.exists(f"{_detached(state)}/{name}"):
             # ClickHouse attaches by name, so it takes the older directory and leaves the part in NAME_try1.
             await store.detached.take_in(_waiting_path(state, part.name), name)
             await store.detached.set_aside(name, _RESTORING)

@@ -39,6 +39,6 @@ async def drop_range(state: TableState, session: ServerSession, queued: QueuedEn
                 await state.store.copy_to_detached(part)
     state.store.drop(dropped)
     await unregister_inside(state, session, dropped)
-    await end_quorums_inside(session, state.znodes.table, dropped, strict=state.server.settings.strict)
+    await end_quorums_inside(session, state.znodes.table, dropped)
     await delete_inside(state, dropped)
     state.cleanup_wanted.set()

@@ -45,7 +45,7 @@ async def replace_range(state: TableState, session: ServerSession, queued: Queue
     await commit_parts(state, session, await _missing_parts(state, session, queued, replace), dropped)
     if dropped is not None:
         await unregister_inside(state, session, dropped)
-        await end_quorums_inside(session, state.znodes.table, dropped, strict=state.server.settings.strict)
+        await end_quorums_inside(session, state.znodes.table, dropped)
         await delete_inside(state, dropped)
     state.cleanup_wanted.set()
 

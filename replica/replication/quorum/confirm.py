@@ -11,9 +11,8 @@ from collections.abc import Collection
 
 from coordinator.api import BadVersion, Check, MultiFailed, NodeExists, NoNode, Operation
 from replica.protocol.part_name import PartName
-from replica.protocol.znodes import TableZnodes
+from replica.protocol.znodes import ReplicaZnodes, TableZnodes
 from replica.replication.keeper.session import ServerSession
-from replica.replication.quorum.holders import registered
 from replica.replication.quorum.insert_quorum import status_path
 from replica.replication.quorum.pending import pending_quorum
 from replica.replication.quorum.status import QuorumStatus
@@ -116,8 +115,19 @@ async def _verified(
     holders = [state.znodes.name]
     for name in sorted(status.replicas - {state.znodes.name}):
         replica = state.znodes.table.replica(name)
-        held = await registered(session, replica, status.part)
+        held = await _registered(session, replica, status.part)
         if held is not None:
             checks.append(Check(replica.part(held)))
             holders.append(name)
     return checks, QuorumStatus(status.part, status.required, frozenset(holders))
+
+
+async def _registered(session: ServerSession, replica: ReplicaZnodes, part: PartName) -> str | None:
+    """Return the name of the replica's registered part that is or covers `part`."""
+    if await session.exists(replica.part(str(part))) is not None:
+        return str(part)
+    try:
+        names = await session.children(replica.parts)
+    except NoNode:
+        return None
+    return next((name for name in names if (each := PartName.try_parse(name)) and each.contains(part)), None)

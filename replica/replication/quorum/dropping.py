@@ -12,7 +12,7 @@ from replica.api.errors import NotImplementedInModel
 from replica.protocol.part_name import PartName
 from replica.protocol.znodes import TableZnodes
 from replica.replication.keeper.session import ServerSession
-from replica.replication.quorum.confirm import parallel_quorum_parts, sequential_quorum_part
+from replica.replication.quorum.confirm import parallel_quorum_parts
 from replica.replication.quorum.pending import pending_quorum
 from replica.replication.quorum.status import LastParts
 
@@ -32,19 +32,15 @@ async def refuse_quorum_part(session: ServerSession, table: TableZnodes, name: P
         )
 
 
-async def end_quorums_inside(
-    session: ServerSession, table: TableZnodes, drop_range: PartName, *, strict: bool
-) -> None:
-    """What is dropped waits for no quorum any more, and no reader is to miss it. Raises CoordinationError.
+async def end_quorums_inside(session: ServerSession, table: TableZnodes, drop_range: PartName) -> None:
+    """Fail the parallel quorums of the dropped parts, and remove those parts from `quorum/last_part`.
 
-    ClickHouse leaves the status of such a part, which then refuses every other sequential quorum insert forever.
-    Unless `strict`, the part counts as failed here. Each replica that drops the range does this when its own parts
-    are gone: the last one finds no replica that could have a part in it.
+    The status of a sequential quorum stays, as in ClickHouse, and refuses every later sequential quorum insert.
+    Each replica that drops the range calls this when its own parts are gone: the last one finds no replica that could
+    have a part in it. Raises CoordinationError.
     """
-    parallel = await parallel_quorum_parts(session, table)
-    sequential = None if strict else await sequential_quorum_part(session, table)
-    for part in [*parallel, sequential]:
-        if part is not None and drop_range.contains(part):
+    for part in await parallel_quorum_parts(session, table):
+        if drop_range.contains(part):
             await _fail(session, table, part)
     await _forget_last_part(session, table, drop_range)
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 
 from coordinator.api import (
@@ -34,7 +34,6 @@ from replica.api.errors import (
 from replica.protocol.part_name import PartName
 from replica.protocol.znodes import TableZnodes
 from replica.replication.keeper.session import ServerSession
-from replica.replication.quorum.holders import holders
 from replica.replication.quorum.size import AUTO as AUTO
 from replica.replication.quorum.size import quorum_size as quorum_size
 from replica.replication.quorum.status import QuorumStatus
@@ -159,10 +158,8 @@ class InsertQuorum:
     def operations(self, terms: QuorumTerms, part: PartName) -> list[Operation]:
         """What goes into the multi that commits the part; the first is the status of its quorum.
 
-        Nothing, when this replica alone is a quorum. ClickHouse, like a strict server, then waits until the timeout.
+        If this replica alone is a majority, no fetch completes the quorum: the insert times out, as in ClickHouse.
         """
-        if terms.required == 1 and not self._state.server.settings.strict:
-            return []
         znodes = self._state.znodes
         status = QuorumStatus(part, terms.required, frozenset([znodes.name]))
         return [
@@ -179,33 +176,26 @@ class InsertQuorum:
     async def wait(self, terms: QuorumTerms, part: PartName, *, repeated: bool = False) -> None:
         """Until the part, of this insert or of the one that it repeats, has its quorum.
 
-        A `repeated` part may have been written for another quorum or for none, so its holders are counted as well.
-        ClickHouse, like a strict server, only waits for a status of the kind that this insert would have written.
+        As in ClickHouse, the insert waits only for a status of the kind that it would have written. So a `repeated`
+        part that was written with the other kind of quorum, or with none, passes at once.
         Raises UnknownStatusOfInsert after `insert_quorum_timeout` without a change, when too many replicas have died
         for it, when the session ends, and when the quorum has failed: then the rows are in no replica that counts.
         """
         try:
-            if repeated and self._state.server.settings.strict:
-                await self._wait_at(terms, self._path(part), part)
-                await self._check_still_active(terms)
-                return
-            for path in (self._table.quorum_status, status_path(self._table, part, parallel=True)):
-                await self._wait_at(terms, path, part)
-            if await is_failed(terms.session, self._table, part):
+            await self._wait_for_status(terms, part)
+            if not repeated and await is_failed(terms.session, self._table, part):
                 raise self._unknown(f"part {part} has failed its quorum")
-            if repeated:
-                await self._wait_for_holders(terms, part)
             await self._check_still_active(terms)
         except SessionLost as problem:
             raise self._unknown("the session was lost while waiting for quorum") from problem
         except CoordinationError as problem:
             raise self._unknown(f"the table's znodes are being removed: {problem}") from problem
 
-    async def _wait_at(self, terms: QuorumTerms, path: str, part: PartName) -> None:
+    async def _wait_for_status(self, terms: QuorumTerms, part: PartName) -> None:
         while True:
             watch = Watch()
             try:
-                value, _ = await terms.session.get(path, watch)
+                value, _ = await terms.session.get(self._path(part), watch)
             except NoNode:
                 return
             status = QuorumStatus.parse(value)
@@ -217,32 +207,6 @@ class InsertQuorum:
                     f"{status.required} replicas have part {part} after {self._timeout_seconds:g} s"
                 )
 
-    async def _wait_for_holders(self, terms: QuorumTerms, part: PartName) -> None:
-        """Wait until enough replicas have the part, or until it is dropped."""
-        patience = _Patience(self._timeout_seconds)
-        having: list[str] | None = None
-        while having is None or len(having) < terms.required:
-            having = await holders(terms.session, self._table, part)
-            if having == [] and await self._is_dropped(part):
-                return
-            if having is not None and len(having) < terms.required:
-                if patience.left <= 0:
-                    raise self._unknown(
-                        f"Timeout while waiting for quorum: only {len(having)} of {terms.required} replicas "
-                        f"({', '.join(having) or 'none'}) have part {part}, which has the same rows, after "
-                        f"{self._timeout_seconds:g} s"
-                    )
-                await asyncio.sleep(min(patience.left, _LOOK_AROUND_SECONDS))
-                await self._look_around(terms, patience, terms.required, having)
-
-    async def _is_dropped(self, part: PartName) -> bool:
-        """Return whether a part that no replica has will not be produced by the current log."""
-        try:
-            await self._state.puller().pull()
-        except (ClickHouseError, CoordinationError) as refusal:
-            raise self._unknown(str(refusal)) from refusal
-        return self._state.queue.virtual_parts.containing(part) is None
-
     async def _changes(self, watch: Watch, terms: QuorumTerms, status: QuorumStatus) -> bool:
         """Wait for the change of a status; False after the timeout."""
         patience = _Patience(self._timeout_seconds)
@@ -251,17 +215,16 @@ class InsertQuorum:
                 async with asyncio.timeout(min(patience.left, _LOOK_AROUND_SECONDS)):
                     outcome = await watch.wait()
             except TimeoutError:
-                await self._look_around(terms, patience, status.required, status.replicas)
+                await self._look_around(terms, patience, status)
                 continue
             if outcome is WatchOutcome.LOST:
                 raise SessionLost("the session was lost while waiting for quorum")
             return True
         return False
 
-    async def _look_around(
-        self, terms: QuorumTerms, patience: _Patience, required: int, having: Collection[str]
-    ) -> None:
+    async def _look_around(self, terms: QuorumTerms, patience: _Patience, status: QuorumStatus) -> None:
         """After each pause of a wait: the table may go meanwhile, and those that are to fetch the part may die."""
+        required, having = status.required, status.replicas
         patience.left -= _LOOK_AROUND_SECONDS
         try:
             self._state.requests.check()
@@ -272,7 +235,7 @@ class InsertQuorum:
         patience.hopeless = patience.hopeless + _LOOK_AROUND_SECONDS if len(names) - len(dead) < required else 0
         if patience.hopeless >= _PATIENCE_WITH_DEAD_SECONDS:
             raise self._unknown(
-                f"only {', '.join(sorted(having)) or 'none'} of {required} replicas have the part, "
+                f"only {', '.join(sorted(having))} of {required} replicas have the part, "
                 "and too few others are left. "
                 f"{_not_active(dead).rstrip()}"
             )
@@ -310,23 +273,6 @@ def asked_quorum(state: TableState, options: InsertOptions, *, is_async: bool = 
 def status_path(table: TableZnodes, part: PartName, *, parallel: bool) -> str:
     """Where the status of a part's quorum is."""
     return f"{table.quorum_parallel}/{part}" if parallel else table.quorum_status
-
-
-async def unsettled(session: ServerSession, table: TableZnodes, part: PartName) -> str:
-    """Why rows that are in this part may still go with it: its quorum is pending or has failed. "" when it may stay.
-
-    For an insert that asks for no quorum itself and meets them there as duplicates. Raises CoordinationError.
-    """
-    paths = [status_path(table, part, parallel=True), table.quorum_status, failed_path(table, part)]
-    *waiting, failed = await session.get_many(paths)  # in this order: what ends a wait by failure writes both at once
-    for found in filter(None, waiting):
-        status = QuorumStatus.parse(found[0])
-        if status.part == part:
-            return (
-                f"the same rows are in part {part}, which is still waiting for its quorum: only "
-                f"{', '.join(sorted(status.replicas))} of {status.required} replicas have it"
-            )
-    return f"the same rows were in part {part}, which has failed its quorum" if failed else ""
 
 
 async def is_failed(session: ServerSession, table: TableZnodes, part: PartName) -> bool:

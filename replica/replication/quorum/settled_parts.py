@@ -36,7 +36,7 @@ async def settled_parts(state: TableState) -> Readable:
         raise ReplicaIsNotInQuorum(f"Replica may lack parts: {problem.message}. {_WHAT_TO_DO}") from problem
     active, to_fetch = [part.name for part in state.store.active_parts()], _to_fetch(state)
     waiting = await sequential_quorum_part(session, table)
-    parts = settled(active, waiting, last, to_fetch, strict=state.server.settings.strict)
+    parts = settled(active, waiting, last, to_fetch)
     return lambda later: sorted(set(filter(None, map(PartSet(later).containing, parts))))
 
 
@@ -51,34 +51,30 @@ def settled(
     waiting: PartName | None,
     last: LastParts,
     to_fetch: Iterable[PartName] = (),
-    *,
-    strict: bool = False,
 ) -> list[PartName]:
     """Of the active parts those up to the last one, in each partition, that has its quorum.
 
     `waiting` is the part that waits for its quorum, `last` those that reached it last. Raises ReplicaIsNotInQuorum
     when such a part is not here yet, or one of `to_fetch` before it.
 
-    With `strict`, a last part that was merged with later ones is left out with them, as in ClickHouse.
+    As in ClickHouse, a last part that was merged with later ones is left out with them, acknowledged rows included.
     """
     here = PartSet(active)
     limits = {} if waiting is None else {waiting.partition_id: waiting.max_block - 1}
     for partition_id, part in sorted(last.by_partition.items()):
-        holder = _holder(here, part)
-        limits[partition_id] = part.max_block if strict else holder.max_block
+        _require(here, part)
+        limits[partition_id] = part.max_block
     for part in to_fetch:
         if part != waiting and last.is_past(part):
-            _holder(here, part)
+            _require(here, part)
     return [
         part for part in active if part != waiting and part.max_block <= limits.get(part.partition_id, part.max_block)
     ]
 
 
-def _holder(here: PartSet, part: PartName) -> PartName:
-    holder = here.containing(part)
-    if holder is None:
+def _require(here: PartSet, part: PartName) -> None:
+    if here.containing(part) is None:
         raise ReplicaIsNotInQuorum(
             f"Replica doesn't have part '{part}' which was successfully written to quorum of other replicas. "
             f"{_WHAT_TO_DO}"
         )
-    return holder

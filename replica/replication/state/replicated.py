@@ -186,12 +186,10 @@ class TableState(StoredTable):
     def trusts_listed_ids(self) -> bool:
         """Whether the cache of `list_ids` is used. The current release ignores the setting that switched it off."""
         is_off = self.definition.settings.get("use_async_block_ids_cache", "1").lower() in ("0", "false")
-        if is_off and self.server.settings.clickhouse_version != CURRENT:
-            return False
-        return self.server.settings.strict
+        return not is_off or self.server.settings.clickhouse_version == CURRENT
 
     async def list_ids(self, session: ServerSession) -> None:
-        """Under `strict`, fill ClickHouse's cache of ids, which asynchronous inserts trust (AsyncBlockIDsCache.cpp).
+        """Fill ClickHouse's cache of ids, which asynchronous inserts trust (AsyncBlockIDsCache.cpp).
 
         It is filled only at activation and after a duplicate, so it can have ids that were removed since.
         """

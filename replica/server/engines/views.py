@@ -221,15 +221,13 @@ class Views:
     def written(self, name: Name, options: InsertOptions | None = None) -> list[Name]:
         """Return the `chain` of an insert. It ends at a Distributed table that writes to other servers.
 
-        With `strict`, an insert with `options` ends at any Distributed table, which starts new inserts.
+        An insert with `options` ends at any Distributed table, which starts new inserts.
         """
 
         def is_sharded(each: Name) -> bool:
             if (table := self.distributed.get(each)) is None:
                 return False
-            if options is not None and table.initiator.server.settings.strict:
-                return True
-            return not table.is_local(SendSettings.of(options or InsertOptions()))
+            return options is not None or not table.is_local(SendSettings.of(InsertOptions()))
 
         return self.chain(name, is_sharded)
 

@@ -429,3 +429,22 @@ async def test_a_token_loses_the_later_blocks_also_with_one_shard(cluster, setti
     for number in (0, 1):
         await cluster.server("r1").insert("default", "d", options, number, pa.table({"k": [number + 1]}))
     assert await keys(cluster) == [expected]
+
+
+@pytest.mark.parametrize(
+    ("template", "stored"),
+    [
+        ("SET insert_deduplication_token = '{0}'; INSERT INTO d VALUES ({0})", [1, 2, 2]),
+        ("INSERT INTO d SETTINGS insert_deduplication_token = '{0}' VALUES ({0})", [1, 2]),
+    ],
+)
+async def test_a_batch_through_a_local_shard_keeps_only_its_first_token(cluster, template, stored):
+    """Tokens in the text make separate batches."""
+    await cluster.start("r1")
+    await cluster.sql("CREATE TABLE r (x UInt32) ENGINE = ReplicatedMergeTree('/t/r', '{replica}') ORDER BY x")
+    await cluster.sql("CREATE TABLE d AS r ENGINE = Distributed(default, default, r)")
+    queued = "SET async_insert = 1, wait_for_async_insert = 0, async_insert_use_adaptive_busy_timeout = 0"
+    flush = "SYSTEM FLUSH ASYNC INSERT QUEUE"
+    await cluster.sql(f"{queued}, async_insert_busy_timeout_ms = 60000; {template.format(1)}; {template.format(2)}")
+    await cluster.sql(f"{flush}; {queued}; {template.format(2)}; {flush}")
+    assert await cluster.sql("SELECT x FROM r ORDER BY x") == [(x,) for x in stored]

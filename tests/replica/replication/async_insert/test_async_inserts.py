@@ -410,3 +410,16 @@ async def test_an_answer_before_the_flush_says_what_decided_about_deduplication(
     assert queued.deduplication.startswith("off: async_insert_deduplicate = 0")
     late = await sent(r1, 4, wait_for_async_insert_timeout=0)
     assert late.deduplication == "on: deduplicate_insert = enable"
+
+
+async def test_a_duplicate_refreshes_the_cache_of_ids_too_late_for_its_own_block(cluster: Cluster) -> None:
+    """In ClickHouse 26.11 this is a race, which the refresh usually loses."""
+    await cluster.start("r1", "r2")
+    engine = "ReplicatedMergeTree('/t', '{replica}') PARTITION BY p ORDER BY k"
+    await cluster.sql(f"CREATE TABLE t (k UInt8, p UInt8) ENGINE = {engine}")
+    insert = "INSERT INTO t SETTINGS async_insert = 1, insert_deduplication_token = 'a' VALUES"
+    await cluster.sql(f"{insert} (1, 0)", "r2")
+    await cluster.sql(f"{insert} (2, 1), (3, 0)", "r1")
+    await cluster.sql("ALTER TABLE t DROP PARTITION 0 SETTINGS alter_sync = 2", "r2")
+    await cluster.sql(f"{insert} (2, 1), (3, 0)", "r1")
+    assert await cluster.sql("SELECT k FROM t ORDER BY k", "r1") == [(2,)]

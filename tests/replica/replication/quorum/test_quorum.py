@@ -110,10 +110,10 @@ async def test_too_few_are_active(cluster: Cluster) -> None:
     assert only(await r1.insert(rows(1), insert_quorum="1"))[0] is InsertStatus.STORED
 
 
-async def test_a_lone_replica_is_a_majority(cluster: Cluster) -> None:
+async def test_a_majority_of_one_replica_times_out(cluster: Cluster) -> None:
     (r1,) = await started(cluster, "r1")
-    assert only(await r1.insert(rows(1), insert_quorum="auto")) == (InsertStatus.STORED, "all_0_0_0")
-    assert await (await cluster.session()).children(PARALLEL) == []
+    assert only(await r1.insert(rows(1), insert_quorum="auto", **QUICK)) == (InsertStatus.UNKNOWN, "all_0_0_0")
+    assert await r1.count() == 1
 
 
 async def test_a_late_quorum_and_the_same_block_again(cluster: Cluster) -> None:
@@ -149,29 +149,32 @@ async def test_a_duplicate_waits_for_the_quorum_of_the_first(cluster: Cluster) -
     assert await r2.count() == 1
 
 
-@pytest.mark.parametrize("parallel", [False, True])
-async def test_a_plain_retry_of_a_pending_block_is_no_success_yet(cluster: Cluster, parallel: bool) -> None:
+KINDS = {
+    "none": {},
+    "parallel": {"insert_quorum": "2"},
+    "sequential": {"insert_quorum": "2", "insert_quorum_parallel": False},
+}
+
+
+@pytest.mark.parametrize(
+    ("first", "retry", "status"),
+    [
+        ("none", "parallel", InsertStatus.DUPLICATE),
+        ("none", "sequential", InsertStatus.DUPLICATE),
+        ("parallel", "none", InsertStatus.DUPLICATE),
+        ("parallel", "sequential", InsertStatus.DUPLICATE),
+        ("sequential", "none", InsertStatus.DUPLICATE),
+        ("sequential", "parallel", InsertStatus.DUPLICATE),
+        ("parallel", "parallel", InsertStatus.UNKNOWN),
+    ],
+)
+async def test_a_retry_waits_only_for_the_same_kind_of_quorum(
+    cluster: Cluster, first: str, retry: str, status: InsertStatus
+) -> None:
     r1, r2 = await started(cluster)
     await fetches(r2, stop=True)
-    await r1.insert(rows(1), insert_quorum="2", insert_quorum_parallel=parallel, **QUICK)
-    for replica in (r1, r2):
-        (part,) = (await replica.insert(rows(1))).parts
-        assert (part.status, part.part_name) == (InsertStatus.UNKNOWN, "all_0_0_0")
-        assert "part all_0_0_0, which is still waiting for its quorum: only r1 of 2 replicas have it" in part.error
-    await fetches(r2, stop=False)
-    await cluster.settled()
-    await eventually(lambda: len(r2.table().state.store.active_parts()) == 1)
-    assert only(await r1.insert(rows(1))) == (InsertStatus.DUPLICATE, "all_0_0_0")
-
-
-async def test_a_plain_retry_that_met_a_part_which_failed_meanwhile(cluster: Cluster) -> None:
-    """Its id was seen before the quorum was given up; what is left then is the word that it has failed."""
-    r1, _ = await started(cluster)
-    assert only(await r1.insert(rows(1)))[0] is InsertStatus.STORED
-    await (await cluster.session()).create(f"{FAILED}/all_0_0_0")
-    (part,) = (await r1.insert(rows(1))).parts
-    assert part.status is InsertStatus.UNKNOWN
-    assert "part all_0_0_0, which has failed its quorum" in part.error
+    await r1.insert(rows(1), **KINDS[first], **QUICK)
+    assert only(await r1.insert(rows(1), **KINDS[retry], **QUICK)) == (status, "all_0_0_0")
 
 
 async def test_another_part_that_waits_is_no_matter_of_a_duplicate(cluster: Cluster) -> None:
@@ -306,9 +309,18 @@ async def test_drops(cluster: Cluster) -> None:
         await r1.server.execute(DropPart("default", "t", "all_1_1_0"))
     await r1.server.execute(DropPartition("default", "t", partition_id="all"))
     session = await cluster.session()
-    assert await session.exists(STATUS) is None
-    assert await session.children(FAILED) == ["all_1_1_0"]
     assert (await session.get(LAST_PART))[0] == b"version: 2\nparts count: 0\n"
+
+
+async def test_the_sequential_quorum_of_a_dropped_part_stays_pending(cluster: Cluster) -> None:
+    r1, r2 = await started(cluster)
+    await fetches(r2, stop=True)
+    assert only(await sequential(r1, 1, **QUICK))[0] is InsertStatus.UNKNOWN
+    await r1.server.execute(DropPartition("default", "t", partition_id="all"))
+    await fetches(r2, stop=False)
+    await cluster.settled()
+    with pytest.raises(UnsatisfiedQuorumForPreviousWrite, match="all_0_0_0"):
+        await sequential(r1, 2)
 
 
 async def test_bad_values(cluster: Cluster) -> None:

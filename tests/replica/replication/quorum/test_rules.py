@@ -22,7 +22,7 @@ from replica.api.errors import NotImplementedInModel, UnsatisfiedQuorumForPrevio
 from replica.protocol.part_name import PartName
 from replica.replication.quorum.confirm import confirm_fetched, confirm_own_parts
 from replica.replication.quorum.failure import give_up_quorum
-from replica.replication.quorum.insert_quorum import asked_quorum, unsettled
+from replica.replication.quorum.insert_quorum import asked_quorum
 from replica.replication.quorum.status import LastParts, QuorumStatus
 from replica.storage.parts.file_names import FETCH_PREFIX
 from replica.storage.parts.part_files import verified_part
@@ -90,14 +90,12 @@ async def test_a_wait_ends_though_another_part_has_taken_the_place_of_the_status
         assert (await waiting).status is STORED
 
 
-async def test_another_part_that_waits_settles_nothing_and_is_confirmed_by_nobody_else(cluster: Cluster) -> None:
+async def test_another_part_that_waits_is_neither_confirmed_nor_failed(cluster: Cluster) -> None:
     r1, r2 = await pending(cluster, parallel=False)
     session, state = await cluster.session(), r1.table().state
     own = state.writable_session()
-    assert "is still waiting" in await unsettled(own, state.znodes.table, PART)
     value = status_of(OTHER, "r2")
     await session.set(STATUS, value)
-    assert await unsettled(own, state.znodes.table, PART) == ""
     await confirm_fetched(state, own, PART, PART)
     await confirm_own_parts(state, own)
     assert (await session.get(STATUS))[0] == value
@@ -200,9 +198,8 @@ async def test_who_confirms_beside_another_one_keeps_its_name(
     assert looks == 2
 
 
-@pytest.mark.parametrize("parallel", [False, True])
-async def test_a_drop_ends_the_quorums_in_its_range_and_leaves_the_others(cluster: Cluster, parallel: bool) -> None:
-    r1, _ = await pending(cluster, parallel=parallel)
+async def test_a_drop_ends_the_parallel_quorums_in_its_range_and_leaves_the_others(cluster: Cluster) -> None:
+    r1, _ = await pending(cluster, parallel=True)
     session = await cluster.session()
     other = PartName.parse("elsewhere_0_0_0")
     await session.create(f"{PARALLEL}/{other}", status_of(other, "r1"))

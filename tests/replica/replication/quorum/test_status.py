@@ -76,9 +76,9 @@ def test_readers_stop_before_the_part_that_waits() -> None:
     assert settled(active, None, LastParts()) == active
 
 
-def test_readers_go_up_to_the_part_that_covers_the_last_one() -> None:
+def test_readers_miss_a_last_part_that_was_merged_with_later_ones() -> None:
     active = names("201803_0_0_0", "201803_1_3_1", "201803_4_4_0", "201804_0_0_0")
-    assert settled(active, None, LastParts.parse(LAST_PART.encode())) == [active[0], active[1], active[3]]
+    assert settled(active, None, LastParts.parse(LAST_PART.encode())) == [active[0], active[3]]
 
 
 def test_a_replica_that_lacks_the_last_part_refuses_to_be_read() -> None:
