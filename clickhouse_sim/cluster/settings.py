@@ -95,10 +95,7 @@ class Settings:
 
 
 def encode_settings(settings: Settings) -> bytes:
-    # Earlier releases refuse keys that they do not know.
-    optional = ("clusters", "macros", "layout")
-    record = {key: value for key, value in asdict(settings).items() if value or key not in optional}
-    return versioned_json.encode(record, FORMAT_VERSION)
+    return versioned_json.encode(asdict(settings), FORMAT_VERSION)
 
 
 def decode_settings(data: bytes) -> Settings:
@@ -109,6 +106,7 @@ def decode_settings(data: bytes) -> Settings:
     for each in fields(Settings):
         if each.default is MISSING and each.default_factory is MISSING and each.name not in record:
             raise ValueError(f"the key {each.name!r} is missing")
+    record.get("server_settings", {}).pop("strict", None)  # a setting of chsim 0.7
     settings = Settings(**record)
     if set(settings.topology.servers) != set(settings.replica_names):
         raise ValueError(f"'layout' must name exactly the servers {', '.join(settings.replica_names)}")

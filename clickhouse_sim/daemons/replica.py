@@ -152,7 +152,7 @@ async def _serve(options: ReplicaOptions) -> None:
     server = Server(environment, config)
     endpoint = QueryEndpoint(server, host, port, secret)
     service = _service(options, server, endpoint, port, injector)
-    endpoint.accept_queries(service.servers, cli_profile(options.configured, strict=options.settings.strict))
+    endpoint.accept_queries(service.servers, cli_profile(options.configured))
     task_profile = replace(service.profile, strict=False)  # the initiator of a task has checked it
     server.ddl_queue.start(DispatchedStatements(service.servers, task_profile))
     running = asyncio.create_task(server.run())
@@ -243,7 +243,7 @@ def _service(options: ReplicaOptions, server: Server, endpoint: Endpoint, port: 
         Credentials.configured(),
         queries,
         endpoint.answer,
-        network_profile(options.settings.clickhouse_version, options.configured, strict=options.settings.strict),
+        network_profile(options.settings.clickhouse_version, options.configured),
         observer=StatementFaults(injector, endpoint.answer).observer,
     )
 

@@ -26,7 +26,7 @@ from clickhouse_sim.simulation.scenarios.sql import Link, start_ddl_workers
 from clickhouse_sim.simulation.world.disk import SimulatedDisk
 from clickhouse_sim.simulation.world.gate import Gate
 from clickhouse_sim.simulation.world.tape import Tape
-from clickhouse_sim.sql.context import STRICT
+from clickhouse_sim.sql.context import CLICKHOUSE
 from clickhouse_sim.sql.session import Session
 from clickhouse_sim.sql.statements import Question, parse_script
 from clickhouse_sim.sql.view_select import ViewEngine
@@ -96,7 +96,7 @@ class DatabaseStage(SimulatedCluster):
         self._snapshot, self._database = snapshot, database
         self.machines = {machine.name: machine for machine in machines}
         self._identifiers = Identifiers()
-        self._sessions = {name: Session(STRICT) for name in self.machines}
+        self._sessions = {name: Session(CLICKHOUSE) for name in self.machines}
         super().__init__(tape, list(self.machines), "", TABLE, query_engine=ViewEngine())
 
     def boot(self) -> None:

@@ -16,7 +16,7 @@ from clickhouse_sim.rehearsal.operations import operate
 from clickhouse_sim.rehearsal.outcome import Outcome
 from clickhouse_sim.rehearsal.stage import Stage
 from clickhouse_sim.rehearsal.statements import Identifiers, NotRehearsed, PlaceholderLink
-from clickhouse_sim.sql.context import STRICT
+from clickhouse_sim.sql.context import CLICKHOUSE
 from clickhouse_sim.sql.session import Session
 from replica.api import commands
 from replica.api.errors import MetadataMismatch
@@ -68,7 +68,7 @@ class Intervention:
         self._attached: set[str] = set()
         self._refusals: list[NotRehearsed] = []
         self._identifiers = Identifiers()
-        self._sql_session = Session(STRICT)
+        self._sql_session = Session(CLICKHOUSE)
         self._sql_session.context = replace(self._sql_session.context, database=stage.incident.name[0])
 
     async def execute(self, step: Step) -> None:

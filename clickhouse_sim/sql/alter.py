@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from itertools import groupby
 
+from clickhouse_sim.sql import run
 from clickhouse_sim.sql.alter_partition import alter_sync, inactive_timeout, parse_partition_action
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.ddl.refresh import parse_refresh
@@ -15,9 +16,10 @@ from clickhouse_sim.sql.ddl.tables import (
     refuse_session_zone,
     validation_settings,
 )
-from clickhouse_sim.sql.ddl.views import source_tables
+from clickhouse_sim.sql.ddl.views import check_view_select, source_tables
 from clickhouse_sim.sql.mutations import parse_mutation
 from clickhouse_sim.sql.references import qualify
+from clickhouse_sim.sql.servers import Replica
 from replica.api.commands import AlterSettings, AlterTable, Command, DropPartition, ModifyQuery, ModifyRefresh
 from replica.api.errors import IncorrectQuery, NotImplementedInModel
 from replica.definition.metadata.alter_actions import (
@@ -28,7 +30,7 @@ from replica.definition.metadata.alter_actions import (
     settings_change,
 )
 from replica.definition.metadata.table_syntax import text_at
-from replica.definition.sql_engine.syntax import Node, children, to_sql
+from replica.definition.sql_engine.syntax import Node, children, parse, to_sql
 from replica.replication.mutations.commands import is_clear, is_mutation
 
 
@@ -120,3 +122,10 @@ def parse_index_statement(tree: Node, context: Context) -> list[AlterTable | Alt
     else:
         raise IncorrectQuery("CREATE INDEX needs a TYPE: add one, or set allow_create_index_without_type = 1")
     return parse_definition_change(parse_actions([text]), context.table_of(tree), context)
+
+
+def check_modify_query(command: ModifyQuery, server: Replica) -> None:
+    """Refuse a SELECT that only a refreshable view may have."""
+    name = (command.database, command.table)
+    if run.has_table(server, *name) and "refresh_strategy" not in run.stored_tree(server, *name):
+        check_view_select(parse(command.select))

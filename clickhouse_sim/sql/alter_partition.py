@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.query_settings import amount
-from clickhouse_sim.sql.script import tokens
 from replica.api.commands import (
     AttachPartition,
     DropDetached,
@@ -88,16 +87,3 @@ def parse_partition(node: Node, *, may_be_all: bool = False) -> tuple[str, str]:
     if not (partition_id := string_of(node["id"])):
         raise BadArguments("a partition id cannot be empty")
     return "", partition_id
-
-
-def with_partition_in_tuple(sql: str) -> str:
-    """Change `PARTITION f(…)`, which `chsim sql` accepts, to `PARTITION tuple(f(…))`, which ClickHouse requires."""
-    found = list(tokens(sql))
-    for position, (keyword, name, bracket) in enumerate(zip(found, found[1:], found[2:], strict=False)):
-        if (keyword[0].upper(), bracket[0]) == ("PARTITION", "(") and name[0].upper() not in ("BY", "TUPLE", "("):
-            depth = 0
-            for token in found[position + 2 :]:
-                depth += (token[0] == "(") - (token[0] == ")")
-                if depth == 0:
-                    return f"{sql[: name.start()]}tuple({sql[name.start() : token.end()]}){sql[token.end() :]}"
-    return sql

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from clickhouse_sim.sql.servers import Servers
+from clickhouse_sim.sql.servers import Replica, Servers
 from replica.api.commands import Command, CreateTable, CreateView, DescribeCluster, Engine, UseCluster
 from replica.api.errors import ClusterDoesntExist
 from replica.protocol.macros import as_engine_argument
@@ -46,4 +46,14 @@ def require_replicated(command: Command, missed_cluster: str) -> None:
             f"Cluster {missed_cluster!r} was not in system.clusters when a client last read it, which may be why "
             "this table has a non-replicated engine. Declare the cluster "
             f"with --cluster {missed_cluster} (in Python, clusters=[{missed_cluster!r}])"
+        )
+
+
+def check_cluster(name: str, server: Replica) -> None:
+    """Raise CLUSTER_DOESNT_EXIST if the configuration has clusters, and this name is not declared."""
+    cluster = server.execute(DescribeCluster(name))[0]
+    if cluster.get("is_unconfigured"):
+        raise ClusterDoesntExist(
+            f"Requested cluster {cluster['name']!r} not found: add it to remote_servers in the configuration, or "
+            f"declare it with --cluster {cluster['name']}"
         )

@@ -23,7 +23,8 @@ class Profile:
     `settings` override the defaults of `InsertOptions` and of the engine. With `strict_input`, out-of-range values
     are refused and data is cut into blocks by row count alone. With `ddl_on_cluster`, ON CLUSTER is implied for
     CREATE, DROP and changes of table settings. `configured` is the user's configuration, and `login` chooses the
-    profile in it. `strict` is the server setting of that name.
+    profile in it. With `is_stored`, the statements describe tables that exist
+    already, perhaps created under other settings, so the refusals of new definitions do not apply.
     """
 
     settings: Mapping[str, str]
@@ -33,7 +34,7 @@ class Profile:
     configured: Configured = field(default_factory=Configured)
     login: str = DEFAULT_USER
     selected: UserProfile | None = None  # the user's, with the constraints that `SET profile` has added
-    strict: bool = False
+    is_stored: bool = False
 
     @property
     def is_cli(self) -> bool:
@@ -52,16 +53,11 @@ class Profile:
 
 
 CLICKHOUSE = Profile(
-    {"async_insert": "1", "async_insert_select_as_async_insert": "1", "max_partitions_per_insert_block": "100"},
+    {"async_insert": "1", "async_insert_select_as_async_insert": "1"},
     strict_input=False,
     ddl_on_cluster=False,
 )
-STRICT = replace(CLICKHOUSE, strict=True)
-CLI = Profile(
-    {"async_insert": "0", "joined_subquery_requires_alias": "0", "allow_replace_partition_from_empty_source": "1"},
-    strict_input=True,
-    ddl_on_cluster=True,
-)
+CLI = Profile({"async_insert": "0"}, strict_input=True, ddl_on_cluster=True)
 _CLOUD_MODE = {"cloud_mode": "1", "cloud_mode_engine": "2"}
 _CLOUD_DEFAULTS = {
     **_CLOUD_MODE,
@@ -74,13 +70,13 @@ _CLOUD_DEFAULTS = {
 }
 
 
-def network_profile(release: str, configured: Configured | None = None, *, strict: bool = False) -> Profile:
+def network_profile(release: str, configured: Configured | None = None) -> Profile:
     configured = _on_cloud(configured or Configured(), _CLOUD_DEFAULTS)
-    return replace(CLICKHOUSE, release="" if release == CURRENT else release, configured=configured, strict=strict)
+    return replace(CLICKHOUSE, release="" if release == CURRENT else release, configured=configured)
 
 
-def cli_profile(configured: Configured, *, strict: bool = False) -> Profile:
-    return replace(CLI, configured=_on_cloud(configured, _CLOUD_MODE), strict=strict)
+def cli_profile(configured: Configured) -> Profile:
+    return replace(CLI, configured=_on_cloud(configured, _CLOUD_MODE))
 
 
 def _on_cloud(configured: Configured, defaults: Mapping[str, str]) -> Configured:
@@ -125,7 +121,7 @@ class Context:
     @property
     def has_fixed_settings(self) -> bool:
         """True if `readonly` forbids changes of other settings."""
-        return self.profile.strict and self.settings.get("readonly", "0").lower() in ("1", "true")
+        return self.settings.get("readonly", "0").lower() in ("1", "true")
 
     @property
     def is_cloud(self) -> bool:

@@ -96,7 +96,8 @@ class DispatchedStatements:
         database = settings.pop(DATABASE_SETTING, "default")
         settings = {**self.profile.configured.profile.settings, **settings}
         functions = partial(stored_functions, self.servers)
-        context = Context(database, settings, {}, self.profile, query_id=entry.initial_query_id, functions=functions)
+        profile = replace(self.profile, is_stored=entry.query.startswith("CREATE"))  # the initiator has checked it
+        context = Context(database, settings, {}, profile, query_id=entry.initial_query_id, functions=functions)
         parsed = parse_statement(StatementText(entry.query), context)
         if not parsed.on_cluster:
             raise IncorrectQuery("A task of the DDL queue must have ON CLUSTER")

@@ -11,14 +11,16 @@ from typing import Any, BinaryIO
 import pyarrow as pa
 
 from clickhouse_sim.sql import run
+from clickhouse_sim.sql.alter import check_modify_query
 from clickhouse_sim.sql.cancellation import Cancellation
 from clickhouse_sim.sql.cloud import sync_sources
-from clickhouse_sim.sql.cluster_names import use_cluster
+from clickhouse_sim.sql.cluster_names import check_cluster, use_cluster
 from clickhouse_sim.sql.columns import select_columns, with_pretty_types
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.database.routing import logging_database
 from clickhouse_sim.sql.database.statement import LoggedStatement
 from clickhouse_sim.sql.ddl.create import DerivedCreate
+from clickhouse_sim.sql.ddl.new_definition import check_definition
 from clickhouse_sim.sql.ddl.replacement import dropped_on_failure, lacking, replacement
 from clickhouse_sim.sql.implied import (
     CatalogChange,
@@ -34,7 +36,7 @@ from clickhouse_sim.sql.initiator_constants import with_initiator_constants
 from clickhouse_sim.sql.insert import ClientBlocks, InsertSelect, InsertStatement, parse_insert
 from clickhouse_sim.sql.insert_target import queued_only_if_small
 from clickhouse_sim.sql.kill_query import KillQueries
-from clickhouse_sim.sql.mutations import KillMutations
+from clickhouse_sim.sql.mutations import KillMutations, check_lightweight_update
 from clickhouse_sim.sql.on_cluster import cluster_members, run_on_cluster
 from clickhouse_sim.sql.optimize import Optimization
 from clickhouse_sim.sql.query.result import QueryResult
@@ -49,7 +51,6 @@ from clickhouse_sim.sql.setting_rules import for_fixed_rows
 from clickhouse_sim.sql.sharded_insert import as_one_statement, per_shard
 from clickhouse_sim.sql.show import DescribeQuery, ExistsTable, Question, ShowTables
 from clickhouse_sim.sql.statements import Parsed, Statement
-from clickhouse_sim.sql.strict import check_cluster, check_strictly
 from clickhouse_sim.sql.subcolumns import with_subcolumns
 from clickhouse_sim.sql.table_statements import run_check
 from clickhouse_sim.sql.temporary.routing import SessionServers, is_temporary
@@ -64,6 +65,7 @@ from replica.api.commands import (
     DropPartition,
     DropTable,
     InsertOptions,
+    ModifyQuery,
     Mutate,
     ShowCreateTable,
     TableDefinition,
@@ -110,9 +112,9 @@ class Dispatcher:
     def execute(self, parsed: Parsed) -> Generator[Result]:
         """Run each step as its result is requested. Raises ClickHouseError."""
         _check_permissions(parsed, self.session.context)
-        if parsed.context.profile.strict and parsed.tree:
-            with self._local() as replica:
-                check_strictly(parsed, replica, implies_cluster=self._implies_cluster(parsed))
+        if parsed.tree and not parsed.context.profile.is_stored:  # a task of a DDL log has no tree
+            for step in parsed.steps:
+                self._check_as_initiator(step, parsed)
         parsed = self.with_listed_cluster(parsed)
         if any(logged := [logging_database(step, parsed, self._servers) for step in parsed.steps]):
             yield from self._execute_logged(parsed, logged)
@@ -126,6 +128,18 @@ class Dispatcher:
                 if parsed.context.is_cloud:
                     sync_sources(step, parsed.context, self._servers)
                 yield from self._step(step, parsed)
+
+    def _check_as_initiator(self, step: Statement, parsed: Parsed) -> None:
+        """Apply the refusals that need the catalog, before any server has changed it."""
+        with self._local() as replica:
+            if isinstance(step, DerivedCreate):
+                step = step.resolve(replica)
+            if isinstance(step, Definition):
+                check_definition(step, parsed, replica, on_cluster=parsed.on_cluster or self._implies_cluster(parsed))
+            elif isinstance(step, ModifyQuery):
+                check_modify_query(step, replica)
+            elif isinstance(step, Mutate) and parsed.tree["type"] == "UpdateQuery":
+                check_lightweight_update(step, parsed.context, replica)
 
     def _execute_logged(self, parsed: Parsed, databases: Sequence[str]) -> Iterator[Result]:
         """`databases` has the Replicated database of each step, if any. Only a DROP can name several tables."""
@@ -144,7 +158,7 @@ class Dispatcher:
         """Add the name after ON CLUSTER to system.clusters, once."""
         if parsed.is_listed or parsed.cluster in ("", "default"):
             return parsed
-        if parsed.context.profile.strict:
+        if not parsed.context.profile.is_stored:
             with self._local() as replica:
                 check_cluster(parsed.cluster, replica)
         return replace(parsed, is_listed=True, missed_cluster=use_cluster(parsed.cluster, self.servers))

@@ -9,13 +9,12 @@ from __future__ import annotations
 from itertools import islice
 
 from clickhouse_sim.sql.context import Context
-from clickhouse_sim.sql.ddl.lenient import parse_leniently
 from clickhouse_sim.sql.script import split_script, tokens
 from replica.api.commands import ColumnDefinition, CreateMemoryTable, CreateTable
 from replica.api.errors import BadArguments, SqlSyntaxError, UnknownStorage
 from replica.definition.metadata.shadow_table import KEY_SETTINGS, normalised
 from replica.definition.metadata.table_syntax import column_of, text_at
-from replica.definition.sql_engine.syntax import Node, children, name_parts, settings_of, string_of, walk
+from replica.definition.sql_engine.syntax import Node, children, name_parts, parse, settings_of, string_of, walk
 from replica.schema.table import refuse_duplicates
 
 _COMPUTED = ("MATERIALIZED", "ALIAS", "EPHEMERAL")
@@ -31,7 +30,7 @@ def parse_inserted_table(text: str) -> CreateTable:
     statements = [each.sql for each in split_script(text) if _makes_a_table(each.sql)]
     if len(statements) != 1:
         raise BadArguments(f"expected one CREATE TABLE statement, found {len(statements)}")
-    tree = parse_leniently(statements[0])
+    tree = parse(statements[0])
     name, storage = Context().table_of(tree), tree.get("storage", {})
     path = _path(storage["engine"]) if "engine" in storage else ""
     columns = _columns(children(tree.get("columns_list", {}), "columns"), storage.get("partition_by", {}))

@@ -16,9 +16,18 @@ from clickhouse_sim.sql.setting_rules import refuse_settings
 from replica.api.commands import KillMutation, KillPartMove, Mutate
 from replica.api.errors import BadArguments, NotImplementedInModel, SupportIsDisabled, error_with_code
 from replica.definition.expression.settings import is_function_setting
-from replica.definition.sql_engine.syntax import Node, children, parse, parse_expressions, string_node, to_sql, walk
+from replica.definition.sql_engine.syntax import (
+    Node,
+    children,
+    parse,
+    parse_expressions,
+    settings_of,
+    string_node,
+    to_sql,
+    walk,
+)
 from replica.replication.mutations.commands import PRUNING, VALIDATION_SETTINGS, is_clear, statement_of
-from replica.replication.mutations.delete_mode import DELETE_SETTINGS
+from replica.replication.mutations.delete_mode import DELETE_SETTINGS, lightweight_update_obstacle
 from replica.storage.parts.row_mask import ROW_EXISTS
 
 _ALTER_OF_COLUMN_IS_FORBIDDEN = 524
@@ -131,3 +140,27 @@ def _sync(context: Context, setting: str, default: int) -> int:
     if text not in ("0", "1", "2", "3"):
         raise BadArguments(f"setting {setting} must be 0, 1, 2 or 3, not {text!r}")
     return int(text)
+
+
+def check_lightweight_update(update: Mutate, context: Context, server: Replica) -> None:
+    """Refuse UPDATE of a table that cannot have patch parts (MergeTreeData.cpp, `supportsLightweightUpdate`).
+
+    The table defaults of Cloud are not known.
+    """
+    if context.is_cloud or not run.has_table(server, update.database, update.table):
+        return
+    storage = run.stored_tree(server, update.database, update.table).get("storage", {})
+    engine = storage.get("engine", {}).get("name", "")
+    if engine.endswith("MergeTree"):
+        defaults = context.profile.configured.table_defaults(is_replicated=engine.startswith("Replicated"))
+        mode = engine.removeprefix("Replicated").removesuffix("MergeTree")
+        obstacle = lightweight_update_obstacle(mode, {**defaults, **settings_of(storage.get("settings"))})
+    elif engine in ("", "Alias", "KeeperMap"):  # the first two forward it
+        return
+    else:
+        obstacle = f"a {engine} table has no lightweight updates"
+    if obstacle:
+        raise NotImplementedInModel(
+            f"Lightweight updates are not supported for {update.database}.{update.table}: {obstacle}. "
+            "ALTER TABLE … UPDATE runs as a mutation instead"
+        )

@@ -23,6 +23,7 @@ from clickhouse_sim.sql.show import ExistsTable
 from replica.api.commands import Command, Definition, DescribeTable, ListTables, OptimizeTable, ShowCreateTable
 from replica.api.errors import ClickHouseError
 from replica.definition.expression.engine_evaluator import looked_up
+from replica.definition.sql_engine.syntax import Node, parse
 from replica.schema import TableSchema
 from replica.storage.runtime.insert_memory import Reservation
 
@@ -133,3 +134,8 @@ def describe(statement: DescribeTable | ShowCreateTable, client: Replica) -> Ans
     """Return one row for each column of a table, or the one row of SHOW CREATE."""
     rows = client.execute(statement)
     return Answer(tuple(rows[0]), tuple(tuple(row.values()) for row in rows))
+
+
+def stored_tree(replica: Replica, database: str, table: str) -> Node:
+    """Return the syntax tree of a table's stored definition. Raises UnknownTable."""
+    return parse(replica.execute(ShowCreateTable(database, table))[0]["statement"])

@@ -7,16 +7,14 @@ from collections.abc import Container, Sequence
 from dataclasses import dataclass, field, replace
 
 from clickhouse_sim.sql.alter import parse_alter, parse_index_statement, parse_truncate
-from clickhouse_sim.sql.alter_partition import with_partition_in_tuple
 from clickhouse_sim.sql.cloud import apply_cloud_rules
 from clickhouse_sim.sql.context import Context, name_at
 from clickhouse_sim.sql.ddl.create import DerivedCreate, parse_create
 from clickhouse_sim.sql.ddl.credentials import remove_call_credentials, remove_credentials
 from clickhouse_sim.sql.ddl.declared import executable_part, replace_table_functions
-from clickhouse_sim.sql.ddl.drop import SYNCHRONOUS_DROP, parse_drop
+from clickhouse_sim.sql.ddl.drop import parse_drop
 from clickhouse_sim.sql.ddl.entities import entity_tree, parse_entity
 from clickhouse_sim.sql.ddl.functions import expand_functions, functions_after, parse_function
-from clickhouse_sim.sql.ddl.lenient import parse_leniently
 from clickhouse_sim.sql.insert import InsertStatement, parse_insert
 from clickhouse_sim.sql.kill_query import KillQueries, parse_kill_query
 from clickhouse_sim.sql.mutations import KillMutations, parse_delete, parse_kill, parse_update
@@ -34,7 +32,6 @@ from clickhouse_sim.sql.temporary.names import TEMPORARY_DATABASE, bind_temporar
 from replica.api.commands import Command, CreateMemoryTable, DropTable
 from replica.api.commands.entities import CreateEntities, DropEntities
 from replica.api.errors import BadArguments, ClickHouseError, NotImplementedInModel, SqlSyntaxError, SupportIsDisabled
-from replica.definition.metadata.shadow_table import SUSPICIOUS_TYPES
 from replica.definition.sql_engine.guard import check_access
 from replica.definition.sql_engine.syntax import Node, check_nesting, children, copied, name_parts, parse, to_sql
 
@@ -57,7 +54,6 @@ _DDL_TYPES = (
     *("CreateQuery", "DropQuery", "RenameQuery", "AlterQuery"),
     *("DeleteQuery", "UpdateQuery", "CreateIndexQuery", "DropIndexQuery"),
 )
-_LENIENT_BY_DEFAULT = {"AlterQuery": SUSPICIOUS_TYPES, "DropQuery": (SYNCHRONOUS_DROP,)}
 
 
 @dataclass(frozen=True, slots=True)
@@ -135,11 +131,7 @@ def parse_statement(text: StatementText, context: Context) -> Parsed:
     """Raises SqlSyntaxError, AccessDenied, NotImplementedInModel and the errors of settings and parameters."""
     sql = substitute(text.sql, context.parameters)
     try:
-        tree = parse(sql) if context.profile.strict else parse_leniently(sql)
-    except SqlSyntaxError:
-        if not context.profile.is_cli:
-            raise
-        tree = parse(with_partition_in_tuple(sql))
+        tree = parse(sql)
     except BadArguments:
         tree = entity_tree(sql) or object_query_tree(sql)
     check_nesting(tree)
@@ -151,8 +143,6 @@ def parse_statement(text: StatementText, context: Context) -> Parsed:
     check_inner_settings(executable_part(tree), context)
     clause = parse_change(tree.pop("settings_ast", {}))
     context = clause.applied_to(context)
-    if context.profile.strict:
-        context = _with_strict_defaults(tree, context)
     output_format = tree.pop("format_ast", {}).get("name", "")
     if context.is_cloud:
         apply_cloud_rules(tree)
@@ -178,16 +168,6 @@ def _with_token_in_text(step: Statement) -> Statement:
     if isinstance(step, InsertStatement) and step.options.async_insert:
         return replace(step, options=replace(step.options, is_token_in_text=True))
     return step
-
-
-def _with_strict_defaults(tree: Node, context: Context) -> Context:
-    """Set ClickHouse's defaults where ours are more lenient. As explicit settings, they also reach a DDL task.
-
-    CREATE needs none, because the initiator validates the whole definition.
-    """
-    changed = context.changed_settings
-    defaults = {name: "0" for name in _LENIENT_BY_DEFAULT.get(tree["type"], ()) if name not in changed}
-    return replace(context, settings={**defaults, **context.settings}) if defaults else context
 
 
 def _steps(tree: Node, context: Context, data: str | None) -> Sequence[Statement]:

@@ -43,7 +43,7 @@ from clickhouse_sim.sql.table_name import parse_table_name
 from clickhouse_sim.testing.replica_host import ReplicaHost, ServerFactory, owned_task
 from clickhouse_sim.testing.replica_set import HostServers, ReplicaSet
 from clickhouse_sim.testing.selector import PacedSelector
-from clickhouse_sim.testing.stored_schema import StoredSchema, StoredState, changes_context, storable
+from clickhouse_sim.testing.stored_schema import StoredSchema, StoredState, changes_context, schema_profile, storable
 from replica.api.commands import ArmFault
 from replica.api.errors import BadArguments, ClickHouseError, TimeoutExceeded
 from replica.api.fault_points import ConnectionDropped
@@ -72,7 +72,7 @@ class ThrowawayCluster:
     `--macro` and `--config` of `chsim up`. `schema` names one or more files of SQL for the cluster to start with; a
     process executes their leading definitions only once. With the `deployment` "cloud", the load balancer chooses a
     replica for each connection. An idle HTTP connection is closed after `keep_alive_timeout` seconds. `tls` is
-    for `chsim verify`, whose ports also accept TLS. `strict` is the server setting; `schema` is exempt from it.
+    for `chsim verify`, whose ports also accept TLS.
     Methods block, and raise `replica.api.errors.ClickHouseError`.
     """
 
@@ -93,7 +93,6 @@ class ThrowawayCluster:
         deployment: str = "default",
         keep_alive_timeout: int = KEEP_ALIVE_SECONDS,
         tls: Tls | None = None,
-        strict: bool = False,
     ) -> None:
         self._keep_alive_timeout = keep_alive_timeout
         self._schema = _read_schema(schema)
@@ -103,9 +102,7 @@ class ThrowawayCluster:
         given = (None if replicas == DEFAULT_REPLICAS else replicas, None if shards == 1 else shards)
         self.topology = deployed(chosen_topology(*given, config, self._names), deployment)
         configured = self.topology.configured
-        self._settings = ServerSettings.from_text(
-            {**configured.server, "clickhouse_version": clickhouse_version, "strict": str(strict)}
-        )
+        self._settings = ServerSettings.from_text({**configured.server, "clickhouse_version": clickhouse_version})
         self._profile = cli_profile(configured)
         self._services: dict[ReplicaHost, Service] = {}
         self.failed_inserts: list[ClickHouseError] = []
@@ -162,9 +159,8 @@ class ThrowawayCluster:
 
         Without `replica`, DDL runs on all running replicas, and other statements on the one behind `url`.
         """
-        profile = replace(self._profile, strict=self._settings.strict)
         return run_script(
-            text, partial(self.servers, replica), pinned=replica is not None, is_logged=True, profile=profile
+            text, partial(self.servers, replica), pinned=replica is not None, is_logged=True, profile=self._profile
         )
 
     def inject(
@@ -216,7 +212,9 @@ class ThrowawayCluster:
         stored = StoredSchema(is_whole=True) if schema is None else self._stored(schema, refreshes)
         self._restart(make_server, stored.state)
         if schema is not None and not stored.is_whole:
-            run_script(schema, self.servers, pinned=False, omitted=stored.positions, profile=self._profile)
+            run_script(
+                schema, self.servers, pinned=False, omitted=stored.positions, profile=schema_profile(self._profile)
+            )
             if self._schema is not None:
                 self.wait_until_synced()
 
@@ -240,9 +238,10 @@ class ThrowawayCluster:
         self._restart(Server, None)
         for host in self.replicas.running.values():
             host.server.views.refreshes = refreshes
-        script = parse_script(schema, _context(Session(self._profile), self.servers))
+        profile = schema_profile(self._profile)
+        script = parse_script(schema, _context(Session(profile), self.servers))
         leading = storable(script, refreshes=refreshes)
-        _execute(leading, Session(self._profile), self.servers, pinned=False)
+        _execute(leading, Session(profile), self.servers, pinned=False)
         if (state := self.call(self.replicas.store())) is None:
             return StoredSchema()
         positions = {position for position, each in enumerate(leading) if not changes_context(each)}
@@ -326,9 +325,7 @@ class ThrowawayCluster:
                 _AnyCredentials(),
                 RunningQueries(self._settings.max_concurrent_queries, host.server.queries),
                 host.on_loop,
-                network_profile(
-                    self._settings.clickhouse_version, self.topology.configured, strict=self._settings.strict
-                ),
+                network_profile(self._settings.clickhouse_version, self.topology.configured),
                 self.failed_inserts.append,
                 self._note_abandoned_insert,
                 lambda: self.observer(host),

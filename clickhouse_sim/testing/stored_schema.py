@@ -8,10 +8,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence, Set
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from clickhouse_sim.simulation.world.disk_image import DiskImage
+from clickhouse_sim.sql.context import Profile
 from clickhouse_sim.sql.ddl.create import DerivedCreate
+from clickhouse_sim.sql.ddl.drop import SYNCHRONOUS_DROP
 from clickhouse_sim.sql.references import table_references
 from clickhouse_sim.sql.session import ContextChange
 from clickhouse_sim.sql.statements import Parsed, Statement
@@ -31,6 +33,7 @@ from replica.api.commands import (
     RenameTable,
 )
 from replica.api.commands.entities import EntityCommand
+from replica.definition.metadata.shadow_table import SUSPICIOUS_TYPES
 from replica.storage.runtime.environment import Startup
 
 _Durable = (
@@ -63,6 +66,15 @@ class StoredSchema:
     state: StoredState | None = None
     positions: Set[int] = frozenset()
     is_whole: bool = False
+
+
+def schema_profile(profile: Profile) -> Profile:
+    """Return the profile for a schema, which production may have built over years and under other settings.
+
+    As settings, the permissions also reach the tasks of ON CLUSTER.
+    """
+    permissions = dict.fromkeys((*SUSPICIOUS_TYPES, SYNCHRONOUS_DROP), "1")
+    return replace(profile, settings={**profile.settings, **permissions}, is_stored=True)
 
 
 def storable(script: Sequence[Parsed], *, refreshes: bool = True) -> Sequence[Parsed]:

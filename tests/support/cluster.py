@@ -23,7 +23,6 @@ from clickhouse_sim.simulation.world.gate import Gate
 from clickhouse_sim.simulation.world.loop import SimulatedLoop
 from clickhouse_sim.simulation.world.tape import Tape
 from clickhouse_sim.simulation.world.world import COORDINATOR, World
-from clickhouse_sim.sql.context import CLI
 from clickhouse_sim.sql.servers import Member
 from clickhouse_sim.sql.view_select import ViewEngine
 from clickhouse_sim.testing.cluster import run_script
@@ -213,8 +212,7 @@ class Cluster:
     async def sql(self, text: str, replica: str | None = None) -> list[tuple[Any, ...]]:
         """Run statements as `chsim sql` does. Without `replica`, DDL runs everywhere and the rest on the first."""
         servers = _Servers(self, replica or next(iter(self.replicas)))
-        profile = replace(CLI, strict=self.settings.strict)
-        return await in_greenlet(partial(run_script, text, lambda: servers, pinned=bool(replica), profile=profile))
+        return await in_greenlet(partial(run_script, text, lambda: servers, pinned=bool(replica)))
 
     # --- waiting ---------------------------------------------------------------------------------------------
 

@@ -41,7 +41,6 @@ from replica.definition.expression.key import compile_key
 from replica.definition.metadata.table_structure import TableStructure
 from replica.definition.sql_engine.syntax import parse_expressions, to_sql
 from replica.protocol.quoting import backquote_if_needed
-from replica.replication.insert.partition_limit import partition_limit
 from replica.schema import TableSchema
 
 
@@ -193,7 +192,7 @@ def _check_blocks(request: FileInsert, table: InferredTable, context: Context) -
     structure = TableStructure.from_definition(definition)
     # The insert prints the reader's warnings.
     for block in read_blocks(request.spooled or request.file, structure.schema, request.reading, warn=lambda _: None):
-        structure.partition_key.row_numbers(block, partition_limit(request.options))
+        structure.partition_key.row_numbers(block, request.options.max_partitions_per_insert_block)
         for expression in structure.sorting_key.expressions:
             expression.evaluate(block)
 

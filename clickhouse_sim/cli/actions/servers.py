@@ -21,13 +21,6 @@ def adopt_configuration(folder: ClusterFolder) -> Configured:
     return configured
 
 
-def is_strict(folder: ClusterFolder) -> bool:
-    """Return the server setting `strict`, which a client that parses its own statements must apply."""
-    from replica.definition.metadata.settings import ServerSettings  # `chsim insert` does not need it
-
-    return folder.has_cluster() and ServerSettings.from_text(folder.settings().server_settings).strict
-
-
 class FlightServers:
     """Implements `Servers` for one statement. The local server is `replica`, or else the first running one.
 

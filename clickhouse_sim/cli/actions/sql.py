@@ -12,7 +12,7 @@ from typing import BinaryIO
 import pyarrow as pa
 
 from clickhouse_sim.cli.actions.query import NO_ROWS, show_answer, show_formatted
-from clickhouse_sim.cli.actions.servers import FlightServers, adopt_configuration, is_strict
+from clickhouse_sim.cli.actions.servers import FlightServers, adopt_configuration
 from clickhouse_sim.cli.actions.writable import explaining_coordinator_outage, reporting_slow_insert
 from clickhouse_sim.cli.output.listing import Listing
 from clickhouse_sim.cli.output.messages import counted, narrate, reporting_if_slow
@@ -82,7 +82,7 @@ class SqlClient:
         self.replica = replica
         self.renderer = renderer
         configured = adopt_configuration(self.cluster.folder)
-        self.session = Session(cli_profile(configured, strict=is_strict(self.cluster.folder)))
+        self.session = Session(cli_profile(configured))
         self.session.context = replace(self.session.context, warn=narrate)
         self._data = data
         self._is_traced = trace

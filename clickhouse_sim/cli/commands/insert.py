@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -20,6 +21,8 @@ from clickhouse_sim.cli.commands.options import (
 if TYPE_CHECKING:
     from clickhouse_sim.cli.output.render import Renderer
     from replica.api.commands import InsertOptions
+
+_PARTITION_LIMIT = "max_partitions_per_insert_block"
 
 
 @click.command()
@@ -109,6 +112,10 @@ def _insert_options(token: str, settings: tuple[str, ...], folder: Path) -> Inse
         named.setdefault("distributed_foreground_insert", "1")
     options = insert_options(named)
     profile = cli_profile(adopt_configuration(ClusterFolder(folder)))
+    if _PARTITION_LIMIT not in named:
+        # A file of daily partitions would exceed ClickHouse's 100. The user's profile may still decide otherwise.
+        options = replace(options, max_partitions_per_insert_block=1000)
+        profile = replace(profile, settings={**profile.settings, _PARTITION_LIMIT: "1000"})
     if not (profile.of_user.settings or profile.of_user.has_constraints):
         return options  # without starting the SQL engine
     from clickhouse_sim.sql.insert import options_in

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 from contextlib import closing
+from dataclasses import replace
 from functools import cache, partial
 
 import pyarrow as pa
@@ -37,6 +38,7 @@ def compile_entry(database: str, entry: DdlEntry, profile: Profile, servers: Ser
     settings = {**profile.configured.profile.settings, **(entry.settings if entry.initiator else _permissive())}
     if entry.query.startswith("CREATE"):
         settings = {name: text for name, text in settings.items() if name not in _ALREADY_APPLIED}
+        profile = replace(profile, is_stored=True)  # the initiator has checked it
     current = settings.pop(DATABASE_SETTING, database)
     context = Context(current, settings, {}, profile, functions=partial(stored_functions, servers))
     query = entry.query

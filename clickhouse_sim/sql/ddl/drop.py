@@ -14,7 +14,7 @@ def parse_drop(tree: Node, context: Context) -> DropTable | DropDatabase:
     """Return the command for one table or database. Raises NotImplementedInModel."""
     database, table = context.table_of(tree)
     if_exists, if_empty = bool(tree.get("if_exists")), bool(tree.get("if_empty"))
-    sync = bool(tree.get("sync")) or context.is_on(SYNCHRONOUS_DROP, default=True)
+    sync = bool(tree.get("sync")) or context.is_on(SYNCHRONOUS_DROP)
     if table:
         is_view, is_dictionary = bool(tree.get("is_view")), bool(tree.get("is_dictionary"))
         checks = context.is_on("check_table_dependencies", default=True)

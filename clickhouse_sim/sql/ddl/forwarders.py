@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import replace
 
 from clickhouse_sim.sql.context import Context
-from clickhouse_sim.sql.ddl.lenient import type_settings
 from replica.api.commands import ColumnDefinition, CreateAlias, CreateDistributed, CreateMemoryTable
 from replica.api.errors import (
     BadArguments,
@@ -43,7 +43,7 @@ def parse_alias(tree: Node, context: Context) -> CreateAlias:
     return CreateAlias(*context.table_of(tree), database, table, arguments)
 
 
-def parse_distributed(tree: Node, context: Context) -> CreateDistributed:
+def parse_distributed(tree: Node, context: Context, validation: Mapping[str, str]) -> CreateDistributed:
     """Raises ClickHouse's errors for the arguments and columns. Without columns, the server takes the target's."""
     arguments = _arguments(tree)
     if not 3 <= len(arguments) <= 5:
@@ -59,7 +59,7 @@ def parse_distributed(tree: Node, context: Context) -> CreateDistributed:
     arguments[:3] = map(string_node, (cluster, database, table))
     name, columns = context.table_of(tree), columns_of(tree)
     if columns:
-        checked = normalised(CreateMemoryTable(*name, columns), settings=type_settings(context))
+        checked = normalised(CreateMemoryTable(*name, columns), settings=validation)
         columns = checked.columns
         if len(arguments) > 3:
             _check_sharding_key(checked, to_sql(arguments[3]))

@@ -10,7 +10,6 @@ from clickhouse_sim.sql.columns import select_columns
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.ddl.declared import is_declared
 from clickhouse_sim.sql.ddl.forwarders import parse_alias, parse_distributed
-from clickhouse_sim.sql.ddl.lenient import type_settings, was_accepted
 from clickhouse_sim.sql.ddl.special import JOIN_SETTINGS, SPECIAL_ENGINES, special_table
 from clickhouse_sim.sql.query.result import QueryResult
 from clickhouse_sim.sql.query.server_functions import refuse_server_calls
@@ -34,7 +33,6 @@ from replica.api.commands import (
 )
 from replica.api.errors import (
     BadArguments,
-    ClickHouseError,
     IncorrectQuery,
     NotImplementedInModel,
     UnknownStorage,
@@ -44,7 +42,7 @@ from replica.definition.expression.settings import is_function_setting
 from replica.definition.metadata.clauses import column_text
 from replica.definition.metadata.merge_patterns import merged_tables
 from replica.definition.metadata.settings import is_table_setting, shapes_definition
-from replica.definition.metadata.shadow_table import normalised
+from replica.definition.metadata.shadow_table import SUSPICIOUS_TYPES, normalised
 from replica.definition.metadata.stored_settings import clickhouse_defaults
 from replica.definition.metadata.table_syntax import KEYS, table_definition
 from replica.definition.sql_engine.syntax import (
@@ -84,7 +82,7 @@ def parse_table(tree: Node, context: Context) -> Definition:
         case "Alias":
             return parse_alias(tree, context)
         case "Distributed":
-            return parse_distributed(tree, context)
+            return parse_distributed(tree, context, validation_settings(context))
     return parse_storing_table(tree, context)
 
 
@@ -118,13 +116,7 @@ def parse_storing_table(tree: Node, context: Context) -> TableDefinition:
         raise IncorrectQuery("A table needs a list of columns, AS another table, or AS SELECT")
     if isinstance(definition, CreateTable):
         definition = _as_configured(definition, storage["engine"], context.profile.configured)
-    settings = {**type_settings(context), **validation_settings(context)}
-    try:
-        definition = normalised(definition, settings=settings)
-    except ClickHouseError:
-        is_asked = context.profile.strict or any(name.startswith(_VALIDATION_SETTINGS) for name in settings)
-        if is_asked or not was_accepted(definition):
-            raise
+    definition = normalised(definition, settings=validation_settings(context))
     refuse_session_zone(((column.name, column.type) for column in definition.columns), context)
     return definition
 
@@ -207,11 +199,11 @@ def qualify_lookups(columns: Iterable[Node], context: Context) -> None:
 
 def validation_settings(context: Context) -> dict[str, str]:
     """Return the query's settings that decide how the engine treats a CREATE or ALTER."""
-    return {
-        name: text
-        for name, text in context.changed_settings.items()
-        if name.startswith(_VALIDATION_SETTINGS) or (is_function_setting(name) and name != "session_timezone")
-    }
+    settings = {} if context.profile.is_stored else dict.fromkeys(SUSPICIOUS_TYPES, "0")
+    for name, text in context.changed_settings.items():
+        if name.startswith(_VALIDATION_SETTINGS) or (is_function_setting(name) and name != "session_timezone"):
+            settings[name] = text
+    return settings
 
 
 def fold_arguments(tree: Node, context: Context) -> None:

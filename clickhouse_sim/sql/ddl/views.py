@@ -6,11 +6,13 @@ from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.ddl.tables import fold_arguments, parse_storing_table
 from clickhouse_sim.sql.references import table_references
 from replica.api.commands import ColumnDefinition, CreateMemoryTable, CreatePlainView, CreateView
-from replica.api.errors import BadArguments, NotImplementedInModel, ThereIsNoColumn
+from replica.api.errors import BadArguments, NotImplementedInModel, ThereIsNoColumn, error_class
 from replica.definition.metadata.shadow_table import normalised
 from replica.definition.metadata.table_syntax import columns_of
 from replica.definition.sql_engine.syntax import Node, children, to_sql
 from replica.protocol.quoting import backquote, string_literal
+
+_NotSupportedInView = error_class(397, "QUERY_IS_NOT_SUPPORTED_IN_MATERIALIZED_VIEW")
 
 
 def parse_materialized_view(tree: Node, context: Context) -> CreateView:
@@ -81,3 +83,28 @@ def _tables(tree: Node, context: Context) -> tuple[tuple[str, str], ...]:
     return tuple(
         dict.fromkeys((each.database, each.table) for each in table_references(tree["select"], context.database))
     )
+
+
+def check_view_select(query: Node, named: dict[str, Node] | None = None) -> None:
+    """Check the SELECTs that read the inserted block (SelectQueryDescription.cpp, `checkAllowedQueries`).
+
+    `named` has the subqueries of the enclosing WITH clauses.
+    """
+    if query["type"] == "Subquery":
+        check_view_select(query["children"][0], named)
+    elif query["type"] == "SelectWithUnionQuery":
+        if any(not mode.startswith("UNION") for mode in query.get("list_of_modes", ())):
+            raise _NotSupportedInView("A materialized view cannot have EXCEPT or INTERSECT: use IN or NOT IN")
+        for select in children(query, "list_of_selects"):
+            check_view_select(select, named)
+    elif query["type"] != "SelectQuery":
+        raise _NotSupportedInView("A materialized view cannot have EXCEPT or INTERSECT: use IN or NOT IN")
+    elif tables := children(query, "tables"):
+        source = tables[0].get("table_expression", {})
+        if "prewhere" in query or source.get("final") or "sample_size" in source:
+            raise _NotSupportedInView("A materialized view cannot have PREWHERE, SAMPLE or FINAL on its source")
+        own = {each["name"]: each["subquery"] for each in children(query, "with") if each["type"] == "WithElement"}
+        named = {**(named or {}), **own}
+        name = source.get("database_and_table_name", {}).get("name", "")
+        if subquery := source.get("subquery") or named.pop(name, None):
+            check_view_select(subquery, named)

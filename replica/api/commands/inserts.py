@@ -65,7 +65,7 @@ class InsertOptions:
     insert_quorum_timeout: int = 600_000
     select_sequential_consistency: bool = False
     row_source: RowSource = RowSource.DATA
-    max_partitions_per_insert_block: int | None = None  # see replica.replication.insert.partition_limit
+    max_partitions_per_insert_block: int = 100  # 0 means no limit
     insert_keeper_max_retries: int | None = None  # by default, the server setting
     optimize_on_insert: bool = True
     keeper_map_strict_mode: bool = field(default=False, repr=False)

@@ -64,9 +64,11 @@ def decode(data: bytes, path: str) -> QueuedBlock:
             raise ValueError("the checksum of its rows does not match")
         database, table = record["table"]
         columns = TableSchema(tuple(Column(name, parse_type(text)) for name, text in record["columns"]))
+        if record["options"].get("max_partitions_per_insert_block") is None:  # chsim before 0.8 then allowed 1,000
+            record["options"]["max_partitions_per_insert_block"] = 1000
         header = Header((database, table), from_json(json.dumps(record["options"])), columns)
         return QueuedBlock(header, pa.ipc.open_stream(payload).read_all(), record["size"])
     except versioned_json.NewerFormat as problem:
         raise UnknownFormatVersion(f"{path} {problem}") from None
-    except (ValueError, KeyError, TypeError, BadArguments) as problem:
+    except (ValueError, KeyError, TypeError, AttributeError, BadArguments) as problem:
         raise ChecksumDoesntMatch(f"{path} is damaged or incomplete ({problem})") from None

@@ -26,11 +26,11 @@ SHADOW = "shadow"
 _T = TypeVar("_T", bound=TableDefinition)
 
 SUSPICIOUS_TYPES = tuple(f"allow_suspicious_{name}_types" for name in ("low_cardinality", "fixed_string", "variant"))
-"""These guard against slow tables. They default to 1, because earlier releases accepted such definitions."""
+"""These guard against slow tables. They are 1 unless given, because a stored table may have been created so."""
 ALLOW_DIMENSIONS = "allow_dimensions_outside_sorting_key"
-"""Defaults to 1, because published schemas predate this check."""
+"""Is 1 unless given, because a stored table may predate this check."""
 
-_LENIENT = dict.fromkeys(SUSPICIOUS_TYPES, "1")
+_AS_STORED = dict.fromkeys(SUSPICIOUS_TYPES, "1")
 # An existing table may have been created with these, whatever the session that alters it has set.
 _WAIVERS = ("allow_suspicious_ttl_expressions", "allow_suspicious_primary_key", "allow_suspicious_codecs")
 _SAMPLE_CHECK = "check_sample_column_is_correct"
@@ -85,8 +85,8 @@ def _executed(
             is_existing = tree is not trees[-1]
             waived = {name: "1" if is_existing else settings.get(name, "0") for name in _WAIVERS}
             if is_existing:
-                waived |= _LENIENT
-            connection.set({**_LENIENT, **settings, **waived, "alter_sync": "0"})
+                waived |= _AS_STORED
+            connection.set({**_AS_STORED, **settings, **waived, "alter_sync": "0"})
             check_access(tree)
             _mark_moves(tree)
             connection.query(to_sql(tree))

@@ -34,7 +34,6 @@ from replica.definition.expression.settings import Settings
 from replica.definition.metadata.table_structure import TableStructure
 from replica.replication.insert.batch_outcomes import shares_of
 from replica.replication.insert.dependents import DIRECT, Dependent, Route, Sharded
-from replica.replication.insert.partition_limit import partition_limit, with_partition_warning
 from replica.replication.insert.piece import Piece, Recipe, data_files_hash, pieces_of
 from replica.replication.insert.piece_commit import PieceCommit
 from replica.replication.insert.table_kinds import begin_quorum, commit_of
@@ -119,7 +118,7 @@ async def insert_tokens(
         block,
         deduplication.enabled,
         is_async=is_async,
-        max_partitions=partition_limit(options),
+        max_partitions=options.max_partitions_per_insert_block,
         optimize=options.optimize_on_insert,
         memory_mib=table.server.settings.max_insert_memory_mib,
         settings=options.view_settings,
@@ -130,7 +129,7 @@ async def insert_tokens(
     if prepared.computations:
         table.server.events.add(ProfileEvent.DUPLICATION_DATA_HASH_COMPUTATIONS, prepared.computations)
     storing = _store(table, prepared.pieces, started, quorum, options)
-    parts = with_partition_warning(await table.requests.run_to_its_end(storing), options)
+    parts = await table.requests.run_to_its_end(storing)
     outcome = BlockOutcome(source_number, block.num_rows, parts, str(deduplication), prepared.computations)
     if is_async and block.num_rows:
         split = partial(
@@ -302,7 +301,7 @@ async def _push(
         dependent.structure or table.structure,
         table.environment.codec,
         deduplicated=deduplication.enabled,
-        max_partitions=partition_limit(options),
+        max_partitions=options.max_partitions_per_insert_block,
         optimize=options.optimize_on_insert,
         memory_mib=table.server.settings.max_insert_memory_mib,
     )
@@ -313,7 +312,7 @@ async def _push(
             parts = await table.requests.run_to_its_end(_store(table, pieces, started, quorum, options))
     except ClickHouseError as problem:
         return _failed(ViewOutcome(dependent.views, table.full_name, (), str(deduplication)), problem, options)
-    return ViewOutcome(dependent.views, table.full_name, with_partition_warning(parts, options), str(deduplication))
+    return ViewOutcome(dependent.views, table.full_name, parts, str(deduplication))
 
 
 # --- storing ---------------------------------------------------------------------------------------------------

@@ -49,7 +49,6 @@ KINDS: dict[str, dict[str, Any]] = {
     kind: keys
     for file in sorted(files(__package__).iterdir(), key=lambda each: each.name)
     if file.name.endswith(".toml")
-    if file.name.endswith(".toml")
     for kind, keys in tomllib.loads(file.read_text("utf-8")).items()
 }
 

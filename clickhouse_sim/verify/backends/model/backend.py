@@ -66,7 +66,6 @@ class ModelBackend:
             deployment=options.deployment,
             keep_alive_timeout=_KEEP_ALIVE_SECONDS,
             tls=authority.tls,
-            strict=True,
         )
 
     def close(self) -> None:
