@@ -18,7 +18,7 @@ from benchmarks.our_services import OurService
 from benchmarks.processes import NotInstalled, NotMeasured
 from benchmarks.report import Row, compared, in_turns
 from benchmarks.zookeeper import ZooKeeper
-from coordinator.core.requests import CreateFlag
+from coordinator.core.codes import CreateFlag
 from coordinator.primitives.acl import OPEN_TO_ALL
 from coordinator.wire.jute import Writer
 

@@ -13,7 +13,7 @@ from timeit import timeit
 from benchmarks.processes import NotInstalled, NotMeasured
 from benchmarks.report import Row, compared
 from benchmarks.zookeeper import ZooKeeper
-from clickhouse_sim.inspector.znodes import with_session
+from clickhouse_sim.inspector.sources.session import with_session
 from coordinator.api import Create, Session
 from replica.protocol.log_entry import EntryType, LogEntry
 from replica.protocol.part_name import PartName

@@ -13,7 +13,7 @@ from benchmarks.our_services import OurService
 from benchmarks.processes import NotMeasured
 from benchmarks.zookeeper import ZooKeeper, packets_received
 from clickhouse_sim.client.flight import EndpointClient
-from clickhouse_sim.sql.run import create
+from clickhouse_sim.sql.run import run_on_each
 from replica.api.commands import ColumnDefinition, CreateTable, InsertStatus
 
 # Nor are there any in the ClickHouse beside: what is measured is inserts and fetches.
@@ -113,6 +113,7 @@ class OurPair:
         statement = CreateTable(
             database="default",
             table="t",
+            uuid=str(uuid.uuid4()),
             columns=tuple(ColumnDefinition(name, kind) for name, kind in COLUMNS),
             zookeeper_path=f"/bench/{self._folder.name}/t",
             replica_name="{replica}",
@@ -123,7 +124,7 @@ class OurPair:
         )
         with contextlib.ExitStack() as stack:
             clients = {name: stack.enter_context(EndpointClient(self._endpoint(name))) for name in _NAMES}
-            for creation in create(statement, clients):
+            for creation in run_on_each(statement, clients):
                 if creation.error is not None:
                     raise NotMeasured(f"cannot create the table on {creation.replica}: {creation.error}")
 

@@ -13,13 +13,16 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import pyarrow as pa
 import pyarrow.flight as flight
 
+from clickhouse_sim import __version__
 from clickhouse_sim.access.secret import secret_from
 from replica.api.causes import CAUSES
 from replica.api.errors import (
+    BadArguments,
     ClickHouseError,
     LimitExceeded,
     LogicalError,
     NetworkError,
+    SupportIsDisabled,
     TypeMismatch,
     error_from_json,
 )
@@ -44,7 +47,8 @@ class EndpointClient:
     """A connection to the server at `address` (`host:port`), for one thread at a time.
 
     Every method raises the server's ClickHouseError with its own class. It raises NetworkError, which names the
-    address, if the server is unreachable, dies during the call, or does not respond within `seconds`.
+    address, if the server is unreachable, dies during the call, or does not respond within `seconds`. A server of
+    another version gets no request: that raises SupportIsDisabled.
     """
 
     def __init__(self, address: str, seconds: float = _PATIENCE_SECONDS) -> None:
@@ -52,6 +56,7 @@ class EndpointClient:
         self._seconds = seconds
         self._secret = secret_from()
         self._client = connect(address)
+        self._is_version_checked = False
 
     def __enter__(self) -> EndpointClient:
         return self
@@ -73,10 +78,27 @@ class EndpointClient:
         return self._execute(json.dumps({"kind": "ListTables"}))
 
     def _execute(self, command_json: str) -> list[dict[str, Any]]:
-        action = flight.Action(" ".join(["command", *CAUSES.get()]), command_json.encode())
+        self._check_version()
+        return list(map(json.loads, self._action(" ".join(["command", *CAUSES.get()]), command_json.encode())))
+
+    def _action(self, name: str, body: bytes = b"") -> list[bytes]:
         with received_as_clickhouse_errors(self._address):
-            results = _interruptibly(lambda: list(self._client.do_action(action, self._bounded())))
-            return [json.loads(result.body.to_pybytes()) for result in results]
+            results = _interruptibly(lambda: list(self._client.do_action(flight.Action(name, body), self._bounded())))
+            return [result.body.to_pybytes() for result in results]
+
+    def _check_version(self) -> None:
+        if self._is_version_checked:
+            return
+        try:
+            version = self._action("version")[0].decode()
+        except BadArguments:  # it lacks the action
+            version = "0.7.0 or earlier"
+        if version != __version__:
+            raise SupportIsDisabled(
+                f"The server at {self._address} was started by another version of chsim ({version}): "
+                "restart the cluster with `chsim down` and `chsim up`, which keeps its data"
+            )
+        self._is_version_checked = True
 
     def scan(
         self,
@@ -99,6 +121,7 @@ class EndpointClient:
         if enough_rows is not None:
             request["enough_rows"] = enough_rows
         ticket = _request_bytes(request)
+        self._check_version()
         with received_as_clickhouse_errors(self._address):
             return _interruptibly(lambda: self._client.do_get(flight.Ticket(ticket), self._bounded()).read_all())
 
@@ -111,6 +134,7 @@ class EndpointClient:
 
         request = {"database": database, "table": table, "options": json.loads(to_json(options or InsertOptions()))}
         descriptor = flight.FlightDescriptor.for_command(_request_bytes({**request, "first_block": first_block}))
+        self._check_version()
         insert = Insert(self._client, self._address, self._seconds, descriptor, schema, self._secret)
         try:
             yield insert
@@ -120,6 +144,7 @@ class EndpointClient:
     def exchange(self, request: bytes) -> Iterator[bytes]:
         """Yield the metadata messages with which the server responds to a request. See `client/query.py`."""
         descriptor = flight.FlightDescriptor.for_command(request)
+        self._check_version()
         with received_as_clickhouse_errors(self._address):
             writer, reader = _interruptibly(lambda: self._client.do_exchange(descriptor, call_options(self._secret)))
             try:

@@ -30,7 +30,7 @@ def send_query(client: EndpointClient, sql: str) -> Iterator[tuple[Reply, bytes]
     messages = client.exchange(json.dumps({"sql": sql}).encode())
     try:
         is_accepted = next(messages, None) == Reply.ACCEPTED.value
-    except ClickHouseError:  # for example, from a server of an earlier release
+    except ClickHouseError:  # the client then runs the statement itself, and reports the error
         return None
     return map(_decoded, messages) if is_accepted else None
 

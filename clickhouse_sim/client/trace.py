@@ -21,14 +21,14 @@ from replica.api.commands.serialization import from_record
 from replica.api.commands.traces import (
     EndTrace,
     EntryProgress,
-    EntryState,
     FollowEntry,
     ReadTrace,
     StartTrace,
     TracedOperation,
     TracedRequest,
 )
-from replica.api.errors import Aborted, BadArguments, ClickHouseError
+from replica.api.entry_state import EntryState
+from replica.api.errors import Aborted, ClickHouseError
 
 FOLLOW_SECONDS = 5.0
 _RESPONSE_SECONDS = 5.0
@@ -128,8 +128,6 @@ class Tracer:
                 self._missing.pop(name, None)
             except Aborted as error:
                 self._missing[name] = error.message
-            except BadArguments:
-                self._give_up(name, "it runs an earlier release; restart the cluster")
             except ClickHouseError as error:
                 self._give_up(name, error.message)
         return rows

@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from signal import SIGINT, SIGTERM
 from types import MappingProxyType
 
-from clickhouse_sim.cluster import layout, runtime, zookeeper
+from clickhouse_sim.cluster import runtime, zookeeper
 from clickhouse_sim.cluster.client_ports import NATIVE, recorded_port
 from clickhouse_sim.cluster.coordination import (
     Coordination,
@@ -41,7 +41,6 @@ from replica.protocol.macros import ConfiguredNames
 from replica.protocol.plurals import counted
 from replica.protocol.topology import Topology
 
-DEFAULT_REPLICAS = layout.DEFAULT_REPLICAS
 DEFAULT_SESSION_TIMEOUT = 6.0
 
 

@@ -26,12 +26,11 @@ from urllib.parse import unquote
 
 from clickhouse_sim.cluster.errors import ClusterError, ClusterUnreachable, UnknownMember
 from clickhouse_sim.cluster.processes import ProcessId
-from clickhouse_sim.cluster.settings import COORDINATOR as COORDINATOR
-from clickhouse_sim.cluster.settings import LOOPBACK as LOOPBACK
-from clickhouse_sim.cluster.settings import ZOOKEEPER as ZOOKEEPER
-from clickhouse_sim.cluster.settings import Backend as Backend
-from clickhouse_sim.cluster.settings import Settings as Settings
-from clickhouse_sim.cluster.settings import decode_settings, encode_settings
+from clickhouse_sim.cluster.settings import (
+    Settings,
+    decode_settings,
+    encode_settings,
+)
 from coordinator.primitives.durability import sync_directory, sync_file
 from replica.storage.parts.versioned_json import NewerFormat
 

@@ -8,13 +8,10 @@ from __future__ import annotations
 import contextlib
 from dataclasses import dataclass
 
-from clickhouse_sim.inspector.model.entries import DecodedEntry as DecodedEntry
-from clickhouse_sim.inspector.model.entries import decode_entry
+from clickhouse_sim.inspector.model.entries import DecodedEntry, decode_entry
 from clickhouse_sim.inspector.sources.discovery import find_tables
 from clickhouse_sim.inspector.sources.readers import NotRecorded, Reader, concurrently
 from clickhouse_sim.inspector.sources.secrets import shown_znode, task_of
-from clickhouse_sim.inspector.sources.session import CONNECT_SECONDS as CONNECT_SECONDS
-from clickhouse_sim.inspector.sources.session import with_session as with_session
 from clickhouse_sim.inspector.sources.snapshot import NO_STAT, child_of
 from coordinator.api import NoNode, RequestRefused, Stat, Watch
 

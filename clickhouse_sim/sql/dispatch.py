@@ -12,6 +12,7 @@ import pyarrow as pa
 
 from clickhouse_sim.sql import run
 from clickhouse_sim.sql.alter import check_modify_query
+from clickhouse_sim.sql.answer import Answer
 from clickhouse_sim.sql.cancellation import Cancellation
 from clickhouse_sim.sql.cloud import sync_sources
 from clickhouse_sim.sql.cluster_names import check_cluster, use_cluster
@@ -34,7 +35,7 @@ from clickhouse_sim.sql.implied import (
 )
 from clickhouse_sim.sql.initiator_constants import with_initiator_constants
 from clickhouse_sim.sql.insert import ClientBlocks, InsertSelect, InsertStatement, parse_insert
-from clickhouse_sim.sql.insert_target import queued_only_if_small
+from clickhouse_sim.sql.insert_target import queued_only_if_small, schema_of
 from clickhouse_sim.sql.kill_query import KillQueries
 from clickhouse_sim.sql.mutations import KillMutations, check_lightweight_update
 from clickhouse_sim.sql.on_cluster import cluster_members, run_on_cluster
@@ -44,7 +45,7 @@ from clickhouse_sim.sql.query.sources import SYSTEM, GivenSource
 from clickhouse_sim.sql.query.system_views import constant_select
 from clickhouse_sim.sql.references import identifier
 from clickhouse_sim.sql.results import Executed, ExecutedOnCluster, PendingInsert, Result
-from clickhouse_sim.sql.select import Answer, Query
+from clickhouse_sim.sql.select import Query
 from clickhouse_sim.sql.servers import Member, Replica, Servers
 from clickhouse_sim.sql.session import ContextChange, Session
 from clickhouse_sim.sql.setting_rules import for_fixed_rows
@@ -227,7 +228,7 @@ class Dispatcher:
     def _insert(self, step: InsertStatement, query_id: str, memory: Reservation) -> Iterator[PendingInsert]:
         for each, servers in per_shard(step, self._servers):
             with servers.connect(servers.local()) as replica:
-                schema = run.schema_of(replica, each.database, each.table)
+                schema = schema_of(replica, each.database, each.table)
                 with closing(
                     run.inserted_blocks(each, schema, servers, self.data, self.cancellation, memory)
                 ) as blocks:
@@ -249,7 +250,7 @@ class Dispatcher:
         schema = TableSchema.from_definitions(getattr(definition, "columns", ()) or selected)
         is_implied = self._implies_cluster(parsed) and not is_temporary(definition)
         servers = self._servers if is_implied else self._only([self._servers.local()])
-        # In earlier releases, a failure leaves the table (InterpreterCreateQuery.cpp, `fillTableIfNeeded`).
+        # In older ClickHouse, a failure leaves the table (InterpreterCreateQuery.cpp, `fillTableIfNeeded`).
         creates_first = bool(parsed.context.profile.release) and not definition.or_replace
         if creates_first:
             yield self._command(definition, parsed)

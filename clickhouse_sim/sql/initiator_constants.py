@@ -8,9 +8,10 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import replace
 
+from clickhouse_sim.sql.answer import Answer
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.query_settings import amount
-from clickhouse_sim.sql.select import Answer, Query, query_of
+from clickhouse_sim.sql.select import Query, query_of
 from replica.api.commands import Mutate
 from replica.api.errors import ClickHouseError
 from replica.definition.expression.engine_evaluator import non_deterministic_functions

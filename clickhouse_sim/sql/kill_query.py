@@ -6,9 +6,10 @@ import time
 from dataclasses import dataclass
 
 from clickhouse_sim.sql import run
+from clickhouse_sim.sql.answer import Answer
 from clickhouse_sim.sql.cancellation import Cancellation
 from clickhouse_sim.sql.context import Context
-from clickhouse_sim.sql.select import Answer, Query, query_of
+from clickhouse_sim.sql.select import Query, query_of
 from clickhouse_sim.sql.servers import Replica, Servers
 from replica.api.commands import KillQuery
 from replica.api.errors import error_class

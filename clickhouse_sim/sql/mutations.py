@@ -7,10 +7,11 @@ from dataclasses import dataclass, replace
 
 from clickhouse_sim.sql import run
 from clickhouse_sim.sql.alter_partition import alter_sync, inactive_timeout
+from clickhouse_sim.sql.answer import Answer
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.query.server_functions import refuse_server_calls
 from clickhouse_sim.sql.references import qualify, references
-from clickhouse_sim.sql.select import Answer, Query, query_of
+from clickhouse_sim.sql.select import Query, query_of
 from clickhouse_sim.sql.servers import Replica
 from clickhouse_sim.sql.setting_rules import refuse_settings
 from replica.api.commands import KillMutation, KillPartMove, Mutate

@@ -21,7 +21,7 @@ from clickhouse_sim.sql.servers import Servers
 from clickhouse_sim.sql.statements import Parsed
 from replica.api.commands import ReportQuery
 from replica.api.commands.clients import NEVER_ARRIVED, QUERY_START, REPORT_SECONDS
-from replica.api.errors import BadArguments, ClickHouseError, NetworkError, QueryWasCancelled
+from replica.api.errors import ClickHouseError, NetworkError, QueryWasCancelled
 from replica.api.fault_points import ConnectionDropped, Point
 
 NATIVE, HTTP = 1, 2
@@ -131,7 +131,7 @@ def reported(parsed: Parsed, servers: Servers) -> Iterator[tuple[Parsed, Progres
     local, has_ended = servers.local(), threading.Event()
 
     def report(query: ReportQuery, progress: Progress) -> None:
-        with suppress(BadArguments), servers.connect(local) as replica:  # an earlier release lacks the command
+        with servers.connect(local) as replica:
             if replica.execute(query)[0]["is_cancelled"] and not has_ended.is_set():
                 progress.cancel()
 

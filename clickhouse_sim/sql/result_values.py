@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import json
 
-from clickhouse_sim.sql.answer import Answer as Answer  # released here
 from clickhouse_sim.sql.answer import Shape
-from clickhouse_sim.sql.named_tuple import NamedTuple as NamedTuple  # released here
 from replica.api.errors import ClickHouseError
 from replica.definition.sql_engine.port import Connection
 from replica.schema import DataType, Kind, parse_type

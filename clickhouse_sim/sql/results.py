@@ -10,7 +10,6 @@ from typing import Any
 
 import pyarrow as pa
 
-from clickhouse_sim.sql.insert_target import queued_only_if_small as queued_only_if_small
 from clickhouse_sim.sql.query.result import QueryResult
 from clickhouse_sim.sql.run import DdlOutcome
 from clickhouse_sim.sql.servers import BlockSink, Replica

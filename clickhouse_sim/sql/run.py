@@ -2,25 +2,25 @@
 
 from __future__ import annotations
 
-import uuid
-from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
+from collections.abc import Callable, Generator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, BinaryIO
 
 import pyarrow as pa
 
+from clickhouse_sim.sql.answer import Answer
 from clickhouse_sim.sql.cancellation import Cancellation
 from clickhouse_sim.sql.insert import INPUT, ClientBlocks, InsertSelect, InsertStatement
-from clickhouse_sim.sql.insert_target import schema_of as schema_of
+from clickhouse_sim.sql.insert_target import schema_of
 from clickhouse_sim.sql.optimize import Optimization
 from clickhouse_sim.sql.query.result import QueryResult
 from clickhouse_sim.sql.query.sources import ClusterSource, GivenSource
 from clickhouse_sim.sql.query_settings import engine_settings
-from clickhouse_sim.sql.select import Answer, Query
+from clickhouse_sim.sql.select import Query
 from clickhouse_sim.sql.selected import selected_blocks
 from clickhouse_sim.sql.servers import OneServer, Replica, Servers
 from clickhouse_sim.sql.show import ExistsTable
-from replica.api.commands import Command, Definition, DescribeTable, ListTables, OptimizeTable, ShowCreateTable
+from replica.api.commands import Command, DescribeTable, ListTables, OptimizeTable, ShowCreateTable
 from replica.api.errors import ClickHouseError
 from replica.definition.expression.engine_evaluator import looked_up
 from replica.definition.sql_engine.syntax import Node, parse
@@ -41,11 +41,6 @@ class DdlOutcome:
     error: ClickHouseError | None
 
 
-def create(statement: Definition, clients: Mapping[str, Replica]) -> list[DdlOutcome]:
-    """As `run_on_each`, with one UUID for all replicas."""
-    return run_on_each(statement if statement.uuid else replace(statement, uuid=str(uuid.uuid4())), clients)
-
-
 def run_on_each(
     statement: Command, clients: Mapping[str, Replica], check: RowCheck = lambda rows: None
 ) -> list[DdlOutcome]:
@@ -59,12 +54,6 @@ def _error_of(client: Replica, statement: Command, check: RowCheck) -> ClickHous
     except ClickHouseError as error:
         return error
     return None
-
-
-def blocks_of(statement: InsertStatement, client: Replica, stdin: BinaryIO) -> Iterator[pa.Table]:
-    """Return the blocks to insert. A SELECT reads from the same replica. Iteration raises the errors of the data."""
-    schema = schema_of(client, statement.database, statement.table)
-    return inserted_blocks(statement, schema, OneServer(client), stdin, Cancellation())
 
 
 def inserted_blocks(
@@ -100,12 +89,6 @@ def result_of(query: Query, servers: Servers, cancellation: Cancellation) -> Que
 def answer(query: Query, client: Replica) -> Answer:
     """Run a query over the tables of one replica."""
     return result_of(query, OneServer(client), Cancellation()).answer()
-
-
-def optimize(statement: Optimization, client: Replica) -> Answer:
-    """Assign merges and wait until this replica has run them. Return each new part, or why there is none."""
-    rows = client.execute(optimize_command(statement, client))
-    return Answer(OPTIMIZE_COLUMNS, tuple(tuple(row[column] for column in OPTIMIZE_COLUMNS) for row in rows))
 
 
 def optimize_command(statement: Optimization, client: Replica) -> OptimizeTable:

@@ -2,20 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 
-import pyarrow as pa
-
-from clickhouse_sim.sql.answer import Answer
 from clickhouse_sim.sql.cancellation import Cancellation
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.query.constant_results import is_constant
 from clickhouse_sim.sql.query.inner_settings import SEQUENTIAL
-from clickhouse_sim.sql.query.readable_tables import typed_rows
 from clickhouse_sim.sql.query.result import QueryResult
-from clickhouse_sim.sql.query.sources import ClusterSource, GivenSource, Source
-from clickhouse_sim.sql.query.usage import mentioned_names, needed_columns, takes_all_columns
+from clickhouse_sim.sql.query.sources import ClusterSource, Source
 from clickhouse_sim.sql.query_settings import view_settings
 from clickhouse_sim.sql.references import TableName, references, table_references
 from clickhouse_sim.sql.session import parse_change
@@ -23,10 +17,7 @@ from clickhouse_sim.sql.setting_rules import refuse_settings
 from clickhouse_sim.sql.znode_paths import ZOOKEEPER, path_expressions
 from replica.api.errors import NotImplementedInModel, SqlSyntaxError
 from replica.definition.expression.settings import function_settings
-from replica.definition.sql_engine.syntax import Node, children, parse, string_of, to_sql, walk
-from replica.schema import TableSchema, readable
-
-__all__ = ["Answer", "Query", "TableName", "parse_select", "query_of", "scanned"]
+from replica.definition.sql_engine.syntax import Node, children, parse, to_sql, walk
 
 _KEPT_OUTLINES, _KEPT_CHARACTERS = 256, 20_000
 _OUTLINES: dict[tuple[str, str], tuple[Query, bool]] = {}
@@ -34,18 +25,10 @@ _OUTLINES: dict[tuple[str, str], tuple[Query, bool]] = {}
 
 @dataclass(frozen=True, slots=True)
 class Query:
-    """A query, the tables it reads, and the column names, aliases and literal znode paths in it.
-
-    `lineage` is accepted for compatibility and is not used.
-    """
+    """A query, and the tables that it reads."""
 
     sql: str
     tables: tuple[TableName, ...]
-    mentioned: tuple[str, ...]
-    aliases: frozenset[str]
-    takes_all: bool
-    lineage: object = None
-    znode_paths: tuple[str, ...] = ()
     sequential_consistency: bool = False
     context: Context = field(default_factory=Context, hash=False)
     # Saves parsing `sql` again. It is not an argument, so that `replace(query, sql=…)` cannot keep a stale tree.
@@ -55,27 +38,6 @@ class Query:
         if isinstance(source, ClusterSource):
             source = replace(source, settings=function_settings(view_settings(self.context.changed_settings)))
         return QueryResult(self._tree or self.sql, self.context, source, cancellation or Cancellation())
-
-    def needed(self, schema: TableSchema) -> list[str]:
-        """Return the columns to scan from a table with this schema."""
-        return list(schema.names) if self.takes_all else needed_columns(schema, self.mentioned)
-
-    def run(self, tables: Mapping[TableName, pa.Table]) -> Answer:
-        """Run the query over tables that `scanned` has prepared. Raises ClickHouseError."""
-        return self._over(tables).answer()
-
-    def rows(self, tables: Mapping[TableName, pa.Table]) -> pa.Table:
-        """As `run`, with the result in ClickHouse's Arrow format."""
-        (output,) = self._over(tables).formatted("ArrowStream")
-        return pa.ipc.open_stream(output.data).read_all()
-
-    def _over(self, tables: Mapping[TableName, pa.Table]) -> QueryResult:
-        return self.result(GivenSource({name: typed_rows(rows) for name, rows in tables.items()}))
-
-
-def scanned(rows: pa.Table, schema: TableSchema | None = None) -> pa.Table:
-    """Return a scan with strings as text, and times local to their column's zone."""
-    return readable(rows, schema)
 
 
 def parse_select(text: str) -> Query:
@@ -113,16 +75,10 @@ def _outline(sql: str, database: str, tree: Node) -> tuple[Query, bool]:
     """Return what the text alone determines, and whether it is constant. Clients repeat it, so a few are kept."""
     if known := _OUTLINES.get((sql, database)):
         return known
-    znodes = [each for each in references(tree, database) if each.name == ZOOKEEPER]
-    paths = {string_of(value) for each in znodes for value in path_expressions(each)}
-    query = Query(
-        sql,
-        tuple(sorted(table_references(tree, database))),
-        tuple(sorted(mentioned_names(tree))),
-        frozenset(node["alias"] for node in walk(tree) if "alias" in node),
-        takes_all_columns(tree),
-        znode_paths=tuple(sorted(filter(None, paths))),
-    )
+    for each in references(tree, database):
+        if each.name == ZOOKEEPER:
+            path_expressions(each)  # raises without a path
+    query = Query(sql, tuple(sorted(table_references(tree, database))))
     if len(_OUTLINES) >= _KEPT_OUTLINES:
         _OUTLINES.clear()
     if len(sql) > _KEPT_CHARACTERS:

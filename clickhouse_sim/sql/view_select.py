@@ -82,6 +82,3 @@ def _first_branch(select: str) -> str:
     while branches := children(tree, "list_of_selects"):
         tree = branches[0]
     return to_sql(tree)
-
-
-DuckDbEngine = ViewEngine  # the name in 0.1.0

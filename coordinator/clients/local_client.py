@@ -29,8 +29,9 @@ from coordinator.api import ANY_VERSION, Operation, Result, SessionLost, Stat, W
 from coordinator.clients.delivery import Delivery, Lane, Message
 from coordinator.clients.local_service import LocalService
 from coordinator.core import requests as ask
+from coordinator.core.codes import CreateFlag, ErrorCode, client_error, ends_session
 from coordinator.core.processor import Attached, Peer
-from coordinator.core.requests import CreateFlag, ErrorCode, Event, EventKind, Reply, client_error, ends_session
+from coordinator.core.requests import Event, EventKind, Reply
 from coordinator.primitives.paths import is_valid_new_path, is_valid_path
 from coordinator.primitives.shielded import shielded
 from coordinator.wire.sizes import operation_size

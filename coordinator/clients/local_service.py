@@ -14,8 +14,9 @@ from typing import NamedTuple, Protocol
 from coordinator.api import MAX_REQUEST_BYTES
 from coordinator.clients.local_follower import Follower
 from coordinator.core import requests as ask
+from coordinator.core.codes import ErrorCode
 from coordinator.core.processor import Attached, Ended, Peer, Processor, Transaction
-from coordinator.core.requests import ErrorCode, Event, Reply
+from coordinator.core.requests import Event, Reply
 from coordinator.core.watches import Notification
 from coordinator.wire.sizes import EMPTY_MULTI_BYTES, create_size, path_size, set_size
 

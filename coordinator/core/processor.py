@@ -14,7 +14,8 @@ from typing import NamedTuple
 
 from coordinator.api import Stat
 from coordinator.core import requests as ask
-from coordinator.core.requests import ErrorCode, Event, EventKind, Refused, Reply
+from coordinator.core.codes import ErrorCode
+from coordinator.core.requests import Event, EventKind, Refused, Reply
 from coordinator.core.sessions import ServiceSession, SessionTable
 from coordinator.core.tree import Caller, Change, Node, OperationRefused, Tree
 from coordinator.core.watches import Notification, Watches, WatchTable

@@ -6,10 +6,7 @@ from enum import IntEnum
 from typing import NamedTuple
 
 from coordinator import api
-from coordinator.core.codes import CreateFlag as CreateFlag
-from coordinator.core.codes import ErrorCode as ErrorCode
-from coordinator.core.codes import client_error as client_error
-from coordinator.core.codes import ends_session as ends_session
+from coordinator.core.codes import ErrorCode
 from coordinator.primitives.acl import OPEN_TO_ALL, Acl, Identity
 from coordinator.primitives.records import record
 

@@ -15,15 +15,14 @@ from dataclasses import field
 from typing import NamedTuple
 
 from coordinator.api import ANY_VERSION, Stat
+from coordinator.core.codes import CreateFlag, ErrorCode
 from coordinator.core.requests import (
     Check,
     CheckNotExists,
     Create,
     Created,
-    CreateFlag,
     Delete,
     Done,
-    ErrorCode,
     Refused,
     SetAcl,
     SetData,

@@ -13,7 +13,8 @@ from typing import TypeVar
 
 from coordinator.api import Stat
 from coordinator.core import requests as ask
-from coordinator.core.requests import ErrorCode, Event, Reply
+from coordinator.core.codes import ErrorCode
+from coordinator.core.requests import Event, Reply
 from coordinator.primitives.records import record
 from coordinator.wire.jute import MULTI_HEADER, STAT, Reader, Truncated, Writer
 

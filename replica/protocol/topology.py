@@ -36,12 +36,8 @@ class Topology:
     configured: Configured = field(default_factory=Configured)
 
     def record(self) -> dict[str, Any]:
-        """Return the form for JSON. `configured` is omitted if it is empty, because earlier releases refuse it."""
+        """Return the form for JSON."""
         record: dict[str, Any] = json.loads(json.dumps(asdict(self)))
-        if not self.configured.has_replicated_default:
-            del record["configured"]["deployment"]
-        if self.configured == Configured():
-            del record["configured"]
         return record
 
     @classmethod

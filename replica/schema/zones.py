@@ -32,12 +32,6 @@ def offsets_at_local_times(local: np.ndarray, zone: str) -> np.ndarray:
     return np.asarray(np.maximum(*offsets_around(local, zone)))
 
 
-def shown_twice(local: np.ndarray, zone: str) -> np.ndarray:
-    """For each local time, whether the clock is set back over it."""
-    before, after = offsets_around(local, zone)
-    return np.asarray(before > after)
-
-
 def offsets_around(local: np.ndarray, zone: str) -> tuple[np.ndarray, np.ndarray]:
     """The offsets before and after the clock is set over each local time; equal where it is not."""
     return _offsets(local, zone, partial(_on_the_clock, 0)), _offsets(local, zone, partial(_on_the_clock, 1))

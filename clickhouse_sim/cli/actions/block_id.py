@@ -12,7 +12,7 @@ from typing import Any
 import click
 
 from clickhouse_sim.cli.actions.insert import FileInsert, require_usable, warn
-from clickhouse_sim.cli.output.messages import counted, narrate, row_count
+from clickhouse_sim.cli.output.messages import narrate, row_count
 from clickhouse_sim.cli.output.render import Renderer
 from clickhouse_sim.formats.files import format_of
 from clickhouse_sim.formats.sql_text import read_sql
@@ -24,6 +24,7 @@ from replica.api.commands import CreateTable
 from replica.api.errors import BadArguments, ClickHouseError
 from replica.definition.metadata.table_structure import TableStructure
 from replica.protocol.macros import expanded_where_known
+from replica.protocol.plurals import counted
 from replica.protocol.znodes import TableZnodes
 from replica.schema.types.moments import uses_server_zone
 

@@ -9,11 +9,10 @@ from pathlib import Path
 
 import click
 
-from clickhouse_sim.cli.actions.origin import Origin, even_without_keeper
-from clickhouse_sim.cli.actions.origin import require_replica as require_replica
+from clickhouse_sim.cli.actions.origin import Origin, even_without_keeper, require_replica
 from clickhouse_sim.cli.actions.znode_queues import unread_notes, unregistered_notes
 from clickhouse_sim.cli.output.diagnoses import print_explanations, print_findings
-from clickhouse_sim.cli.output.messages import counted, narrate
+from clickhouse_sim.cli.output.messages import narrate
 from clickhouse_sim.cli.output.render import Renderer
 from clickhouse_sim.cli.output.screen import write
 from clickhouse_sim.inspector.diagnosis.coverage import gaps
@@ -32,6 +31,7 @@ from clickhouse_sim.inspector.sources.capture import Detail
 from clickhouse_sim.inspector.sources.selection import only_selected
 from clickhouse_sim.inspector.sources.snapshot import Snapshot, Structure
 from clickhouse_sim.inspector.sources.snapshot_file import save, snapshot_lines
+from replica.protocol.plurals import counted
 
 
 def write_snapshot(table: str | None, output: Path, origin: Origin) -> None:

@@ -15,7 +15,7 @@ import pyarrow as pa
 
 from clickhouse_sim.cli.actions.servers import adopt_configuration
 from clickhouse_sim.cli.actions.writable import explaining_coordinator_outage, reporting_slow_insert
-from clickhouse_sim.cli.output.messages import counted, narrate
+from clickhouse_sim.cli.output.messages import narrate
 from clickhouse_sim.cli.output.outcomes import (
     UNANSWERED,
     narrate_deduplication,
@@ -37,6 +37,7 @@ from clickhouse_sim.sql.table_name import parse_table_name
 from replica.api.commands import BlockOutcome, InsertOptions, InsertStatus
 from replica.api.errors import BadArguments, ClickHouseError, UnknownTable
 from replica.protocol.configured import DEFAULT_USER
+from replica.protocol.plurals import counted
 from replica.schema import TableSchema
 
 

@@ -172,11 +172,7 @@ def _local_tables(address: str) -> dict[str, list[Row]]:
     from clickhouse_sim.cli.actions.system_tables import system_rows
     from clickhouse_sim.inspector.sources.system_tables import COLUMNS
 
-    tables = {}
-    for table in COLUMNS:
-        with suppress(UnknownTable):  # a server of an earlier release may still be running
-            tables[table] = system_rows(address, table)
-    return tables
+    return {table: system_rows(address, table) for table in COLUMNS}
 
 
 def _stored_tables(root: Path) -> list[Row]:

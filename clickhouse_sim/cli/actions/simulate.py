@@ -10,7 +10,7 @@ from pathlib import Path
 import click
 
 from clickhouse_sim.cli.output.failures import INTERRUPTED
-from clickhouse_sim.cli.output.messages import counted, narrate
+from clickhouse_sim.cli.output.messages import narrate
 from clickhouse_sim.cli.output.progress import progress_bar
 from clickhouse_sim.cli.output.render import Renderer
 from clickhouse_sim.cli.output.simulation_reports import (
@@ -38,6 +38,7 @@ from clickhouse_sim.simulation.scenarios.scenario import Scenario
 from clickhouse_sim.simulation.world.tape import Draw, Tape
 from clickhouse_sim.simulation.world.trace import first_difference
 from clickhouse_sim.terminal.escaping import printable
+from replica.protocol.plurals import counted
 
 _GOLDEN = INVARIANTS.add("the transcript is the golden one", "the transcript matches the .golden file")
 

@@ -15,7 +15,7 @@ from clickhouse_sim.cli.actions.query import NO_ROWS, show_answer, show_formatte
 from clickhouse_sim.cli.actions.servers import FlightServers, adopt_configuration
 from clickhouse_sim.cli.actions.writable import explaining_coordinator_outage, reporting_slow_insert
 from clickhouse_sim.cli.output.listing import Listing
-from clickhouse_sim.cli.output.messages import counted, narrate, reporting_if_slow
+from clickhouse_sim.cli.output.messages import narrate, reporting_if_slow
 from clickhouse_sim.cli.output.outcomes import (
     UNANSWERED,
     narrate_deduplication,
@@ -57,6 +57,7 @@ from replica.api.commands import (
     SyncReplica,
 )
 from replica.api.commands.entities import CreateEntities, DropEntities
+from replica.protocol.plurals import counted
 
 _SYNCING = "Still waiting for the queue of {}: run chsim queue to see the pending entries and their postpone reasons."
 

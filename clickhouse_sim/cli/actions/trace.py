@@ -8,7 +8,7 @@ from contextlib import closing, contextmanager
 from dataclasses import asdict
 from typing import Any
 
-from clickhouse_sim.cli.output.messages import counted, narrate
+from clickhouse_sim.cli.output.messages import narrate
 from clickhouse_sim.cli.output.render import PrintRecord, Renderer
 from clickhouse_sim.cli.output.trace import SHOWN_ENTRIES, TraceText
 from clickhouse_sim.client.trace import Trace, Tracer
@@ -18,6 +18,7 @@ from clickhouse_sim.timeline.requests import request_title
 from replica.api.causes import caused_by
 from replica.api.commands import InsertStatus
 from replica.api.errors import ClickHouseError
+from replica.protocol.plurals import counted
 
 _DETAILED_BLOCKS = 2
 _NO_REQUESTS = "The statement sent no request to the coordinator."

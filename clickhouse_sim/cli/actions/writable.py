@@ -6,7 +6,7 @@ import threading
 import time
 from collections import defaultdict
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from typing import NamedTuple
 
 from clickhouse_sim.cli.actions.system_tables import SlowReport, system_rows
@@ -18,7 +18,6 @@ from clickhouse_sim.cluster.errors import ClusterError, ClusterUnreachable
 from replica.api.commands.clients import ListStartingTables, StartupPhase
 from replica.api.errors import (
     Aborted,
-    BadArguments,
     ClickHouseError,
     KeeperException,
     TableIsReadOnly,
@@ -152,10 +151,9 @@ def _readonly_tables(address: str, seconds: float = _SLACK_SECONDS) -> list[_Rea
 
 
 def _startup_phases(address: str, seconds: float) -> dict[tuple[str, str], StartupPhase]:
-    with suppress(BadArguments), EndpointClient(address, seconds) as client:  # an earlier release lacks the command
+    with EndpointClient(address, seconds) as client:
         rows = client.execute(ListStartingTables())
-        return {(row["database"], row["table"]): StartupPhase(row["phase"]) for row in rows}
-    return {}
+    return {(row["database"], row["table"]): StartupPhase(row["phase"]) for row in rows}
 
 
 def _by_reason(tables: list[_ReadonlyTable]) -> str:
@@ -168,8 +166,3 @@ def _by_reason(tables: list[_ReadonlyTable]) -> str:
 def _listed(tables: list[str]) -> str:
     named, others = ", ".join(tables[:_NAMED_TABLES]), len(tables) - _NAMED_TABLES
     return f"{named} and {others} more" if others > 0 else named
-
-
-# The released names.
-blaming_the_coordinator = explaining_coordinator_outage
-told_why_it_waits = reporting_slow_insert

@@ -19,7 +19,8 @@ from clickhouse_sim.cli.commands.options import (
 )
 from clickhouse_sim.cli.commands.serve import server_settings
 from clickhouse_sim.cli.commands.zookeeper_address import ZooKeeperAddress
-from clickhouse_sim.cli.output.messages import counted, narrate
+from clickhouse_sim.cli.output.messages import narrate
+from replica.protocol.plurals import counted
 
 if TYPE_CHECKING:
     from clickhouse_sim.cli.output.render import Renderer

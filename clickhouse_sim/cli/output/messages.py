@@ -8,7 +8,6 @@ from contextlib import contextmanager
 
 from clickhouse_sim.cli.output.screen import write
 from clickhouse_sim.terminal.escaping import printable
-from replica.protocol.plurals import counted as counted
 
 _QUIET_SECONDS = 3.0
 
@@ -40,6 +39,3 @@ def complain(sentence: str) -> None:
 def row_count(rows: int, width: int) -> str:
     """Return a row count padded so that it lines up with those on other lines."""
     return f"{rows:>{width},} {'row ' if rows == 1 else 'rows'}"
-
-
-told_if_slow = reporting_if_slow  # the released name

@@ -160,8 +160,3 @@ def _result_in_table(part: PartOutcome) -> str:
         case InsertStatus.QUEUED:
             return "queued: see system.asynchronous_insert_log for the outcome"
     return f"{part.status.value}: {part.error}"
-
-
-# The released names.
-refuse_unstored = require_stored
-told_if_unanswered = reporting_unknown_status

@@ -7,9 +7,9 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
-from clickhouse_sim.cli.output.messages import counted
 from clickhouse_sim.cli.output.screen import showing
 from clickhouse_sim.terminal.escaping import printable
+from replica.protocol.plurals import counted
 
 Advance = Callable[[int, int, int], None]
 """Takes how many rows, blocks and duplicate blocks there were so far."""

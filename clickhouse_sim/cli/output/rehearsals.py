@@ -7,7 +7,6 @@ import shlex
 from collections.abc import Iterator, Sequence
 from dataclasses import asdict, replace
 
-from clickhouse_sim.cli.output.messages import counted
 from clickhouse_sim.cli.output.screen import write
 from clickhouse_sim.inspector.diagnosis.remedies.advice import step_text
 from clickhouse_sim.inspector.diagnosis.remedies.steps import Step
@@ -17,6 +16,7 @@ from clickhouse_sim.rehearsal.outcome import Range
 from clickhouse_sim.rehearsal.rehearsal import Report, Run, Verdict
 from clickhouse_sim.rehearsal.safety import Safety
 from clickhouse_sim.terminal.escaping import printable, printable_json
+from replica.protocol.plurals import counted
 
 _RANGES_SHOWN = 10
 # With these, the report of safe steps has at most 15 lines.

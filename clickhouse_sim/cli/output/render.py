@@ -19,8 +19,6 @@ from clickhouse_sim.terminal.escaping import printable, printable_json
 PrintRecord = Callable[[Mapping[str, Any], str], None]
 """Prints one record: its values for programs, or a sentence for people."""
 
-Tell = PrintRecord  # the released name
-
 
 @dataclass(frozen=True, slots=True)
 class Renderer:

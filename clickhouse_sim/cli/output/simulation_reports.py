@@ -7,7 +7,6 @@ from collections.abc import Callable
 from typing import Any
 
 import clickhouse_sim
-from clickhouse_sim.cli.output.messages import counted
 from clickhouse_sim.simulation.harness.report import Course
 from clickhouse_sim.simulation.ingest.dedupe_scenario import DedupeReport
 from clickhouse_sim.simulation.ingest.partition_log_scenario import PartitionLogReport
@@ -18,6 +17,7 @@ from clickhouse_sim.simulation.reports.verdict import Verdict
 from clickhouse_sim.simulation.runners.mutating import MutationReport
 from clickhouse_sim.simulation.runners.non_replicated import PlainReport
 from clickhouse_sim.simulation.runners.registry import AnyReport
+from replica.protocol.plurals import counted
 
 
 def sentences(report: AnyReport | Course) -> list[str]:

@@ -22,7 +22,8 @@ from clickhouse_sim.timeline.requests import (
     table_path_of,
     znode_name,
 )
-from replica.api.commands.traces import EntryProgress, EntryState, TracedOperation, TracedRequest
+from replica.api.commands.traces import EntryProgress, TracedOperation, TracedRequest
+from replica.api.entry_state import EntryState
 from replica.protocol.log_entry import EntryType, LogEntry
 from replica.protocol.plurals import counted
 

@@ -22,8 +22,12 @@ from clickhouse_sim.inspector.diagnosis.facts.inventory import Inventory
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity
 from clickhouse_sim.inspector.diagnosis.parts import column_types, detached_parts, disk_checks, part_checks
 from clickhouse_sim.inspector.diagnosis.recovery.missing_tables import rebuilds
-from clickhouse_sim.inspector.diagnosis.recovery.restores import lost_znodes, table_restores, unrestorable_databases
-from clickhouse_sim.inspector.diagnosis.recovery.restores import unregistered as unregistered
+from clickhouse_sim.inspector.diagnosis.recovery.restores import (
+    lost_znodes,
+    table_restores,
+    unregistered,
+    unrestorable_databases,
+)
 from clickhouse_sim.inspector.diagnosis.remedies.advice import advice
 from clickhouse_sim.inspector.diagnosis.remedies.gate import Gate
 from clickhouse_sim.inspector.diagnosis.replicas import replica_checks, table_checks, topology_checks

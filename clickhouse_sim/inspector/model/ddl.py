@@ -14,7 +14,6 @@ from clickhouse_sim.inspector.model.hosts import macros, report_of
 from clickhouse_sim.inspector.sources.discovery import is_below
 from clickhouse_sim.inspector.sources.secrets import unescaped
 from clickhouse_sim.inspector.sources.selection import is_selected_database
-from clickhouse_sim.inspector.sources.shapes import TASK
 from clickhouse_sim.inspector.sources.snapshot import (
     Node,
     Row,
@@ -26,7 +25,7 @@ from clickhouse_sim.inspector.sources.snapshot import (
     parent_of,
 )
 from replica.api.errors import CannotParseText
-from replica.cluster.ddl_queue.entry import DdlEntry
+from replica.cluster.ddl_queue.entry import TASK, DdlEntry
 
 _NAME = r"(?:`(?:[^`\\]|\\.)*`|\w+)"
 _OBJECT = re.compile(

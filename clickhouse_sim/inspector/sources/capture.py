@@ -23,7 +23,6 @@ from clickhouse_sim.inspector.sources.discovery import (
 )
 from clickhouse_sim.inspector.sources.readers import ListingReader, Reader, concurrently
 from clickhouse_sim.inspector.sources.secrets import hide_secrets
-from clickhouse_sim.inspector.sources.shapes import TASK
 from clickhouse_sim.inspector.sources.snapshot import (
     NOT_RECORDED,
     Node,
@@ -35,6 +34,7 @@ from clickhouse_sim.inspector.sources.snapshot import (
 )
 from clickhouse_sim.inspector.sources.targets import named_targets
 from coordinator.api import NoNode, RequestRefused
+from replica.cluster.ddl_queue.entry import TASK
 
 ID_DIRECTORIES = ("blocks", "async_blocks", "deduplication_hashes")
 

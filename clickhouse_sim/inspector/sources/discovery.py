@@ -10,7 +10,7 @@ from functools import partial
 from typing import TypeVar
 
 from clickhouse_sim.inspector.sources.readers import Reader, concurrently
-from clickhouse_sim.inspector.sources.shapes import TASK, is_table, may_be_dropped_table, structure_of
+from clickhouse_sim.inspector.sources.shapes import is_table, may_be_dropped_table, structure_of
 from clickhouse_sim.inspector.sources.snapshot import (
     ServerReport,
     Structure,
@@ -22,6 +22,7 @@ from clickhouse_sim.inspector.sources.snapshot import (
 )
 from coordinator.api import NoNode, RequestRefused
 from replica.api.errors import ClickHouseError
+from replica.cluster.ddl_queue.entry import TASK
 from replica.protocol.quoting import backquote_if_needed, unescape
 from replica.protocol.znodes import Host
 

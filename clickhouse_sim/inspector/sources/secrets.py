@@ -9,8 +9,8 @@ from __future__ import annotations
 import re
 
 from clickhouse_sim.access.redaction import HIDDEN, redacted, sought, without_passwords, without_strings
-from clickhouse_sim.inspector.sources.shapes import TASK
 from clickhouse_sim.inspector.sources.snapshot import Node, Snapshot, Structure, child_of
+from replica.cluster.ddl_queue.entry import TASK
 from replica.protocol.quoting import escape
 
 _ESCAPE = re.compile(r"\\(.)", re.DOTALL)

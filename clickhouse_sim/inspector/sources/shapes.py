@@ -6,7 +6,7 @@ import re
 from collections.abc import Collection
 
 from clickhouse_sim.inspector.sources.snapshot import Structure
-from replica.cluster.ddl_queue.entry import TASK as TASK
+from replica.cluster.ddl_queue.entry import TASK
 
 _TABLE = frozenset(("log", "metadata", "replicas"))
 _REMAINS = frozenset(("log", "metadata", "columns", "block_numbers", "blocks", "quorum", "temp", "table_shared_id"))

@@ -19,7 +19,8 @@ from clickhouse_sim.timeline.requests import (
 from coordinator.clients.delivery import Message
 from coordinator.clients.local_service import Exchange, LocalService
 from coordinator.core import requests as ask
-from coordinator.core.requests import CreateFlag, ErrorCode, Reply
+from coordinator.core.codes import CreateFlag, ErrorCode
+from coordinator.core.requests import Reply
 from replica.api.commands.traces import TracedOperation, TracedRequest
 
 _OP_NUMS = {ask.Delete: "Remove", ask.SetData: "Set"}

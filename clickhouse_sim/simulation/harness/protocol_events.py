@@ -12,7 +12,8 @@ from itertools import pairwise
 from clickhouse_sim.simulation.world.marks import Mark
 from coordinator.clients.local_service import Exchange
 from coordinator.core import requests as ask
-from coordinator.core.requests import ErrorCode, Reply
+from coordinator.core.codes import ErrorCode
+from coordinator.core.requests import Reply
 from replica.api.errors import ClickHouseError
 from replica.protocol.log_entry import LogEntry
 from replica.protocol.znodes import TableZnodes

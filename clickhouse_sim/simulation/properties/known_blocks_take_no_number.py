@@ -10,7 +10,7 @@ from clickhouse_sim.simulation.model.places import ID_DIRECTORIES, TableTransact
 from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from coordinator.clients.local_service import Exchange
 from coordinator.core import requests as ask
-from coordinator.core.requests import ErrorCode
+from coordinator.core.codes import ErrorCode
 from coordinator.core.tree import NodeCreated
 from replica.protocol.znodes import TableZnodes
 

@@ -12,7 +12,7 @@ from clickhouse_sim.simulation.model.places import place
 from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from coordinator.clients.local_service import Exchange
 from coordinator.core import requests as ask
-from coordinator.core.requests import ErrorCode
+from coordinator.core.codes import ErrorCode
 from coordinator.primitives.paths import parent_path
 from replica.protocol.znodes import TableZnodes, sequence_number
 

@@ -14,8 +14,8 @@ from clickhouse_sim.simulation.model.places import ID_DIRECTORIES, entry_of, pla
 from clickhouse_sim.simulation.world.marks import Mark
 from coordinator.clients.local_service import Exchange
 from coordinator.core import requests as ask
+from coordinator.core.codes import ErrorCode
 from coordinator.core.processor import Transaction
-from coordinator.core.requests import ErrorCode
 from coordinator.core.tree import DataSet, NodeCreated, NodeDeleted
 from replica.api.commands import BlockOutcome, InsertOptions, InsertStatus
 from replica.api.errors import InsertWasDeduplicated

@@ -16,7 +16,6 @@ from replica.api.commands import (
     Mutate,
     ReplacePartition,
 )
-from replica.api.errors import BadArguments
 from replica.cluster.database.refusals import MetadataChange, check_one_kind
 
 
@@ -37,10 +36,7 @@ def logging_database(step: Statement, parsed: Parsed, servers: Servers) -> str:
     if not parsed.tree or name[0] == TEMPORARY_DATABASE:
         return ""
     with servers.connect(servers.local()) as server:
-        try:
-            described = server.execute(DescribeDatabase(name[0]))
-        except BadArguments:  # a running server of an earlier release
-            return ""
+        described = server.execute(DescribeDatabase(name[0]))
         if not described:
             return ""
         if parsed.tree["type"] == "AlterQuery":

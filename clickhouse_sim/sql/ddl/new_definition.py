@@ -58,7 +58,7 @@ def _check_no_uuid_macro(table: CreateTable, server: Replica) -> None:
 
 
 def _check_dimensions(table: CreateTable, parsed: Parsed) -> None:
-    """AggregatingMergeTree refuses a column that is neither in its key nor an aggregate. Older ClickHouse does not."""
+    """AggregatingMergeTree refuses a column that is neither key nor aggregate. Older ClickHouse does not."""
     context, profile = parsed.context, parsed.context.profile
     if table.merging_mode is not MergingMode.AGGREGATING or profile.release:
         return

@@ -14,7 +14,6 @@ import pyarrow as pa
 from clickhouse_sim.access.redaction import without_passwords
 from replica.api.commands import BlockOutcome, InsertOptions, InsertStatus, PartOutcome, ViewOutcome
 from replica.api.fault_points import Point
-from replica.schema import readable
 
 AFTER_A_PART = (Point.AFTER_COMMIT, Point.BETWEEN_PARTITIONS, Point.BETWEEN_TABLE_AND_VIEW)
 """The points at which an insert has finished with one of its parts, but perhaps not with all."""
@@ -174,14 +173,17 @@ def total_rows(parts: Iterable[PartOutcome]) -> int:
 
 
 def _texts(block: pa.Table) -> dict[str, list[str]]:
-    shown = readable(block)
-    return {name: list(map(_text, _values(shown[name]))) for name in shown.column_names}
+    return {name: list(map(_text, _values(_in_utc(block[name])))) for name in block.column_names}
+
+
+def _in_utc(column: pa.ChunkedArray) -> pa.ChunkedArray:
+    return column.cast(pa.timestamp(column.type.unit)) if pa.types.is_timestamp(column.type) else column
 
 
 def _text(value: object) -> str:
     if isinstance(value, dict | list | tuple):
         return f"[{', '.join(map(_text, value.values() if isinstance(value, dict) else value))}]"
-    return value.decode(errors="replace") if isinstance(value, bytes) else str(value)
+    return value.decode(errors="backslashreplace") if isinstance(value, bytes) else str(value)
 
 
 def _values(column: pa.ChunkedArray) -> list[object]:

@@ -20,7 +20,7 @@ class AlterTable:
     settings: Mapping[str, str] = field(default_factory=dict)
     alter_sync: int = 1
     wait_for_peers: bool = False
-    inactive_timeout: float | None = field(default=None, repr=False)
+    inactive_timeout: float | None = None
 
 
 @dataclass(frozen=True, slots=True)

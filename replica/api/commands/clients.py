@@ -113,7 +113,7 @@ class AwaitDdl:
     hosts: tuple[str, ...]
     seconds: float = 0.0
     only_active: bool = False
-    log: str = field(default="", repr=False)
+    log: str = ""
 
 
 class StartupPhase(StrEnum):

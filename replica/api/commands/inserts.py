@@ -68,17 +68,17 @@ class InsertOptions:
     max_partitions_per_insert_block: int = 100  # 0 means no limit
     insert_keeper_max_retries: int | None = None  # by default, the server setting
     optimize_on_insert: bool = True
-    keeper_map_strict_mode: bool = field(default=False, repr=False)
+    keeper_map_strict_mode: bool = False
     # Names and values for materialized views, defaults, constraints and Distributed tables. Not in `repr`, which
     # `Shape.shard` hashes.
-    view_settings: tuple[tuple[str, str], ...] = field(default=(), repr=False)
-    distributed_depth: int = field(default=0, repr=False)  # how many Distributed tables have passed the rows on
+    view_settings: tuple[tuple[str, str], ...] = ()
+    distributed_depth: int = 0  # how many Distributed tables have passed the rows on
     # Joins the blocks of a foreground insert through a Distributed table into one INSERT. An empty block ends it.
-    statement_id: str = field(default="", repr=False)
-    query_id: str = field(default="", repr=False, compare=False)  # shown for an asynchronous insert
-    async_insert_select_as_async_insert: bool = field(default=False, repr=False, kw_only=True)
+    statement_id: str = ""
+    query_id: str = field(default="", compare=False)  # shown for an asynchronous insert
+    async_insert_select_as_async_insert: bool = field(default=False, kw_only=True)
     # The token is in the statement's text. Asynchronous inserts share a batch only if their texts are equal.
-    is_token_in_text: bool = field(default=False, repr=False)
+    is_token_in_text: bool = False
 
     def is_on(self, view_setting: str) -> bool:
         """Return True if one of the `view_settings` is on. It must be off by default."""
@@ -129,8 +129,8 @@ class PartOutcome:
     duplicate_since: float = 0.0
     warning: str = ""
     error_code: int = 0  # ClickHouse's code of `error`; 0 with UNKNOWN stands for UNKNOWN_STATUS_OF_INSERT
-    shard: int = field(default=0, repr=False)
-    server: str = field(default="", repr=False)
+    shard: int = 0
+    server: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -147,7 +147,7 @@ class ViewOutcome:
     deduplication: str = ""
     error: str = ""
     error_code: int = 0  # if not 0, `error` ends with the code's name in parentheses
-    is_ignored: bool = field(default=False, repr=False)
+    is_ignored: bool = False
 
     def failure(self) -> ClickHouseError | None:
         """Return the error of the view or of its target, even if it is ignored. A skipped view has none."""
@@ -202,7 +202,7 @@ class BlockOutcome:
     data_hash_computations: int = 0
     views: tuple[ViewOutcome, ...] = ()
     inserts: tuple[tuple[PartOutcome, ...], ...] = ()
-    shards: tuple[ShardOutcome, ...] = field(default=(), repr=False)
+    shards: tuple[ShardOutcome, ...] = ()
 
     @property
     def status(self) -> InsertStatus:

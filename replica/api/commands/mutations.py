@@ -19,7 +19,7 @@ class Mutate:
     commands: str
     mutations_sync: int = 0
     settings: dict[str, str] = field(default_factory=dict)
-    inactive_timeout: float | None = field(default=None, repr=False)
+    inactive_timeout: float | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 
 
 @dataclass(frozen=True, slots=True)
@@ -21,7 +21,7 @@ class DropPartition:
     partition_id: str = ""
     detach: bool = False
     alter_sync: int = 1
-    inactive_timeout: float | None = field(default=None, repr=False)
+    inactive_timeout: float | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,7 +33,7 @@ class DropPart:
     part: str
     detach: bool = False
     alter_sync: int = 1
-    inactive_timeout: float | None = field(default=None, repr=False)
+    inactive_timeout: float | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,7 +82,7 @@ class ReplacePartition:
     replace: bool = True
     alter_sync: int = 1
     allow_empty_source: bool = True  # then the partition is dropped, and the result is one row: {warning}
-    inactive_timeout: float | None = field(default=None, repr=False)
+    inactive_timeout: float | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,7 +96,7 @@ class MovePartition:
     partition: str = ""
     partition_id: str = ""
     alter_sync: int = 1
-    inactive_timeout: float | None = field(default=None, repr=False)
+    inactive_timeout: float | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -20,7 +20,7 @@ from replica.api.commands.partitions import KillPartMove, PartitionCommand
 from replica.api.commands.refresh import CreateRefreshableView, ModifyRefresh
 from replica.api.commands.system import SystemCommand
 from replica.api.commands.table_statements import CheckTable, NameCommand
-from replica.api.commands.tables import AlterCommand, DatabaseCommand, Definition, DropTable, OptimizeTable, Question
+from replica.api.commands.tables import AlterSettings, DatabaseCommand, Definition, DropTable, OptimizeTable, Question
 from replica.api.errors import BadArguments
 
 Command = (
@@ -32,7 +32,7 @@ Command = (
     | Mutate
     | KillMutation
     | KillPartMove
-    | AlterCommand
+    | AlterSettings
     | AlterTable
     | ModifyQuery
     | CreateRefreshableView
@@ -60,9 +60,7 @@ def to_json(value: Any) -> str:
 
 
 def _fields(value: Any) -> dict[str, Any]:
-    """A field that is hidden from `repr` is left out at its default, because earlier releases do not know it."""
-    known = value.__dataclass_fields__.items()
-    return {name: getattr(value, name) for name, each in known if each.repr or getattr(value, name) != each.default}
+    return {name: getattr(value, name) for name in value.__dataclass_fields__}
 
 
 def from_json(text: str | bytes) -> Any:

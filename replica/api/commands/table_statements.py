@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 
 
 @dataclass(frozen=True, slots=True)
@@ -22,7 +22,7 @@ class AttachTable:
     database: str
     table: str
     if_not_exists: bool = False
-    as_replicated: bool | None = field(default=None, repr=False)
+    as_replicated: bool | None = None
 
 
 @dataclass(frozen=True, slots=True)

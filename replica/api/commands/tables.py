@@ -375,7 +375,7 @@ class OptimizeTable:
     cleanup: bool = False
     alter_sync: int = 1  # 0 does not wait, 2 waits for all replicas, and 3 for the active ones
     receive_timeout: float = 0  # limits the waits for the queue before a merge is assigned; 0 means the server's
-    inactive_timeout: float | None = field(default=None, repr=False)
+    inactive_timeout: float | None = None
     skip_merged_partitions: bool = False  # FINAL leaves a partition that is one merged part already
 
 
@@ -392,8 +392,8 @@ class DropTable:
     only_view: bool = False
     if_empty: bool = False
     sync: bool = True
-    only_dictionary: bool = field(default=False, repr=False)
-    checks_dependents: bool = field(default=True, repr=False)  # refuse if a dictionary reads the table
+    only_dictionary: bool = False
+    checks_dependents: bool = True  # refuse if a dictionary reads the table
 
 
 @dataclass(frozen=True, slots=True)
@@ -407,6 +407,3 @@ class AlterSettings:
     table: str
     modified: Mapping[str, str] = field(default_factory=dict)
     reset: tuple[str, ...] = ()
-
-
-AlterCommand = AlterSettings

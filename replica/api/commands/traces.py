@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from replica.api.entry_state import EntryState as EntryState
+from replica.api.entry_state import EntryState
 
 
 @dataclass(frozen=True, slots=True)

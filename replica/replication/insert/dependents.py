@@ -20,15 +20,14 @@ from replica.definition.metadata.table_structure import TableStructure
 from replica.replication.state.memory import MemoryTable
 from replica.replication.state.stored_table import StoredTable
 from replica.schema import TableSchema, conform
-from replica.storage.runtime.environment import OtherTables, QueryEngine, Workers, select_extras
+from replica.storage.runtime.environment import OtherTables, QueryEngine, Workers
 
 
 def lookups_in(engine: QueryEngine, others: OtherTables) -> Lookups:
     """Return the evaluator of defaults that read the dictionaries and Join tables among `others`."""
 
     def run(select: str, rows: pa.Table, schema: TableSchema, results: TableSchema, settings: Settings) -> pa.Table:
-        extras = select_extras(others, settings)
-        return conform(engine.select(select, ("default", BLOCK), rows, schema, results, **extras), results)
+        return conform(engine.select(select, ("default", BLOCK), rows, schema, results, others, settings), results)
 
     return run
 
@@ -56,9 +55,8 @@ class Passage:
         if not rows.num_rows:
             return self.target_schema.stored.arrow_schema.empty_table()
         try:
-            extras = select_extras(self.others, self.settings)
             selected = self.engine.select(
-                self.select, self.source, rows, self.source_schema, self.target_schema, **extras
+                self.select, self.source, rows, self.source_schema, self.target_schema, self.others, self.settings
             )
             # A recreated target may have fewer columns. Omit the extra ones, unless none would remain.
             kept = [name for name in selected.column_names if name in self.target_schema] or selected.column_names

@@ -391,6 +391,3 @@ def record_in_part_log(table: StoredTable, commit: PieceCommit, outcome: PartOut
         error=error,
         exception=exception,
     )
-
-
-tell_part_log = record_in_part_log  # the released name

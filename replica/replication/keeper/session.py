@@ -15,7 +15,6 @@ from collections.abc import Sequence
 
 from coordinator.api import (
     ANY_VERSION,
-    MAX_REQUEST_BYTES,
     Check,
     CoordinationError,
     Coordinator,
@@ -33,7 +32,7 @@ from coordinator.api import (
     Stat,
     Watch,
 )
-from coordinator.wire.sizes import EMPTY_MULTI_BYTES, operation_size
+from coordinator.wire.sizes import EMPTY_MULTI_BYTES
 from replica.storage.telemetry.zookeeper_log import (
     Call,
     Children,
@@ -66,8 +65,6 @@ class ServerSession:
         self._guard = Check(guard_path, guard_version)
         self._log = log
         log.knows_check_not_exists = getattr(session, "knows_check_not_exists", True)
-        self._encoded_size = session.encoded_size if _implements(session, "encoded_size") else operation_size
-        self._has_limit = _implements(session, "max_request_bytes")
         self.round_trips: Counter[str] = Counter()
 
     @property
@@ -84,10 +81,10 @@ class ServerSession:
 
     @property
     def max_request_bytes(self) -> int:
-        return self._session.max_request_bytes if self._has_limit else MAX_REQUEST_BYTES
+        return self._session.max_request_bytes
 
     def encoded_size(self, operation: Operation) -> int:
-        return self._encoded_size(operation)
+        return self._session.encoded_size(operation)
 
     def spare_bytes(self, operations: Sequence[Operation]) -> int:
         """Return the room left in a checked multi of these operations; negative if they do not fit."""
@@ -98,7 +95,7 @@ class ServerSession:
         self._refuse_oversized([*operations, self._guard])
 
     def _size(self, operations: Sequence[Operation]) -> int:
-        return EMPTY_MULTI_BYTES + sum(map(self._encoded_size, operations))
+        return EMPTY_MULTI_BYTES + sum(map(self._session.encoded_size, operations))
 
     def _refuse_oversized(self, operations: Sequence[Operation]) -> None:
         if (size := self._size(operations)) > self.max_request_bytes:
@@ -109,10 +106,7 @@ class ServerSession:
 
     async def sync(self, path: str) -> None:
         with self._asking("sync", Sync(path)):
-            if _implements(self._session, "sync"):
-                await self._session.sync(path)
-            else:
-                await self._session.multi([Check("/", ANY_VERSION)])  # a write also orders the reads that follow it
+            await self._session.sync(path)
 
     async def wait_dead(self) -> None:
         await self._session.wait_dead()
@@ -191,11 +185,6 @@ class ServerSession:
 
     async def close(self) -> None:
         await self._session.close()
-
-
-def _implements(session: Session, name: str) -> bool:
-    """An adapter for 0.1.0 lacks the later members of `Session`, or inherits their empty declarations."""
-    return hasattr(session, name) and getattr(type(session), name, None) is not getattr(Session, name)
 
 
 async def ensure_path(session: Session, path: str) -> None:

@@ -38,7 +38,7 @@ from replica.schema import Column, TableSchema, conform, parse_type
 from replica.schema.queue_columns import with_queue_columns
 from replica.server.engines.refresh_target import check_target
 from replica.server.engines.views import Name, Views
-from replica.storage.runtime.environment import OtherTables, Workers, select_extras
+from replica.storage.runtime.environment import OtherTables, Workers
 
 
 async def checked(definition: Dependent, views: Views, workers: Workers) -> Dependent:
@@ -85,8 +85,7 @@ async def check_unused_by_views(source: Name, dropped: set[str], views: Views, w
         kept = tuple(Column(each.name, each.type) for each in schema.columns if each.name not in without)
         try:
             rest, target = TableSchema(kept), views.schema((view.database, view.table))
-            extras = select_extras(others)
-            return views.engine.select(view.select, source, _no_rows(rest), rest, target, **extras).schema
+            return views.engine.select(view.select, source, _no_rows(rest), rest, target, others).schema
         except ClickHouseError:
             return None
 
@@ -140,7 +139,7 @@ async def _checked_view(view: CreateView, views: Views, workers: Workers) -> Cre
         target = await workers.run("compile table", partial(compile_schema, view.inner))
     others = {name: views.empty_snapshot(name) for name in view.joined}
     select = partial(engine.select, text, source, _no_rows(source_schema), source_schema, target)
-    columns = await workers.run("check view", lambda: _columns(view, select(**select_extras(others)).schema, target))
+    columns = await workers.run("check view", lambda: _columns(view, select(others).schema, target))
     return replace(view, columns=view.columns or columns)
 
 

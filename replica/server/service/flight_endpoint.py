@@ -2,6 +2,7 @@
 
 | call | request | answer |
 |---|---|---|
+| `do_action("version")` | nothing | the version of chsim; a client asks before its first call |
 | `do_action("command", …)` | a command as `commands.to_json` writes it | one result a row, each a JSON object |
 | `do_get(ticket)` | `{"database", "table", "columns", "paths", "settings"}`; columns null: all | the table's rows |
 | `do_put(descriptor)` | `{"database", "table", "options"}`, then record batches | after each batch its outcome |
@@ -25,6 +26,7 @@ from typing import Any, Protocol
 import pyarrow as pa
 import pyarrow.flight as flight
 
+from replica import __version__
 from replica.api.causes import caused_by
 from replica.api.commands import BlockOutcome, Command, InsertOptions, from_json, to_json
 from replica.api.errors import BadArguments, ClickHouseError
@@ -79,8 +81,10 @@ class Endpoint(HostedFlightServer):
     def do_action(self, context: flight.ServerCallContext, action: flight.Action) -> Iterator[bytes]:
         with sent_as_flight_errors():
             kind, *traces = action.type.split(" ")
+            if kind == "version":
+                return iter([__version__.encode()])
             if kind != "command":
-                raise BadArguments(f"unknown action {action.type!r}: this endpoint accepts only 'command'")
+                raise BadArguments(f"unknown action {action.type!r}: use 'command' or 'version'")
             command = from_json(action.body.to_pybytes())
             if not isinstance(command, Command):
                 raise BadArguments(f"a {type(command).__name__} is not a command")

@@ -11,7 +11,6 @@ from replica.api.commands import Action
 from replica.api.commands.traces import (
     EndTrace,
     EntryProgress,
-    EntryState,
     FollowEntry,
     ReadTrace,
     StartTrace,
@@ -19,6 +18,7 @@ from replica.api.commands.traces import (
     TracedOperation,
     TracedRequest,
 )
+from replica.api.entry_state import EntryState
 from replica.replication.scheduling.queue import QueuedEntry
 from replica.replication.state.replicated import TableState
 from replica.server.service.components import Components

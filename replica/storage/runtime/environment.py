@@ -267,11 +267,6 @@ class QueryEngine(Protocol):
         ...
 
 
-def select_extras(others: OtherTables, settings: Sequence[tuple[str, str]] = ()) -> dict[str, Any]:
-    """Return the optional arguments of `QueryEngine.select` that are in use. An adapter for 0.1.0 has neither."""
-    return {name: value for name, value in (("others", others), ("settings", settings)) if value}
-
-
 class Clock(Protocol):
     """The wall clock. Waiting is not its business: that is `asyncio.sleep`."""
 

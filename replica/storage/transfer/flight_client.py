@@ -13,7 +13,7 @@ import pyarrow.flight as flight
 from replica.api.errors import NetworkError
 from replica.storage.runtime.environment import PartFiles, PartRequest
 from replica.storage.transfer.flight_auth import call_options
-from replica.storage.transfer.flight_connection import connect as connect
+from replica.storage.transfer.flight_connection import connect
 from replica.storage.transfer.flight_errors import received_as_clickhouse_errors
 from replica.storage.transfer.part_stream import join, send_seconds
 

@@ -5,7 +5,7 @@ import pytest
 
 from clickhouse_sim.faults.results import cut_short, has_limit, may_break, with_ties_ordered
 from clickhouse_sim.sql.context import Context
-from clickhouse_sim.sql.select import TableName
+from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.sql.statements import parse_script
 
 TABLES = {TableName("default", "t"): pa.table({"id": [1, 2, 3, 4], "day": [1, 1, 2, 2]})}

@@ -12,7 +12,10 @@ from typing import Any, NamedTuple
 import pyarrow as pa
 import pytest
 
-from clickhouse_sim.sql.run import blocks_of
+from clickhouse_sim.sql.cancellation import Cancellation
+from clickhouse_sim.sql.insert_target import schema_of
+from clickhouse_sim.sql.run import inserted_blocks
+from clickhouse_sim.sql.servers import OneServer
 from clickhouse_sim.sql.statements import parse_statements
 from clickhouse_sim.sql.view_select import ViewEngine
 from replica.api.commands import ColumnDefinition, DescribeTable
@@ -97,7 +100,8 @@ class Tables:
 
     def block(self, insert: str) -> pa.Table:
         (statement,) = parse_statements(f"INSERT INTO {insert}")
-        (block,) = blocks_of(statement, self, io.BytesIO())
+        schema = schema_of(self, statement.database, statement.table)
+        (block,) = inserted_blocks(statement, schema, OneServer(self), io.BytesIO(), Cancellation())
         return block
 
 

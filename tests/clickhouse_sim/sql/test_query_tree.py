@@ -5,7 +5,8 @@ from dataclasses import replace
 import pyarrow as pa
 
 from clickhouse_sim.sql.query import result
-from clickhouse_sim.sql.select import TableName, parse_select
+from clickhouse_sim.sql.references import TableName
+from clickhouse_sim.sql.select import parse_select
 
 TABLES = {TableName("shop", "t"): pa.table({"k": [1, 2]})}
 

@@ -1,4 +1,4 @@
-"""A parsed SELECT, run over tables that the caller has scanned."""
+"""A parsed SELECT, run over tables given by the test."""
 
 from __future__ import annotations
 
@@ -8,10 +8,15 @@ from typing import Any
 import pyarrow as pa
 import pytest
 
-from clickhouse_sim.sql.select import Answer, Query, TableName, parse_select, scanned
+from clickhouse_sim.sql.answer import Answer
+from clickhouse_sim.sql.query.sources import GivenSource
+from clickhouse_sim.sql.query.usage import mentioned_names, needed_columns, takes_all_columns
+from clickhouse_sim.sql.references import TableName
+from clickhouse_sim.sql.select import Query, parse_select
 from clickhouse_sim.sql.statements import parse_statements
 from replica.api.commands import ColumnDefinition
 from replica.api.errors import ClickHouseError
+from replica.definition.sql_engine.syntax import parse
 from replica.schema import TableSchema
 
 SCHEMA = TableSchema.from_definitions(
@@ -39,7 +44,8 @@ ROWS = pa.table(
     },
     schema=SCHEMA.arrow_schema,
 )
-PARTS = pa.table({"name": ["all_0_0_0"], "rows": [4]})
+PARTS_SCHEMA = TableSchema.from_definitions([ColumnDefinition("name", "String"), ColumnDefinition("rows", "Int64")])
+PARTS = pa.table({"name": [b"all_0_0_0"], "rows": [4]}, schema=PARTS_SCHEMA.arrow_schema)
 
 
 def query(text: str) -> Query:
@@ -50,11 +56,8 @@ def query(text: str) -> Query:
 
 def ask(text: str) -> Answer:
     asked = query(text)
-    tables = {
-        name: PARTS if name.database == "system" else scanned(ROWS.select(asked.needed(SCHEMA)), SCHEMA)
-        for name in asked.tables
-    }
-    return asked.run(tables)
+    tables = {name: (PARTS, PARTS_SCHEMA) if name.database == "system" else (ROWS, SCHEMA) for name in asked.tables}
+    return asked.result(GivenSource(tables)).answer()
 
 
 def value(expression: str) -> Any:
@@ -70,9 +73,9 @@ def test_the_query_of_the_readme() -> None:
 def test_only_the_named_tables_and_columns_are_read() -> None:
     asked = query("SELECT count(), max(a.i) FROM flights AS a JOIN system.parts p ON a.carrier = p.name WHERE a.b")
     assert asked.tables == (TableName("default", "flights"), TableName("system", "parts"))
-    assert asked.needed(SCHEMA) == ["carrier", "i", "b"]
-    assert query("SELECT count() FROM flights").needed(SCHEMA) == ["carrier"]
-    assert query("SELECT * FROM flights").needed(SCHEMA) == list(SCHEMA.names)
+    assert needed_columns(SCHEMA, mentioned_names(parse(asked.sql))) == ["carrier", "i", "b"]
+    assert needed_columns(SCHEMA, mentioned_names(parse("SELECT count() FROM flights"))) == ["carrier"]
+    assert takes_all_columns(parse("SELECT * FROM flights"))
 
 
 @pytest.mark.parametrize(
@@ -190,11 +193,6 @@ def test_what_cannot_be_answered_is_refused_by_name(text: str, name: str, part: 
 
 def test_files_of_this_machine_are_out_of_reach() -> None:
     assert query("SELECT * FROM '/etc/hostname'").tables == (TableName("default", "/etc/hostname"),)
-
-
-def test_bytes_that_are_no_text_stay_apart_in_queries() -> None:
-    rows = scanned(pa.table({"s": pa.array([b"\xff", b"a"], pa.large_binary())}))
-    assert rows.column("s").to_pylist() == ["\U0010f7ff", "a"]
 
 
 @pytest.mark.parametrize(("value", "meant"), [("1", True), ("true", True), ("0", False)])

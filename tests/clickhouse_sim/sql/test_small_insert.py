@@ -5,7 +5,7 @@ from __future__ import annotations
 import pyarrow as pa
 import pytest
 
-from clickhouse_sim.sql.results import queued_only_if_small
+from clickhouse_sim.sql.insert_target import queued_only_if_small
 from replica.api.commands import InsertOptions
 
 BLOCKS = [pa.table({"k": [number]}) for number in range(3)]

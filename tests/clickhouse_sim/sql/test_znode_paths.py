@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import pytest
 
+from clickhouse_sim.sql.references import references
 from clickhouse_sim.sql.select import parse_select
+from clickhouse_sim.sql.znode_paths import ZOOKEEPER, path_expressions
 from replica.api.errors import BadArguments
+from replica.definition.sql_engine.syntax import parse, string_of
 
 
 @pytest.mark.parametrize(
@@ -28,7 +31,8 @@ from replica.api.errors import BadArguments
     ],
 )
 def test_paths(text: str, paths: tuple[str, ...]) -> None:
-    assert parse_select(text).znode_paths == paths
+    tables = [each for each in references(parse(text), "default") if each.name == ZOOKEEPER]
+    assert tuple(sorted(string_of(path) for table in tables for path in path_expressions(table))) == paths
 
 
 @pytest.mark.parametrize(

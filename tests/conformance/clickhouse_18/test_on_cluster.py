@@ -4,7 +4,8 @@ import re
 
 import pytest
 
-from clickhouse_sim.inspector.znodes import subtree, with_session
+from clickhouse_sim.inspector.sources.session import with_session
+from clickhouse_sim.inspector.znodes import subtree
 from replica.cluster.ddl_queue.entry import QUEUE, DdlEntry, ExecutionStatus
 from replica.protocol.topology import Topology
 from tests.conformance.clickhouse_18.shards import real_shards

@@ -20,8 +20,9 @@ from clickhouse_sim.client.flight import EndpointClient
 from clickhouse_sim.cluster.cluster import Cluster
 from clickhouse_sim.cluster.folder import ClusterFolder
 from clickhouse_sim.sql.insert import InsertValues
+from clickhouse_sim.sql.insert_target import schema_of
 from clickhouse_sim.sql.optimize import Optimization
-from clickhouse_sim.sql.run import optimize, schema_of
+from clickhouse_sim.sql.run import optimize_command
 from clickhouse_sim.sql.statements import parse_statements
 from replica.api.commands import InsertStatus
 from replica.api.errors import ClickHouseError, UnknownStatusOfInsert
@@ -278,7 +279,7 @@ class OurCluster:
                             raise UnknownStatusOfInsert(outcome.parts[-1].error)
                         assert outcome.status in (InsertStatus.STORED, InsertStatus.DUPLICATE), outcome
                     case Optimization():
-                        optimize(statement, client)
+                        client.execute(optimize_command(statement, client))
                     case _:
                         client.execute(_without_waiting(statement))
         except ClickHouseError as error:

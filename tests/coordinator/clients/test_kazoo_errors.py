@@ -4,8 +4,9 @@ import pytest
 
 from coordinator.api import Create, MultiFailed, RequestRefused, SessionLost
 from coordinator.clients.kazoo_client import KazooCoordinator
+from coordinator.core.codes import ErrorCode
 from coordinator.core.processor import Processor, Step
-from coordinator.core.requests import CloseSession, ErrorCode, MultiRefused, Ping, ReadResults, Reply
+from coordinator.core.requests import CloseSession, MultiRefused, Ping, ReadResults, Reply
 from coordinator.service.server import CoordinatorServer
 
 pytestmark = pytest.mark.real_time

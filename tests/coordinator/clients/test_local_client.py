@@ -21,7 +21,8 @@ from coordinator.api import (
 from coordinator.clients.delivery import Delivery, Message
 from coordinator.clients.local_client import LocalCoordinator
 from coordinator.clients.local_service import LocalService
-from coordinator.core.requests import ErrorCode, MultiRefused, ReadResults, Reply
+from coordinator.core.codes import ErrorCode
+from coordinator.core.requests import MultiRefused, ReadResults, Reply
 
 STARTED = 1_700_000_000.0
 

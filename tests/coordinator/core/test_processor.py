@@ -6,8 +6,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from coordinator.core import requests as ask
+from coordinator.core.codes import ErrorCode
 from coordinator.core.processor import Attached, Processor, SessionClosed, SessionOpened
-from coordinator.core.requests import ErrorCode, Event, EventKind
+from coordinator.core.requests import Event, EventKind
 from coordinator.core.sessions import SessionTable
 from coordinator.core.tree import NodeDeleted
 from coordinator.primitives.features import ANNOUNCED, CHECK_NOT_EXISTS, announces, feature_flags

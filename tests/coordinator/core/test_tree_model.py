@@ -9,13 +9,13 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from coordinator.core.codes import ErrorCode
 from coordinator.core.requests import (
     Check,
     CheckNotExists,
     Create,
     Created,
     Delete,
-    ErrorCode,
     Refused,
     SetAcl,
     SetData,

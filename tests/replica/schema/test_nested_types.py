@@ -8,7 +8,6 @@ import pytest
 from clickhouse_sim.simulation.model.standard_table import DEFINITION
 from replica.api.commands import ColumnDefinition, Engine
 from replica.api.errors import UnknownType
-from replica.schema import Column, TableSchema, readable
 from replica.schema.types import converted, parse_type
 from replica.schema.types.depth import check_depth
 from replica.server.service.catalog import Catalog
@@ -32,8 +31,8 @@ def test_a_variant_distinguishes_an_unused_array_from_an_empty_one():
     given = pa.array([{"Array(UInt8)": [1]}, {"String": "x"}, None, {"Array(UInt8)": []}])
     values = converted(converted(given, variant), variant)
     stored = ParquetCodec().decode(ParquetCodec().encode(pa.table({"a": values})))["a"].combine_chunks()
-    shown = readable(pa.table({"a": stored}), TableSchema((Column("a", variant),)))
-    assert shown["a"].to_pylist() == ["[1]", "x", None, "[]"]
+    assert stored.to_pylist() == values.to_pylist()
+    assert [row and row["Array(UInt8)"] for row in stored.to_pylist()] == [[1], None, None, []]
     with pytest.raises(ValueError, match="more than one alternative"):
         converted(pa.array([{"Array(UInt8)": [], "String": "x"}]), variant)
 

@@ -27,7 +27,7 @@ from replica.api.errors import (
     UnknownType,
     ValueIsOutOfRangeOfDataType,
 )
-from replica.schema import Column, DataType, TableSchema, conform, parse_type, readable
+from replica.schema import Column, DataType, TableSchema, conform, parse_type
 from tests.support.paths import DATA
 
 NEW_TABLES = DATA / "clickhouse-26.9" / "new-tables"
@@ -305,8 +305,3 @@ def test_columns_that_the_table_lacks_or_that_come_twice_are_refused() -> None:
         conform(pa.table({"usr": [1]}), schema)
     with pytest.raises(DuplicateColumn):
         conform(pa.table([pa.array([1]), pa.array([1])], names=["user", "user"]), schema)
-
-
-def test_strings_can_be_shown_as_text() -> None:
-    block = pa.table({"s": pa.array([b"a", None, b"\xff"], pa.large_binary()), "n": [1, 2, 3]})
-    assert readable(block).to_pydict() == {"s": ["a", None, "\U0010f7ff"], "n": [1, 2, 3]}

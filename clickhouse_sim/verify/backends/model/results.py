@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from clickhouse_sim.faults.catalog import FAULTS, Effect
 from clickhouse_sim.faults.results import cut_short, queries, with_ties_ordered
-from clickhouse_sim.sql.select import Query, TableName
+from clickhouse_sim.sql.references import TableName
+from clickhouse_sim.sql.select import Query
 from clickhouse_sim.sql.statements import Parsed
 from clickhouse_sim.verify.history.schedule import Conditions, Reversal
 from clickhouse_sim.verify.history.statements import History, Statement

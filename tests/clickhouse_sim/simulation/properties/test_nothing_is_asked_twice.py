@@ -8,7 +8,8 @@ from clickhouse_sim.simulation.properties.broken import PropertyBroken
 from clickhouse_sim.simulation.properties.no_redundant_requests import NoRedundantRequests
 from coordinator.clients.local_service import Exchange
 from coordinator.core import requests as ask
-from coordinator.core.requests import ErrorCode, Reply
+from coordinator.core.codes import ErrorCode
+from coordinator.core.requests import Reply
 from replica.protocol.znodes import TableZnodes
 
 TABLE = TableZnodes("/t")

@@ -12,8 +12,9 @@ from clickhouse_sim.simulation.properties.sometimes import NAMES, Sometimes
 from clickhouse_sim.simulation.world.marks import Mark
 from coordinator.clients.local_service import Exchange
 from coordinator.core import requests as ask
+from coordinator.core.codes import ErrorCode
 from coordinator.core.processor import Transaction
-from coordinator.core.requests import ErrorCode, Reply
+from coordinator.core.requests import Reply
 from coordinator.core.tree import Change, DataSet, NodeCreated, NodeDeleted
 from replica.api.commands import BlockOutcome, InsertOptions, InsertStatus, PartOutcome
 from replica.api.errors import InsertWasDeduplicated, TooManyParts

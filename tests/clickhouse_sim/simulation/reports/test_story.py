@@ -20,7 +20,8 @@ from clickhouse_sim.simulation.world.marks import Mark
 from clickhouse_sim.simulation.world.tape import Tape
 from coordinator.clients.local_service import Exchange
 from coordinator.core import requests as ask
-from coordinator.core.requests import ErrorCode, Reply
+from coordinator.core.codes import ErrorCode
+from coordinator.core.requests import Reply
 from replica.api import commands
 from replica.api.commands import DropTable
 from replica.protocol.znodes import TableZnodes

@@ -85,12 +85,3 @@ def test_a_new_replica_matches_the_znodes_of_the_first_release():
         new.check_same(old.metadata_text.replace("% 4", "% 5"), old.columns_text, "/t")
     with pytest.raises(IncompatibleColumns):
         new.check_same(old.metadata_text, old.columns_text.replace("% 2", "% 3"), "/t")
-
-
-def test_what_only_the_first_release_accepted_stays_accepted():
-    table = parsed(
-        "(é Int8, index SimpleAggregateFunction(sum, UInt8)) "
-        "SETTINGS index_granularity = 3 ORDER BY é ENGINE = MergeTree"
-    )
-    assert [each.name for each in table.columns] == ["é", "index"]
-    assert (table.order_by, table.settings) == ("`é`", {"index_granularity": "3"})

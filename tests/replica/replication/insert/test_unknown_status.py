@@ -9,7 +9,8 @@ from itertools import product
 
 import pytest
 
-from coordinator.core.requests import ErrorCode, Multi, Reply
+from coordinator.core.codes import ErrorCode
+from coordinator.core.requests import Multi, Reply
 from replica.api.commands import BlockOutcome, DeduplicateInsert, InsertStatus, OptimizeTable
 from replica.definition.metadata.settings import ServerSettings
 from replica.replication.insert.retries import KeeperRetries

@@ -20,7 +20,7 @@ from replica.api.errors import (
 )
 from replica.storage.runtime.environment import PartFiles, PartRequest
 from replica.storage.transfer import flight_client
-from replica.storage.transfer.flight_client import connect
+from replica.storage.transfer.flight_connection import connect
 from replica.storage.transfer.flight_transfer import FlightTransfer
 
 pytestmark = pytest.mark.real_time
