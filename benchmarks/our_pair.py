@@ -113,7 +113,6 @@ class OurPair:
         statement = CreateTable(
             database="default",
             table="t",
-            uuid=str(uuid.uuid4()),
             columns=tuple(ColumnDefinition(name, kind) for name, kind in COLUMNS),
             zookeeper_path=f"/bench/{self._folder.name}/t",
             replica_name="{replica}",

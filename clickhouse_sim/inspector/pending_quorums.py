@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 
 from clickhouse_sim.inspector import znodes
+from clickhouse_sim.inspector.model.entries import DecodedEntry
 from clickhouse_sim.inspector.sources.readers import Reader
 from coordinator.api import NoNode
 from replica.api.errors import CannotParseText
@@ -103,7 +104,7 @@ async def _lacking(session: Reader, table: TableZnodes, replica: ReplicaZnodes, 
     return Lacking(replica.name, "which has no queue entry for it")
 
 
-def _leading_to(part: PartName, entries: list[znodes.DecodedEntry]) -> str:
+def _leading_to(part: PartName, entries: list[DecodedEntry]) -> str:
     """The first entry that makes the part or one that covers it, "" if none does."""
     for each in entries:
         made = each.entry.new_part if each.entry is not None else None

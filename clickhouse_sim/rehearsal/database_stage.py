@@ -104,9 +104,7 @@ class DatabaseStage(SimulatedCluster):
 
     def config(self, name: str) -> ServerConfig:
         definition = self.machines[name].definition
-        return _Config(
-            name, definition.shard_name, settings=ServerSettings(strict=True), replica=definition.replica_name
-        )
+        return _Config(name, definition.shard_name, settings=ServerSettings(), replica=definition.replica_name)
 
     async def replay(self, machine: Machine) -> dict[str, str]:
         """Return the tables that the log gives a replica up to its log_ptr."""

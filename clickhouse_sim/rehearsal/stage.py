@@ -63,7 +63,7 @@ class Stage(SimulatedCluster):
             table,
             incident.paths,
             recording=recording,
-            settings=ServerSettings(strict=True),
+            settings=ServerSettings(),
             query_engine=ViewEngine(),
             database=database,
         )

@@ -13,7 +13,7 @@ from typing import TypeVar
 
 from coordinator.api import Stat
 from coordinator.core import requests as ask
-from coordinator.core.codes import ErrorCode
+from coordinator.core.codes import CreateFlag, ErrorCode
 from coordinator.core.requests import Event, Reply
 from coordinator.primitives.records import record
 from coordinator.wire.jute import MULTI_HEADER, STAT, Reader, Truncated, Writer
@@ -123,7 +123,7 @@ def _create(reader: Reader) -> ask.Create:
 def _create_in_multi(reader: Reader) -> ask.Create:
     """Inside a multi, ZooKeeper 3.8 takes the kind of create from the flags and ignores the operation number."""
     create = _create(reader)
-    return replace(create, with_stat=True, container=True) if create.flags == ask.CreateFlag.CONTAINER else create
+    return replace(create, with_stat=True, container=True) if create.flags == CreateFlag.CONTAINER else create
 
 
 def _add_watch(reader: Reader) -> ask.Request:

@@ -19,7 +19,7 @@ from clickhouse_sim.cluster.errors import ClusterError, ClusterUnreachable
 from clickhouse_sim.cluster.folder import ClusterFolder
 from clickhouse_sim.cluster.process_runtime import member_command
 from clickhouse_sim.cluster.settings import Settings
-from clickhouse_sim.inspector import znodes
+from clickhouse_sim.inspector.sources.session import with_session
 from coordinator.service.server import CoordinatorServer
 from tests.support.chsim import Chsim
 from tests.support.paths import ROOT
@@ -73,7 +73,7 @@ def test_an_existing_zookeeper_is_used_and_left_alone(cluster: Cluster, existing
     assert cluster.coordinator_address() == address
     command = member_command(cluster.folder, settings, "r1")
     assert command[command.index("--zookeeper") + 1] == address
-    assert znodes.with_session(existing, lambda session: session.children("/some")) == ["root"]
+    assert with_session(existing, lambda session: session.children("/some")) == ["root"]
     first = cluster.status()[0]
     assert (first.name, first.running, first.pid) == ("zookeeper", True, None)
     assert cluster.down() == ["r1", "r2"]

@@ -5,6 +5,8 @@ from importlib import import_module
 
 import pytest
 
+import clickhouse_sim
+import replica
 from tests.support.paths import DATA
 
 PUBLIC = {
@@ -40,3 +42,7 @@ def test_no_record_of_a_release_is_shortened_changed_or_removed():
 @pytest.mark.parametrize("module", PUBLIC)
 def test_the_names_that_the_guides_show_can_be_imported(module):
     assert [name for name in PUBLIC[module].split() if not hasattr(import_module(module), name)] == []
+
+
+def test_client_and_server_have_one_version():
+    assert clickhouse_sim.__version__ == replica.__version__

@@ -23,6 +23,7 @@ from clickhouse_sim.simulation.world.gate import Gate
 from clickhouse_sim.simulation.world.loop import SimulatedLoop
 from clickhouse_sim.simulation.world.tape import Tape
 from clickhouse_sim.simulation.world.world import COORDINATOR, World
+from clickhouse_sim.sql.context import CLI, Profile
 from clickhouse_sim.sql.servers import Member
 from clickhouse_sim.sql.view_select import ViewEngine
 from clickhouse_sim.testing.cluster import run_script
@@ -209,10 +210,10 @@ class Cluster:
                     await asyncio.sleep(1)
         return outcome
 
-    async def sql(self, text: str, replica: str | None = None) -> list[tuple[Any, ...]]:
+    async def sql(self, text: str, replica: str | None = None, profile: Profile = CLI) -> list[tuple[Any, ...]]:
         """Run statements as `chsim sql` does. Without `replica`, DDL runs everywhere and the rest on the first."""
         servers = _Servers(self, replica or next(iter(self.replicas)))
-        return await in_greenlet(partial(run_script, text, lambda: servers, pinned=bool(replica)))
+        return await in_greenlet(partial(run_script, text, lambda: servers, pinned=bool(replica), profile=profile))
 
     # --- waiting ---------------------------------------------------------------------------------------------
 

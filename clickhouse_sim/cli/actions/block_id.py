@@ -16,8 +16,8 @@ from clickhouse_sim.cli.output.messages import narrate, row_count
 from clickhouse_sim.cli.output.render import Renderer
 from clickhouse_sim.formats.files import format_of
 from clickhouse_sim.formats.sql_text import read_sql
-from clickhouse_sim.inspector import znodes
 from clickhouse_sim.inspector.block_ids import BlockId, differences_from_clickhouse, ids_of_block
+from clickhouse_sim.inspector.sources.session import with_session
 from clickhouse_sim.sql.inserted_table import parse_inserted_table
 from coordinator.api import NoNode, Session
 from replica.api.commands import CreateTable
@@ -78,7 +78,7 @@ def _report_checked(ids: list[tuple[int, BlockId]], address: str, root: str, ren
         nodes = TableZnodes(root)
         return [await _found(session, nodes, each) for _, each in ids], await _legacy(session, root)
 
-    found, legacy = znodes.with_session(address, look)
+    found, legacy = with_session(address, look)
     with renderer.records() as print_record:
         for (number, each), there in zip(ids, found, strict=True):
             print_record(_values(number, each) | _whereabouts(there), f"{_sentence(number, each)}  {_fate(there)}")
@@ -110,7 +110,7 @@ def _report_renumbered(missing: list[BlockId], address: str, root: str) -> None:
                     narrate(f"The same rows exist as block {number} of an INSERT: {other}, in part {part}.")
 
     if missing:
-        znodes.with_session(address, look)
+        with_session(address, look)
 
 
 def _ids(request: FileInsert, structure: TableStructure) -> Iterator[tuple[int, BlockId]]:

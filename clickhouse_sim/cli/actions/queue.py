@@ -26,12 +26,12 @@ from clickhouse_sim.cluster.cluster import Cluster
 from clickhouse_sim.cluster.errors import ClusterUnreachable
 from clickhouse_sim.cluster.folder import ClusterFolder
 from clickhouse_sim.cluster.runtime import Condition
-from clickhouse_sim.inspector import znodes
 from clickhouse_sim.inspector.model.decoding import decode_tables
 from clickhouse_sim.inspector.model.servers import selected_states, server_states
 from clickhouse_sim.inspector.model.table import Replica, ServerState, Table
 from clickhouse_sim.inspector.sources.capture import Detail
 from clickhouse_sim.inspector.sources.discovery import is_below
+from clickhouse_sim.inspector.sources.session import CONNECT_SECONDS
 from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport, Snapshot
 from coordinator.api import CoordinationError
 from replica.api.errors import BadArguments
@@ -112,7 +112,7 @@ def _local_tables(
     """
     requested = [only_replica] if only_replica else local.cluster.folder.settings().replica_names
     is_optional = all(name in local.addresses for name in requested)
-    seconds = _OPTIONAL_CONNECT_SECONDS if is_optional else znodes.CONNECT_SECONDS
+    seconds = _OPTIONAL_CONNECT_SECONDS if is_optional else CONNECT_SECONDS
     try:
         snapshot = local.read_znodes(Detail.QUEUES, rate, seconds)
     except (ClusterUnreachable, CoordinationError) as error:

@@ -19,6 +19,7 @@ from clickhouse_sim.cluster.settings import COORDINATOR, Settings
 from clickhouse_sim.inspector import znodes
 from clickhouse_sim.inspector.pending_quorums import PendingQuorum, pending_quorums
 from clickhouse_sim.inspector.sources.readers import concurrently
+from clickhouse_sim.inspector.sources.session import with_session
 from coordinator.api import CoordinationError, Session
 from replica.api.errors import AuthenticationFailed, ClickHouseError
 from replica.protocol.macros import expanded_where_known
@@ -160,7 +161,7 @@ def _read_znodes(cluster: Cluster) -> _ZnodeSummary | None:
         )
 
     try:
-        return znodes.with_session(cluster.coordinator_address(), read, ANSWER_SECONDS, bounded=True)
+        return with_session(cluster.coordinator_address(), read, ANSWER_SECONDS, bounded=True)
     except (ClusterUnreachable, CoordinationError):
         return None
 

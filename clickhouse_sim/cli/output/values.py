@@ -15,7 +15,6 @@ from typing import Any
 
 from clickhouse_sim.sql.named_tuple import NamedTuple
 from clickhouse_sim.terminal.escaping import printable
-from replica.protocol.quoting import STAND_IN
 
 _TEXT_ESCAPES = str.maketrans(
     {
@@ -30,17 +29,14 @@ _TEXT_ESCAPES = str.maketrans(
     }
 )
 _SPELLED_SURROGATES = {code: f"\\u{code:04x}" for code in range(0xD800, 0xE000)}
-_SURROGATES = {STAND_IN + byte: 0xDC00 + byte for byte in range(0x80, 0x100)}
 _NO_BYTES = {code: text for code, text in _SPELLED_SURROGATES.items() if not 0xDC80 <= code <= 0xDCFF}
 
 
 def plain(value: Any) -> Any:
     """The value as JSON has it: times as ClickHouse writes them, numbers that JSON lacks as null."""
     match value:
-        case None | bool() | int():
+        case None | bool() | int() | str():
             return value
-        case str():
-            return value if value.isascii() else value.translate(_SURROGATES)
         case float():
             return value if math.isfinite(value) else None
         case bytes():

@@ -159,6 +159,7 @@ def _server_settings(steps: list[Step]) -> ServerSettings:
             for assignment in step.values["settings"].split(","):
                 name, _, value = assignment.partition("=")
                 texts[name.strip()] = value.strip()
+            texts.pop("strict", None)  # a setting of chsim 0.7, which a saved scenario may have
             try:
                 settings = ServerSettings.from_text(texts)
             except ClickHouseError as problem:

@@ -345,7 +345,6 @@ class ServerSettings:
     cleanup_delay_period: int = 60
     max_tasks_in_queue: int = 1000
     distributed_ddl_port: int = 9000  # in the id of a host, which must outlive the real port
-    strict: bool = False  # also refuse what ClickHouse refuses and an earlier release accepted
     max_replicated_fetches_network_bandwidth_for_server: int = 0  # bytes per second; 0 for no limit
     max_replicated_sends_network_bandwidth_for_server: int = 0
 
@@ -370,11 +369,6 @@ class ServerSettings:
                 if text not in RELEASES:
                     raise BadArguments(f"Setting {name} must be one of {', '.join(RELEASES)}, not {text!r}")
                 values[name] = text
-                continue
-            if isinstance(known[name], bool):
-                if text.lower() not in ("0", "1", "false", "true"):
-                    raise BadArguments(f"Setting {name} takes 0 or 1, not {text!r}")
-                values[name] = text.lower() in ("1", "true")
                 continue
             whole = isinstance(known[name], int)
             value = _whole_number(name, text) if whole else _number(name, text)

@@ -9,11 +9,11 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+from collections.abc import Callable, Coroutine
 
 from coordinator.api import CoordinationError, Create, Delete, MultiFailed, NodeExists, NoNode, Set, Watch
 from replica.api.commands.clients import StartupPhase
 from replica.api.errors import ClickHouseError, LogicalError, ReplicaIsAlreadyActive, as_clickhouse_error
-from replica.cluster.part_moves.orchestrator import Orchestrator
 from replica.protocol.log_entry import LogEntry
 from replica.protocol.part_name import PartName
 from replica.protocol.znodes import Host
@@ -46,11 +46,14 @@ log = logging.getLogger(__name__)
 _SHORTEST_RETRY_SECONDS = 0.5
 LONGEST_RETRY_SECONDS = 10.0
 
+SessionTask = Callable[[ServerSession], Coroutine[None, None, None]]
 
-async def keep_active(state: TableState, host: Host, identifier: str) -> None:
+
+async def keep_active(state: TableState, host: Host, identifier: str, move_parts: SessionTask) -> None:
     """Activate under every session of the server, until cancelled.
 
     `identifier` names this process in `is_active`, so that a restart within it knows its own left-over.
+    `move_parts` drives the moves of parts between shards, where the table allows them.
     """
     retry_seconds = _SHORTEST_RETRY_SECONDS
     place = TakenPlace(state.znodes)
@@ -59,7 +62,7 @@ async def keep_active(state: TableState, host: Host, identifier: str) -> None:
         try:
             puller = await _try_to_activate(state, session, host, identifier)
             if puller is not None:
-                await _work_until_lost(state, session, puller)
+                await _work_until_lost(state, session, puller, move_parts)
                 state.become_readonly("its session was lost" if not session.alive else "its znodes are gone")
                 retry_seconds = _SHORTEST_RETRY_SECONDS
                 continue
@@ -188,7 +191,9 @@ def _fill_queue(state: TableState, parts: list[PartName], entries: list[tuple[st
         state.queue.insert(name, entry)
 
 
-async def _work_until_lost(state: TableState, session: ServerSession, puller: LogPuller) -> None:
+async def _work_until_lost(
+    state: TableState, session: ServerSession, puller: LogPuller, move_parts: SessionTask
+) -> None:
     assigner = MergeAssigner(state, session, puller)
     state.become_active(session, assigner, puller)
     log.info("%s is active", state.full_name)
@@ -209,7 +214,7 @@ async def _work_until_lost(state: TableState, session: ServerSession, puller: Lo
         def start_part_moves() -> None:  # only where they are enabled, so that other tables do not poll
             if state.structure.settings.part_moves_between_shards_enable:
                 state.on_new_settings = None
-                running.append(group.create_task(Orchestrator(state, session).run()))
+                running.append(group.create_task(move_parts(session)))
 
         state.on_new_settings = start_part_moves
         try:

@@ -28,6 +28,7 @@ from replica.api.commands import (
     SyncMode,
 )
 from replica.api.errors import BadDataPartName, ClickHouseError, KeeperException, TimeoutExceeded, as_clickhouse_error
+from replica.cluster.part_moves.orchestrator import Orchestrator
 from replica.cluster.part_moves.statements import kill_part_move, move_part_to_shard
 from replica.protocol.macros import expanded
 from replica.protocol.part_name import PartName
@@ -128,7 +129,7 @@ class ReplicatedTable(TableWithParts[TableState]):
         if not self._is_loaded:
             await self.load()
         await self._attach(forced)
-        await keep_active(self.state, host, identifier)
+        await keep_active(self.state, host, identifier, lambda session: Orchestrator(self.state, session).run())
 
     async def _attach(self, forced: bool) -> None:
         state = self.state

@@ -57,7 +57,7 @@ def test_bytes_that_are_no_text_can_be_told_apart(capsysbinary: pytest.CaptureFi
         Renderer(output_format).listing(Listing(("s",), [(value,)]))
         return capsysbinary.readouterr().out
 
-    for value in (b"a\xffb\xc3\xa4", "a\U0010f7ffb\u00e4"):
+    for value in (b"a\xffb\xc3\xa4", "a\udcffb\u00e4"):
         assert printed("csv", value) == b'"s"\n"a\xffb\xc3\xa4"\n'
         assert printed("tsv", value) == b"s\na\xffb\xc3\xa4\n"
         assert printed("vertical", value).endswith(b"s: a\\xffb\xc3\xa4\n")

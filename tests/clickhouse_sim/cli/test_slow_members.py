@@ -6,7 +6,7 @@ import pytest
 
 from clickhouse_sim.cli.actions import status, system_tables, writable
 from clickhouse_sim.cluster.cluster import Cluster
-from clickhouse_sim.inspector import znodes
+from clickhouse_sim.inspector.sources.session import with_session
 from clickhouse_sim.simulation.world.loop import run
 from clickhouse_sim.simulation.world.tape import Tape
 from coordinator.api import CoordinatorUnreachable
@@ -39,7 +39,7 @@ def read_100_znodes(monkeypatch, responses):
         "clickhouse_sim.inspector.sources.session.KazooCoordinator", lambda *_, **__: SlowCoordinator(responses)
     )
     monkeypatch.setattr(asyncio, "run", lambda main: run(main, Tape(1)))  # virtual time
-    return znodes.with_session("coordinator", work, 2, bounded=True)
+    return with_session("coordinator", work, 2, bounded=True)
 
 
 def test_a_long_read_is_not_a_silent_coordinator(monkeypatch):

@@ -71,8 +71,8 @@ def difference_between(real_observations, model_observations):
 
 @contextmanager
 def started(folder):
-    """Yield both systems. The model is strict."""
-    with replicas(folder, len(REPLICAS)) as servers, ThrowawayCluster(len(REPLICAS), strict=True) as model:
+    """Yield both systems."""
+    with replicas(folder, len(REPLICAS)) as servers, ThrowawayCluster(len(REPLICAS)) as model:
         real_ports = {server.name: server.http_port for server in servers}
         yield Systems(real_ports, {name: urlsplit(url).port for name, url in model.urls.items()})
 

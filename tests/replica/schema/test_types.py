@@ -9,6 +9,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from clickhouse_sim.sql.query.sources import GivenSource
+from clickhouse_sim.sql.references import TableName
+from clickhouse_sim.sql.select import parse_select
 from replica.api.commands import ColumnDefinition
 from replica.api.errors import (
     ArgumentOutOfBound,
@@ -27,7 +30,7 @@ from replica.api.errors import (
     UnknownType,
     ValueIsOutOfRangeOfDataType,
 )
-from replica.schema import Column, TableSchema, conform, parse_type, readable
+from replica.schema import Column, TableSchema, conform, parse_type
 
 CANONICAL = {
     "Decimal(9,2)": "Decimal(9, 2)",
@@ -111,33 +114,33 @@ def conformed(values: pa.Array, text: str) -> pa.Table:
 
 
 def shown(text: str, spelled: str) -> object:
-    """What SELECT has of a value that a text spells."""
+    """Return the stored value that a text spells, as the SQL engine prints it."""
     block = conformed(pa.array([spelled.encode()], pa.large_binary()), text)
-    (value,) = readable(block, TableSchema((Column("c", parse_type(text)),)))["c"].to_pylist()
-    return value
+    source = GivenSource({TableName("default", "t"): (block, TableSchema((Column("c", parse_type(text)),)))})
+    return parse_select("SELECT toString(c) FROM t").result(source).answer().rows[0][0]
 
 
 @pytest.mark.parametrize(
     ("text", "spelled", "value"),
     [
-        ("Int256", "-57896044618658097711785492504343953926634992332820282019728792003956564819968", None),
-        ("Array(UInt8)", "[1, 2,3]", [1, 2, 3]),
-        ("Array(String)", r"['a\'b', '\x41', '']", ["a'b", "A", ""]),
-        ("Array(Array(Nullable(UInt8)))", "[[1,NULL],[]]", [[1, None], []]),
-        ("Tuple(UInt8, String)", "(1,'a')", {"1": 1, "2": "a"}),
-        ("Tuple(a UInt8)", "(1,)", {"a": 1}),
-        ("Map(String, UInt8)", "{'k':1}", [("k", 1)]),
+        ("Int256", "-57896044618658097711785492504343953926634992332820282019728792003956564819968", str(-(2**255))),
+        ("Array(UInt8)", "[1, 2,3]", "[1,2,3]"),
+        ("Array(String)", r"['a\'b', '\x41', '']", r"['a\'b','A','']"),
+        ("Array(Array(Nullable(UInt8)))", "[[1,NULL],[]]", "[[1,NULL],[]]"),
+        ("Tuple(UInt8, String)", "(1,'a')", "(1,'a')"),
+        ("Tuple(a UInt8)", "(1,)", "(1)"),
+        ("Map(String, UInt8)", "{'k':1}", "{'k':1}"),
         ("Nullable(Tuple(UInt8, String))", "NULL", None),
         ("Enum8('a' = 1, 'b' = 2)", "2", "b"),
         ("IPv6", "1.2.3.4", "::ffff:1.2.3.4"),
         ("Decimal(9, 2)", "-1.999", "-1.99"),
         ("Time", "-100:00:01", "-100:00:01"),
         ("Time64(3)", "45296.5", "refused"),
-        ("DateTime64(3)", "2024-02-29T12:34:56.7891Z", "2024-02-29 12:34:56.789000"),
-        ("DateTime64(3, 'Europe/Berlin')", "2024-07-01 12:00:00", "2024-07-01 12:00:00"),
+        ("DateTime64(3)", "2024-02-29T12:34:56.7891Z", "2024-02-29 12:34:56.789"),
+        ("DateTime64(3, 'Europe/Berlin')", "2024-07-01 12:00:00", "2024-07-01 12:00:00.000"),
         ("DateTime64(9)", "2024-02-29 00:00:00.123456789", "2024-02-29 00:00:00.123456789"),
-        ("FixedString(3)", "ab", "ab\0"),
-        ("BFloat16", "1.01", 1.0078125),
+        ("FixedString(3)", "ab", "ab"),
+        ("BFloat16", "1.01", "1.0078125"),
     ],
 )
 def test_text_becomes_a_value(text: str, spelled: str, value: object) -> None:
@@ -145,10 +148,7 @@ def test_text_becomes_a_value(text: str, spelled: str, value: object) -> None:
         with pytest.raises(CannotParseText):
             shown(text, spelled)
         return
-    found = shown(text, spelled)
-    if value is None and text == "Int256":
-        value = spelled
-    assert (str(found) if isinstance(value, str) else found) == value
+    assert shown(text, spelled) == value
 
 
 @pytest.mark.parametrize(

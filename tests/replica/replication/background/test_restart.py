@@ -113,7 +113,7 @@ async def test_a_queue_is_built_anew_under_every_session(r1: IdleReplica) -> Non
 async def test_the_clone_comes_before_the_queue_is_loaded(cluster: Cluster, r1: IdleReplica) -> None:
     await r1.session.create(f"{MINE}/parts/0_0_0_0")
     async with idle_replica(cluster, "r2") as r2:
-        await restart._activate(r2.state, r2.session, HOST, "me")
+        await restart._activate(r2.state, r2.session, HOST, "me", move_parts=None)
         assert [each.new_part_name for each in r2.state.queue] == ["0_0_0_0"]
 
 
@@ -144,7 +144,7 @@ async def test_the_oldest_insert_is_told_anew_if_it_was_told(r1: IdleReplica, be
 
 async def test_between_two_sessions_the_table_is_read_only_and_says_why(cluster: Cluster) -> None:
     async with idle_replica(cluster, "r1", operation_timeout_seconds=0.4) as r1:
-        running = asyncio.create_task(keep_active(r1.state, HOST, "me"))
+        running = asyncio.create_task(keep_active(r1.state, HOST, "me", move_parts=None))
         await eventually(lambda: not r1.state.is_readonly)
         assert r1.state.readonly_reason == ""
         cluster.loses = lambda label: True
@@ -165,7 +165,7 @@ async def test_between_two_sessions_the_table_is_read_only_and_says_why(cluster:
 async def test_a_replica_that_cannot_become_active_says_why(cluster: Cluster, r1: IdleReplica) -> None:
     other = await cluster.session()
     await other.create(f"{MINE}/is_active", b"another", ephemeral=True)
-    running = asyncio.create_task(keep_active(r1.state, HOST, "me"))
+    running = asyncio.create_task(keep_active(r1.state, HOST, "me", move_parts=None))
     await eventually(lambda: "already active" in r1.state.readonly_reason)
     running.cancel()
 
