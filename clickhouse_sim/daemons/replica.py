@@ -153,8 +153,7 @@ async def _serve(options: ReplicaOptions) -> None:
     endpoint = QueryEndpoint(server, host, port, secret)
     service = _service(options, server, endpoint, port, injector)
     endpoint.accept_queries(service.servers, cli_profile(options.configured))
-    task_profile = replace(service.profile, strict=False)  # the initiator of a task has checked it
-    server.ddl_queue.start(DispatchedStatements(service.servers, task_profile))
+    server.ddl_queue.start(DispatchedStatements(service.servers, service.profile))
     running = asyncio.create_task(server.run())
     started = asyncio.create_task(_wait_until_ready(server))
     stopping = asyncio.create_task(told_to_stop.wait())

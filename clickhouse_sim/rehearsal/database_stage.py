@@ -37,7 +37,6 @@ from replica.cluster.database.metadata import digest_of, metadata_text
 from replica.cluster.database.worker import DatabaseWorker
 from replica.cluster.database.znodes import DATABASE_MARK
 from replica.cluster.ddl_queue.entry import DdlEntry
-from replica.definition.metadata.settings import ServerSettings
 from replica.server.service.catalog import Catalog
 from replica.server.service.server import ServerConfig
 from replica.storage.parts.file_names import table_folder
@@ -104,7 +103,7 @@ class DatabaseStage(SimulatedCluster):
 
     def config(self, name: str) -> ServerConfig:
         definition = self.machines[name].definition
-        return _Config(name, definition.shard_name, settings=ServerSettings(), replica=definition.replica_name)
+        return _Config(name, definition.shard_name, replica=definition.replica_name)
 
     async def replay(self, machine: Machine) -> dict[str, str]:
         """Return the tables that the log gives a replica up to its log_ptr."""

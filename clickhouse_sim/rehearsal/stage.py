@@ -25,7 +25,6 @@ from coordinator.api import Session as CoordinatorSession
 from coordinator.core.tree import Tree
 from replica.api import commands
 from replica.api.errors import ClickHouseError
-from replica.definition.metadata.settings import ServerSettings
 from replica.protocol.part_name import PartName
 from replica.replication.state.replicated import TableState
 from replica.server.service.catalog import Catalog
@@ -63,7 +62,6 @@ class Stage(SimulatedCluster):
             table,
             incident.paths,
             recording=recording,
-            settings=ServerSettings(),
             query_engine=ViewEngine(),
             database=database,
         )
