@@ -11,6 +11,7 @@ from clickhouse_sim.cluster.errors import ClusterError
 from clickhouse_sim.cluster.folder import Link, Ready
 from clickhouse_sim.cluster.runtime import Condition, MemberState
 from clickhouse_sim.cluster.settings import Settings
+from coordinator.primitives.addresses import split_address
 
 _ANSWER_SECONDS = 2.0
 
@@ -65,9 +66,8 @@ class ElsewhereRuntime:
 
 
 def accepts_connections(address: str) -> bool:
-    host, _, port = address.rpartition(":")
     try:
-        socket.create_connection((host, int(port)), timeout=_ANSWER_SECONDS).close()
+        socket.create_connection(split_address(address), timeout=_ANSWER_SECONDS).close()
     except OSError:
         return False
     return True

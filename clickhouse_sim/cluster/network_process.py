@@ -19,6 +19,7 @@ from pathlib import Path
 from clickhouse_sim.cluster.errors import ClusterError
 from clickhouse_sim.cluster.folder import NETWORK, ClusterFolder, Link, link_between, write_ready
 from clickhouse_sim.cluster.settings import LOOPBACK, Settings
+from coordinator.primitives.addresses import split_address
 
 _ANSWER_SECONDS = 10.0
 _CHUNK_BYTES = 1 << 18
@@ -36,7 +37,7 @@ class Network:
 
     def __init__(self, settings: Settings, cuts: Iterable[Link]) -> None:
         self._replicas = settings.replica_names
-        self._coordinators = {_parted(server): member for server, member in settings.coordinators.items()}
+        self._coordinators = {split_address(server): member for server, member in settings.coordinators.items()}
         self._cuts = frozenset(cuts)
         self._changed = asyncio.Event()
 
@@ -96,7 +97,7 @@ async def _wanted(reader: asyncio.StreamReader) -> tuple[str, int]:
     try:
         request = await reader.readuntil(b"\r\n\r\n")
         method, address, _ = request.partition(b"\r\n")[0].decode().split(" ")
-        host, port = _parted(address)
+        host, port = split_address(address)
     except (ValueError, OSError, asyncio.IncompleteReadError, asyncio.LimitOverrunError):
         raise Refused("400 CONNECT HOST:PORT is expected") from None
     if method != "CONNECT":
@@ -109,12 +110,6 @@ async def _connected(host: str, port: int) -> tuple[asyncio.StreamReader, asynci
         return await asyncio.open_connection(host, port)
     except OSError as problem:
         raise Refused(f"502 {problem.strerror or 'nobody there'}") from None
-
-
-def _parted(address: str) -> tuple[str, int]:
-    """Host and port; IPv6 comes with brackets or without."""
-    host, _, port = address.rpartition(":")
-    return host.strip("[]"), int(port)
 
 
 async def _serve(folder: ClusterFolder) -> None:
@@ -139,9 +134,8 @@ async def listening(served: _Served) -> str:
 
 def cut_in(endpoint: str, links: Iterable[Link]) -> None:
     """Have the network at this endpoint cut exactly these links. Raises ClusterError when it does not answer."""
-    host, _, port = endpoint.rpartition(":")
     try:
-        with socket.create_connection((host, int(port)), timeout=_ANSWER_SECONDS) as connection:
+        with socket.create_connection(split_address(endpoint), timeout=_ANSWER_SECONDS) as connection:
             connection.sendall(json.dumps([*links]).encode() + b"\n")
             done = connection.recv(1) == _DONE
     except OSError:

@@ -20,6 +20,7 @@ from clickhouse_sim.cluster.member_command import service_arguments
 from clickhouse_sim.cluster.processes import ProcessId, spawn
 from clickhouse_sim.cluster.runtime import Condition, MemberState
 from clickhouse_sim.cluster.settings import COORDINATOR, Settings
+from coordinator.primitives.addresses import split_address
 
 _POLL_SECONDS = 0.02
 _FOLLOW_SECONDS = 0.2
@@ -254,4 +255,4 @@ def _environment() -> dict[str, str]:
 
 
 def _ports(address: str) -> list[int]:
-    return [int(server.rpartition(":")[2]) for server in address.split(",")]
+    return [split_address(server).port for server in address.split(",")]

@@ -7,6 +7,7 @@ from dataclasses import MISSING, asdict, dataclass, field, fields
 from enum import StrEnum
 from typing import Any
 
+from coordinator.primitives.addresses import split_address
 from replica.protocol.topology import Topology
 from replica.storage.parts import versioned_json
 
@@ -159,5 +160,8 @@ def _check_value(key: str, value: Any) -> None:
 
 
 def _is_address(value: object) -> bool:
-    host, _, port = str(value).rpartition(":")
-    return bool(host) and port.isdecimal() and int(port) < 65536
+    try:
+        split_address(str(value))
+    except ValueError:
+        return False
+    return True

@@ -15,6 +15,7 @@ from pathlib import Path
 from clickhouse_sim.cluster.client_ports import free_ports
 from clickhouse_sim.cluster.errors import ClusterError
 from clickhouse_sim.cluster.settings import LOOPBACK
+from coordinator.primitives.addresses import split_address
 
 JARS = Path("/usr/share/java")
 ANSWER_SECONDS = 5.0
@@ -89,9 +90,8 @@ def server_command(folder: Path) -> list[str]:
 
 def answers(address: str) -> bool:
     """Whether a server takes questions at `host:port`; it may still look for the others."""
-    host, _, port = address.rpartition(":")
     try:
-        with socket.create_connection((host, int(port)), timeout=ANSWER_SECONDS) as connection:
+        with socket.create_connection(split_address(address), timeout=ANSWER_SECONDS) as connection:
             connection.sendall(b"ruok")
             return connection.recv(4) == b"imok"
     except OSError:

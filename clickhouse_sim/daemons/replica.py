@@ -35,6 +35,7 @@ from clickhouse_sim.sql.server_zone import use_server_zone
 from clickhouse_sim.sql.servers import Member
 from clickhouse_sim.sql.view_select import ViewEngine
 from coordinator.clients.kazoo_client import KazooCoordinator
+from coordinator.primitives.addresses import split_address
 from replica.api.errors import ClickHouseError, CorruptedData, UnknownFormatVersion
 from replica.definition.metadata.settings import ServerSettings
 from replica.definition.sql_engine.engine import ENGINE
@@ -147,7 +148,7 @@ async def _serve(options: ReplicaOptions) -> None:
         options.settings,
         names=options.names,
         topology=lambda: topology,
-        native_port=int(native.address.rpartition(":")[2]),
+        native_port=split_address(native.address).port,
     )
     server = Server(environment, config)
     endpoint = QueryEndpoint(server, host, port, secret)

@@ -15,7 +15,6 @@ from clickhouse_sim.inspector.diagnosis.databases.database_remedies import not_r
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity
 from clickhouse_sim.inspector.diagnosis.remedies.steps import Action, Step
-from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.model.database_servers import DatabaseServer, have_parts, may_have_rows
 from clickhouse_sim.inspector.model.ddl import Database, DatabaseReplica
 from clickhouse_sim.inspector.sources.snapshot import Node, Row, name_of
@@ -30,6 +29,7 @@ from coordinator.api import CoordinationError
 from replica.api import commands
 from replica.api.errors import ClickHouseError, NotImplementedInModel
 from replica.cluster.database.definition import DatabaseSettings, database_znodes
+from replica.protocol.plurals import listed
 
 ASSUMPTIONS = (
     "The queues of the tables work and their parts are intact; `chsim check` reports on them.",

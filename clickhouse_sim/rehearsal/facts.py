@@ -5,9 +5,9 @@ from __future__ import annotations
 from dataclasses import dataclass
 from enum import StrEnum
 
-from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.model.table import Table
 from clickhouse_sim.inspector.sources.discovery import sql_name
+from replica.protocol.plurals import listed
 from replica.protocol.quoting import string_literal
 from replica.storage.parts.file_names import escape_for_file_name
 

@@ -8,7 +8,7 @@ from dataclasses import replace
 
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.diagnosis.remedies.steps import Action, Step
-from clickhouse_sim.inspector.diagnosis.wording import listed, mutation_label
+from clickhouse_sim.inspector.diagnosis.wording import mutation_label
 from clickhouse_sim.inspector.model.entries import decode_part
 from clickhouse_sim.inspector.sources.discovery import is_below, sql_name
 from clickhouse_sim.rehearsal.facts import Fact, Unknown
@@ -21,6 +21,7 @@ from clickhouse_sim.sql.session import Session
 from replica.api import commands
 from replica.api.errors import MetadataMismatch
 from replica.protocol.part_name import PartName
+from replica.protocol.plurals import listed
 from replica.storage.parts.file_names import DETACHED, MERGE_PREFIX
 
 _DETACHED_OR_LOST = (

@@ -8,13 +8,13 @@ from dataclasses import dataclass
 from itertools import chain
 
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
-from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.sources.capture import Detail, capture
 from clickhouse_sim.inspector.sources.system_tables import COLUMNS, server_report
 from clickhouse_sim.rehearsal.stage import Stage
 from clickhouse_sim.simulation.harness.cluster import SimulatedCluster
 from clickhouse_sim.simulation.world.clock import EPOCH
 from coordinator.api import Session
+from replica.protocol.plurals import listed
 from replica.storage.parts.file_names import DETACHED
 
 

@@ -24,7 +24,6 @@ from clickhouse_sim.inspector.diagnosis.remedies.steps import Action, Step
 from clickhouse_sim.inspector.diagnosis.remedies.stops import STOP_KINDS
 from clickhouse_sim.inspector.diagnosis.waits.explanations import explained_causes
 from clickhouse_sim.inspector.diagnosis.waits.waits import Waits
-from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.model.entries import DecodedEntry, decode_part
 from clickhouse_sim.inspector.model.shards import has_pinned_parts, unfinished_moves
 from clickhouse_sim.rehearsal.blocks import inserts_with_reused_numbers
@@ -43,6 +42,7 @@ from coordinator.api import CoordinationError
 from replica.api.errors import ClickHouseError, NotImplementedInModel
 from replica.protocol.log_entry import EntryType
 from replica.protocol.part_name import PartName
+from replica.protocol.plurals import listed
 from replica.protocol.znodes import checked_replica_name, checked_table_path
 
 # Merges and cleanup change these in any run.

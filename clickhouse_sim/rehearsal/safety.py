@@ -14,7 +14,6 @@ from dataclasses import dataclass, field, replace
 
 from clickhouse_sim.inspector.diagnosis.remedies.steps import Action, Step
 from clickhouse_sim.inspector.diagnosis.waits.waits import Waits
-from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.model.database_servers import may_replicate_ddl
 from clickhouse_sim.inspector.model.table import Table
 from clickhouse_sim.rehearsal.blocks import inserts_with_reused_numbers
@@ -24,6 +23,7 @@ from clickhouse_sim.sql.session import Session
 from clickhouse_sim.sql.statements import Question, Statement, parse_script
 from replica.api import commands
 from replica.api.errors import ClickHouseError
+from replica.protocol.plurals import listed
 from replica.protocol.quoting import string_literal
 
 _OUTSIDE_CAUSES = ("disk-full", "permission-denied", "source-unreachable", "zookeeper-unreachable")

@@ -19,6 +19,7 @@ from pathlib import Path
 from coordinator.core.processor import Ended, Peer, Processor, Transaction
 from coordinator.core.sessions import PASSWORD_LENGTH
 from coordinator.core.watches import Notification
+from coordinator.primitives.addresses import split_address
 from coordinator.primitives.shielded import shielded
 from coordinator.service.connection import Connection
 from coordinator.service.journal import Journal, Recovered
@@ -84,9 +85,9 @@ class CoordinatorServer:
         self._journal = Journal(self._folder, self._release, self._fail)
         try:
             self._processor = self._recovered_processor()
-            host, _, port = self.address.rpartition(":")
+            host, port = split_address(self.address)
             self._listener = await loop.create_server(
-                lambda: Connection(self), host.strip("[]"), int(port), backlog=_BACKLOG, start_serving=False
+                lambda: Connection(self), host, port, backlog=_BACKLOG, start_serving=False
             )
             self._journal.start(self._processor.zxid)
         except BaseException:

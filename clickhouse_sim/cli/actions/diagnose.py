@@ -20,7 +20,7 @@ from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity, exit_code
 from clickhouse_sim.inspector.diagnosis.remedies.cautions import caution
 from clickhouse_sim.inspector.diagnosis.waits.explanations import Explanation, Question
-from clickhouse_sim.inspector.diagnosis.wording import entry_count, listed
+from clickhouse_sim.inspector.diagnosis.wording import entry_count
 from clickhouse_sim.inspector.model.copies import Catalog
 from clickhouse_sim.inspector.model.decoding import decode_tables
 from clickhouse_sim.inspector.model.entries import decode_part
@@ -31,7 +31,7 @@ from clickhouse_sim.inspector.sources.capture import Detail
 from clickhouse_sim.inspector.sources.selection import only_selected
 from clickhouse_sim.inspector.sources.snapshot import Snapshot, Structure
 from clickhouse_sim.inspector.sources.snapshot_file import save, snapshot_lines
-from replica.protocol.plurals import counted
+from replica.protocol.plurals import counted, listed
 
 
 def write_snapshot(table: str | None, output: Path, origin: Origin) -> None:

@@ -20,7 +20,6 @@ import click
 from clickhouse_sim.cli.output.messages import reporting_if_slow
 from clickhouse_sim.cluster.cluster import Cluster
 from clickhouse_sim.cluster.folder import ClusterFolder
-from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.errors import InvalidSource
 from clickhouse_sim.inspector.model.servers import selected_states
 from clickhouse_sim.inspector.model.table import Table
@@ -29,6 +28,7 @@ from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport, Snapsho
 from clickhouse_sim.inspector.sources.source import LiveSource, OnlyServersRespond, RecordedSource, Source
 from replica.api.errors import ClickHouseError, UnknownTable
 from replica.protocol.part_name import PartName
+from replica.protocol.plurals import listed
 from replica.storage.parts.stored_names import given_name, stored_path
 
 _SERVERS_AT_ONCE = 16

@@ -14,7 +14,6 @@ from clickhouse_sim.cli.output.rehearsals import headline, print_database_rehear
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.diagnosis.findings import Finding
 from clickhouse_sim.inspector.diagnosis.remedies.steps import Action, Step
-from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.model.ddl import Database
 from clickhouse_sim.inspector.model.table import Table
 from clickhouse_sim.inspector.sources.capture import Detail
@@ -26,6 +25,7 @@ from clickhouse_sim.sql.script import split_script
 from clickhouse_sim.sql.session import Session
 from clickhouse_sim.sql.statements import parse_script
 from replica.api.errors import ClickHouseError, NotImplementedInModel, UnknownTable
+from replica.protocol.plurals import listed
 
 
 @dataclass(frozen=True, slots=True)

@@ -23,6 +23,7 @@ from replica.api.errors import (
     TableIsReadOnly,
     UnknownStatusOfInsert,
 )
+from replica.protocol.plurals import listed
 
 _POLL_SECONDS = 0.1
 _SLACK_SECONDS = 15.0
@@ -160,9 +161,4 @@ def _by_reason(tables: list[_ReadonlyTable]) -> str:
     names: defaultdict[str, list[str]] = defaultdict(list)
     for table in tables:
         names[table.reason].append(table.name)
-    return "; ".join(f"{_listed(group)}: {reason}" for reason, group in names.items())
-
-
-def _listed(tables: list[str]) -> str:
-    named, others = ", ".join(tables[:_NAMED_TABLES]), len(tables) - _NAMED_TABLES
-    return f"{named} and {others} more" if others > 0 else named
+    return "; ".join(f"{listed(group, _NAMED_TABLES)}: {reason}" for reason, group in names.items())

@@ -18,10 +18,10 @@ from clickhouse_sim.cli.output.messages import narrate
 from clickhouse_sim.cli.output.render import Renderer
 from clickhouse_sim.cli.output.values import clickhouse_text
 from clickhouse_sim.inspector import znodes
-from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.sources.readers import Reader
 from clickhouse_sim.inspector.sources.snapshot import is_path, parent_of
 from coordinator.api import NoNode, SessionLost, Stat, Watch, WatchOutcome
+from replica.protocol.plurals import listed
 
 _STAT_COLUMNS = (
     "version",

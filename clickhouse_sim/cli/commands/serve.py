@@ -10,6 +10,7 @@ import click
 
 from clickhouse_sim.cli.commands.options import FiniteRange, configured_names
 from clickhouse_sim.cli.commands.zookeeper_address import ZooKeeperAddress
+from coordinator.primitives.addresses import split_address
 
 if TYPE_CHECKING:
     from replica.protocol.topology import Topology
@@ -27,10 +28,11 @@ class Address(click.ParamType[tuple[str, int]]):
     ) -> tuple[str, int]:
         if isinstance(value, tuple):
             return value
-        host, _, port = value.rpartition(":")
-        if not host or not port.isdecimal() or int(port) > 65535:
-            self.fail(f"{value!r} is not host:port, as in 127.0.0.1:2181", param, context)
-        return host, int(port)
+        try:
+            host, port = split_address(value)
+        except ValueError as problem:
+            self.fail(str(problem), param, context)
+        return f"[{host}]" if ":" in host else host, port
 
 
 class _ServerSetting(click.ParamType[tuple[str, str]]):

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import click
 
+from coordinator.primitives.addresses import split_address
+
 
 class ZooKeeperAddress(click.ParamType[str]):
     """`host:port[,host:port...][/chroot]`, in one spelling: without spaces, and without a `/` at the end."""
@@ -21,9 +23,11 @@ class ZooKeeperAddress(click.ParamType[str]):
         if self._default_port:
             servers = [each if ":" in each.rpartition("]")[2] else f"{each}:{self._default_port}" for each in servers]
         for server in servers:
-            host, _, port = server.rpartition(":")
-            if not host or not port.isdecimal() or not 0 < int(port) < 65536:
-                self.fail(f"{server!r} is not host:port, as in 127.0.0.1:2181", param, context)
+            try:
+                if not split_address(server).port:
+                    self.fail(f"{server!r} is not host:port: no server listens on port 0", param, context)
+            except ValueError as problem:
+                self.fail(str(problem), param, context)
         if slash and not is_valid_path(slash + chroot):
             self.fail(f"{slash + chroot!r} is not a valid znode path", param, context)
         return ",".join(servers) + slash + chroot

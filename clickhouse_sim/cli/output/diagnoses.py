@@ -16,8 +16,9 @@ from clickhouse_sim.cli.output.screen import write
 from clickhouse_sim.inspector.diagnosis.findings import Finding
 from clickhouse_sim.inspector.diagnosis.remedies.cautions import caution
 from clickhouse_sim.inspector.diagnosis.waits.explanations import Explanation
-from clickhouse_sim.inspector.diagnosis.wording import duration, listed
+from clickhouse_sim.inspector.diagnosis.wording import duration
 from clickhouse_sim.terminal.escaping import printable
+from replica.protocol.plurals import listed
 
 _EXAMPLES = 3
 _INDENT = 13

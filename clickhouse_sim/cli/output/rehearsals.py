@@ -10,13 +10,12 @@ from dataclasses import asdict, replace
 from clickhouse_sim.cli.output.screen import write
 from clickhouse_sim.inspector.diagnosis.remedies.advice import step_text
 from clickhouse_sim.inspector.diagnosis.remedies.steps import Step
-from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.rehearsal.database import DatabaseReport, DatabaseRun
 from clickhouse_sim.rehearsal.outcome import Range
 from clickhouse_sim.rehearsal.rehearsal import Report, Run, Verdict
 from clickhouse_sim.rehearsal.safety import Safety
 from clickhouse_sim.terminal.escaping import printable, printable_json
-from replica.protocol.plurals import counted
+from replica.protocol.plurals import counted, listed
 
 _RANGES_SHOWN = 10
 # With these, the report of safe steps has at most 15 lines.

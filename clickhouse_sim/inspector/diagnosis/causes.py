@@ -7,11 +7,11 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 
-from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.model.entries import DecodedEntry
 from clickhouse_sim.inspector.model.table import Replica, ServerState, Table
 from replica.protocol.log_entry import MERGE_TYPES
 from replica.protocol.part_name import PartName
+from replica.protocol.plurals import listed
 
 STUCK_AFTER_SECONDS = 300.0
 """The default of max_replica_delay_for_distributed_queries."""

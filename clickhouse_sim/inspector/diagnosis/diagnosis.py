@@ -34,13 +34,13 @@ from clickhouse_sim.inspector.diagnosis.replicas import replica_checks, table_ch
 from clickhouse_sim.inspector.diagnosis.root_causes import folded
 from clickhouse_sim.inspector.diagnosis.waits.explanations import Explanation, Question, explain, gated
 from clickhouse_sim.inspector.diagnosis.waits.waits import Waits
-from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.model.absence import explain_absences
 from clickhouse_sim.inspector.model.ddl import decode_databases, decode_queues
 from clickhouse_sim.inspector.model.decoding import decode_tables
 from clickhouse_sim.inspector.model.servers import selected_states
 from clickhouse_sim.inspector.model.shards import send_queues, unfinished_moves
 from clickhouse_sim.inspector.sources.snapshot import Snapshot
+from replica.protocol.plurals import listed
 
 _CHECKS = (
     table_checks.structure,

@@ -10,7 +10,7 @@ from clickhouse_sim.inspector.diagnosis.causes import MERGE_PATIENCE, Verdict
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity
 from clickhouse_sim.inspector.diagnosis.remedies.advice import Advice, advice
 from clickhouse_sim.inspector.diagnosis.waits.explanations import Explanation, Question
-from clickhouse_sim.inspector.diagnosis.wording import duration, listed
+from clickhouse_sim.inspector.diagnosis.wording import duration
 from clickhouse_sim.inspector.model.shards import Move, SendQueue
 from clickhouse_sim.inspector.model.table import Table
 from clickhouse_sim.inspector.sources.discovery import TableName
@@ -18,7 +18,7 @@ from clickhouse_sim.inspector.sources.snapshot import Snapshot
 from clickhouse_sim.inspector.sources.targets import distributed_target
 from replica.protocol.part_move import MoveState, PartMove
 from replica.protocol.part_name import PartName
-from replica.protocol.plurals import counted
+from replica.protocol.plurals import counted, listed
 from replica.protocol.quoting import abbreviated
 
 _VERDICTS = {Severity.UNKNOWN: Verdict.UNKNOWN, None: Verdict.WAITING}

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-
 from clickhouse_sim.inspector.model.entries import DecodedEntry
 from clickhouse_sim.inspector.model.table import Mutation
 from replica.protocol.quoting import abbreviated
@@ -21,14 +19,6 @@ def mutation_label(mutation: Mutation) -> str:
     if commands.startswith("(") and commands.endswith(")"):
         commands = commands[1:-1]
     return f"{mutation.id} ({abbreviated(commands, 80)})"
-
-
-def listed(things: Iterable[object], most: int = 3) -> str:
-    """Return `a`, `a and b` or `a, b, c and 7 more`."""
-    names = list(map(str, things))
-    if len(names) > most + 1:
-        names[most:] = [f"{len(names) - most:,} more"]
-    return " and ".join(filter(None, [", ".join(names[:-1]), *names[-1:]]))
 
 
 def entry_count(count: int) -> str:

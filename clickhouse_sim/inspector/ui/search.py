@@ -8,13 +8,13 @@ from typing import NamedTuple
 
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.diagnosis.remedies.cautions import caution
-from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.sources.snapshot import Row
 from clickhouse_sim.inspector.ui.ddl_views import ddl_logs, log_name
 from clickhouse_sim.inspector.ui.harm import Harm, pending
 from clickhouse_sim.inspector.ui.lists import ROWS, matcher, paged
 from clickhouse_sim.inspector.ui.views import replica_state, wait_texts
 from replica.protocol.part_name import PartName
+from replica.protocol.plurals import listed
 
 _EXAMPLES = 8
 

@@ -12,6 +12,7 @@ from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.query.sources import SYSTEM
 from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.sql.servers import Member, Servers
+from coordinator.primitives.addresses import split_address
 from replica.api.commands import ListClusters
 from replica.protocol.quoting import string_literal
 
@@ -98,8 +99,8 @@ def clusters_select(servers: Servers) -> str:
     local, members = servers.local().name, {each.name: each for each in servers.members()}
     with servers.connect(servers.local()) as replica:
         clusters = replica.execute(ListClusters())
-    addresses = {name: member.native().rpartition(":") for name, member in members.items()}
-    native = {name: (host.strip("[]"), int(port or 0)) for name, (host, _, port) in addresses.items()}
+    addresses = {name: member.native() for name, member in members.items()}
+    native = {name: split_address(address) if address else ("", 0) for name, address in addresses.items()}
     rows = [
         (
             *(cluster["name"], shard_number, shard.weight, int(shard.internal_replication), number),

@@ -14,12 +14,13 @@ from clickhouse_sim.inspector.diagnosis.databases.database_remedies import remed
 from clickhouse_sim.inspector.diagnosis.databases.ddl_problems import Problem, behind_it, task_label, unreadable
 from clickhouse_sim.inspector.diagnosis.findings import Severity
 from clickhouse_sim.inspector.diagnosis.recovery.restores import database_steps
-from clickhouse_sim.inspector.diagnosis.wording import duration, listed
+from clickhouse_sim.inspector.diagnosis.wording import duration
 from clickhouse_sim.inspector.model.database_servers import DatabaseServer, may_have_rows
 from clickhouse_sim.inspector.model.ddl import Database, DatabaseReplica, Task
 from clickhouse_sim.inspector.sources.discovery import sql_name
 from clickhouse_sim.inspector.sources.snapshot import Snapshot
 from clickhouse_sim.inspector.sources.system_tables import SET_ASIDE
+from replica.protocol.plurals import listed
 from replica.protocol.quoting import abbreviated
 
 _INACTIVE = "database-replica-inactive"

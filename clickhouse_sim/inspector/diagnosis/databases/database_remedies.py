@@ -6,9 +6,9 @@ import re
 
 from clickhouse_sim.access.redaction import HIDDEN
 from clickhouse_sim.inspector.diagnosis.remedies.advice import Sql
-from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.model.database_servers import DatabaseServer
 from clickhouse_sim.inspector.model.ddl import Database, DatabaseReplica, Task
+from replica.protocol.plurals import listed
 from replica.protocol.quoting import backquote_if_needed, string_literal
 
 _CREATES_OR_REMOVES = re.compile(r"(CREATE|ATTACH|DROP|DETACH) ")

@@ -13,10 +13,11 @@ from collections.abc import Iterator
 from clickhouse_sim.access.redaction import HIDDEN
 from clickhouse_sim.inspector.diagnosis.databases.ddl_problems import Problem, behind_it, task_label, unreadable
 from clickhouse_sim.inspector.diagnosis.findings import Severity
-from clickhouse_sim.inspector.diagnosis.wording import duration, listed
+from clickhouse_sim.inspector.diagnosis.wording import duration
 from clickhouse_sim.inspector.model.ddl import DdlQueue, Status, Task
 from clickhouse_sim.inspector.model.hosts import report_of
 from clickhouse_sim.inspector.sources.snapshot import Snapshot
+from replica.protocol.plurals import listed
 from replica.protocol.quoting import abbreviated
 
 _TASK_LIFETIME = 7 * 86400  # the default of task_max_lifetime; expired tasks stay until the next statement

@@ -11,8 +11,8 @@ from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity
 from clickhouse_sim.inspector.diagnosis.remedies.advice import Advice, advice
 from clickhouse_sim.inspector.diagnosis.waits.explanations import Explanation, Question, explain
 from clickhouse_sim.inspector.diagnosis.waits.waits import Waits
-from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.model.ddl import DdlLog, Task
+from replica.protocol.plurals import listed
 from replica.protocol.quoting import abbreviated
 
 _NO_WAITS = ("unreadable", "database-tables-set-aside", "database-shards-differ")

@@ -9,12 +9,12 @@ from itertools import combinations
 
 from clickhouse_sim.inspector.diagnosis.definitions.definition_checks import copy_finding, listed_hosts
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity
-from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.model.copies import Catalog, Copy, Member
 from clickhouse_sim.inspector.model.database_servers import replicated_databases
 from clickhouse_sim.inspector.model.definitions import columns
 from clickhouse_sim.inspector.model.hosts import table_names
 from clickhouse_sim.inspector.sources.discovery import TableName
+from replica.protocol.plurals import listed
 
 REPLICATION_ON = "internal-replication-on"
 

@@ -16,7 +16,6 @@ from clickhouse_sim.inspector.diagnosis.definitions.row_counts import has_parts_
 from clickhouse_sim.inspector.diagnosis.recovery.rebuilds import in_replicated_database
 from clickhouse_sim.inspector.diagnosis.remedies.remedy_values import is_recent_release
 from clickhouse_sim.inspector.diagnosis.remedies.steps import Action, Step
-from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.model.copies import (
     NEW_SUFFIX,
     OLD_SUFFIX,
@@ -30,6 +29,7 @@ from clickhouse_sim.inspector.model.hosts import labels, macros, replica_name, r
 from clickhouse_sim.inspector.model.table import Replica
 from clickhouse_sim.inspector.sources.discovery import is_below, sql_name
 from clickhouse_sim.inspector.sources.system_tables import PART_HASH
+from replica.protocol.plurals import listed
 from replica.protocol.quoting import backquote_if_needed, string_literal
 from replica.storage.parts.file_names import escape_for_file_name
 

@@ -11,12 +11,12 @@ from clickhouse_sim.inspector.diagnosis.definitions.row_counts import READ_SECON
 from clickhouse_sim.inspector.diagnosis.facts.server_reasons import unix_time
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity
 from clickhouse_sim.inspector.diagnosis.remedies.advice import advice
-from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.model.copies import Catalog, Copy
 from clickhouse_sim.inspector.model.database_servers import replicated_databases
 from clickhouse_sim.inspector.model.ddl import Database, DdlLog
 from clickhouse_sim.inspector.model.definitions import normalized, properties, signature
 from clickhouse_sim.inspector.sources.discovery import TableName
+from replica.protocol.plurals import listed
 from replica.protocol.quoting import abbreviated
 
 _STATEMENT_SECONDS = 10.0  # for a statement that began after the DDL queue was read

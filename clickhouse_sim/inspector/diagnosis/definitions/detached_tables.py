@@ -12,13 +12,13 @@ from collections.abc import Iterator
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity
 from clickhouse_sim.inspector.diagnosis.remedies.advice import advice
 from clickhouse_sim.inspector.diagnosis.remedies.steps import Action, Step
-from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.model.copies import is_of_conversion
 from clickhouse_sim.inspector.model.database_servers import replicated_databases
 from clickhouse_sim.inspector.model.hosts import Layout, labels, responding
 from clickhouse_sim.inspector.model.table import Replica, Table
 from clickhouse_sim.inspector.sources.discovery import TableName, is_named, sql_name
 from clickhouse_sim.inspector.sources.snapshot import ServerReport, Snapshot
+from replica.protocol.plurals import listed
 
 _KIND = "table-detached-everywhere"
 

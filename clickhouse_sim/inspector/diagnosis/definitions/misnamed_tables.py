@@ -14,11 +14,10 @@ from itertools import permutations
 from clickhouse_sim.inspector.diagnosis.definitions.definition_checks import copy_finding
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity, Symptom
 from clickhouse_sim.inspector.diagnosis.remedies.steps import Action, Step
-from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.model.copies import NEW_SUFFIX, Catalog, Copy, is_inner, is_of_conversion
 from clickhouse_sim.inspector.model.database_servers import replicated_databases
 from clickhouse_sim.inspector.sources.discovery import TableName, sql_name
-from replica.protocol.plurals import counted
+from replica.protocol.plurals import counted, listed
 
 NAMES_DIFFER = "table-names-differ"
 

@@ -6,11 +6,10 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
 from clickhouse_sim.inspector.diagnosis.definitions.conversions import Group
-from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.model.copies import Copy, ShardTable
 from clickhouse_sim.inspector.model.hosts import macros
 from clickhouse_sim.inspector.sources.discovery import TableName
-from replica.protocol.plurals import counted
+from replica.protocol.plurals import counted, listed
 
 
 @dataclass(frozen=True, slots=True)

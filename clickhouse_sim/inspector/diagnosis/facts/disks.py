@@ -8,11 +8,11 @@ from collections.abc import Container, Iterable
 
 from clickhouse_sim.inspector.diagnosis.causes import Cause, Verdict
 from clickhouse_sim.inspector.diagnosis.facts.rebuilt_queue import RebuiltQueue
-from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.model.entries import decode_part
 from clickhouse_sim.inspector.model.table import Replica, ServerState, Table
 from clickhouse_sim.inspector.sources.snapshot import Row
 from replica.protocol.part_name import PartName
+from replica.protocol.plurals import listed
 
 UNEXPECTED_PARTS = "doesn't look like the set of parts in ZooKeeper"
 _UNEXPECTED_ROWS = re.compile(r"unexpected parts with ([0-9]{1,20}) rows")

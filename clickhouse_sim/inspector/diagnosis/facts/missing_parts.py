@@ -8,10 +8,11 @@ from dataclasses import replace
 from clickhouse_sim.inspector.diagnosis.causes import Cause, Verdict
 from clickhouse_sim.inspector.diagnosis.facts.disks import Disk
 from clickhouse_sim.inspector.diagnosis.facts.rebuilt_queue import RebuiltQueue, with_full_range
-from clickhouse_sim.inspector.diagnosis.wording import label, listed
+from clickhouse_sim.inspector.diagnosis.wording import label
 from clickhouse_sim.inspector.model.entries import DecodedEntry
 from clickhouse_sim.inspector.model.table import Replica, Table
 from replica.protocol.part_name import PartName
+from replica.protocol.plurals import listed
 
 
 def blocks_in(parts: Iterable[PartName]) -> int:

@@ -17,11 +17,11 @@ from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity, findi
 from clickhouse_sim.inspector.diagnosis.remedies.advice import Sql
 from clickhouse_sim.inspector.diagnosis.waits.mutation_errors import converted_column
 from clickhouse_sim.inspector.diagnosis.waits.waits import Waits
-from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.model.definitions import arguments
 from clickhouse_sim.inspector.model.table import Mutation, Replica, ServerState, Table
 from clickhouse_sim.inspector.sources.secrets import unescaped
 from clickhouse_sim.inspector.sources.targets import NAME
+from replica.protocol.plurals import listed
 from replica.protocol.quoting import backquote_if_needed
 
 _COLUMN = re.compile(r"^`((?:[^`\\]|\\.)*)` ([^\t\n]+)", re.MULTILINE)

@@ -21,13 +21,13 @@ from clickhouse_sim.inspector.diagnosis.remedies.advice import advice
 from clickhouse_sim.inspector.diagnosis.remedies.side_tables import SideTable
 from clickhouse_sim.inspector.diagnosis.remedies.steps import Action, Step, renaming
 from clickhouse_sim.inspector.diagnosis.waits.waits import Waits
-from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.model.entries import decode_detached, decode_part, outermost
 from clickhouse_sim.inspector.model.table import Replica, Table
 from clickhouse_sim.inspector.sources.discovery import TableName, is_named, sql_name
 from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport, Snapshot
 from replica.protocol.part_name import PartName
 from replica.protocol.part_set import PartSet
+from replica.protocol.plurals import listed
 from replica.protocol.quoting import string_literal
 
 _KIND = "rows-detached"

@@ -11,8 +11,8 @@ from clickhouse_sim.inspector.diagnosis.facts.disks import absent_cause
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity, finding
 from clickhouse_sim.inspector.diagnosis.recovery.rollbacks import find_rollback, rollback_finding
 from clickhouse_sim.inspector.diagnosis.waits.waits import Waits
-from clickhouse_sim.inspector.diagnosis.wording import listed
 from replica.protocol.part_name import PartName
+from replica.protocol.plurals import listed
 
 
 def registration(waits: Waits) -> Iterator[Finding]:

@@ -17,13 +17,13 @@ from clickhouse_sim.inspector.diagnosis.remedies.remedy_values import (
     missing_part_values,
 )
 from clickhouse_sim.inspector.diagnosis.waits.waits import Waits
-from clickhouse_sim.inspector.diagnosis.wording import duration, listed
+from clickhouse_sim.inspector.diagnosis.wording import duration
 from clickhouse_sim.inspector.model.table import Replica, Table
 from clickhouse_sim.inspector.sources.snapshot import name_of
 from replica.api.errors import ChecksumDoesntMatch, ClickHouseError
 from replica.protocol.log_entry import MERGE_TYPES
 from replica.protocol.part_name import PartName
-from replica.protocol.plurals import counted
+from replica.protocol.plurals import counted, listed
 from replica.storage.parts.checksums import PartHeader, compare
 
 _LIMITS = {

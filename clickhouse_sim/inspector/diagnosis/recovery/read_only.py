@@ -14,8 +14,8 @@ from clickhouse_sim.inspector.diagnosis.recovery.rebuilds import rebuild_values
 from clickhouse_sim.inspector.diagnosis.recovery.rollbacks import OUTDATED, find_rollback, rollback_values
 from clickhouse_sim.inspector.diagnosis.recovery.wrong_macros import MISMATCH, mismatch_of
 from clickhouse_sim.inspector.diagnosis.remedies.gate import Gate
-from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.model.table import Replica, ServerState, Table
+from replica.protocol.plurals import listed
 
 _REASONS = {
     "structure-mismatch": "structure in ZooKeeper is different from local|metadata in ZooKeeper differs",

@@ -16,7 +16,6 @@ from clickhouse_sim.inspector.diagnosis.findings import Disaster, Finding, Sever
 from clickhouse_sim.inspector.diagnosis.remedies.advice import Advice, advice
 from clickhouse_sim.inspector.diagnosis.remedies.remedy_values import has_log_gap, is_recent_release
 from clickhouse_sim.inspector.diagnosis.remedies.steps import Action, Step
-from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.model.copies import predates_plain_tables
 from clickhouse_sim.inspector.model.database_servers import replicated_databases
 from clickhouse_sim.inspector.model.ddl import Database, DatabaseReplica
@@ -25,6 +24,7 @@ from clickhouse_sim.inspector.model.table import Replica, Table
 from clickhouse_sim.inspector.sources.discovery import TableName, sql_name
 from clickhouse_sim.inspector.sources.snapshot import Node, Row, ServerReport, Snapshot, Structure
 from clickhouse_sim.inspector.sources.targets import STRING
+from replica.protocol.plurals import listed
 from replica.protocol.quoting import backquote_if_needed, string_literal
 
 _TABLE_ENGINE = re.compile(rf"( ENGINE = Replicated\w*MergeTree\()({STRING}), ({STRING})")

@@ -22,7 +22,6 @@ from clickhouse_sim.inspector.diagnosis.remedies.restore_order import (
     restore_values,
 )
 from clickhouse_sim.inspector.diagnosis.remedies.steps import Action, Step
-from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.model.database_servers import may_replicate_ddl
 from clickhouse_sim.inspector.model.ddl import Database, DatabaseReplica
 from clickhouse_sim.inspector.model.hosts import responding
@@ -30,6 +29,7 @@ from clickhouse_sim.inspector.model.servers import selected_states
 from clickhouse_sim.inspector.model.table import ServerState, Table
 from clickhouse_sim.inspector.sources.discovery import is_below, sql_name
 from clickhouse_sim.inspector.sources.snapshot import Snapshot, Structure
+from replica.protocol.plurals import listed
 from replica.protocol.quoting import backquote_if_needed
 from replica.storage.parts.file_names import escape_for_file_name
 

@@ -25,13 +25,12 @@ from clickhouse_sim.inspector.diagnosis.remedies.restore_order import (
     restore_values,
 )
 from clickhouse_sim.inspector.diagnosis.remedies.steps import Action, Step
-from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.model.hosts import labels
 from clickhouse_sim.inspector.model.ownership import is_taken_by_mistake
 from clickhouse_sim.inspector.model.table import Replica, ServerState, Table
 from clickhouse_sim.inspector.sources.discovery import sql_name
 from replica.protocol.part_name import PartName
-from replica.protocol.plurals import counted
+from replica.protocol.plurals import counted, listed
 
 OUTDATED = "znodes-outdated"
 

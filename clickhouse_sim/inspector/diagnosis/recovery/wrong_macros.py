@@ -13,13 +13,13 @@ from itertools import starmap
 
 from clickhouse_sim.inspector.diagnosis.findings import Disaster, Finding, Severity
 from clickhouse_sim.inspector.diagnosis.remedies.advice import Sql, advice
-from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.model.ddl import Database
 from clickhouse_sim.inspector.model.hosts import macros
 from clickhouse_sim.inspector.model.ownership import definition_on, is_owner, is_taken_by_mistake, macros_for
 from clickhouse_sim.inspector.model.table import Replica, Table
 from clickhouse_sim.inspector.sources.discovery import TableName, sql_name
 from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport, Snapshot, name_of
+from replica.protocol.plurals import listed
 
 MISMATCH = "macro-mismatch"
 

@@ -34,12 +34,12 @@ from typing import Any, NamedTuple
 from clickhouse_sim.inspector.diagnosis.remedies.gate import Review
 from clickhouse_sim.inspector.diagnosis.remedies.remedy_values import TABLE_VALUES
 from clickhouse_sim.inspector.diagnosis.remedies.steps import Action, Alternative, Step
-from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.model.database_servers import may_replicate_ddl
 from clickhouse_sim.inspector.model.table import Table
 from clickhouse_sim.inspector.sources.discovery import TableName, sql_name
 from replica.api import commands
 from replica.protocol.part_name import PartName
+from replica.protocol.plurals import listed
 from replica.protocol.quoting import string_literal
 
 Values = Mapping[str, object]

@@ -18,9 +18,8 @@ from clickhouse_sim.inspector.diagnosis.facts.inventory import Inventory
 from clickhouse_sim.inspector.diagnosis.facts.parts import Part, newest
 from clickhouse_sim.inspector.diagnosis.remedies.effects import Harm, Run, UnknownEffect, is_inert
 from clickhouse_sim.inspector.diagnosis.remedies.steps import Step
-from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.model.ddl import Database
-from replica.protocol.plurals import counted
+from replica.protocol.plurals import counted, listed
 
 # For each harm, the fact under which it is none, and the risk.
 _HARMS = {

@@ -10,7 +10,6 @@ from operator import attrgetter
 from clickhouse_sim.inspector.diagnosis.facts.missing_parts import blocks_in, may_be_dropped
 from clickhouse_sim.inspector.diagnosis.facts.rebuilt_queue import RebuiltQueue, with_full_range
 from clickhouse_sim.inspector.diagnosis.remedies.steps import Action, Step
-from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.model.copies import is_inner
 from clickhouse_sim.inspector.model.database_servers import may_replicate_ddl
 from clickhouse_sim.inspector.model.hosts import labels
@@ -20,6 +19,7 @@ from clickhouse_sim.inspector.sources.discovery import sql_name
 from clickhouse_sim.inspector.sources.snapshot import name_of
 from replica.protocol.part_name import PartName
 from replica.protocol.part_set import PartSet
+from replica.protocol.plurals import listed
 from replica.protocol.quoting import string_literal
 
 # What ClickHouse creates directly below a table's path (StorageReplicatedMergeTree.cpp), except zero-copy locks.

@@ -19,12 +19,11 @@ from clickhouse_sim.inspector.diagnosis.remedies.gate import Gate
 from clickhouse_sim.inspector.diagnosis.remedies.remedy_values import dropping_znodes
 from clickhouse_sim.inspector.diagnosis.remedies.side_tables import SideTable
 from clickhouse_sim.inspector.diagnosis.remedies.steps import Action, Step, renaming
-from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.model.hosts import Layout, labels, responding, table_names
 from clickhouse_sim.inspector.model.table import Replica, ServerState, Table
 from clickhouse_sim.inspector.sources.discovery import sql_name
 from clickhouse_sim.inspector.sources.snapshot import Snapshot
-from replica.protocol.plurals import counted
+from replica.protocol.plurals import counted, listed
 from replica.protocol.quoting import string_literal
 
 Naming = Callable[[ServerState], str]

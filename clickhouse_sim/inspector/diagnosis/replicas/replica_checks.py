@@ -12,9 +12,10 @@ from clickhouse_sim.inspector.diagnosis.recovery.wrong_macros import MISMATCH
 from clickhouse_sim.inspector.diagnosis.remedies.remedy_values import has_log_gap, log_end
 from clickhouse_sim.inspector.diagnosis.waits.explanations import cause_advice, explained_causes, sentence
 from clickhouse_sim.inspector.diagnosis.waits.waits import Waits
-from clickhouse_sim.inspector.diagnosis.wording import duration, entry_count, listed
+from clickhouse_sim.inspector.diagnosis.wording import duration, entry_count
 from clickhouse_sim.inspector.model.table import Replica
 from replica.protocol.log_entry import INSERT_TYPES
+from replica.protocol.plurals import listed
 
 # Other checks report these once, instead of once for each queue that they block.
 _REPORTED_ELSEWHERE = (

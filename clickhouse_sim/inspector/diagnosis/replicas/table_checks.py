@@ -10,10 +10,11 @@ from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity, findi
 from clickhouse_sim.inspector.diagnosis.waits.explanations import sentence
 from clickhouse_sim.inspector.diagnosis.waits.mutations import lock_cause
 from clickhouse_sim.inspector.diagnosis.waits.waits import Waits
-from clickhouse_sim.inspector.diagnosis.wording import duration, listed
+from clickhouse_sim.inspector.diagnosis.wording import duration
 from clickhouse_sim.inspector.model.table import Replica, Table
 from clickhouse_sim.inspector.sources.capture import ID_DIRECTORIES
 from replica.protocol.part_name import PartName
+from replica.protocol.plurals import listed
 
 # Well above what cleanup leaves with the default settings of any release.
 _MOST_CHILDREN = {"log": 20_000, "mutations": 1000, **dict.fromkeys(ID_DIRECTORIES, 100_000)}

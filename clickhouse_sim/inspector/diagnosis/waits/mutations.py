@@ -21,13 +21,13 @@ from clickhouse_sim.inspector.diagnosis.waits.mutation_errors import (
     trial,
     type_values,
 )
-from clickhouse_sim.inspector.diagnosis.wording import duration, listed, mutation_label
+from clickhouse_sim.inspector.diagnosis.wording import duration, mutation_label
 from clickhouse_sim.inspector.model.entries import DecodedEntry
 from clickhouse_sim.inspector.model.shards import has_pinned_parts
 from clickhouse_sim.inspector.model.table import Lock, Mutation, Replica, Table
 from replica.protocol.log_entry import MERGE_TYPES, LogEntry
 from replica.protocol.part_name import PartName
-from replica.protocol.plurals import counted
+from replica.protocol.plurals import counted, listed
 
 _NAMED = 3
 _LONGEST_BACKOFF = 300  # the default of max_postpone_time_for_failed_mutations_ms, in seconds

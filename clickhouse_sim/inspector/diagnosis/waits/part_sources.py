@@ -11,11 +11,12 @@ from clickhouse_sim.inspector.diagnosis.facts.disks import Disk, absent_cause
 from clickhouse_sim.inspector.diagnosis.facts.missing_parts import dropped_cause, from_sources, reattaching
 from clickhouse_sim.inspector.diagnosis.facts.rebuilt_queue import RebuiltQueue
 from clickhouse_sim.inspector.diagnosis.facts.server_reasons import STUCK_TRIES, lacks_source
-from clickhouse_sim.inspector.diagnosis.wording import label, listed
+from clickhouse_sim.inspector.diagnosis.wording import label
 from clickhouse_sim.inspector.model.entries import DecodedEntry
 from clickhouse_sim.inspector.model.table import Replica, Table
 from replica.protocol.log_entry import MERGE_TYPES, LogEntry
 from replica.protocol.part_name import PartName
+from replica.protocol.plurals import listed
 
 DATA_IS_MISSING = (
     *("part-lost", "part-on-inactive-replica", "part-on-no-disk"),

@@ -32,10 +32,11 @@ from clickhouse_sim.inspector.diagnosis.waits.mutation_errors import converted_c
 from clickhouse_sim.inspector.diagnosis.waits.mutations import MutationProgress, with_mutations
 from clickhouse_sim.inspector.diagnosis.waits.part_sources import DATA_IS_MISSING, PartSources
 from clickhouse_sim.inspector.diagnosis.waits.zero_copy import ZeroCopyLocks
-from clickhouse_sim.inspector.diagnosis.wording import duration, label, listed
+from clickhouse_sim.inspector.diagnosis.wording import duration, label
 from clickhouse_sim.inspector.model.entries import DecodedEntry
 from clickhouse_sim.inspector.model.table import Mutation, Replica, Table
 from replica.protocol.log_entry import INSERT_TYPES, MERGE_TYPES, EntryType, LogEntry
+from replica.protocol.plurals import listed
 
 _MAX_DEPTH = 60
 # These hold up all entries of the types on a replica, even if its server reports them for only one.

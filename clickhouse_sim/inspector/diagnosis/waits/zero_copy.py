@@ -14,12 +14,12 @@ from dataclasses import dataclass
 from clickhouse_sim.inspector.diagnosis.causes import MERGE_PATIENCE, Cause, Follow, Verdict, stuck_if
 from clickhouse_sim.inspector.diagnosis.facts.server_reasons import lacks_source
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity, finding
-from clickhouse_sim.inspector.diagnosis.wording import duration, label, listed
+from clickhouse_sim.inspector.diagnosis.wording import duration, label
 from clickhouse_sim.inspector.model.entries import DecodedEntry
 from clickhouse_sim.inspector.model.table import Replica, Table
 from clickhouse_sim.inspector.sources.snapshot import Node, child_of, name_of
 from replica.protocol.log_entry import MERGE_TYPES
-from replica.protocol.plurals import counted
+from replica.protocol.plurals import counted, listed
 
 _EXCLUSIVE = "part_exclusive_lock"
 _POSTPONED = "to execute it and will fetch after"
