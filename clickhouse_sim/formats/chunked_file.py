@@ -9,6 +9,7 @@ from typing import IO, Any, BinaryIO
 from replica.api.errors import ClickHouseError
 
 CHUNK_BYTES = 2**18
+_ARRIVING_BYTES = 2**20
 
 
 def as_file(chunks: Iterable[bytes]) -> BinaryIO:
@@ -18,6 +19,13 @@ def as_file(chunks: Iterable[bytes]) -> BinaryIO:
 
 def chunks_of(file: IO[bytes]) -> Iterator[bytes]:
     while chunk := file.read(CHUNK_BYTES):
+        yield chunk
+
+
+def arriving_chunks(file: BinaryIO) -> Iterator[bytes]:
+    """Yield the bytes as they become available, without waiting for a slow pipe to fill a chunk."""
+    read = getattr(file, "read1", file.read)
+    while chunk := read(_ARRIVING_BYTES):
         yield chunk
 
 

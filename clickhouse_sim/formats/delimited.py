@@ -10,9 +10,9 @@ from typing import BinaryIO
 
 from clickhouse_sim.formats.batch import Batch, Records
 from clickhouse_sim.formats.column_names import Target, positional_name
-from clickhouse_sim.formats.dialects import CSV_DIALECTS, MAX_RECORD_BYTES, TSV, Dialect, is_utf8
+from clickhouse_sim.formats.dialects import CSV_DIALECTS, MAX_RECORD_BYTES, TSV, Dialect
 from clickhouse_sim.formats.separators import DECIMAL_COMMA, THOUSANDS_POINT, has_number, point_warning
-from clickhouse_sim.formats.streams import as_utf8, prepended
+from clickhouse_sim.formats.streams import prepended
 from replica.api.errors import CannotParseText
 from replica.protocol.plurals import counted
 from replica.protocol.quoting import abbreviated
@@ -20,13 +20,10 @@ from replica.schema import DataType, Kind
 
 HEAD_BYTES = 1 << 20
 HEAD_LINES = 30
+NOT_TEXT = "the file is not text: check its compression, --input-format and --encoding"
 _TEXT = (Kind.STRING, Kind.FIXED_STRING)
 _NO_HEADER = " If the file has no header, use --no-header."
 _QUOTES_IN_TSV = "Quotes in TSV are part of the value. If they enclose fields, use --input-format csv."
-_NOT_UTF8 = (
-    "The file is not UTF-8: values keep their bytes, and column names are read as Windows-1252. "
-    "If it is text, save it as UTF-8."
-)
 
 
 @dataclass(frozen=True)
@@ -55,11 +52,10 @@ class Lines(Batch):
 def delimited_batches(
     source: BinaryIO, target: Target, block_rows: int, *, is_csv: bool, header: bool | None, null_texts: Sequence[str]
 ) -> Iterator[Lines]:
-    """Yield the rows. If `header` is None, the first line is a header only if it names all columns.
+    """Yield the rows of UTF-8 text. If `header` is None, the first line is a header only if it names all columns.
 
     Raises NoSuchColumnInTable, and CannotParseText for wrong quoting, after the rows before it.
     """
-    source = as_utf8(source)
     head = source.read(HEAD_BYTES)
     if not head and header is not None:
         raise CannotParseText("the file is empty" + (": a header line is required" if header else ""))
@@ -78,7 +74,7 @@ def delimited_batches(
     records, count = Records(prepended(head, source), dialect.records, block_rows, MAX_RECORD_BYTES), 0
     for rows in records:
         rows = _with_nulls(_without_blanks(rows, layout, target), layout, target, null_texts)
-        _warn_about_text(rows, dialect, target)
+        _warn_about_quotes(rows, dialect, target)
         _warn_about_points(rows, layout, target)
         count += len(rows)
         yield replace(layout, rows=rows)
@@ -116,16 +112,11 @@ def _find_header(head: bytes, dialects: Sequence[Dialect], target: Target) -> tu
             break
     if found is None:
         if b"\0" in head:
-            raise CannotParseText("the file is not text: check its compression and --input-format")
+            raise CannotParseText(NOT_TEXT)
         if head.strip() and not _first_record(head.lstrip(), dialects[0]):
             raise CannotParseText(f"The header: {dialects[0].problem(head.lstrip())}.")
         raise target.no_match(_first_fields(head, dialects[0]), _NO_HEADER)
     dialect, names, start, end = found
-    if not is_utf8(head[start:end]):
-        unmatched = set(target.schema.names) - set(map(target.column_for, names))
-        if not all(name.isascii() for name in unmatched):  # another encoding might name them
-            raise CannotParseText("the header is not UTF-8: save the file as UTF-8")
-        target.warn(_NOT_UTF8)
     if title := head[:start].strip():
         target.warn(f"Skipped the text above the header: {abbreviated(title.decode('utf-8', 'replace'))!r}.")
     return dialect, names, head[end:].removeprefix(b"\r").removeprefix(b"\n")
@@ -195,12 +186,9 @@ def _with_nulls(rows: list[bytes], layout: Lines, target: Target, null_texts: Se
     return [rewritten(row) if mark.search(row) else row for row in rows]
 
 
-def _warn_about_text(rows: list[bytes], dialect: Dialect, target: Target) -> None:
-    data = b"\t".join([b"", *rows, b""])
-    if not dialect.is_csv and re.search(rb'\t"[^\t]*"\t', data):
+def _warn_about_quotes(rows: list[bytes], dialect: Dialect, target: Target) -> None:
+    if not dialect.is_csv and re.search(rb'\t"[^\t]*"\t', b"\t".join([b"", *rows, b""])):
         target.warn(_QUOTES_IN_TSV)
-    if not is_utf8(data):
-        target.warn(_NOT_UTF8)
 
 
 def _warn_about_points(rows: list[bytes], layout: Lines, target: Target) -> None:

@@ -14,14 +14,6 @@ MAX_RECORD_BYTES = 4 << 20
 _QUOTED = rb'"[^"]*+(?>""[^"]*+)*+"'
 
 
-def is_utf8(data: bytes) -> bool:
-    try:
-        data.decode()
-    except UnicodeDecodeError:
-        return False
-    return True
-
-
 @dataclass(frozen=True)
 class Dialect:
     """CSV with some delimiter or, unless `is_csv`, ClickHouse's TSV, which has backslash escapes and no quotes."""
@@ -70,9 +62,8 @@ class Dialect:
         return field[1:-1].replace(b'""', b'"') if field.startswith(b'"') else field
 
     def names(self, record: bytes) -> list[str]:
-        """Return the fields as text. A name must be Unicode, so one that is not UTF-8 is read as Windows-1252."""
-        encoding = "utf-8" if is_utf8(record) else "cp1252"
-        return [self.text(field).decode(encoding, "replace") for field in self.fields(record)]
+        """Return the fields as text."""
+        return [self.text(field).decode("utf-8", "replace") for field in self.fields(record)]
 
     def header(self, names: list[str]) -> bytes:
         quoted = ('"' + name.replace('"', '""') + '"' if self.is_csv else escape(name) for name in names)

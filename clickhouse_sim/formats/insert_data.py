@@ -15,7 +15,7 @@ from clickhouse_sim.formats.batch import Batch, Document, Warn
 from clickhouse_sim.formats.blocks import MAX_INSERT_BLOCK_SIZE
 from clickhouse_sim.formats.chunked_file import as_file
 from clickhouse_sim.formats.column_names import Target
-from clickhouse_sim.formats.files import Reading, file_batches
+from clickhouse_sim.formats.files import TEXT_FORMATS, Reading, file_batches
 from clickhouse_sim.formats.native.block import Block
 from clickhouse_sim.formats.native.plain_columns import is_plain, plain_rows
 from clickhouse_sim.formats.plain_data import computes_other_defaults, plain_chunks
@@ -24,6 +24,7 @@ from clickhouse_sim.formats.small_data import single_chunk
 from clickhouse_sim.formats.squashing import clickhouse_blocks
 from clickhouse_sim.formats.staging import Staging, connect_for
 from clickhouse_sim.formats.strict import strict_blocks
+from clickhouse_sim.formats.text import as_utf8
 from clickhouse_sim.formats.values import ValueRows, checked_values, split_values
 from replica.api.errors import IllegalColumn, NoSuchColumnInTable, SqlSyntaxError
 from replica.schema import TableSchema
@@ -187,11 +188,13 @@ def _is_queued(size: int, settings: Mapping[str, str]) -> bool:
 def _batches(source: BinaryIO, format: str, target: Target, settings: Mapping[str, str]) -> Iterator[Batch]:
     changes_format = any(name.startswith(("format_", "input_format_")) for name in settings)
     if format.lower() == "values":
-        if not (rows := list(split_values(source.read()))):
+        if not (rows := list(split_values(as_utf8(source).read()))):
             raise SqlSyntaxError("VALUES needs a row of values, such as (1, 'a')")
         yield ValueRows("Values", rows, target.schema.names)
     elif format.lower() in _FILE_FORMATS and not changes_format:
         name, header = _FILE_FORMATS[format.lower()]
+        if name in TEXT_FORMATS:
+            source = as_utf8(source)
         yield from file_batches(source, name, target, Reading(MAX_INSERT_BLOCK_SIZE, name, header))
     else:
         yield Document(format, source.read())

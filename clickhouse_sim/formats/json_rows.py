@@ -12,7 +12,6 @@ from typing import BinaryIO
 from clickhouse_sim.formats import lines
 from clickhouse_sim.formats.batch import Batch, Records, split_by
 from clickhouse_sim.formats.column_names import Target
-from clickhouse_sim.formats.streams import as_utf8
 from replica.api.errors import CannotParseText
 
 _MAX_DEPTH = 64
@@ -50,7 +49,7 @@ class JsonRows(Batch):
 
 
 def json_batches(source: BinaryIO, target: Target, block_rows: int) -> Iterator[Batch]:
-    """Yield the rows. Raises CannotParseText for anything else, after the rows before it."""
+    """Yield the rows of UTF-8 text. Raises CannotParseText for anything else, after the rows before it."""
     for rows in json_records(source, block_rows):
         yield JsonRows("JSONEachRow", rows, target)
 
@@ -65,7 +64,7 @@ def json_records(source: BinaryIO, block_rows: int) -> Iterator[list[bytes]]:
             first, data = data.lstrip()[:1], data.lstrip().removeprefix(b"[")
         return split_by(rb"[\s,;]*+(%b)" % _OBJECT, data)
 
-    records, count = Records(as_utf8(source), split, block_rows, lines.MAX_LINE_LENGTH), 0
+    records, count = Records(source, split, block_rows, lines.MAX_LINE_LENGTH), 0
     for rows in records:
         count += len(rows)
         yield rows

@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import BinaryIO
 
 from clickhouse_sim.formats.lines import bounded_lines
-from clickhouse_sim.formats.streams import as_utf8
+from clickhouse_sim.formats.text import as_utf8
 
 
 def read_sql(source: BinaryIO) -> str:
-    """Accept UTF-8 and UTF-16. Raises CannotParseText and UnicodeDecodeError."""
+    """Return the text with Unix line endings. Raises UndecodableText, and CannotParseText for an oversized line."""
     return b"".join(bounded_lines(as_utf8(source))).decode().replace("\r\n", "\n")

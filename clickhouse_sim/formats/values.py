@@ -100,7 +100,7 @@ def split_values(data: bytes) -> Iterator[list[bytes]]:
     """Yield the text of each row's values. Raises SqlSyntaxError."""
     depth, number, value = 0, 1, bytearray()
     row: list[bytes] = []
-    for token in _TOKEN.finditer(data.removeprefix(b"\xef\xbb\xbf")):
+    for token in _TOKEN.finditer(data.removeprefix(b"\xef\xbb\xbf")):  # ClickHouse skips this mark in a request
         text = b" " if token["comment"] else token[0]
         if depth == 0:
             if text.strip() not in (b"", b"(", b",", b";"):

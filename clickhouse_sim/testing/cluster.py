@@ -28,6 +28,7 @@ from clickhouse_sim.endpoints.running_queries import RunningQueries
 from clickhouse_sim.endpoints.service import Service
 from clickhouse_sim.endpoints.tls import Tls, accepting
 from clickhouse_sim.formats.sql_text import read_sql
+from clickhouse_sim.formats.text import UndecodableText
 from clickhouse_sim.sql.context import CLI, Context, Profile, cli_profile, network_profile
 from clickhouse_sim.sql.ddl.functions import stored_functions
 from clickhouse_sim.sql.dispatch import Dispatcher
@@ -372,9 +373,9 @@ def _read_schema(paths: SchemaPaths) -> str | None:
         try:
             with open(path, "rb") as file:
                 texts.append(read_sql(file))
-        except (OSError, UnicodeDecodeError) as problem:
-            reason = problem.strerror if isinstance(problem, OSError) else "it is not UTF-8"
-            raise BadArguments(f"Cannot read the schema {str(path)[:200]!r}: {reason}. Name a file of SQL") from None
+        except (OSError, UndecodableText) as problem:
+            reason = f"{problem.strerror}. Name a file of SQL" if isinstance(problem, OSError) else problem.message
+            raise BadArguments(f"Cannot read the schema {str(path)[:200]!r}: {reason}") from None
     return "\n;\n".join(texts) if texts else None
 
 

@@ -16,6 +16,7 @@ from clickhouse_sim.cli.output.messages import narrate, row_count
 from clickhouse_sim.cli.output.render import Renderer
 from clickhouse_sim.formats.files import format_of
 from clickhouse_sim.formats.sql_text import read_sql
+from clickhouse_sim.formats.text import UndecodableText
 from clickhouse_sim.inspector.block_ids import BlockId, differences_from_clickhouse, ids_of_block
 from clickhouse_sim.inspector.sources.session import with_session
 from clickhouse_sim.sql.inserted_table import parse_inserted_table
@@ -132,8 +133,8 @@ def _definition(ddl: Path) -> CreateTable:
     try:
         with ddl.open("rb") as source:
             return parse_inserted_table(read_sql(source))
-    except UnicodeDecodeError as problem:
-        raise click.UsageError(f"{ddl.name} is not UTF-8: {problem}") from None
+    except UndecodableText as problem:
+        raise click.UsageError(f"{ddl.name}: {problem.message}.") from None
     except ClickHouseError as error:
         raise type(error)(f"{ddl.name}: {error.message}") from None
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-from codecs import BOM_UTF8
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
@@ -13,6 +12,7 @@ from clickhouse_sim.cli.output.messages import narrate
 from clickhouse_sim.cli.output.render import Renderer
 from clickhouse_sim.cli.output.values import shown
 from clickhouse_sim.formats.lines import bounded_lines
+from clickhouse_sim.formats.text import as_utf8
 from clickhouse_sim.ingest.json_reasons import why_no_json
 from clickhouse_sim.ingest.partition_log.client import BrokerClient
 from clickhouse_sim.ingest.partition_log.messages import AckItem, AckStatus, PushItem, PushStatus
@@ -40,8 +40,7 @@ _NOTHING_TO_POP = (
 
 def push(url: str, queue: str, partition: str, source: Path, renderer: Renderer) -> None:
     """Push a file's lines and print each receipt. Raises CannotParseText before anything is sent."""
-    content = b"".join(bounded_lines(standard_input() if source == _STDIN else source.open("rb")))
-    lines = content.removeprefix(BOM_UTF8).split(b"\n")
+    lines = bounded_lines(as_utf8(standard_input() if source == _STDIN else source.open("rb")))
     messages = [_message(queue, partition, line, number) for number, line in enumerate(lines, 1) if line.strip()]
     with BrokerClient(url) as client, renderer.records() as print_record:
         for batch in _batches(messages):
@@ -112,7 +111,7 @@ def stats(url: str, renderer: Renderer) -> None:
 def _message(queue: str, partition: str, line: bytes, number: int) -> tuple[PushItem, int]:
     """Parse a line. Return the message and its size in a request."""
     try:
-        document = json.loads(line.decode("utf-8", "surrogateescape"), parse_float=kept_float)
+        document = json.loads(line.decode().removesuffix("\n"), parse_float=kept_float)
         if not isinstance(document, dict):
             raise ValueError("it is not a JSON object")
         check_fields("items[0]", document, _FIELDS)

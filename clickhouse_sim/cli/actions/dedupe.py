@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import sys
-from codecs import BOM_UTF8
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import asdict
@@ -13,6 +12,7 @@ from typing import Any, BinaryIO, NoReturn, cast
 
 from clickhouse_sim.cli.output.messages import narrate
 from clickhouse_sim.formats.lines import MAX_LINE_LENGTH, line_too_long
+from clickhouse_sim.formats.text import as_utf8
 from clickhouse_sim.ingest.gateway import DedupeError, DedupeGateway, FilterReason, SqliteIdentityLedger
 from clickhouse_sim.ingest.json_reasons import why_no_json
 from clickhouse_sim.terminal.interrupts import interrupt_deferred
@@ -39,7 +39,8 @@ def run_dedupe(
     without_identity = 0
     try:
         with _opened(source) as stream:
-            for lines in _arriving_lines(stream):
+            # A filter passes on the bytes of a String, which ClickHouse's JSON formats write unescaped.
+            for lines in _arriving_lines(as_utf8(stream, errors="surrogateescape")):
                 with interrupt_deferred():
                     with together():
                         passed, unidentified, problem = _filtered(lines, number, gateway)
@@ -99,7 +100,7 @@ def _filtered(
     passed, unidentified = [], []
     for number, line in enumerate(lines, start=first_number):
         try:
-            text = (line.removeprefix(BOM_UTF8) if number == 1 else line).strip()
+            text = line.strip()
             if text and (result := gateway.filter_with_result(_event(text, number))).accepted:
                 passed.append(line)
                 if result.reason is FilterReason.ACCEPTED_WITHOUT_IDENTITY:

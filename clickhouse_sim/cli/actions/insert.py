@@ -52,6 +52,7 @@ class FileInsert:
     options: InsertOptions
     header: bool
     null_texts: tuple[str, ...]
+    encoding: str | None
     spooled: Path | None = None  # a copy to read instead of `file`, if that is a pipe that was already consumed
 
     @property
@@ -62,7 +63,7 @@ class FileInsert:
     @property
     def reading(self) -> Reading:
         block_rows = self.block_rows or MAX_INSERT_BLOCK_SIZE
-        return Reading(block_rows, self.input_format, self.header, self.null_texts)
+        return Reading(block_rows, self.input_format, self.header, self.null_texts, self.encoding)
 
     def blocks(self, schema: TableSchema) -> Iterator[pa.Table]:
         """Read the file, reporting missing and skipped data on stderr."""

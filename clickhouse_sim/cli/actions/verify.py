@@ -18,6 +18,7 @@ from clickhouse_sim.cli.output.verify_progress import VerifyProgress
 from clickhouse_sim.cluster.errors import ClusterError
 from clickhouse_sim.cluster.processes import owner_only
 from clickhouse_sim.formats.sql_text import read_sql
+from clickhouse_sim.formats.text import UndecodableText
 from clickhouse_sim.terminal.escaping import printable
 from clickhouse_sim.terminal.interrupts import interrupted_once
 from clickhouse_sim.verify.backends.server.ownership.admission import clean_up
@@ -142,5 +143,5 @@ def _schema_text(path: Path | None) -> str:
     try:
         with path.open("rb") as file:
             return read_sql(file)
-    except UnicodeDecodeError as problem:
-        raise BadOptions(f"{path} is not UTF-8: {problem}") from None
+    except UndecodableText as problem:
+        raise BadOptions(f"{path}: {problem.message}") from None

@@ -43,6 +43,7 @@ def block_id(
     file: Path,
     ddl: Path,
     input_format: str | None,
+    encoding: str | None,
     block_rows: int | None,
     token: str,
     null_texts: tuple[str, ...],
@@ -81,6 +82,8 @@ def block_id(
     if str(file) == "-" and input_format is None:
         raise click.UsageError("Reading from stdin requires --input-format csv, tsv, parquet, jsonl or arrow.")
     options = InsertOptions(insert_deduplication_token=token)
-    request = FileInsert("", file, input_format, block_rows, options, header=not no_header, null_texts=null_texts)
+    request = FileInsert(
+        "", file, input_format, block_rows, options, header=not no_header, null_texts=null_texts, encoding=encoding
+    )
     check = None if address is None else Check(address, path, dict(macros))
     run_block_id(request, ddl, check, renderer)

@@ -47,6 +47,7 @@ def insert(
     table: str,
     file: Path,
     input_format: str | None,
+    encoding: str | None,
     replica: str | None,
     block_rows: int | None,
     token: str,
@@ -83,7 +84,9 @@ def insert(
     if not create and (order_by is not None or partition_by is not None):
         raise click.UsageError("--order-by and --partition-by describe a new table: add --create.")
     options = _insert_options(token, settings, folder)
-    request = FileInsert(table, file, input_format, block_rows, options, header=not no_header, null_texts=null_texts)
+    request = FileInsert(
+        table, file, input_format, block_rows, options, header=not no_header, null_texts=null_texts, encoding=encoding
+    )
     if create:
         from clickhouse_sim.cli.actions.create_from_file import ensure_table
 

@@ -168,6 +168,12 @@ _READING_OPTIONS = (
         help="Format of FILE. Default: from its extension. Required for stdin.",
     ),
     click.option(
+        "--encoding",
+        metavar="NAME",
+        help="CSV, TSV, JSON: encoding of a FILE without a byte order mark, such as cp1252, or binary to keep its "
+        "bytes. Default: utf-8.",
+    ),
+    click.option(
         "--block-rows", type=click.IntRange(min=1), help="Rows per block. Default: 1048449 (max_insert_block_size)."
     ),
     click.option(

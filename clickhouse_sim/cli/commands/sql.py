@@ -90,10 +90,11 @@ def _start_engine() -> None:
 
 def _read_statements(source: BinaryIO) -> str:
     from clickhouse_sim.formats.sql_text import read_sql
+    from clickhouse_sim.formats.text import UndecodableText
 
     if source.isatty():
         raise click.UsageError('No statement given. Example: chsim sql "SELECT 1"')
     try:
         return read_sql(source)
-    except UnicodeDecodeError as problem:
-        raise click.UsageError(f"The statements are not UTF-8: {problem}") from None
+    except UndecodableText as problem:
+        raise click.UsageError(f"Cannot read the statements: {problem.message}.") from None

@@ -5,7 +5,6 @@ Only names and types are checked here. The values pass through the same click pa
 
 from __future__ import annotations
 
-import codecs
 import difflib
 import keyword
 import os
@@ -17,6 +16,7 @@ from typing import Any
 import click
 
 from clickhouse_sim.cli.commands.options import Duration
+from clickhouse_sim.formats.text import UndecodableText, text_of
 
 _PYPROJECT = "pyproject.toml"
 _MAPPINGS = ("keys", "expect", "macros")
@@ -49,8 +49,8 @@ def read_config(path: Path, parameters: Sequence[click.Parameter]) -> dict[str, 
         return defaults_of(_section(path), parameters, path.parent)
     except tomllib.TOMLDecodeError as problem:
         raise click.UsageError(f"{path} is not valid TOML: {problem}.") from None
-    except UnicodeDecodeError:
-        raise click.UsageError(f"{path} is not UTF-8. Save it in that encoding.") from None
+    except UndecodableText as problem:
+        raise click.UsageError(f"{path}: {problem.message}.") from None
     except OSError as problem:
         raise click.UsageError(f"Cannot read {path}: {problem.strerror}.") from None
     except click.UsageError as problem:
@@ -82,7 +82,7 @@ def _has_section(path: Path) -> bool:
     """A broken pyproject.toml is an error only if it mentions the section."""
     try:
         tools = _document(path).get("tool")
-    except ValueError:
+    except (ValueError, UndecodableText):
         return b"tool.chsim" in path.read_bytes()
     except OSError:
         return False
@@ -90,9 +90,7 @@ def _has_section(path: Path) -> bool:
 
 
 def _document(path: Path) -> dict[str, Any]:
-    data = path.read_bytes()
-    is_wide = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))  # as PowerShell writes
-    return tomllib.loads(data.decode("utf-16" if is_wide else "utf-8-sig"))
+    return tomllib.loads(text_of(path.read_bytes()))
 
 
 def _section(path: Path) -> dict[str, Any]:

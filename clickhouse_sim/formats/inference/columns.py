@@ -17,14 +17,13 @@ from clickhouse_sim.formats.batch import Warn
 from clickhouse_sim.formats.column_names import Target, named_columns, positional_name
 from clickhouse_sim.formats.columnar import opened_columnar
 from clickhouse_sim.formats.delimited import Lines, delimited_batches
-from clickhouse_sim.formats.files import Reading, format_of
+from clickhouse_sim.formats.files import Reading, format_of, opened
 from clickhouse_sim.formats.inference.arrow_types import ArrowType
 from clickhouse_sim.formats.inference.header import header_names
 from clickhouse_sim.formats.inference.reasons import string_warnings
 from clickhouse_sim.formats.inference.text_types import InferredType, JsonNumber, field_types
 from clickhouse_sim.formats.json_rows import json_records
 from clickhouse_sim.formats.separators import DECIMAL_COMMA, THOUSANDS_COMMA, has_number, point_warning
-from clickhouse_sim.formats.streams import decompressed
 from replica.api.errors import BadArguments, CannotParseText, DuplicateColumn
 from replica.protocol.quoting import abbreviated
 from replica.schema import Column, TableSchema, parse_type
@@ -45,19 +44,19 @@ def infer_schema(path: Path, reading: Reading, warn: Warn) -> TableSchema:
     if format in ("csv", "tsv"):
         types = _delimited_types(path, reading, warn, is_csv=format == "csv")
     else:
-        with path.open("rb") as file:
+        with opened(path, reading) as file:
             if format == "jsonl":
-                types = _json_types(decompressed(file), warn)
+                types = _json_types(file, warn)
             else:
-                types = _columnar_types(decompressed(file), warn, is_parquet=format == "parquet")
+                types = _columnar_types(file, warn, is_parquet=format == "parquet")
     if not types:
         raise BadArguments("the file has no rows to infer columns from: add one, or create the table with chsim sql")
     return _schema(types)
 
 
 def _delimited_types(path: Path, reading: Reading, warn: Warn, *, is_csv: bool) -> dict[str, str]:
-    with path.open("rb") as file:
-        header = header_names(decompressed(file), warn, is_csv=is_csv, has_header=bool(reading.header))
+    with opened(path, reading) as file:
+        header = header_names(file, warn, is_csv=is_csv, has_header=bool(reading.header))
     if not header:
         return {}
     if values := [name for name in header if field_types(name)]:
@@ -66,10 +65,9 @@ def _delimited_types(path: Path, reading: Reading, warn: Warn, *, is_csv: bool) 
     as_text = Target(_schema(dict.fromkeys(names, "Nullable(String)")), lambda _: None, lambda _: None)
     columns: defaultdict[str, InferredType] = defaultdict(InferredType)
     has_decimal_comma = may_have_decimal_comma = False
-    with path.open("rb") as file:
-        source, nulls = decompressed(file), reading.null_texts
+    with opened(path, reading) as file:
         for lines in delimited_batches(
-            source, as_text, _BATCH_ROWS, is_csv=is_csv, header=reading.header, null_texts=nulls
+            file, as_text, _BATCH_ROWS, is_csv=is_csv, header=reading.header, null_texts=reading.null_texts
         ):
             _add_lines(lines, columns)
             has_decimal_comma = has_decimal_comma or has_number(DECIMAL_COMMA, lines.rows, lines.dialect)

@@ -9,10 +9,9 @@ from statistics import mode
 from typing import BinaryIO
 
 from clickhouse_sim.formats.batch import Warn
-from clickhouse_sim.formats.delimited import HEAD_BYTES, HEAD_LINES
+from clickhouse_sim.formats.delimited import HEAD_BYTES, HEAD_LINES, NOT_TEXT
 from clickhouse_sim.formats.dialects import CSV_DIALECTS, TSV, Dialect
 from clickhouse_sim.formats.inference.text_types import field_types, looks_typed
-from clickhouse_sim.formats.streams import as_utf8
 from replica.api.errors import CannotParseText
 
 _Rows = list[list[str]]
@@ -21,7 +20,7 @@ _YEAR = re.compile(r"(19|20)\d\d")
 
 def header_names(source: BinaryIO, warn: Warn, *, is_csv: bool, has_header: bool) -> list[str]:
     """Return the name of each field, "" if it has none, and no names for an empty file. Raises CannotParseText."""
-    head = as_utf8(source).read(HEAD_BYTES).lstrip(b"\r\n")
+    head = source.read(HEAD_BYTES).lstrip(b"\r\n")
     if not head.strip():
         return []
     dialects: Sequence[Dialect] = CSV_DIALECTS
@@ -30,7 +29,7 @@ def header_names(source: BinaryIO, warn: Warn, *, is_csv: bool, has_header: bool
     samples = [_sample(head, dialect, has_header) for dialect in dialects]
     rows = max(filter(_has_several_columns, samples), key=_regularity, default=samples[0])
     if has_header and b"\0" in head.splitlines()[0]:
-        raise CannotParseText("the file is not text: check its compression and --input-format")
+        raise CannotParseText(NOT_TEXT)
     if not rows and not dialects[0].records(head, True)[0]:
         raise CannotParseText(f"The first line: {dialects[0].problem(head)}.")
     if not rows:

@@ -7,6 +7,7 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any, Unpack, cast
 
+from clickhouse_sim.formats.text import UndecodableText, text_of
 from clickhouse_sim.ingest.gateway.errors import DedupeConfigError
 from clickhouse_sim.ingest.gateway.gateway import DedupeGateway
 from clickhouse_sim.ingest.gateway.options import FileOptions, Options
@@ -42,11 +43,13 @@ def load_dedupe_gateway_config_file(path: str | Path) -> FileOptions:
     A ledger path is relative to the file's directory. Raises DedupeConfigError with the file and field name.
     """
     try:
-        text = Path(path).read_text(encoding="utf-8")
+        text = text_of(Path(path).read_bytes())
         content = json.loads(text, object_pairs_hook=_once)
         options = _options(content)
     except OSError as problem:
         raise DedupeConfigError(f"Cannot read {path}: {problem.strerror}.") from None
+    except UndecodableText as problem:
+        raise DedupeConfigError(f"{path}: {problem.message}.") from None
     except DedupeConfigError as problem:
         raise DedupeConfigError(f"{path}: {problem}") from None
     except (ValueError, RecursionError) as problem:

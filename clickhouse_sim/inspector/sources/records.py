@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import codecs
 import csv
 import gzip
 import io
@@ -13,6 +12,7 @@ import zlib
 from collections.abc import Iterator
 from typing import Any
 
+from clickhouse_sim.formats.text import text_of
 from clickhouse_sim.inspector.sources.snapshot import Row
 from replica.protocol.quoting import unescape
 
@@ -22,12 +22,8 @@ _HEADER = re.compile(r"^(?!\s*[\[{])(?=.*\bpath\b)(?=.*\bvalue(_hex)?\b).*", re.
 
 def records(content: bytes) -> Iterator[Any]:
     """Yield the records. Bytes that are not UTF-8 become surrogates. Raises ValueError and CannotParseText."""
-    content = _decompressed(content)
-    if content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-        text = content.decode("utf-16")
-    else:
-        text = content.decode("utf-8-sig", "surrogateescape")
-    text = text.lstrip("\r\n ")
+    # An export of system.zookeeper has the binary values of znodes, such as checksums, unescaped.
+    text = text_of(_decompressed(content), errors="surrogateescape").lstrip("\r\n ")
     if not text:
         raise ValueError("the file is empty")
     return _json_records(text) if text.lstrip()[:1] in "[{" else _delimited_records(text)

@@ -13,9 +13,10 @@ import pyarrow as pa
 from clickhouse_sim.formats.batch import Batch
 from clickhouse_sim.formats.blocks import MAX_INSERT_BLOCK_SIZE
 from clickhouse_sim.formats.column_names import Target
-from clickhouse_sim.formats.files import Reading, file_batches, format_of
-from clickhouse_sim.formats.streams import as_utf8, decompressed
+from clickhouse_sim.formats.files import TEXT_FORMATS, Reading, file_batches, format_of
+from clickhouse_sim.formats.streams import decompressed
 from clickhouse_sim.formats.strict import strict_blocks
+from clickhouse_sim.formats.text import as_utf8
 from replica.api.errors import BadArguments, CannotParseText, ClickHouseError, NoSuchColumnInTable
 from replica.schema import TableSchema
 
@@ -54,8 +55,9 @@ def read_expected(path: Path, table: TableSchema) -> tuple[pa.Table, TableSchema
     """
     format = file_format(path)
     with path.open("rb") as source:
-        data = decompressed(source).read()
-    if not as_utf8(io.BytesIO(data)).read().strip():
+        content = decompressed(source)
+        data = (as_utf8(content) if format in TEXT_FORMATS else content).read()
+    if not data.strip():
         return table.stored.arrow_schema.empty_table(), table.stored
     try:
         return _parsed(data, format, table, _READING)

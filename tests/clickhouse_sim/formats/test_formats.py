@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import csv
 import datetime
+import gzip
 import io
 import json
 from pathlib import Path
@@ -22,7 +23,7 @@ from replica.api.commands import ColumnDefinition
 from replica.api.errors import ClickHouseError
 from replica.schema import TableSchema
 
-pytestmark = [pytest.mark.slow, pytest.mark.filterwarnings("ignore:Kept rows", "ignore:The file is not UTF-8")]
+pytestmark = [pytest.mark.slow, pytest.mark.filterwarnings("ignore:Kept rows")]
 
 
 def schema(*columns: str) -> TableSchema:
@@ -112,11 +113,33 @@ def test_without_a_header_the_columns_are_the_tables(tmp_path: Path) -> None:
     assert rows(path, schema("a Int8", "b Int8"), header=False) == [{"a": 1, "b": 2}, {"a": 3, "b": 4}]
 
 
-def test_a_header_that_is_not_utf8_is_read_as_windows_1252(tmp_path: Path) -> None:
-    path = written(tmp_path, "a,straße\n1,x\n".encode("cp1252"))
-    assert rows(path, schema("a Int8", "straße String")) == [{"a": 1, "straße": b"x"}]
-    with pytest.raises(ClickHouseError, match="the header is not UTF-8"):
-        rows(written(tmp_path, "a,город\n1,x\n".encode("cp1251")), schema("a Int8", "город String"))
+@pytest.mark.parametrize(("encoding", "word"), [("cp1252", "straße"), ("cp1251", "город"), ("utf-32-be", "é")])
+def test_names_and_values_are_read_in_the_named_encoding(tmp_path: Path, encoding: str, word: str) -> None:
+    path, table = written(tmp_path, f"a,{word}\n1,{word}\n".encode(encoding)), schema("a Int8", f"{word} String")
+    assert rows(path, table, encoding=encoding) == [{"a": 1, word: word.encode()}]
+    with pytest.raises(ClickHouseError, match=r"line 1 is not UTF-8 text\. .*--encoding"):
+        rows(path, table)
+
+
+def test_a_byte_order_mark_wins_over_the_named_encoding(tmp_path: Path) -> None:
+    path = written(tmp_path, "s\né\n".encode("utf-16"))
+    assert rows(path, schema("s String"), encoding="cp1252") == [{"s": "é".encode()}]
+
+
+@pytest.mark.parametrize("compress", [bytes, gzip.compress])
+@pytest.mark.parametrize("end", [b"\xe9\n", b"\xc3"])
+def test_a_late_byte_that_does_not_decode_is_refused_before_the_first_block(
+    tmp_path: Path, compress: Any, end: bytes
+) -> None:
+    path = written(tmp_path, compress(b"s\n" + "déjà vu\n".encode() * 500_000 + end))
+    with pytest.raises(ClickHouseError, match="line 500002 is not UTF-8"):
+        next(read_blocks(path, schema("s String"), Reading(10)))
+
+
+@pytest.mark.parametrize(("name", "encoding"), [("a.csv", "klingon"), ("a.csv", "hex"), ("a.parquet", "cp1252")])
+def test_an_unusable_encoding_is_refused(tmp_path: Path, name: str, encoding: str) -> None:
+    with pytest.raises(ClickHouseError, match="--encoding"):
+        read_blocks(tmp_path / name, schema("s String"), Reading(10, encoding=encoding))
 
 
 def test_a_point_among_decimal_commas_gets_a_warning(tmp_path: Path) -> None:
@@ -131,7 +154,7 @@ def test_an_impossible_date_that_starts_with_the_year_is_not_called_ambiguous(tm
 
 
 def test_bytes_that_are_no_text_are_a_fine_string(tmp_path: Path) -> None:
-    assert rows(written(tmp_path, b"s\n\xff\xfe\n"), schema("s String")) == [{"s": b"\xff\xfe"}]
+    assert rows(written(tmp_path, b"s\n\xff\xfe\n"), schema("s String"), encoding="binary") == [{"s": b"\xff\xfe"}]
 
 
 @pytest.mark.parametrize(
@@ -401,7 +424,8 @@ def test_bad_jsonl_is_refused_with_its_row_and_column(tmp_path: Path, content: s
 
 
 def test_jsonl_bytes_that_are_no_text_are_a_fine_string(tmp_path: Path) -> None:
-    assert rows(written(tmp_path, b'{"s": "\xff"}', "rows.jsonl"), schema("s String")) == [{"s": b"\xff"}]
+    path = written(tmp_path, b'{"s": "\xff"}', "rows.jsonl")
+    assert rows(path, schema("s String"), encoding="binary") == [{"s": b"\xff"}]
 
 
 def test_jsonl_is_cut_as_csv_is_and_good_blocks_come_first(tmp_path: Path) -> None:

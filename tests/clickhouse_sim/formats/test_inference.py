@@ -189,11 +189,11 @@ def test_a_comma_in_every_line_need_not_be_the_delimiter(load, warnings):
 @pytest.mark.parametrize("encoding", ["latin-1", "cp1252"])
 def test_a_header_may_have_the_encoding_of_its_rows(load, warnings, encoding):
     name = "Année €" if encoding == "cp1252" else "Année"
-    assert load(f"town;{name}\nGenève;2024\n".encode(encoding)) == {
-        "town": ("String", [b"Gen\xe8ve"]),
+    assert load(f"town;{name}\nGenève;2024\n".encode(encoding), encoding=encoding) == {
+        "town": ("String", ["Genève".encode()]),
         name: ("Int64", [2024]),
     }
-    assert [each.split(":")[0] for each in warnings] == ["The file is not UTF-8"]
+    assert warnings == []
 
 
 def test_the_last_batch_counts(load):

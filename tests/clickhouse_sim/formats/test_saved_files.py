@@ -58,7 +58,8 @@ def test_messages(run: Run, name: str, data_type: str, message: str) -> None:
 
 
 VARIANTS = {
-    **{f"{each}.csv": CLEAN.encode(each) for each in ("utf-8-sig", "utf-16", "utf-16-be", "utf-32")},
+    **{f"{each}.csv": CLEAN.encode(each) for each in ("utf-8-sig", "utf-16")},
+    "utf-16-be.csv": f"\ufeff{CLEAN}".encode("utf-16-be"),
     "semicolons.csv": CLEAN.replace(",", ";"),
     "tabs.csv": CLEAN.replace(",", "\t"),
     "carriage-returns.csv": CLEAN.replace("\n", "\r"),
@@ -75,6 +76,14 @@ VARIANTS = {
 @pytest.mark.parametrize("name", VARIANTS)
 def test_variants_give_the_id_of_the_clean_file(run: Run, name: str) -> None:
     assert id_of(run(name, VARIANTS[name])) == id_of(run("clean.csv", CLEAN))
+
+
+@pytest.mark.parametrize("encoding", ["cp1252", "utf-16-be", "utf-32-le"])
+def test_an_encoding_without_a_mark_must_be_named(run: Run, encoding: str) -> None:
+    content, columns = CLEAN.encode(encoding), "id UInt32, v String"
+    refused = run("a.csv", content)
+    assert (refused.exit_code, refused.stdout, "--encoding" in refused.stderr) == (1, "", True)
+    assert id_of(run("a.csv", content, columns, "--encoding", encoding)) == id_of(run("clean.csv", CLEAN))
 
 
 @pytest.mark.parametrize(

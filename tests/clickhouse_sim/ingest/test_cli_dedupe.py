@@ -59,7 +59,8 @@ def test_the_last_line_gets_its_end_and_blank_lines_go() -> None:
 
 def test_a_byte_order_mark_at_the_beginning_is_no_part_of_the_event() -> None:
     marked = b'\xef\xbb\xbf{"id": "a"}\r\n'
-    assert chsim("-", stdin=marked + b'{"id": "a"}\n').stdout_bytes == marked
+    assert chsim("-", stdin=marked + b'{"id": "a"}\n').stdout_bytes == b'{"id": "a"}\r\n'
+    assert chsim("-", stdin='{"id": "é"}\n'.encode("utf-16")).stdout_bytes == '{"id": "é"}\n'.encode()
     assert chsim("-", stdin=b"{}\n" + marked).exit_code == 1
 
 

@@ -6,6 +6,7 @@ from importlib.resources import files
 from pathlib import Path
 from typing import NamedTuple
 
+from clickhouse_sim.formats.text import UndecodableText, text_of
 from clickhouse_sim.simulation.model.errors import ScenarioError
 
 
@@ -40,9 +41,9 @@ def scenario_text(source: Path) -> str:
     """
     if not is_lesson(source):
         try:
-            return source.read_text("utf-8-sig")
-        except UnicodeDecodeError as problem:
-            raise ScenarioError(f"{source} is not UTF-8 text: {problem}") from problem
+            return text_of(source.read_bytes()).replace("\r\n", "\n")
+        except UndecodableText as problem:
+            raise ScenarioError(f"{source}: {problem.message}") from problem
     for lesson in lessons():
         if str(source) in (lesson.name, str(lesson.number)):
             return lesson.text

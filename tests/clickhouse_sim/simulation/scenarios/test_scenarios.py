@@ -92,9 +92,9 @@ def test_files_saved_by_a_windows_editor(tmp_path: Path) -> None:
     for file in (story, golden):
         file.write_text(file.read_text("utf-8"), "utf-8-sig", newline="\r\n")
     assert play(story, tmp_path)[0] == 0
-    golden.write_text("A title\n", "utf-16")
+    golden.write_text("Un titré\n", "cp1252")
     exit_code, output = play(story, tmp_path)
-    assert (exit_code, "story.golden is not UTF-8 text" in output) == (2, True)
+    assert (exit_code, "story.golden: line 1 is not UTF-8 text" in output) == (2, True)
 
 
 def test_a_scenario_that_cannot_be_read_is_wrong_usage(tmp_path: Path) -> None:
