@@ -23,7 +23,6 @@ from clickhouse_sim.sql.session import Session
 from coordinator.clients.local_service import LocalService
 from replica.api.commands import DeduplicateInsert, InsertOptions
 from replica.api.errors import ClickHouseError
-from replica.definition.metadata.settings import ServerSettings
 from replica.protocol.topology import Topology
 from replica.server.service.server import ServerConfig
 from replica.storage.parts.file_names import FETCH_PREFIX, table_folder
@@ -41,7 +40,6 @@ SMALL = ("default", "small")
 COLUMNS = "(k UInt64, v String, x Nullable(Int64))"
 KEYS = "PARTITION BY k % 2 ORDER BY k"
 
-_STRICT = replace(CLICKHOUSE, strict=True)
 _FIRST_EXTRA_BLOCK = 100_000
 
 
@@ -132,7 +130,7 @@ class Deployment(ShardedCluster):
         self.other_keepers: dict[str, LocalService] = {}
         shards, replicas = tape.choose("layout", ((1, 2), (1, 3), (2, 2)))
         topology = Topology.uniform(shards, replicas)
-        super().__init__(timing, topology, query_engine=RememberingViews(), settings=ServerSettings(strict=True))
+        super().__init__(timing, topology, query_engine=RememberingViews())
         drawn = tape.choose("database", (False, True))
         self.with_rows = [TABLE, IN_DATABASE] if with_database or (with_database is None and drawn) else [TABLE]
         self.unshared: set[TableName] = set()  # their copies do not receive each other's mutations
@@ -175,7 +173,7 @@ class Deployment(ShardedCluster):
         return Link(self, self.client("operator"), server, self._identifiers)
 
     async def sql(self, server: str, text: str):
-        return await self.link(server).run(text, Session(_STRICT))
+        return await self.link(server).run(text, Session(CLICKHOUSE))
 
     async def succeeds(self, server: str, text: str) -> bool:
         try:

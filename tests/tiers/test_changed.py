@@ -46,8 +46,8 @@ def checkout(tmp_path):
             "clickhouse_sim/verify mutants replica verdicts",
         ),
         ("tests/replica/queue/test_queue.py tests/replica/test_deleted.py", "replica/queue/test_queue.py"),
-        ("tests/support/rows.py", "replica/insert/test_insert.py replica/queue"),
-        ("tests/data/flights/2013.csv", "replica/insert/test_insert.py replica/queue"),
+        ("tests/support/rows.py", "replica/queue replica/replication/insert/test_insert.py"),
+        ("tests/data/flights/2013.csv", "replica/queue replica/replication/insert/test_insert.py"),
         ("tests/mutants/broken/no_ids.txt", "mutants"),
     ],
 )

@@ -47,7 +47,7 @@ def imported_by(*arguments: str) -> set[str]:
 @pytest.mark.parametrize("option", ["--help", "-h"])
 def test_the_help_page_imports_nothing(option: str) -> None:
     own = {name for name in imported_by(option) if name.startswith("clickhouse_sim")}
-    assert own == {f"clickhouse_sim{name}" for name in ("", "._imports", "._moved", ".cli", ".cli.entry")}
+    assert own == {f"clickhouse_sim{name}" for name in ("", "._imports", ".cli", ".cli.entry")}
     assert "click" not in imported_by(option)
 
 

@@ -158,9 +158,9 @@ def test_a_cluster_keeps_its_topology(tmp_path):
         Cluster(folder).up(4)
 
 
-def test_one_shard_is_stored_as_before():
+def test_a_stored_layout_must_name_the_servers():
     settings = Settings(3, 6.0, 2181)
-    assert b"layout" not in encode_settings(settings)
+    assert decode_settings(encode_settings(settings)) == settings
     with pytest.raises(ValueError, match="must name exactly"):
         decode_settings(encode_settings(replace(settings, layout={"shards": [{"replicas": ["r1"]}]})))
 

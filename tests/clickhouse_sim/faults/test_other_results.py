@@ -5,10 +5,14 @@ import pytest
 
 from clickhouse_sim.faults.results import cut_short, has_limit, may_break, with_ties_ordered
 from clickhouse_sim.sql.context import Context
+from clickhouse_sim.sql.query.sources import GivenSource
 from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.sql.statements import parse_script
+from replica.api.commands import ColumnDefinition
+from replica.schema import TableSchema
 
-TABLES = {TableName("default", "t"): pa.table({"id": [1, 2, 3, 4], "day": [1, 1, 2, 2]})}
+SCHEMA = TableSchema.from_definitions([ColumnDefinition("id", "Int64"), ColumnDefinition("day", "Int64")])
+TABLES = GivenSource({TableName("default", "t"): (pa.table({"id": [1, 2, 3, 4], "day": [1, 1, 2, 2]}), SCHEMA)})
 VIEWS = {
     TableName("default", "by_day"): "SELECT * FROM t ORDER BY day",
     TableName("default", "v"): "SELECT * FROM by_day",
@@ -21,7 +25,7 @@ def parsed(sql):
 
 
 def first_column(statement):
-    return [row[0] for row in statement.steps[0].run(TABLES).rows]
+    return [row[0] for row in statement.steps[0].result(TABLES).answer().rows]
 
 
 @pytest.mark.parametrize(

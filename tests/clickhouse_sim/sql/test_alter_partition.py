@@ -41,10 +41,13 @@ D = "default"
         ("ALTER TABLE t ATTACH PARTITION 1", AttachPartition(D, "t", "1")),
         ("ALTER TABLE t ATTACH PARTITION ALL", AttachPartition(D, "t")),
         ("ALTER TABLE t ATTACH PART 'all_1_1_0'", AttachPartition(D, "t", part="all_1_1_0")),
-        ("ALTER TABLE t ATTACH PARTITION 1 FROM x.s", ReplacePartition(D, "t", "x", "s", "1", replace=False)),
+        (
+            "ALTER TABLE t ATTACH PARTITION 1 FROM x.s",
+            ReplacePartition(D, "t", "x", "s", "1", replace=False, allow_empty_source=False),
+        ),
         (
             "ALTER TABLE t REPLACE PARTITION ID '1' FROM s SETTINGS alter_sync = 2",
-            ReplacePartition(D, "t", D, "s", "", "1", alter_sync=2),
+            ReplacePartition(D, "t", D, "s", "", "1", alter_sync=2, allow_empty_source=False),
         ),
         ("ALTER TABLE t MOVE PARTITION 1 TO TABLE x.d", MovePartition(D, "t", "x", "d", "1")),
         ("ALTER TABLE t FORGET PARTITION 1", ForgetPartition(D, "t", "1")),

@@ -67,7 +67,6 @@ def test_the_fixture_takes_clusters_and_macros(chsim_cluster):
 def test_the_folder_keeps_them_for_each_replica():
     settings = decode_settings(encode_settings(Settings(1, 6.0, 1, clusters=["main"], macros={"site": "a=b"})))
     assert service_arguments(settings, "r1", "data")[-2:] == ["--cluster=main", "--macro=site=a=b"]
-    assert b"macros" not in encode_settings(Settings(1, 6.0, 1))
 
 
 @pytest.mark.parametrize(

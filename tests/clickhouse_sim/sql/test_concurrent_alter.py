@@ -64,7 +64,7 @@ async def test_a_select_is_not_disturbed(cluster, engine, statements, results):
 
 async def test_a_view_joins_a_table_that_loses_another_column(cluster, monkeypatch):
     sql = SqlSession((await cluster.start("r1")).server)
-    await sql(f"CREATE TABLE t (k UInt8, extra UInt8) ENGINE = {MERGE_TREE}")
+    await cluster.sql(f"CREATE TABLE t (k UInt8, extra UInt8) ENGINE = {MERGE_TREE}")
     await sql("INSERT INTO t VALUES (1, 0)")
     await sql("CREATE TABLE source (k UInt8) ENGINE = Null")
     await sql("CREATE MATERIALIZED VIEW v ENGINE = Memory AS SELECT k FROM source WHERE k IN (SELECT k FROM t)")

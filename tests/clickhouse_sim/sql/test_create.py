@@ -67,8 +67,8 @@ def test_names_of_functions_stay_clickhouses() -> None:
 
 def test_words_of_the_grammar_are_fine_names_of_columns() -> None:
     made = create(
-        "create table t (date Date, index Int8, ttl Int8, comment String, `null` String, select UInt8, order UInt8) "
-        "engine ReplicatedMergeTree order by date"
+        "create table t (date Date, `index` Int8, ttl Int8, comment String, `null` String, select UInt8, "
+        "order UInt8) engine ReplicatedMergeTree order by date"
     )
     assert [column.name for column in made.columns] == ["date", "index", "ttl", "comment", "null", "select", "order"]
 

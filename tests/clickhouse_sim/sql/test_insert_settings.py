@@ -29,7 +29,6 @@ async def test_each_view_of_a_chain_inherits_the_settings(cluster: Cluster, sett
 def test_view_settings_survive_the_wire_form() -> None:
     options = InsertOptions(view_settings=(("final", "1"),))
     assert from_json(to_json(options)) == options
-    assert "view_settings" not in to_json(InsertOptions())
 
 
 async def test_the_session_time_zone_applies_to_data_but_not_to_casts_of_selected_values(cluster: Cluster) -> None:

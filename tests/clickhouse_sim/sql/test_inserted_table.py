@@ -96,7 +96,7 @@ def test_computed_columns_are_kept_only_if_ids_depend_on_them() -> None:
 
 
 def test_words_of_the_grammar_are_fine_names_of_columns() -> None:
-    text = "index FixedString(3), projection Array(UInt8) CODEC(NONE), constraint UInt8, ttl Int8 NOT NULL"
+    text = "`index` FixedString(3), `projection` Array(UInt8) CODEC(NONE), `constraint` UInt8, ttl Int8 NOT NULL"
     table = parse_inserted_table(f"CREATE TABLE t ({text}, comment Int8 NULL) ENGINE MergeTree ORDER BY tuple()")
     assert [(each.name, each.type) for each in table.columns] == [
         ("index", "FixedString(3)"),

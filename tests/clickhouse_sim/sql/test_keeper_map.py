@@ -40,10 +40,10 @@ async def test_rows_are_znodes_that_all_tables_of_a_path_share(cluster):
 async def test_the_last_drop_removes_the_rows_even_after_a_crash(cluster):
     await cluster.start("r1", "r2")
     await cluster.sql(CREATE + LOCK.format("x", "a"))
-    await cluster.sql("DROP TABLE latch", "r1")
+    await cluster.sql("DROP TABLE latch SYNC", "r1")
     assert await holders(cluster) == {"a": "x"}
     session = await cluster.observer()
-    dropping = asyncio.create_task(cluster.sql("DROP TABLE latch", "r2"))
+    dropping = asyncio.create_task(cluster.sql("DROP TABLE latch SYNC", "r2"))
     while not await session.exists(f"{ROOT}/metadata/dropped"):
         assert not dropping.done()
     await cluster.kill("r2")

@@ -5,18 +5,22 @@ from dataclasses import replace
 import pyarrow as pa
 
 from clickhouse_sim.sql.query import result
+from clickhouse_sim.sql.query.sources import GivenSource
 from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.sql.select import parse_select
+from replica.api.commands import ColumnDefinition
+from replica.schema import TableSchema
 
-TABLES = {TableName("shop", "t"): pa.table({"k": [1, 2]})}
+SCHEMA = TableSchema.from_definitions([ColumnDefinition("k", "Int64")])
+TABLES = GivenSource({TableName("shop", "t"): (pa.table({"k": [1, 2]}), SCHEMA)})
 
 
 def test_a_query_runs_repeatedly_without_being_parsed_again(monkeypatch):
     query = parse_select("SELECT sum(shop.t.k) FROM shop.t")
     monkeypatch.delattr(result, "parse")
-    assert [query.run(TABLES).rows for _ in range(2)] == [((3,),)] * 2
+    assert [query.result(TABLES).answer().rows for _ in range(2)] == [((3,),)] * 2
 
 
 def test_a_query_with_replaced_text_runs_that_text():
     query = replace(parse_select("SELECT sum(k) FROM shop.t"), sql="SELECT max(k) FROM shop.t")
-    assert query.run(TABLES).rows == ((2,),)
+    assert query.result(TABLES).answer().rows == ((2,),)

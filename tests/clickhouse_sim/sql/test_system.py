@@ -26,7 +26,7 @@ from replica.api.errors import NotImplementedInModel, SqlSyntaxError
 CREATE = "CREATE TABLE t (a UInt64) ENGINE = ReplicatedMergeTree('/t', '{replica}') ORDER BY a"
 
 STATEMENTS = [
-    ("DROP TABLE t", DropTable("default", "t")),
+    ("DROP TABLE t", DropTable("default", "t", sync=False)),
     ("drop table if exists db.`a t` sync;", DropTable("db", "a t", if_exists=True)),
     ("DROP TABLE t NO DELAY", DropTable("default", "t")),
     ("SYSTEM STOP MERGES", SwitchAction(Action.MERGES, stop=True)),
@@ -88,9 +88,9 @@ def test_drop_runs_on_every_living_replica(served_cluster: Any) -> None:
 
 def test_drop_on_one_replica_and_what_fails_or_is_away(served_cluster: Any) -> None:
     served_cluster.records("sql", CREATE)
-    served_cluster.records("sql", "DROP TABLE t", "--replica", "r2")
+    served_cluster.records("sql", "DROP TABLE t SYNC", "--replica", "r2")
     assert served_cluster.tables("r1") == ["t"]
-    failed = served_cluster.chsim("sql", "DROP TABLE t")
+    failed = served_cluster.chsim("sql", "DROP TABLE t SYNC")
     assert failed.exit_code == 1
     assert "t was not dropped on r2" in failed.stderr
     served_cluster.records("sql", CREATE)

@@ -99,11 +99,10 @@ async def test_there_are_no_row_policies(cluster):
 
 
 async def test_an_aggregating_table_may_have_a_column_outside_its_key(cluster):
-    """A documented difference: published schemas are older than ClickHouse's check."""
     await cluster.start("r1")
     await cluster.sql(
         "CREATE TABLE t (k UInt8, d UInt8, v SimpleAggregateFunction(sum, UInt64)) "
-        "ENGINE = ReplicatedAggregatingMergeTree ORDER BY k"
+        "ENGINE = ReplicatedAggregatingMergeTree ORDER BY k SETTINGS allow_dimensions_outside_sorting_key = 1"
     )
     await cluster.sql("INSERT INTO t VALUES (1, 1, 1); INSERT INTO t VALUES (1, 1, 2)")
     assert await cluster.sql("SELECT * FROM t FINAL") == [(1, 1, 3)]

@@ -113,7 +113,7 @@ async def test_a_queue_is_built_anew_under_every_session(r1: IdleReplica) -> Non
 async def test_the_clone_comes_before_the_queue_is_loaded(cluster: Cluster, r1: IdleReplica) -> None:
     await r1.session.create(f"{MINE}/parts/0_0_0_0")
     async with idle_replica(cluster, "r2") as r2:
-        await restart._activate(r2.state, r2.session, HOST, "me", move_parts=None)
+        await restart._activate(r2.state, r2.session, HOST, "me")
         assert [each.new_part_name for each in r2.state.queue] == ["0_0_0_0"]
 
 

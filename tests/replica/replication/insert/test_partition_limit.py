@@ -17,17 +17,14 @@ async def insert(cluster, partitions, limit):
     return await cluster.server("r1").insert("default", "t", options, 0, rows_of(range(partitions)))
 
 
-@pytest.mark.parametrize(("partitions", "limit"), [(1001, None), (4, 3)])
+@pytest.mark.parametrize(("partitions", "limit"), [(101, None), (4, 3)])
 async def test_a_block_above_the_limit_stores_nothing(cluster, partitions, limit):
     with pytest.raises(TooManyParts, match=f"more than {partitions - 1}"):
         await insert(cluster, partitions, limit)
     assert cluster.parts("r1") == []
 
 
-@pytest.mark.parametrize(
-    ("partitions", "limit", "warns"), [(3, 3, False), (100, None, False), (101, None, True), (101, 0, False)]
-)
-async def test_only_an_unset_limit_warns_above_the_clickhouse_default(cluster, partitions, limit, warns):
-    outcome = await insert(cluster, partitions, limit)
+@pytest.mark.parametrize(("partitions", "limit"), [(3, 3), (100, None), (101, 0)])
+async def test_a_block_within_the_limit_is_stored(cluster, partitions, limit):
+    await insert(cluster, partitions, limit)
     assert len(cluster.parts("r1")) == partitions
-    assert any(part.warning for part in outcome.parts) is warns

@@ -91,6 +91,7 @@ async def test_a_column_with_the_name_of_the_table_is_not_a_qualifier(cluster, e
 
 
 async def test_a_lightweight_update_is_visible_when_it_returns(cluster):
+    await cluster.sql("ALTER TABLE t MODIFY SETTING enable_block_number_column = 1, enable_block_offset_column = 1")
     await cluster.sql("UPDATE t SET v = 7 WHERE k = 1", "r1")
     assert await cluster.sql(ROWS, "r1") == [(1, 7), (2, 2)]
 

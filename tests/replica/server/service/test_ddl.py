@@ -126,7 +126,7 @@ async def test_a_schema_survives_a_restart_and_is_dropped_with_its_database(clus
     assert await sql("SELECT n, (SELECT count() FROM `a.b`.m) FROM `a.b`.w") == "-1\t0\n"
     assert await sql("SELECT comment FROM system.databases WHERE name = 'a.b'") == "mine\n"
     assert await session.children("/default") == ["v"]
-    await sql("DROP DATABASE `a.b`")
+    await sql("DROP DATABASE `a.b` SYNC")
     assert (await sql(listing), await session.children("/default")) == ("", [])
 
 
@@ -138,7 +138,9 @@ async def test_expressions_and_names_in_the_path_are_expanded_at_creation(sql):
 
 
 async def test_a_distributed_table_forwards_with_its_own_defaults(sql):
-    await sql("CREATE TABLE t (k Int8, s String, twice ALIAS k * 2) ENGINE = ReplicatedMergeTree ORDER BY k")
+    await sql(
+        "CREATE TABLE t (k Int8, s String, twice ALIAS k * 2) ENGINE = ReplicatedMergeTree('/t', 'r') ORDER BY k"
+    )
     await sql("CREATE TABLE whole AS t ENGINE = Distributed('{cluster}', currentDatabase(), t, rand())")
     await sql("CREATE TABLE own (k Int64, s String DEFAULT 'x', twice Int16) ENGINE = Distributed(c, default, t)")
     for table, key in (("whole", 1), ("whole", 1), ("own", 2)):

@@ -14,9 +14,10 @@ DROP = DropTable("default", "t", sync=False)
 
 
 def test_sync_overrides_the_setting():
-    script = "DROP TABLE t; SET database_atomic_wait_for_drop_and_detach_synchronously = 0; DROP TABLE t; "
-    first, _, *later = parse_statements(script + "DROP TABLE t SYNC; DROP DATABASE d")
-    assert [each.sync for each in (first, *later)] == [True, False, True, False]
+    script = "DROP TABLE t; DROP TABLE t SYNC; DROP DATABASE d; "
+    script += "SET database_atomic_wait_for_drop_and_detach_synchronously = 1; DROP TABLE t"
+    *first, _, last = parse_statements(script)
+    assert [each.sync for each in (*first, last)] == [False, True, False, True]
 
 
 async def test_the_path_is_taken_until_the_delay_ends_even_after_a_crash(cluster):
