@@ -114,7 +114,7 @@ class Drops:
             raise ReplicaAlreadyExists(
                 f"Replica {path} already exists: {old.database}.{old.table} was dropped without SYNC. Its znodes are "
                 f"removed {self._server.settings.database_atomic_delay_before_drop_table_sec} s later. Wait, or run "
-                "SYSTEM DROP REPLICA … FROM ZKPATH"
+                "SYSTEM DROP REPLICA … FROM ZKPATH. To reuse a path at once, drop its table with SYNC"
             )
         async with self._removing:  # SYSTEM DROP REPLICA came first; the delayed drop must not hit the new table
             await self._catalog.forget_delayed(old)

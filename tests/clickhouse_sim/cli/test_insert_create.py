@@ -121,3 +121,17 @@ def test_a_wide_statement_is_quoted_and_wrapped():
     statement = InferredTable("shop", "my t", schema).statement("default")
     assert statement.startswith("CREATE TABLE shop.`my t` (`index` Int64, `a\\`b` Int64, `column 0` Int64,")
     assert max(map(len, statement.splitlines())) <= 100
+
+
+def test_a_file_may_have_more_partitions_than_a_statement(served_cluster):
+    rows = "id\n" + "\n".join(map(str, range(101)))
+    assert create(served_cluster, "--partition-by=id", rows=rows).exit_code == 0
+    assert "more than 100" in served_cluster.chsim("sql", "INSERT INTO events SELECT * FROM numbers(101)").stderr
+
+
+def test_a_dropped_table_can_be_created_again_at_once(served_cluster):
+    create(served_cluster)
+    served_cluster.records("sql", "DROP TABLE events")
+    result = create(served_cluster)
+    assert result.exit_code == 0, result.stderr
+    assert served_cluster.records("sql", "SELECT count() AS n FROM events") == [{"n": 2}]

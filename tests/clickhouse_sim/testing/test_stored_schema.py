@@ -177,3 +177,15 @@ def test_renaming_the_source_of_a_view_is_not_stored(storage):
         RENAME TABLE c TO d; EXCHANGE TABLES a AND d; RENAME TABLE d TO e, a TO old; DROP TABLE old
     """
     assert len(storable(parse_script(script, Context()))) == 3
+
+
+@pytest.mark.parametrize("cluster_clause", ["", "ON CLUSTER default"])
+def test_a_schema_loads_as_stored_tables_do_and_a_test_gets_clickhouse_refusals(schema, cluster_clause):
+    engine = "ENGINE = ReplicatedAggregatingMergeTree('/t/m', '{replica}') ORDER BY id"
+    create = f"CREATE TABLE m {cluster_clause} (id UInt64, code LowCardinality(UInt8)) {engine};"
+    alter = f"ALTER TABLE m {cluster_clause} ADD COLUMN wide FixedString(300);"
+    with ThrowawayCluster(2, schema=schema(f"{create} DROP TABLE m {cluster_clause}; {create} {alter}")) as cluster:
+        assert cluster.sql("SELECT count() FROM system.columns WHERE table = 'm'", "r2") == [(3,)]
+        for statement in (create.replace("TABLE m", "TABLE n"), alter.replace("wide", "wider")):
+            with pytest.raises(ClickHouseError, match="allow_suspicious_"):
+                cluster.sql(statement)

@@ -142,10 +142,11 @@ async def test_a_distributed_table_forwards_with_its_own_defaults(sql):
         "CREATE TABLE t (k Int8, s String, twice ALIAS k * 2) ENGINE = ReplicatedMergeTree('/t', 'r') ORDER BY k"
     )
     await sql("CREATE TABLE whole AS t ENGINE = Distributed('{cluster}', currentDatabase(), t, rand())")
-    await sql("CREATE TABLE own (k Int64, s String DEFAULT 'x', twice Int16) ENGINE = Distributed(c, default, t)")
+    await sql("CREATE TABLE own (k Int64, s String DEFAULT 'x') ENGINE = Distributed(c, default, t)")
     for table, key in (("whole", 1), ("whole", 1), ("own", 2)):
         await sql(f"INSERT INTO {table} (k) VALUES ({key})")
-    for table in ("t", "whole", "own"):
+    assert await sql("SELECT k, s FROM own ORDER BY k") == "1\t\n2\tx\n"
+    for table in ("t", "whole"):
         assert await sql(f"SELECT k, s, twice FROM {table} ORDER BY k") == "1\t\t2\n2\tx\t4\n"
     shown = await sql("SHOW CREATE whole FORMAT RawBLOB")
     assert shown.endswith("ENGINE = Distributed('{cluster}', 'default', 't', rand())")

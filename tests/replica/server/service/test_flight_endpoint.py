@@ -38,12 +38,14 @@ from replica.api.errors import (
     ClickHouseError,
     LogicalError,
     NetworkError,
+    SupportIsDisabled,
     TableIsReadOnly,
     TypeMismatch,
     UnknownTable,
 )
 from replica.server.service.flight_endpoint import Endpoint
 from replica.storage.transfer import flight_host
+from replica.storage.transfer.flight_errors import sent_as_flight_errors
 from tests.support.paths import ROOT
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
@@ -343,6 +345,9 @@ async def test_a_server_that_does_not_answer_is_a_network_error(endpoint: Endpoi
 @pytest.mark.parametrize("answer", [b"", b"[]", b"\xff", to_json(ListTables()).encode()])
 async def test_an_answer_that_is_no_outcome_is_an_error_at_once(answer: bytes) -> None:
     class OtherServer(flight.FlightServerBase):
+        def do_action(self, context: Any, action: Any) -> list[bytes]:
+            return [__version__.encode()]
+
         def do_put(self, context: Any, descriptor: Any, reader: Any, writer: Any) -> None:
             for _ in reader:
                 writer.write(answer)
@@ -545,3 +550,27 @@ def test_an_error_of_the_call_is_that_of_the_wait() -> None:
 
     with pytest.raises(TimeoutError, match="of the call itself"):
         _interruptibly(late)
+
+
+def without_the_action(endpoint, context, action):
+    with sent_as_flight_errors():
+        raise BadArguments("unknown action")
+
+
+@pytest.mark.parametrize(
+    ("target", "value"),
+    [("__version__", "0.0.1"), ("Endpoint.do_action", without_the_action)],
+)
+@pytest.mark.parametrize(
+    "call",
+    [
+        lambda client: client.execute(ListTables()),
+        lambda client: client.scan("db", "t"),
+        lambda client: client.insert("db", "t", SCHEMA).__enter__().send(block_of(1)),
+    ],
+)
+async def test_a_server_of_another_version_gets_no_request(server, endpoint, monkeypatch, target, value, call):
+    monkeypatch.setattr(f"replica.server.service.flight_endpoint.{target}", value)
+    with pytest.raises(SupportIsDisabled, match="restart the cluster"):
+        await asked(endpoint, call)
+    assert server.commands == server.inserts == []
