@@ -119,7 +119,7 @@ def test_a_file_that_cannot_be_read_is_refused(file: Path) -> None:
     with pytest.raises(DedupeConfigError, match=r"Cannot read .*dedupe\.json: No such file"):
         load_dedupe_gateway_config_file(file)
     file.write_bytes(b'{"preset": "\xff"}')
-    with pytest.raises(DedupeConfigError, match="line 1 is not UTF-8 text. Save it as UTF-8"):
+    with pytest.raises(DedupeConfigError, match=r"line 1 is not UTF-8 text\. Save it as UTF-8"):
         load_dedupe_gateway_config_file(file)
 
 
