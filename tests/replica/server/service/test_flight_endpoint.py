@@ -19,6 +19,7 @@ import pyarrow as pa
 import pyarrow.flight as flight
 import pytest
 
+from clickhouse_sim import __version__
 from clickhouse_sim.client.flight import EndpointClient, _interruptibly
 from replica.api.commands import (
     BlockOutcome,
