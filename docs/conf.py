@@ -1,6 +1,6 @@
 """Sphinx configuration for scripts/docs. Pages are plain Markdown, so they also read well on GitHub.
 
-`extend_page` adapts each page for the site, and adds the navigation, the API reference and the simulator's keys.
+`extend_page` adapts each page for the site, and adds the navigation and the API reference.
 `record_lessons` adds the recordings of `chsim play`.
 """
 
@@ -65,17 +65,6 @@ def api_reference(page):
         yield "```\n"
 
 
-def keys_table(page):
-    """Return the table of the simulator's names whose key differs. It reads the source: some are declared on use."""
-    declaration = re.compile(r'\b(?:named|[A-Z]+\.add)\(\s*"([^"]+)",\s*"([^"]+)"')
-    package = DOCS.parent / "clickhouse_sim"
-    sources = [*(package / "simulation").rglob("*.py"), package / "cli/actions/simulate.py"]
-    keys = {name: key for path in sources for key, name in declaration.findall(path.read_text())}
-    yield "\n### Keys\n\n| Name | Key |\n|---|---|\n"
-    for name, key in sorted(keys.items()):
-        yield f"| `{name}` | `{key}` |\n"
-
-
 def without_repository_links(page, folder):
     """Replace each link to a file outside the site with its path. A broken one stays, and fails the build."""
 
@@ -131,7 +120,7 @@ def extend_page(app, name, source):
     source[0] = without_repository_links(source[0], (DOCS / name).parent)
     if name == "guides/play":
         source[0] = with_lesson_links(source[0])
-    generators = {"index": navigation, "reference/python-api": api_reference, "internals/simulation": keys_table}
+    generators = {"index": navigation, "reference/python-api": api_reference}
     if generate := generators.get(name):
         source[0] += "".join(generate(source[0]))
 

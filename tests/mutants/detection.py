@@ -69,12 +69,11 @@ def _work(mutant: Mutant, seeds: range, results: Connection) -> None:
 
 
 def fixed_choices(header: str) -> dict[str, str]:
-    """Parse `label = value, label = value`. A value may contain a comma, as some fault names do."""
-    return dict(choice.split(" = ") for choice in re.split(r", (?=[^,]* = )", header) if choice)
+    """Parse `label = value, label = value`."""
+    return dict(choice.split(" = ") for choice in header.split(", ") if choice)
 
 
 def _simulate(mutant: ProtocolMutant, seeds: range) -> Result:
-    from clickhouse_sim.simulation.model.names import display
     from clickhouse_sim.simulation.properties.no_unhandled_exception import NAME as PROGRAMMING_ERROR
     from clickhouse_sim.simulation.reports.batch import prepare
     from clickhouse_sim.simulation.reports.verdict import Ending, judge
@@ -88,9 +87,8 @@ def _simulate(mutant: ProtocolMutant, seeds: range) -> Result:
         """Fixes some choices among the plan's own options, so each run is still one that the plan can produce."""
 
         def choose(self, label: str, options: Sequence[T]) -> T:
-            if wanted := fixed.get(label) or fixed.get(display(label)):
-                names = [str(getattr(each, "name", each)) for each in options]
-                options = [each for each, name in zip(options, names, strict=True) if wanted in (name, display(name))]
+            if wanted := fixed.get(label):
+                options = [each for each in options if str(getattr(each, "name", each)) == wanted]
             return super().choose(label, options)
 
     collect_less_often()
@@ -99,17 +97,17 @@ def _simulate(mutant: ProtocolMutant, seeds: range) -> Result:
     for seed in sorted(seeds, key=lambda seed: str(seed) != mutant.seed):
         verdict = judge(seed, ALL_PLANS[mutant.plan], tape=SteeredTape(seed) if fixed else None)
         found = verdict.property or str(verdict.ending)
-        where = f"plan {mutant.plan}, seed {seed}: {display(found)}: {verdict.message[:200]}"
+        where = f"plan {mutant.plan}, seed {seed}: {found}: {verdict.message[:200]}"
         if found == PROGRAMMING_ERROR or verdict.ending is Ending.UNDECIDED:
             return Result(ERROR, where)
         if (
             verdict.ending is not Ending.HELD
-            and display(found) == display(mutant.invariant)
+            and found == mutant.invariant
             and re.search(mutant.evidence, verdict.message)
         ):
             return Result(DETECTED, where + (f"; earlier seeds: {dict(others)}" if others else ""), seed)
-        others[display(found)] += 1
-    return Result(SURVIVED, f"expected {display(mutant.invariant)!r}, got {dict(others)}")
+        others[found] += 1
+    return Result(SURVIVED, f"expected {mutant.invariant!r}, got {dict(others)}")
 
 
 def is_test_verdict(problem: BaseException) -> bool:

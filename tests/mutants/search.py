@@ -68,9 +68,8 @@ def _expected(mutant: Mutant) -> str:
         return mutant.tests
     # Imported late: a worker process imports this module before it installs its patches.
     import clickhouse_sim.simulation.reports.verdict  # noqa: F401  (declares the invariants)
-    from clickhouse_sim.simulation.model.names import display
 
-    return f"{display(mutant.invariant)}\t{mutant.description}"
+    return f"{mutant.invariant}\t{mutant.description}"
 
 
 if __name__ == "__main__":

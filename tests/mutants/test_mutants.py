@@ -7,7 +7,6 @@ import warnings
 
 import pytest
 
-from clickhouse_sim.simulation.model.names import display
 from clickhouse_sim.simulation.properties.broken import INVARIANTS
 from clickhouse_sim.simulation.properties.no_unhandled_exception import NAME as PROGRAMMING_ERROR
 from clickhouse_sim.simulation.reports.verdict import Ending
@@ -39,7 +38,7 @@ def test_no_mutant_is_missing() -> None:
 
 
 def test_each_protocol_mutant_names_a_plan_a_seed_and_an_invariant() -> None:
-    invariants = set(map(display, INVARIANTS)) - {PROGRAMMING_ERROR}
+    invariants = set(INVARIANTS) - {PROGRAMMING_ERROR}
     for mutant in PROTOCOL:
         assert mutant.plan in ALL_PLANS, mutant.name
         assert mutant.seed.isdigit(), f"run scripts/mutants --pin {mutant.name}"
@@ -47,7 +46,7 @@ def test_each_protocol_mutant_names_a_plan_a_seed_and_an_invariant() -> None:
         if mutant.invariant == Ending.DID_NOT_CONVERGE:
             assert mutant.evidence, f"{mutant.name} must say what is stuck"
         else:
-            assert display(mutant.invariant) in invariants, mutant.name
+            assert mutant.invariant in invariants, mutant.name
 
 
 def test_each_ingest_mutant_names_existing_tests() -> None:

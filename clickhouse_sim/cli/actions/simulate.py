@@ -23,7 +23,6 @@ from clickhouse_sim.cli.output.simulation_reports import (
 )
 from clickhouse_sim.simulation.frames.frame import Kind
 from clickhouse_sim.simulation.harness.recording import Recording
-from clickhouse_sim.simulation.model.names import Name, display
 from clickhouse_sim.simulation.model.standard_table import TABLE
 from clickhouse_sim.simulation.properties.broken import INVARIANTS
 from clickhouse_sim.simulation.reports.batch import judge_seeds, silence
@@ -40,7 +39,7 @@ from clickhouse_sim.simulation.world.trace import first_difference
 from clickhouse_sim.terminal.escaping import printable
 from replica.protocol.plurals import counted
 
-_GOLDEN = INVARIANTS.add("the transcript is the golden one", "the transcript matches the .golden file")
+_GOLDEN = INVARIANTS.add("the transcript matches the .golden file")
 
 
 def one_seed(seed: int, plan_name: str, runs: Path, renderer: Renderer) -> int:
@@ -54,7 +53,7 @@ def one_seed(seed: int, plan_name: str, runs: Path, renderer: Renderer) -> int:
 def many_seeds(seeds: range, plan_name: str, jobs: int, runs: Path, renderer: Renderer) -> int:
     """Run many seeds and record the failures. Return the exit code of the worst result."""
     failures: list[Verdict] = []
-    sometimes: Counter[Name] = Counter()
+    sometimes: Counter[str] = Counter()
     played, begun = 0, time.monotonic()
     try:
         with renderer.records() as print_record:
@@ -202,11 +201,11 @@ def _worst(verdicts: Iterable[Verdict]) -> int:
     return next((ending.exit_code for ending in order if ending in endings), 0)
 
 
-def _tell_sometimes(counts: Counter[Name]) -> None:
+def _tell_sometimes(counts: Counter[str]) -> None:
     """Print the reached states, most frequent first, and then the others."""
-    reached = [f"{count} × {display(state)}" for state, count in counts.most_common() if count]
+    reached = [f"{count} × {state}" for state, count in counts.most_common() if count]
     narrate(f"Reached: {', '.join(reached) or 'nothing'}")
-    if never := [display(state) for state, count in counts.items() if not count]:
+    if never := [state for state, count in counts.items() if not count]:
         narrate(f"Never reached: {', '.join(never)}")
 
 
@@ -222,7 +221,7 @@ def _values(seed: int, verdict: Verdict, folder: Path) -> dict[str, object]:
 
 def _sentence(what: str, verdict: Verdict) -> str:
     about = verdict.failure_text()
-    return f"{what}: {display(verdict.ending)}" + (f"\n  {about}" if about else "")
+    return f"{what}: {verdict.ending.text}" + (f"\n  {about}" if about else "")
 
 
 def _tell_more(verdict: Verdict, folder: Path) -> None:

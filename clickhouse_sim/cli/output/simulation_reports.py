@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable
 from typing import Any
 
 import clickhouse_sim
 from clickhouse_sim.simulation.harness.report import Course
 from clickhouse_sim.simulation.ingest.dedupe_scenario import DedupeReport
 from clickhouse_sim.simulation.ingest.partition_log_scenario import PartitionLogReport
-from clickhouse_sim.simulation.model.names import display
 from clickhouse_sim.simulation.reports.replay import Replay
 from clickhouse_sim.simulation.reports.shrink import Cost, Shrinker
 from clickhouse_sim.simulation.reports.verdict import Verdict
@@ -22,7 +20,7 @@ from replica.protocol.plurals import counted
 
 def sentences(report: AnyReport | Course) -> list[str]:
     """Describe a run's configuration, duration and result."""
-    faults = ", ".join(f"{count} × {display(kind)}" for kind, count in report.faults.items()) or "none"
+    faults = ", ".join(f"{count} × {kind}" for kind, count in report.faults.items()) or "none"
     elapsed = f"{report.simulated_seconds:,.0f} simulated seconds; faults: {faults}"
     match report:
         case DedupeReport():
@@ -33,7 +31,7 @@ def sentences(report: AnyReport | Course) -> list[str]:
             cache = "without a cache" if not report.cache_bytes else f"with caches of {report.cache_bytes:,} bytes"
             drawn = counted(report.brokers, "broker")
             return [f"Configuration: {drawn}, {cache}", elapsed, f"{counted(report.stored, 'message')} stored"]
-    drawn = ", ".join(f"{display(kind)} (weight {rate})" for kind, rate in report.rates.items()) or "no faults"
+    drawn = ", ".join(f"{kind} (weight {rate})" for kind, rate in report.rates.items()) or "no faults"
     if isinstance(report, Course):
         return [f"Configuration: {drawn}", elapsed]
     if isinstance(report, MutationReport):
@@ -67,7 +65,7 @@ def compared_lines(again: Replay) -> list[str]:
     if again.misfit is not None:
         lines.append(f"the tape no longer matches the code from choice {again.misfit + 1:,} on")
     compared = {
-        "verdict": (_briefly(run.verdict, display), _briefly(again.verdict, display)),
+        "verdict": (_briefly(run.verdict), _briefly(again.verdict)),
         "choices": (f"{len(run.draws):,}", f"{again.choices:,}"),
         "trace hash": (run.trace_hash, again.trace_hash),
     }
@@ -100,8 +98,8 @@ def compared_values(again: Replay) -> dict[str, Any]:
     }
 
 
-def _briefly(verdict: Verdict, name: Callable[[str], str] = str) -> str:
-    return ": ".join(filter(None, (name(verdict.ending), name(verdict.property), verdict.message)))
+def _briefly(verdict: Verdict) -> str:
+    return ": ".join(filter(None, (verdict.ending, verdict.property, verdict.message)))
 
 
 # --- a tape that has shrunk --------------------------------------------------------------------------------------
@@ -113,7 +111,7 @@ def shrunk_lines(before: Cost, shrinker: Shrinker) -> list[str]:
     end = "the limit set by --histories" if shrinker.is_used_up else "no further reduction found"
     if shrinker.is_interrupted:
         end = "then interrupted"
-    left = ", ".join(f"{count:,} × {display(label)}" for label, count in _left(shrinker).items()) or "nothing"
+    left = ", ".join(f"{count:,} × {label}" for label, count in _left(shrinker).items()) or "nothing"
     return [
         f"non-default choices: {before.chosen:,}, now {after.chosen:,}",
         f"tape length: {before.length:,}, now {after.length:,}",

@@ -7,7 +7,6 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from clickhouse_sim.simulation.faults.kinds import End, Scene, fill_disk
-from clickhouse_sim.simulation.model.names import Name
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,7 +42,7 @@ class AtAMoment:
     `name` is that of the fault at this moment, and `seen` counts it. `heal` ends all faults and prevents new ones.
     """
 
-    def __init__(self, scene: Scene, strike: Strike, name: Name, one_of: int, after: Sequence[float]) -> None:
+    def __init__(self, scene: Scene, strike: Strike, name: str, one_of: int, after: Sequence[float]) -> None:
         self._scene = scene
         self._strike = strike
         self.name = name

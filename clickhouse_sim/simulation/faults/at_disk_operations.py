@@ -6,7 +6,6 @@ from collections import Counter
 
 from clickhouse_sim.simulation.faults.at_a_moment import CRASH, FULL_DISK, AtAMoment
 from clickhouse_sim.simulation.faults.kinds import Scene
-from clickhouse_sim.simulation.model.names import Name, named
 from replica.protocol.part_name import PartName
 from replica.storage.parts.file_names import DETACHED
 
@@ -21,19 +20,19 @@ class AtDiskOperations:
     def __init__(self, scene: Scene, name: str, folder: str) -> None:
         self._name = name
         self._folder = folder
-        came = named("crash when a part has come", "crash after a part is added")
-        went = named("crash when a part has gone", "crash after a part is removed")
-        logged = named("crash when a line has come", "crash after a log append")
-        no_room = named("full disk when a part has come", "full disk after a part is added")
+        came = "crash after a part is added"
+        went = "crash after a part is removed"
+        logged = "crash after a log append"
+        no_room = "full disk after a part is added"
         self._part_came = AtAMoment(scene, CRASH, came, 25, _AFTER)
         self._part_went = AtAMoment(scene, CRASH, went, 12, _AFTER)
         self._line_came = AtAMoment(scene, CRASH, logged, 25, _AFTER)
-        self._detached = AtAMoment(scene, CRASH, named("crash in detached/"), 3, _AFTER)
+        self._detached = AtAMoment(scene, CRASH, "crash in detached/", 3, _AFTER)
         self._no_room = AtAMoment(scene, FULL_DISK, no_room, 25, _AT_ONCE)
         self._all = self._part_came, self._part_went, self._line_came, self._detached, self._no_room
 
     @property
-    def seen(self) -> Counter[Name]:
+    def seen(self) -> Counter[str]:
         """Return how often each fault was injected."""
         return Counter({each.name: each.seen for each in self._all if each.seen})
 

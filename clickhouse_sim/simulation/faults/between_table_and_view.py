@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from clickhouse_sim.simulation.faults.at_a_moment import CRASH, AtAMoment
 from clickhouse_sim.simulation.faults.kinds import Scene
-from clickhouse_sim.simulation.model.names import named
 from clickhouse_sim.simulation.model.places import entry_of, place
 from coordinator.core.processor import Transaction
 from coordinator.core.tree import NodeCreated
@@ -19,7 +18,7 @@ class CrashBetween(AtAMoment):
     """Crashes a replica shortly after it commits an insert into the table, for one commit in twelve."""
 
     def __init__(self, scene: Scene, table: TableZnodes) -> None:
-        super().__init__(scene, CRASH, named("crash between table and view"), _ONE_OF, _AFTER)
+        super().__init__(scene, CRASH, "crash between table and view", _ONE_OF, _AFTER)
         self._table = table
 
     def follow(self, transaction: Transaction) -> None:

@@ -11,7 +11,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from clickhouse_sim.simulation.model.names import named
 from clickhouse_sim.simulation.model.standard_table import FOLDER, keys_in
 from clickhouse_sim.simulation.world.disk_image import DiskImage
 from clickhouse_sim.simulation.world.world import World
@@ -78,10 +77,10 @@ class Destruction:
         image = self._world.images[name]
         if not (parts := self._parts(image)):
             return False
-        part = chance.choose(named("rotten part", "corrupted part"), parts)
-        file = chance.choose(named("rotten file", "corrupted file"), image.names(f"{FOLDER}/{part}"))
-        byte = chance.choose(named("rotten byte", "corrupted byte"), range(1 << 16))
-        for each in chance.choose(named("rots where", "corrupted replicas"), ([name], sorted(self._world.images))):
+        part = chance.choose("corrupted part", parts)
+        file = chance.choose("corrupted file", image.names(f"{FOLDER}/{part}"))
+        byte = chance.choose("corrupted byte", range(1 << 16))
+        for each in chance.choose("corrupted replicas", ([name], sorted(self._world.images))):
             self._corrupt(each, part, file, byte)
         return True
 

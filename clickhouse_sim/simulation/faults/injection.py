@@ -19,7 +19,6 @@ from clickhouse_sim.simulation.faults.kinds import (
 from clickhouse_sim.simulation.faults.swarm import drawn_rates
 from clickhouse_sim.simulation.harness.report import Course
 from clickhouse_sim.simulation.harness.sharded import ShardedCluster
-from clickhouse_sim.simulation.model.names import DISPLAY_NAMES, Name, display, named
 from replica.storage.runtime.environment import Chance
 
 
@@ -34,9 +33,8 @@ class Faults:
     ) -> None:
         """Enable destructive kinds if the scene allows them, and quorum faults with `quorums`.
 
-        The kinds in `always`, given by key or display name, are enabled in every run.
+        The kinds in `always` are enabled in every run.
         """
-        always = [key for key, shown in DISPLAY_NAMES.items() if key in always or shown in always]
         kinds = (
             *(KINDS if len(scene.names) > 1 else KINDS_ALONE),
             *(DESTRUCTIVE_KINDS if scene.destruction is not None else ()),
@@ -49,7 +47,7 @@ class Faults:
         self._lasting: dict[int, tuple[End, asyncio.TimerHandle]] = {}
         self.rates = drawn_rates(scene.chance, (kind.name for kind in kinds), always)
         self._enabled = [kind for kind in kinds for _ in range(self.rates[kind.name])]
-        self.seen: Counter[Name] = Counter()
+        self.seen: Counter[str] = Counter()
 
     @classmethod
     def of_shards(cls, cluster: ShardedCluster, chance: Chance, longest_down_seconds: int) -> Faults:
@@ -75,11 +73,11 @@ class Faults:
         self._lasting.clear()
 
     @property
-    def enabled(self) -> dict[Name, int]:
+    def enabled(self) -> dict[str, int]:
         """The rates of those kinds that this history has at all."""
         return {kind: rate for kind, rate in self.rates.items() if rate}
 
-    def course(self, sometimes: dict[Name, int]) -> Course:
+    def course(self, sometimes: dict[str, int]) -> Course:
         """Describe the history so far. The counts become plain dicts, because `asdict` garbles a Counter."""
         return Course(self._scene.world.now(), dict(sorted(self.seen.items())), self.enabled, dict(sometimes))
 
@@ -90,8 +88,7 @@ class Faults:
         self.seen[kind.name] += 1
         longest = self._longest_down_seconds if kind.longest_seconds is None else kind.longest_seconds
         if longest:
-            label = named(f"duration of {kind.name}", f"duration of {display(kind.name)}")
-            seconds = self._drawn_seconds(label, longest)
+            seconds = self._drawn_seconds(f"duration of {kind.name}", longest)
             number = self.seen.total()
             timer = asyncio.get_running_loop().call_later(seconds, self._end, number)
             self._lasting[number] = end, timer

@@ -12,10 +12,16 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 
 from clickhouse_sim.simulation.faults.destruction import Destruction
-from clickhouse_sim.simulation.model.names import Name, display, named
 from clickhouse_sim.simulation.world.fault_state import ClientBehavior
 from clickhouse_sim.simulation.world.marks import NO_DETAIL, Detail, Label, Mark
-from clickhouse_sim.simulation.world.network import HEALTHY, INSERT_COMMIT, PART_COMMIT, NetworkConditions
+from clickhouse_sim.simulation.world.network import (
+    HEALTHY,
+    INSERT_COMMIT,
+    MULTI_NAMES,
+    PART_COMMIT,
+    QUORUM_FAILURE,
+    NetworkConditions,
+)
 from clickhouse_sim.simulation.world.world import COORDINATOR, World
 from coordinator.core import requests as ask
 from replica.server.service.server import Server
@@ -53,7 +59,7 @@ class FaultKind:
     With `alone`, it also applies to a single server without a coordinator.
     """
 
-    name: Name
+    name: str
     begin: Callable[[Scene, str], End | None]
     longest_seconds: int | None = 0
     alone: bool = False
@@ -152,7 +158,6 @@ def _go_down_alone(scene: Scene, name: str, seconds: float) -> End:
     return end
 
 
-_VERDICT = named("*Check,Delete,Create", "quorum failure transaction")  # checks the log; status, failed_parts
 _ANNOUNCEMENT = "Create,SetData"  # is_active, host
 _VERDICT_SECONDS = 4.0
 
@@ -175,7 +180,7 @@ def _writer_comes_back(scene: Scene, name: str) -> End | None:
         for session in sessions:
             service.expire(session)
         for other in others:
-            network.delay_next_request(other, _VERDICT, _VERDICT_SECONDS, come_back)
+            network.delay_next_request(other, QUORUM_FAILURE, _VERDICT_SECONDS, come_back)
 
     def come_back() -> None:
         network.delay_next_request(name, _ANNOUNCEMENT, _VERDICT_SECONDS - 1, be_slow)
@@ -245,7 +250,7 @@ def _skew_clock(scene: Scene, name: str) -> Iterator[None]:
     clock.skew_seconds = 0.0
     scene.note(
         name,
-        named("has a clock that is right", "has a correct clock again"),
+        "has a correct clock again",
         Mark.CLOCK_JUMP,
         Detail(ends_fault=True),
     )
@@ -288,22 +293,13 @@ def _lose_multi_requests(scene: Scene, name: str) -> End:
     return lambda: scene.world.network.deliver_multis(name)
 
 
-_COMMIT = named(INSERT_COMMIT, "insert commit")
-_MULTIS = (
-    _COMMIT,
-    named(PART_COMMIT, "part commit"),  # the same, or a part that no replica has yet
-    named("CheckNotExists,Create", "block number allocation"),
-    named("Create,SetData", "log pull, merge assignment or activation"),
-    named("Create,Create,SetData", "two-entry log pull or queue update"),
-    named("Create,Check", "part registration"),
-    named("Delete", "removal of parts or entries"),
-)
+_MULTIS = tuple(multi for multi in MULTI_NAMES if multi != QUORUM_FAILURE)
 
 
 def _lose_commit(scene: Scene, name: str) -> End:
     network = scene.world.network
     scene.chance.choose("what is lost of a commit", (network.lose_next_reply, network.lose_next_request))(
-        name, _COMMIT
+        name, INSERT_COMMIT
     )
     return lambda: network.deliver_multis(name)
 
@@ -318,7 +314,7 @@ def _delay_commit(scene: Scene, name: str) -> End:
 
 
 def _crash_at_commit(scene: Scene, name: str) -> End:
-    lose_unsynced = scene.chance.choose(named("with the power", "power loss at a commit"), (False, True))
+    lose_unsynced = scene.chance.choose("power loss at a commit", (False, True))
 
     def crash() -> None:
         _bring_down(scene, name, lose_unsynced=lose_unsynced)
@@ -357,7 +353,7 @@ _ANY_WRITE = "write"
 
 def _time_out_write(scene: Scene, name: str) -> End:
     """Keeper responds to a write with an operation timeout, which does not say whether it was applied."""
-    wanted = scene.chance.choose("write that times out", (_COMMIT, _ANY_WRITE, *_MULTIS))
+    wanted = scene.chance.choose("write that times out", (INSERT_COMMIT, _ANY_WRITE, *_MULTIS))
     is_applied = scene.chance.choose("timed-out write is applied", (False, True))
 
     def matches(request: ask.Request) -> bool:
@@ -368,7 +364,8 @@ def _time_out_write(scene: Scene, name: str) -> End:
         return ",".join(type(operation).__name__ for operation in request.operations).startswith(wanted)
 
     scene.world.service.time_out_next(name, matches, is_applied=is_applied)
-    what = f"will time out the next {display(wanted)} of {name} {'after' if is_applied else 'without'} applying it"
+    when = "after" if is_applied else "without"
+    what = f"will time out the next {MULTI_NAMES.get(wanted, wanted)} of {name} {when} applying it"
     scene.note(COORDINATOR, what, Mark.MUTED, Detail(Label.OPERATION_TIMEOUT))
 
     def end() -> None:
@@ -381,7 +378,7 @@ def _time_out_write(scene: Scene, name: str) -> End:
 # --- the network -----------------------------------------------------------------------------------------------
 
 
-_ONE_WAY = named("cut one way", "one-way network partition")
+_ONE_WAY = "one-way network partition"
 
 
 def _cut_off(scene: Scene, name: str) -> End:
@@ -389,13 +386,13 @@ def _cut_off(scene: Scene, name: str) -> End:
 
 
 def _cut_one_way(scene: Scene, name: str) -> End:
-    label = named("way that is cut", "direction of a network partition")
+    label = "direction of a network partition"
     one, other = scene.chance.choose(label, ((name, COORDINATOR), (COORDINATOR, name)))
     return _cut(scene, one, other, one_way=True)
 
 
 def _cut_replicas(scene: Scene, name: str) -> End:
-    label = named("replica cut off from", "other side of a network partition")
+    label = "other side of a network partition"
     other = scene.chance.choose(label, [each for each in scene.names if each != name])
     return _cut(scene, name, other, one_way=scene.chance.choose(_ONE_WAY, (False, True)))
 
@@ -405,7 +402,7 @@ def _cut(scene: Scene, one: str, other: str, *, one_way: bool) -> End:
     return lambda: scene.world.network.heal(one, other)
 
 
-_CONDITIONS = named("weather", "network conditions")
+_CONDITIONS = "network conditions"
 _BAD_CONDITIONS = (
     NetworkConditions(slowest_seconds=0.1),
     NetworkConditions(slowest_seconds=1.0),
@@ -419,10 +416,10 @@ _BAD_CONDITIONS = (
 def _degrade_network(scene: Scene, name: str) -> Iterator[None]:
     network = scene.world.network
     network.conditions = scene.chance.choose(_CONDITIONS, _BAD_CONDITIONS)
-    scene.note("network", str(network.conditions), Mark.BAD_NETWORK, Detail(wording=network.conditions.wording))
+    scene.note("network", str(network.conditions), Mark.BAD_NETWORK)
     yield
     network.conditions = HEALTHY
-    scene.note("network", named("is calm", "is back to normal"), Mark.HEALED)
+    scene.note("network", "is back to normal", Mark.HEALED)
 
 
 def _slow_down_link(scene: Scene, name: str) -> End:
@@ -436,19 +433,17 @@ def _slow_down_link(scene: Scene, name: str) -> End:
 def _corrupt_transfers(scene: Scene, name: str) -> Iterator[None]:
     machine_faults = scene.world.machine_faults[name]
     machine_faults.corrupt = lambda part: _corrupted(part, scene.chance)
-    scene.note(
-        name, named("gets parts that are spoiled on the way", "receives corrupted parts"), Mark.CORRUPTED_TRANSFER
-    )
+    scene.note(name, "receives corrupted parts", Mark.CORRUPTED_TRANSFER)
     yield
     machine_faults.corrupt = None
-    scene.note(name, named("gets parts as they are", "receives intact parts again"), Mark.HEALED)
+    scene.note(name, "receives intact parts again", Mark.HEALED)
 
 
 def _corrupted(part: PartFiles, chance: Chance) -> PartFiles:
     """The part with one bit flipped in one file."""
-    label = named("spoiled file", "file corrupted in transfer")
+    label = "file corrupted in transfer"
     corrupted, content = chance.choose(label, [file for file in part.files if file[1]])
-    position = chance.choose(named("spoiled byte", "byte corrupted in transfer"), range(len(content)))
+    position = chance.choose("byte corrupted in transfer", range(len(content)))
     changed = content[:position] + bytes([content[position] ^ 1]) + content[position + 1 :]
     return PartFiles(
         tuple((name, changed if name == corrupted else old) for name, old in part.files), part.send_seconds
@@ -460,23 +455,21 @@ def _corrupted(part: PartFiles, chance: Chance) -> PartFiles:
 
 @_lasting
 def _shorten_timeout(scene: Scene, name: str) -> Iterator[None]:
-    scene.client_behavior.timeout_seconds = scene.chance.choose(
-        named("patience of clients", "client timeout"), (1.0, 0.2, 0.05)
-    )
+    scene.client_behavior.timeout_seconds = scene.chance.choose("client timeout", (1.0, 0.2, 0.05))
     scene.note("clients", f"wait no longer than {scene.client_behavior.timeout_seconds:g} s", Mark.IMPATIENT)
     yield
     scene.client_behavior.timeout_seconds = ClientBehavior().timeout_seconds
-    scene.note("clients", named("are patient", "use their normal timeout"), Mark.HEALED)
+    scene.note("clients", "use their normal timeout", Mark.HEALED)
 
 
 @_lasting
 def _hang_up(scene: Scene, name: str) -> Iterator[None]:
     scene.client_behavior.hangs_up = True
-    what = named("hang up while they are being answered", "disconnect during requests")
+    what = "disconnect during requests"
     scene.note("clients", what, Mark.IMPATIENT, Detail(Label.CANCELLED_STATEMENTS))
     yield
     scene.client_behavior.hangs_up = False
-    scene.note("clients", named("wait for their answers", "stay connected"), Mark.HEALED)
+    scene.note("clients", "stay connected", Mark.HEALED)
 
 
 @_lasting
@@ -489,32 +482,32 @@ def _send_twice(scene: Scene, name: str) -> Iterator[None]:
 
 
 KINDS = (
-    FaultKind(named("crash"), _crash, None, alone=True),
-    FaultKind(named("power loss"), _lose_power, None, alone=True),
-    FaultKind(named("left alone, then down", "crash after isolation"), _leave_alone, None),
-    FaultKind(named("pause"), _pause, 60),
-    FaultKind(named("slow workers"), _slow_down, 120, alone=True),
-    FaultKind(named("full disk"), fill_disk, 60, alone=True),
-    FaultKind(named("clock skew"), _skew_clock, 120, alone=True),
-    FaultKind(named("expired session"), _expire_session),
-    FaultKind(named("coordinator restart"), _restart_coordinator),
-    FaultKind(named("lagging follower"), _lag_follower, 120),
-    FaultKind(named("lost multi replies"), _lose_multi_replies, 180),
-    FaultKind(named("lost multi requests"), _lose_multi_requests, 180),
-    FaultKind(named("one lost reply"), _lose_one_reply, 60),
-    FaultKind(named("lost commit", "lost commit request or reply"), _lose_commit, 60),
-    FaultKind(named("late commit", "delayed commit"), _delay_commit, 60),
-    FaultKind(named("crash at a commit"), _crash_at_commit, None),
-    FaultKind(named("cut off at a commit", "network partition at a commit"), _cut_off_at_commit, 60),
-    FaultKind(named("cut off", "network partition from the coordinator"), _cut_off, 60),
+    FaultKind("crash", _crash, None, alone=True),
+    FaultKind("power loss", _lose_power, None, alone=True),
+    FaultKind("crash after isolation", _leave_alone, None),
+    FaultKind("pause", _pause, 60),
+    FaultKind("slow workers", _slow_down, 120, alone=True),
+    FaultKind("full disk", fill_disk, 60, alone=True),
+    FaultKind("clock skew", _skew_clock, 120, alone=True),
+    FaultKind("expired session", _expire_session),
+    FaultKind("coordinator restart", _restart_coordinator),
+    FaultKind("lagging follower", _lag_follower, 120),
+    FaultKind("lost multi replies", _lose_multi_replies, 180),
+    FaultKind("lost multi requests", _lose_multi_requests, 180),
+    FaultKind("one lost reply", _lose_one_reply, 60),
+    FaultKind("lost commit request or reply", _lose_commit, 60),
+    FaultKind("delayed commit", _delay_commit, 60),
+    FaultKind("crash at a commit", _crash_at_commit, None),
+    FaultKind("network partition at a commit", _cut_off_at_commit, 60),
+    FaultKind("network partition from the coordinator", _cut_off, 60),
     FaultKind(_ONE_WAY, _cut_one_way, 60),
-    FaultKind(named("replicas cut off", "network partition between replicas"), _cut_replicas, 120),
-    FaultKind(named("bad weather", "network delay and loss"), _degrade_network, 60, alone=True),
-    FaultKind(named("slow link"), _slow_down_link, 60),
-    FaultKind(named("spoiled parts", "corruption in transfer"), _corrupt_transfers, 60),
-    FaultKind(named("impatient clients", "early client retries"), _shorten_timeout, 60, alone=True),
-    FaultKind(named("inserts sent twice"), _send_twice, 60, alone=True),
-    FaultKind(named("cancelled statements"), _hang_up, 30, alone=True),
+    FaultKind("network partition between replicas", _cut_replicas, 120),
+    FaultKind("network delay and loss", _degrade_network, 60, alone=True),
+    FaultKind("slow link", _slow_down_link, 60),
+    FaultKind("corruption in transfer", _corrupt_transfers, 60),
+    FaultKind("early client retries", _shorten_timeout, 60, alone=True),
+    FaultKind("inserts sent twice", _send_twice, 60, alone=True),
+    FaultKind("cancelled statements", _hang_up, 30, alone=True),
 )
 """What may go wrong anywhere."""
 
@@ -522,19 +515,19 @@ KINDS_ALONE = tuple(kind for kind in KINDS if kind.alone)
 """The faults of a single server without a coordinator."""
 
 DESTRUCTIVE_KINDS = (
-    FaultKind(named("lost disk"), _lose_disk, None),
-    FaultKind(named("rot", "disk corruption"), _corrupt),
+    FaultKind("lost disk", _lose_disk, None),
+    FaultKind("disk corruption", _corrupt),
 )
 """What destroys data, now and then its last copy."""
 
 QUORUM_KINDS = (
-    FaultKind(named("lost writer", "writer crash before replication"), _lose_writer, None),
-    FaultKind(named("writer that comes back", "writer restart during a quorum"), _writer_comes_back, 60),
+    FaultKind("writer crash before replication", _lose_writer, None),
+    FaultKind("writer restart during a quorum", _writer_comes_back, 60),
 )
 """What makes quorums fail, or nearly: the only holder of a part goes."""
 
 SESSION_KINDS = (
-    FaultKind(named("left alone, a pull unanswered", "isolation and lost pull"), _leave_pull_unanswered, 60),
-    FaultKind(named("operation timeout"), _time_out_write, 60),
+    FaultKind("isolation and lost pull", _leave_pull_unanswered, 60),
+    FaultKind("operation timeout", _time_out_write, 60),
 )
 """What ends sessions at a bad moment: only plans that name it have it."""

@@ -11,7 +11,6 @@ import asyncio
 from contextvars import copy_context
 
 from clickhouse_sim.simulation.faults.kinds import Scene
-from clickhouse_sim.simulation.model.names import named
 from clickhouse_sim.simulation.model.places import place
 from coordinator.clients.local_service import Exchange
 from coordinator.core import requests as ask
@@ -20,7 +19,7 @@ from coordinator.core.tree import NodeCreated, NodeDeleted
 from replica.protocol.znodes import TableZnodes
 
 _EVERY_OTHER = (False, True)
-_RESUME = named("time until it goes on", "time until a replica resumes")
+_RESUME = "time until a replica resumes"
 _AFTER_MS = range(50)
 _LONGEST_SECONDS = 8.0  # every session outlives it
 

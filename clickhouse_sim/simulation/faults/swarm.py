@@ -9,14 +9,13 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 
-from clickhouse_sim.simulation.model.names import Name, display, named
 from replica.storage.runtime.environment import Chance
 
 _RATES = (0, 0, 1, 1, 4)
 _OFTEN = 8
 
 
-def drawn_rates(chance: Chance, kinds: Iterable[Name], always: Collection[str] = ()) -> dict[Name, int]:
+def drawn_rates(chance: Chance, kinds: Iterable[str], always: Collection[str] = ()) -> dict[str, int]:
     """Return the weight of each kind of fault; 0 disables it. The kinds in `always` get a high weight."""
-    rates = {kind: chance.choose(named(f"rate of {kind}", f"weight of {display(kind)}"), _RATES) for kind in kinds}
+    rates = {kind: chance.choose(f"weight of {kind}", _RATES) for kind in kinds}
     return {kind: _OFTEN if kind in always else rate for kind, rate in rates.items()}

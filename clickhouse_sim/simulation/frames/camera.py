@@ -56,7 +56,7 @@ class Camera:
         self._windows: dict[TableZnodes, int | None] = {}
         self._owners: dict[int, str] = {}  # by session
         self._tables: tuple[Znodes, ...] = ()
-        self._world.network.on_multi = self._travels
+        self._world.network.on_multi.append(self._travels)
 
     def watch(self, name: str) -> bool:
         """Report what a server's last callback has changed, and return whether there was anything."""

@@ -10,7 +10,6 @@ from types import MappingProxyType
 
 from clickhouse_sim.simulation.harness.client import Answered, SimulatedClient, answer_with, cut_short, endpoint_of
 from clickhouse_sim.simulation.harness.recording import Recording
-from clickhouse_sim.simulation.model.names import named
 from clickhouse_sim.simulation.world.disk import SimulatedDisk
 from clickhouse_sim.simulation.world.disk_image import DiskImage
 from clickhouse_sim.simulation.world.fault_state import ClientBehavior
@@ -132,7 +131,7 @@ class SimulatedCluster:
         """A machine is lost with all its disks; a new one of that name starts, which knows of no table."""
         if name in self.world.running:
             self.world.crash(name, lose_unsynced=True)
-        what = named("is another machine now", "is replaced by a new machine")
+        what = "is replaced by a new machine"
         self.world.trace.note(name, what, Mark.DISK_FAULT, Detail(Label.LOST_MACHINE))
         self.world.images[name] = DiskImage()
         _give_identity(self.world.images[name], next(self._machines))

@@ -17,7 +17,6 @@ from clickhouse_sim.simulation.frames.frame import Change, Kind, Request
 from clickhouse_sim.simulation.frames.recorder import FrameRecorder
 from clickhouse_sim.simulation.harness.protocol_events import ProtocolEvent, ProtocolReader
 from clickhouse_sim.simulation.harness.report import Course
-from clickhouse_sim.simulation.model.names import display
 from clickhouse_sim.simulation.world.loop import SimulatedLoop
 from clickhouse_sim.simulation.world.marks import NO_DETAIL, Detail, Label, Mark
 from clickhouse_sim.simulation.world.trace import Trace
@@ -195,7 +194,7 @@ class Recording:
         """Record a violation, during the run or after it. Only the first one counts."""
         if self.recorder.has_violation:
             return
-        detail = Detail(Label.VIOLATION, f"{display(name)}: {message}")
+        detail = Detail(Label.VIOLATION)
         self._add_step(Kind.VIOLATION, Event(self.now(), Mark.BROKEN, "checker", f"{name}: {message}", detail=detail))
         if asyncio._get_running_loop() is None:
             position = len(self.events) - 1

@@ -5,7 +5,6 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Any
 
-from clickhouse_sim.simulation.model.names import Name
 from clickhouse_sim.simulation.world.world import World
 
 
@@ -14,9 +13,9 @@ class Course:
     """The fields of `Report` that are available at any moment, also in a failed run."""
 
     simulated_seconds: float
-    faults: dict[Name, int]
-    rates: dict[Name, int]
-    sometimes: dict[Name, int]
+    faults: dict[str, int]
+    rates: dict[str, int]
+    sometimes: dict[str, int]
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,8 +44,8 @@ class Report(RunReport):
     """
 
     callbacks: int
-    faults: dict[Name, int]
-    rates: dict[Name, int]
+    faults: dict[str, int]
+    rates: dict[str, int]
     acknowledged: dict[int, str]
     trimmed_entries: int
     lost_replicas: int
@@ -57,4 +56,4 @@ class Report(RunReport):
     partition_entries: int
     lost_parts: int
     missing_rows: int
-    sometimes: dict[Name, int]
+    sometimes: dict[str, int]

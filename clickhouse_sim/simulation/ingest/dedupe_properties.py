@@ -18,21 +18,16 @@ from clickhouse_sim.ingest.gateway import (
 from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 
 ANSWERED = INVARIANTS.add("every event is delivered or refused")
-NOT_LOST = INVARIANTS.add("nothing is lost but by a crash between claim and effect", "only a crash loses an event")
+NOT_LOST = INVARIANTS.add("only a crash loses an event")
 ONCE_A_WINDOW = INVARIANTS.add("an identity is accepted once within the window")
-DROP_REMEMBERED = INVARIANTS.add(
-    "only what is remembered is dropped, and for no longer than window and interval",
-    "only unexpired identities are dropped",
-)
+DROP_REMEMBERED = INVARIANTS.add("only unexpired identities are dropped")
 ONCE_A_LEDGER = INVARIANTS.add("an identity is accepted once on a ledger")
-DROP_CLAIMED = INVARIANTS.add("only what was claimed is dropped", "only claimed identities are dropped")
-CAPACITY = INVARIANTS.add("a ledger keeps to its capacity and forgets nothing", "the ledger is bounded and durable")
-ANONYMOUS = INVARIANTS.add("what has no identity passes", "events without an identity pass")
-ROUTED = INVARIANTS.add(
-    "each route asks the gateway, orders, drops and buffers as its contract says", "routes follow their contract"
-)
+DROP_CLAIMED = INVARIANTS.add("only claimed identities are dropped")
+CAPACITY = INVARIANTS.add("the ledger is bounded and durable")
+ANONYMOUS = INVARIANTS.add("events without an identity pass")
+ROUTED = INVARIANTS.add("routes follow their contract")
 COUNTED = INVARIANTS.add("statistics count each decision")
-EMPTIES = INVARIANTS.add("memory empties past the window", "expired identities are evicted")
+EMPTIES = INVARIANTS.add("expired identities are evicted")
 
 
 class Decision(NamedTuple):

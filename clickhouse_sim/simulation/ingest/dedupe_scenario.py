@@ -33,7 +33,6 @@ from clickhouse_sim.simulation.harness.run import prepared
 from clickhouse_sim.simulation.ingest.client import DEADLINE_SECONDS, IngestClient, Process
 from clickhouse_sim.simulation.ingest.dedupe_properties import EMPTIES, DedupeRecord, check_record, check_statistics
 from clickhouse_sim.simulation.ingest.processes import CRASH, MESSAGE_LOSS, Processes, run_to_the_end, short_delay
-from clickhouse_sim.simulation.model.names import Name, named
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
 from clickhouse_sim.simulation.properties.no_unhandled_exception import run_checked
 from clickhouse_sim.simulation.world.marks import Detail, Label, Mark
@@ -102,7 +101,7 @@ class DedupeReport(RunReport):
 
     gateways: int
     capacity: int | None
-    faults: dict[Name, int]
+    faults: dict[str, int]
     ordered: int
     dropped: int
     ordered_twice: int
@@ -110,13 +109,13 @@ class DedupeReport(RunReport):
     lost: int
 
     @property
-    def sometimes(self) -> dict[Name, int]:
+    def sometimes(self) -> dict[str, int]:
         """Return how often the run reached each state that some run must reach."""
         return {
-            named("a duplicate was dropped"): self.dropped,
-            named("an event was ordered twice"): self.ordered_twice,
-            named("a full ledger refused an event"): self.refused,
-            named("an event was lost between claim and effect"): self.lost,
+            "a duplicate was dropped": self.dropped,
+            "an event was ordered twice": self.ordered_twice,
+            "a full ledger refused an event": self.refused,
+            "an event was lost between claim and effect": self.lost,
         }
 
 
@@ -279,14 +278,14 @@ class _Run:
     # --- faults -----------------------------------------------------------------------------------------------
 
     async def _inject_faults(self) -> None:
-        faults: dict[Name, Callable[[], Awaitable[None]]] = {
+        faults: dict[str, Callable[[], Awaitable[None]]] = {
             CRASH: partial(self._processes.crash, lambda process: self._record.crashed.add(process.life)),
-            named("set a clock", "process clock skew"): partial(self._processes.step_clock, _CLOCK_STEPS),
+            "process clock skew": partial(self._processes.step_clock, _CLOCK_STEPS),
             MESSAGE_LOSS: self._processes.lose_messages,
-            named("change the route", "route change"): self._change_the_route,
+            "route change": self._change_the_route,
         }
         if self._ledger is not None:
-            faults[named("fail claims", "ledger errors")] = self._fail_claims
+            faults["ledger errors"] = self._fail_claims
         await self._processes.inject(self._plan.faults, faults)
         self._take_route(MonitorRoute.NORMAL)
 
@@ -300,7 +299,7 @@ class _Run:
     async def _fail_claims(self) -> None:
         assert self._ledger is not None
         self._ledger.in_trouble = True
-        what = named("takes claims and ends them in an error", "stores claims but reports errors")
+        what = "stores claims but reports errors"
         self._world.trace.note("ledger", what, Mark.DISK_FAULT, Detail(Label.LEDGER_ERRORS))
         await self._pause()
         self._ledger.in_trouble = False

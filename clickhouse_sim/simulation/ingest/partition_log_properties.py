@@ -26,26 +26,17 @@ from clickhouse_sim.ingest.partition_log.sqlite_storage import SqliteStorage, Sq
 from clickhouse_sim.ingest.partition_log.storage import LockedPartition, LogTransaction
 from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 
-EXACT = INVARIANTS.add(
-    "every verdict is the one that the whole log gives, the cache notwithstanding", "push results match the model"
-)
-ORIGINAL = INVARIANTS.add(
-    "a duplicate is answered with the id of its original, or with zeros once that is deleted",
-    "a duplicate returns its original's id",
-)
-DENSE = INVARIANTS.add("a duplicate writes nothing: offsets follow each other without a gap", "offsets have no gaps")
-KEPT = INVARIANTS.add(
-    "what is acknowledged is in the log, under the id and offset that were told", "receipts match the log"
-)
-RETAINED = INVARIANTS.add(
-    "messages stay for their retention, hashes as long as window or message", "nothing is purged early"
-)
+EXACT = INVARIANTS.add("push results match the model")
+ORIGINAL = INVARIANTS.add("a duplicate returns its original's id")
+DENSE = INVARIANTS.add("offsets have no gaps")
+KEPT = INVARIANTS.add("receipts match the log")
+RETAINED = INVARIANTS.add("nothing is purged early")
 ANSWERED = INVARIANTS.add("every event is stored")
-ALL_OR_NOTHING = INVARIANTS.add("a refused transaction leaves nothing", "a refused transaction writes nothing")
+ALL_OR_NOTHING = INVARIANTS.add("a refused transaction writes nothing")
 DELIVERED = INVARIANTS.add("every message is delivered, unless retention has deleted it")
-ACKED = INVARIANTS.add("what is acknowledged is not delivered again", "acknowledged messages are not redelivered")
-AGAIN = INVARIANTS.add("what is not acknowledged is delivered again", "unacknowledged messages are redelivered")
-LEASED = INVARIANTS.add("what is leased is not delivered to another one", "leases are exclusive")
+ACKED = INVARIANTS.add("acknowledged messages are not redelivered")
+AGAIN = INVARIANTS.add("unacknowledged messages are redelivered")
+LEASED = INVARIANTS.add("leases are exclusive")
 
 Place = tuple[str, int]
 """Partition and offset."""

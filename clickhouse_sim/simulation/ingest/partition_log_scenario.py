@@ -36,7 +36,6 @@ from clickhouse_sim.simulation.ingest.client import IngestClient, Process
 from clickhouse_sim.simulation.ingest.judged_log import JudgedLog
 from clickhouse_sim.simulation.ingest.partition_log_properties import LogModel, WatchedStorage
 from clickhouse_sim.simulation.ingest.processes import CRASH, MESSAGE_LOSS, Processes, run_to_the_end, short_delay
-from clickhouse_sim.simulation.model.names import Name, named
 from clickhouse_sim.simulation.properties.no_unhandled_exception import fail_run, run_checked
 from clickhouse_sim.simulation.world.clock import SimulatedClock
 from clickhouse_sim.simulation.world.marks import Detail, Label, Mark
@@ -83,7 +82,7 @@ class PartitionLogReport(RunReport):
 
     brokers: int
     cache_bytes: int | None
-    faults: dict[Name, int]
+    faults: dict[str, int]
     stored: int
     duplicates: int
     refused: int
@@ -93,15 +92,15 @@ class PartitionLogReport(RunReport):
     passed_on: int
 
     @property
-    def sometimes(self) -> dict[Name, int]:
+    def sometimes(self) -> dict[str, int]:
         """Return how often the run reached each state that some run must reach."""
         return {
-            named("a repeat was answered with its original", "a duplicate returned its original"): self.duplicates,
-            named("a transaction was refused whole", "a transaction was refused"): self.refused,
-            named("a message was deleted by retention"): self.deleted,
-            named("a probe was narrowed by the cache", "the cache narrowed a lookup"): self.narrowed,
-            named("a request followed another one of its flush", "requests were batched"): self.fused,
-            named("messages were acknowledged with what came of them", "ack and push together"): self.passed_on,
+            "a duplicate returned its original": self.duplicates,
+            "a transaction was refused": self.refused,
+            "a message was deleted by retention": self.deleted,
+            "the cache narrowed a lookup": self.narrowed,
+            "requests were batched": self.fused,
+            "ack and push together": self.passed_on,
         }
 
 
@@ -308,14 +307,14 @@ class _Run:
     async def _inject_faults(self) -> None:
         step_clock = partial(self._processes.step_clock, _CLOCK_STEPS)
         database = ("database", self._database_clock)
-        faults: dict[Name, Callable[[], Awaitable[None]]] = {
+        faults: dict[str, Callable[[], Awaitable[None]]] = {
             CRASH: partial(self._processes.crash, self._count_narrowed),
-            named("set the clock of the database", "database clock skew"): partial(step_clock, database),
-            named("set the clock of a broker", "broker clock skew"): step_clock,
+            "database clock skew": partial(step_clock, database),
+            "broker clock skew": step_clock,
             MESSAGE_LOSS: self._processes.lose_messages,
-            named("break transactions", "database connection loss"): self._break_transactions,
-            named("configure", "queue options change"): self._configure,
-            named("retain", "retention run"): self._retain,
+            "database connection loss": self._break_transactions,
+            "queue options change": self._configure,
+            "retention run": self._retain,
         }
         await self._processes.inject(self.plan.faults, faults)
 
@@ -334,7 +333,7 @@ class _Run:
         await self._ask("configure", {"queue": _QUEUE, "options": chosen})
 
     async def _retain(self) -> None:
-        self._note("operator", named("has what is past its retention deleted", "runs retention"), Mark.CONFIGURED)
+        self._note("operator", "runs retention", Mark.CONFIGURED)
         await self._ask("retain", {})
 
     # --- brokers ----------------------------------------------------------------------------------------------

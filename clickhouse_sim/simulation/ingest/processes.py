@@ -11,17 +11,16 @@ from typing import Any, Generic, TypeVar
 from clickhouse_sim.simulation.harness.recording import Recording
 from clickhouse_sim.simulation.harness.run import CONVERGENCE_SECONDS, pause, within
 from clickhouse_sim.simulation.ingest.client import Process, endpoint_of
-from clickhouse_sim.simulation.model.names import Name, named
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
 from clickhouse_sim.simulation.world.clock import SimulatedClock
-from clickhouse_sim.simulation.world.marks import Detail, Mark
+from clickhouse_sim.simulation.world.marks import Mark
 from clickhouse_sim.simulation.world.network import HEALTHY, NetworkConditions
 from clickhouse_sim.simulation.world.tape import Tape
 from clickhouse_sim.simulation.world.world import World
 from replica.storage.runtime.environment import Chance, Environment
 
-CRASH = named("crash")
-MESSAGE_LOSS = named("lose messages", "message loss")
+CRASH = "crash"
+MESSAGE_LOSS = "message loss"
 
 S = TypeVar("S", bound=Process)
 
@@ -45,7 +44,7 @@ class Processes(Generic[S]):
         self.names = names
         self.world = World(tape, names, make)
         self.note = self.world.trace.note
-        self.seen: Counter[Name] = Counter()
+        self.seen: Counter[str] = Counter()
         self._tape = tape
         self.pause = partial(pause, tape, pause_seconds, "pause")
         if recording is not None:
@@ -56,7 +55,7 @@ class Processes(Generic[S]):
             life = self.world.start(name)
             self.world.network.listen(endpoint_of(name), life.server.answer, life.gate)
 
-    async def inject(self, count: int, faults: Mapping[Name, Callable[[], Awaitable[None]]]) -> None:
+    async def inject(self, count: int, faults: Mapping[str, Callable[[], Awaitable[None]]]) -> None:
         """Inject up to `count` faults, one at a time. Each has ended when its function returns."""
         for _ in range(count):
             await self.pause()
@@ -80,10 +79,10 @@ class Processes(Generic[S]):
 
     async def lose_messages(self) -> None:
         self.world.network.conditions = lossy = NetworkConditions(loss_permille=300)
-        self.note("network", str(lossy), Mark.BAD_NETWORK, Detail(wording=lossy.wording))
+        self.note("network", str(lossy), Mark.BAD_NETWORK)
         await self.pause()
         self.world.network.conditions = HEALTHY
-        self.note("network", str(HEALTHY), Mark.HEALED, Detail(wording=HEALTHY.wording))
+        self.note("network", str(HEALTHY), Mark.HEALED)
 
 
 async def run_to_the_end(

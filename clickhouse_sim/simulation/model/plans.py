@@ -11,7 +11,7 @@ from replica.api.commands import MergingMode
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """The size of a run. The faults in `always`, given by key or display name, are enabled in every run.
+    """The size of a run. The faults in `always` are enabled in every run.
 
     With `quorums` nearly all inserts wait for quorums of all kinds, and writers may be lost before these are reached;
     with `no_quorums` none does, so one replica that is down blocks no insert. With `two_stops` an operator may stop
@@ -36,7 +36,7 @@ class Plan:
     late_blocks: bool = False
     views: bool = False
     view_changes: int = 0
-    always: tuple[str, ...] = ("lost commit",)
+    always: tuple[str, ...] = ("lost commit request or reply",)
     table_settings: Mapping[str, str] = field(default_factory=lambda: MappingProxyType({}))
 
     @property
@@ -55,7 +55,7 @@ FORGETFUL = Plan(
     pause_seconds=15,
     faults=6,
     longest_down_seconds=300,
-    always=("crash", "lost commit", "clock skew"),
+    always=("crash", "lost commit request or reply", "clock skew"),
     table_settings=MappingProxyType(
         {
             "min_replicated_logs_to_keep": "5",
@@ -81,7 +81,7 @@ LEFT_BEHIND = replace(
     pause_seconds=10,
     faults=12,
     longest_down_seconds=250,
-    always=("left alone, then down",),
+    always=("crash after isolation",),
     no_quorums=True,
 )
 
@@ -95,8 +95,8 @@ RESTLESS = Plan(
         "expired session",
         "one lost reply",
         "slow workers",
-        "cut off at a commit",
-        "left alone, a pull unanswered",
+        "network partition at a commit",
+        "isolation and lost pull",
     ),
 )
 
@@ -112,14 +112,14 @@ IMPATIENT = Plan(
     pause_seconds=3,
     faults=15,
     longest_down_seconds=10,
-    always=("cancelled statements", "impatient clients"),
+    always=("cancelled statements", "early client retries"),
 )
 
 # Disks are also lost and files corrupted, sometimes with the last copy of some rows.
 DESTRUCTIVE = Plan(
     faults=14,
     destruction=True,
-    always=("lost disk", "rot"),
+    always=("lost disk", "disk corruption"),
     table_settings=MappingProxyType(
         {"old_parts_lifetime": "60", "cleanup_delay_period": "5", "max_cleanup_delay_period": "20"}
     ),
@@ -143,7 +143,7 @@ QUORUMS = Plan(
     pause_seconds=10,
     faults=24,
     longest_down_seconds=150,
-    always=("lost writer", "writer that comes back", "crash", "lagging follower"),
+    always=("writer crash before replication", "writer restart during a quorum", "crash", "lagging follower"),
     quorums=True,
     reads=60,
 )
@@ -156,7 +156,7 @@ CROWDED = Plan(
     pause_seconds=3,
     faults=20,
     longest_down_seconds=20,
-    always=("late commit", "bad weather"),
+    always=("delayed commit", "network delay and loss"),
 )
 
 # Whatever can be merged is merged at once, while blocks come in late and replicas learn late of it.
@@ -225,7 +225,7 @@ class MutationPlan:
     longest_down_seconds: int = 20
     quorums: bool = False
     destruction: bool = False
-    always: tuple[str, ...] = ("late commit", "one lost reply")
+    always: tuple[str, ...] = ("delayed commit", "one lost reply")
     table_settings: Mapping[str, str] = field(default_factory=lambda: MappingProxyType(_QUICK_CLEANUP))
     merging: MergingMode | None = None  # if set, the table has this engine and a TTL
     table_statements: int = 0
@@ -233,14 +233,19 @@ class MutationPlan:
 
 MUTATING = (
     MutationPlan(),
-    MutationPlan(always=("late commit", "cancelled statements", "bad weather")),
-    MutationPlan(quorums=True, pause_seconds=8, longest_down_seconds=60, always=("lost writer", "late commit")),
-    MutationPlan(destruction=True, always=("lost disk", "rot")),
+    MutationPlan(always=("delayed commit", "cancelled statements", "network delay and loss")),
+    MutationPlan(
+        quorums=True,
+        pause_seconds=8,
+        longest_down_seconds=60,
+        always=("writer crash before replication", "delayed commit"),
+    ),
+    MutationPlan(destruction=True, always=("lost disk", "disk corruption")),
     MutationPlan(  # replicas are marked lost, and clone others
         pause_seconds=20,
         faults=6,
         longest_down_seconds=150,
-        always=("left alone, then down",),
+        always=("crash after isolation",),
         table_settings={**_QUICK_CLEANUP, "min_replicated_logs_to_keep": "3", "max_replicated_logs_to_keep": "5"},
     ),
 )

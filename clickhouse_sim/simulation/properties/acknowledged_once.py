@@ -13,7 +13,7 @@ from clickhouse_sim.simulation.properties.block_ids import BlockIds, Id, most_co
 from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from replica.server.service.server import DEFAULT_DATABASE, Server
 
-NAME = INVARIANTS.add("every acknowledged block is there exactly once", "acknowledged blocks are stored exactly once")
+NAME = INVARIANTS.add("acknowledged blocks are stored exactly once")
 
 
 async def check_every_acknowledged_block_once(

@@ -17,7 +17,7 @@ from replica.protocol.part_name import PartName
 from replica.replication.quorum.size import quorum_size
 from replica.replication.quorum.status import QuorumStatus
 
-NAME = INVARIANTS.add("who asked for a quorum has one", "acknowledged quorum inserts have their quorum")
+NAME = INVARIANTS.add("acknowledged quorum inserts have their quorum")
 
 _KNOWN = (InsertStatus.STORED, InsertStatus.DUPLICATE)
 

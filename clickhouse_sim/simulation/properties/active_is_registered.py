@@ -13,7 +13,7 @@ from replica.api.errors import TableIsReadOnly, UnknownTable
 from replica.protocol.znodes import TableZnodes
 from replica.server.service.server import DEFAULT_DATABASE, Server
 
-NAME = INVARIANTS.add("what is shown is registered", "active parts are registered")
+NAME = INVARIANTS.add("active parts are registered")
 
 
 def check_shown(name: str, server: Server, table: TableZnodes, nodes: Mapping[str, Node]) -> None:

@@ -13,7 +13,7 @@ from clickhouse_sim.simulation.properties.log_ledger import LogContradiction, Lo
 from replica.protocol.part_name import PartName
 from replica.server.service.server import DEFAULT_DATABASE, Server
 
-AS_LOGGED = INVARIANTS.add("what is there is what the log says", "rows match the replication log")
+AS_LOGGED = INVARIANTS.add("rows match the replication log")
 
 
 async def check_against_log(

@@ -9,7 +9,7 @@ from clickhouse_sim.simulation.model.places import TableTransaction
 from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from coordinator.core.tree import NodeCreated, NodeDeleted
 
-NAME = INVARIANTS.add("a block number is taken once", "block numbers are never reused")
+NAME = INVARIANTS.add("block numbers are never reused")
 
 
 class BlockNumbersAreNew:

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from clickhouse_sim.simulation.model.names import Name, Names
+from clickhouse_sim.simulation.model.names import Names
 
 INVARIANTS = Names()
 
 
 class PropertyBroken(Exception):
-    """An invariant is violated. `property` is its key, and the message is the first evidence."""
+    """An invariant is violated. `property` is its name, and the message is the first evidence."""
 
-    def __init__(self, property: Name, evidence: str) -> None:
+    def __init__(self, property: str, evidence: str) -> None:
         super().__init__(evidence)
         self.property = property

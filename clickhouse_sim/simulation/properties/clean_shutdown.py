@@ -9,7 +9,7 @@ from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBrok
 from clickhouse_sim.simulation.world.world import World
 from replica.server.service.server import Server
 
-NAME = INVARIANTS.add("a server that stops leaves nothing behind", "no task survives a shutdown")
+NAME = INVARIANTS.add("no task survives a shutdown")
 
 
 async def check_stops(world: World[Server]) -> None:

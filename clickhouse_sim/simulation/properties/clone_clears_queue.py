@@ -9,7 +9,7 @@ from clickhouse_sim.simulation.model.places import TableTransaction
 from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from coordinator.core.tree import DataSet, NodeCreated, NodeDeleted
 
-NAME = INVARIANTS.add("a clone has nothing of its old queue", "cloning clears the old queue")
+NAME = INVARIANTS.add("cloning clears the old queue")
 
 
 class CloneClearsQueue:

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from urllib.parse import unquote
 
 from clickhouse_sim.simulation.harness.database import DATABASE, ZNODES, DatabaseCluster, command_of
-from clickhouse_sim.simulation.model.names import Name, Names
+from clickhouse_sim.simulation.model.names import Names
 from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from clickhouse_sim.simulation.properties.database_model import DatabaseModel
 from clickhouse_sim.simulation.properties.no_unhandled_exception import fail_run
@@ -75,7 +75,7 @@ class DatabaseLog:
         self.on_step: Callable[[str], None] = lambda server: None
         self.model = DatabaseModel()
         self.rows: dict[int, Row] = {}
-        self.seen: Counter[Name] = Counter()
+        self.seen: Counter[str] = Counter()
         self.znodes: dict[str, bytes] = {}
         self._committed: dict[int, _Committed] = {}
         self._pointers: dict[str, int] = {}

@@ -14,7 +14,7 @@ from clickhouse_sim.simulation.harness.views import ViewShape
 from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from replica.server.service.server import DEFAULT_DATABASE, Server
 
-NAME = INVARIANTS.add("what views make of a block is there exactly once", "view output is stored exactly once")
+NAME = INVARIANTS.add("view output is stored exactly once")
 
 
 async def check_derived_once(name: str, server: Server, shape: ViewShape, seen: SeenByViews) -> None:

@@ -13,7 +13,7 @@ from coordinator.core.tree import DataSet, NodeCreated, NodeDeleted
 from replica.protocol.log_entry import LogEntry
 from replica.protocol.part_name import PartName
 
-NAME = INVARIANTS.add("an entry is done before it is gone", "queue entries are removed only when done")
+NAME = INVARIANTS.add("queue entries are removed only when done")
 
 
 class DoneBeforeRemoved:

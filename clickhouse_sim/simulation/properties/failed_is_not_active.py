@@ -9,7 +9,7 @@ from replica.api.errors import TableIsBeingRestarted, TableIsReadOnly, UnknownTa
 from replica.protocol.part_name import PartName
 from replica.server.service.server import DEFAULT_DATABASE, Server
 
-NAME = INVARIANTS.add("what failed its quorum is not shown", "parts that failed their quorum are not active")
+NAME = INVARIANTS.add("parts that failed their quorum are not active")
 
 
 class FailedIsNotActive:

@@ -11,7 +11,7 @@ from replica.dedup.hashes import HashKind
 from replica.protocol.znodes import TableZnodes
 from replica.server.service.server import DEFAULT_DATABASE, Server
 
-NAME = INVARIANTS.add("no id is there without its rows", "every deduplication id has its rows")
+NAME = INVARIANTS.add("every deduplication id has its rows")
 
 
 async def check_ids_have_their_rows(

@@ -8,7 +8,7 @@ from clickhouse_sim.simulation.properties.block_ids import BlockIds
 from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from clickhouse_sim.simulation.properties.deduplication_ledger import DeduplicationLedger
 
-NAME = INVARIANTS.add("an id stays as long as the window holds it", "ids are evicted exactly by the window")
+NAME = INVARIANTS.add("ids are evicted exactly by the window")
 
 
 def check_forgotten(ledger: DeduplicationLedger, blocks: Sequence[BlockIds], gone: Set[int]) -> None:

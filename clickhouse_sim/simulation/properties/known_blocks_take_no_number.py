@@ -14,7 +14,7 @@ from coordinator.core.codes import ErrorCode
 from coordinator.core.tree import NodeCreated
 from replica.protocol.znodes import TableZnodes
 
-NAME = INVARIANTS.add("a known block takes no number", "a duplicate allocates no block number")
+NAME = INVARIANTS.add("a duplicate allocates no block number")
 
 
 class KnownBlocksTakeNoNumber:

@@ -15,7 +15,7 @@ from replica.protocol.log_entry import MERGE_TYPES, EntryType, LogEntry
 from replica.protocol.part_name import PartName
 from replica.protocol.part_set import PartSet
 
-NAME = INVARIANTS.add("the log is a legal history", "log entries form a valid history")
+NAME = INVARIANTS.add("log entries form a valid history")
 
 
 class LegalLog:

@@ -9,7 +9,7 @@ from clickhouse_sim.simulation.model.places import TableTransaction
 from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from coordinator.core.tree import NodeCreated
 
-NAME = INVARIANTS.add("locks go with their session", "locks are ephemeral")
+NAME = INVARIANTS.add("locks are ephemeral")
 
 
 class LocksAreEphemeral:

@@ -11,7 +11,7 @@ from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBrok
 from coordinator.core.tree import DataSet, NodeCreated, NodeDeleted
 from replica.protocol.znodes import sequence_number
 
-NAME = INVARIANTS.add("the log waits for whoever is not lost", "log trimming keeps needed entries")
+NAME = INVARIANTS.add("log trimming keeps needed entries")
 
 
 class LogIsKept:

@@ -8,7 +8,7 @@ from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBrok
 from coordinator.api import Session
 from replica.protocol.znodes import TableZnodes
 
-NAME = INVARIANTS.add("what is lost for ever is told", "data loss is reported")
+NAME = INVARIANTS.add("data loss is reported")
 
 
 async def check_loss_is_reported(session: Session, table: TableZnodes, missing: int, gone: Set[int]) -> None:

@@ -10,7 +10,7 @@ from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBrok
 from coordinator.core.tree import NodeCreated, NodeDeleted
 from replica.protocol.log_entry import MERGE_TYPES, LogEntry
 
-NAME = INVARIANTS.add("a merge passes no block that is being inserted", "a merge spans no uncommitted block")
+NAME = INVARIANTS.add("a merge spans no uncommitted block")
 
 
 class MergesPassNoLock:

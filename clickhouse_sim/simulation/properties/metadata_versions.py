@@ -6,15 +6,14 @@ import re
 from collections import Counter
 from collections.abc import Callable, Collection
 
-from clickhouse_sim.simulation.model.names import Name, named
 from clickhouse_sim.simulation.model.places import TableTransaction, entry_of
 from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from coordinator.core.tree import DataSet, NodeCreated
 
 STALE_ASSIGNS_NOTHING = INVARIANTS.add("a replica with a stale metadata_version assigns no ALTER")
 VERSION_IS_HELD = INVARIANTS.add("metadata_version never exceeds the local version")
-REFUSED = named("a stale metadata_version refused an ALTER")
-CORRECTED = named("a metadata_version of 0 was corrected at startup")
+REFUSED = "a stale metadata_version refused an ALTER"
+CORRECTED = "a metadata_version of 0 was corrected at startup"
 
 
 class MetadataVersions:
@@ -24,7 +23,7 @@ class MetadataVersions:
     """
 
     def __init__(
-        self, version_on: Callable[[str], int | None], sent: Collection[str], sometimes: dict[Name, int]
+        self, version_on: Callable[[str], int | None], sent: Collection[str], sometimes: dict[str, int]
     ) -> None:
         self._version_on = version_on
         self._sent = sent

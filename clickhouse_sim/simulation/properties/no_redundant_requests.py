@@ -16,7 +16,7 @@ from coordinator.core.codes import ErrorCode
 from coordinator.primitives.paths import parent_path
 from replica.protocol.znodes import TableZnodes, sequence_number
 
-NAME = INVARIANTS.add("nothing is asked twice", "no redundant coordinator requests")
+NAME = INVARIANTS.add("no redundant coordinator requests")
 
 _REQUESTS_AFTER_THE_FIRST = 2
 

@@ -6,7 +6,7 @@ from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBrok
 from coordinator.api import Session
 from replica.protocol.znodes import TableZnodes
 
-NAME = INVARIANTS.add("queues drain and locks go", "queues drain and locks are released")
+NAME = INVARIANTS.add("queues drain and locks are released")
 
 
 async def check_nothing_left_over(session: Session, table: TableZnodes) -> None:

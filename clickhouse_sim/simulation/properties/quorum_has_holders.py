@@ -12,7 +12,7 @@ from coordinator.core.tree import DataSet, NodeCreated, NodeDeleted
 from replica.protocol.part_name import PartName
 from replica.replication.quorum.status import QuorumStatus
 
-NAME = INVARIANTS.add("a quorum has its holders", "a completed quorum has enough copies")
+NAME = INVARIANTS.add("a completed quorum has enough copies")
 
 
 class QuorumHasHolders:

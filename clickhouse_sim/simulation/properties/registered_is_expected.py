@@ -12,7 +12,7 @@ from coordinator.core.tree import NodeCreated, NodeDeleted
 from replica.protocol.log_entry import LogEntry
 from replica.protocol.part_name import PartName
 
-NAME = INVARIANTS.add("what is registered is expected", "only expected parts are registered")
+NAME = INVARIANTS.add("only expected parts are registered")
 
 
 class RegisteredIsExpected:

@@ -7,7 +7,7 @@ from coordinator.api import Session
 from replica.protocol.znodes import TableZnodes
 from replica.server.service.server import Server
 
-NAME = INVARIANTS.add("what is registered is on the disk", "registered parts are on disk")
+NAME = INVARIANTS.add("registered parts are on disk")
 
 
 async def check_parts_on_disk(session: Session, name: str, server: Server, table: TableZnodes) -> None:

@@ -15,7 +15,7 @@ from clickhouse_sim.simulation.world.world import World
 from replica.replication.quorum.status import QuorumStatus
 from replica.server.service.server import Server
 
-NAME = INVARIANTS.add("a sequential read has what is settled", "sequential reads are consistent")
+NAME = INVARIANTS.add("sequential reads are consistent")
 
 
 def check_sequential_read(

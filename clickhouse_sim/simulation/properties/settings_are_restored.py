@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from replica.server.service.server import DEFAULT_DATABASE, Server
 
-NAME = INVARIANTS.add("what was altered and reset is as it was created", "RESET SETTING restores the settings")
+NAME = INVARIANTS.add("RESET SETTING restores the settings")
 
 
 def check_settings(name: str, server: Server, expected: Mapping[str, str]) -> None:

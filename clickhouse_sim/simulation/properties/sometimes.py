@@ -7,11 +7,12 @@ transactions, faults and the final part logs, not from instrumenting the code un
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 
-from clickhouse_sim.simulation.model.names import Name, Names
+from clickhouse_sim.simulation.model.names import Names
 from clickhouse_sim.simulation.model.places import ID_DIRECTORIES, entry_of, place
 from clickhouse_sim.simulation.world.marks import Mark
+from coordinator.clients.delivery import Message
 from coordinator.clients.local_service import Exchange
 from coordinator.core import requests as ask
 from coordinator.core.codes import ErrorCode
@@ -27,33 +28,33 @@ from replica.replication.quorum.status import QuorumStatus
 from replica.storage.telemetry.part_log import PartEvent, PartEventType
 
 NAMES = Names()
-ALLOCATION_CONFLICT = NAMES.add("a block was known when its number was asked for", "duplicate found at allocation")
-COMMIT_CONFLICT = NAMES.add("a block became known between its number and its commit", "duplicate found at commit")
-DUPLICATE = NAMES.add("an insert was answered with duplicate", "an insert was deduplicated")
-WENT_TOGETHER = NAMES.add("several asynchronous inserts went in together", "asynchronous inserts were batched")
-REQUEST_LOST = NAMES.add("a commit was lost on its way", "a commit request was lost")
+ALLOCATION_CONFLICT = NAMES.add("duplicate found at allocation")
+COMMIT_CONFLICT = NAMES.add("duplicate found at commit")
+DUPLICATE = NAMES.add("an insert was deduplicated")
+WENT_TOGETHER = NAMES.add("asynchronous inserts were batched")
+REQUEST_LOST = NAMES.add("a commit request was lost")
 REPLY_LOST = NAMES.add("a commit was applied and its reply lost")
-CANCELLED = NAMES.add("an insert found its lock gone", "an insert lost its block number lock")
-GAP = NAMES.add("a block number was given back", "a block number was released unused")
-ZOMBIE = NAMES.add("a dead session's multi came late and was refused", "an old session's late multi was rejected")
-RESUMED_DEAD = NAMES.add("a paused replica came back to a dead session", "a session expired during a pause")
-COLLISION = NAMES.add("two leaders chose at the same version of the log", "two leaders raced to assign a merge")
-COVERED = NAMES.add("an entry was done by a covering part", "a covering part completed an entry")
+CANCELLED = NAMES.add("an insert lost its block number lock")
+GAP = NAMES.add("a block number was released unused")
+ZOMBIE = NAMES.add("an old session's late multi was rejected")
+RESUMED_DEAD = NAMES.add("a session expired during a pause")
+COLLISION = NAMES.add("two leaders raced to assign a merge")
+COVERED = NAMES.add("a covering part completed an entry")
 MERGE_FETCHED = NAMES.add("a merged part was fetched")
-FETCHED_AGAIN = NAMES.add("a part was given up and fetched again", "a broken or missing part was refetched")
+FETCHED_AGAIN = NAMES.add("a broken or missing part was refetched")
 LOST = NAMES.add("a replica was marked as lost")
 CLONED = NAMES.add("a lost replica cloned another one")
 LEFT = NAMES.add("a replica left the table")
-GIVEN_UP = NAMES.add("a part was lost for ever", "a part was lost on all replicas")
-TRIMMED = NAMES.add("the log was cut", "the log was trimmed")
-FORGOTTEN = NAMES.add("an id left the window", "a deduplication id was evicted")
+GIVEN_UP = NAMES.add("a part was lost on all replicas")
+TRIMMED = NAMES.add("the log was trimmed")
+FORGOTTEN = NAMES.add("a deduplication id was evicted")
 QUORUM_LATE = NAMES.add("a quorum was reached late")
 QUORUM_FAILED = NAMES.add("a part failed its quorum")
-QUORUM_UNREACHABLE = NAMES.add("an unreachable quorum was told at once", "too few live replicas for a quorum")
-QUORUM_HOPELESS = NAMES.add("a wait for a quorum ended because members had died", "replica loss ended a quorum wait")
-QUORUM_PENDING = NAMES.add("a retry met a pending quorum", "a retry found a pending quorum")
-QUORUM_KEPT = NAMES.add("a part came back before its quorum was given up", "a part returned before its quorum failed")
-BACK_AFTER_FAILURE = NAMES.add("a block came again after its quorum failed", "a failed quorum insert was retried")
+QUORUM_UNREACHABLE = NAMES.add("too few live replicas for a quorum")
+QUORUM_HOPELESS = NAMES.add("replica loss ended a quorum wait")
+QUORUM_PENDING = NAMES.add("a retry found a pending quorum")
+QUORUM_KEPT = NAMES.add("a part returned before its quorum failed")
+BACK_AFTER_FAILURE = NAMES.add("a failed quorum insert was retried")
 
 _COMMIT = (ask.Create, ask.Delete)
 # Of a quorum: longer than any insert of the workload waits for it.
@@ -66,7 +67,7 @@ class Sometimes:
 
     def __init__(self, table: TableZnodes) -> None:
         self._table = table
-        self._counts: Counter[Name] = Counter()
+        self._counts: Counter[str] = Counter()
         self._multis: dict[tuple[int, int], ask.Multi] = {}
         self._clients: dict[int, str] = {}
         self._paused: dict[str, bool] = {}
@@ -88,7 +89,7 @@ class Sometimes:
         self._is_there = False
 
     @property
-    def counts(self) -> dict[Name, int]:
+    def counts(self) -> dict[str, int]:
         """Return how often each state was reached, including 0."""
         return {name: self._counts[name] for name in NAMES}
 
@@ -154,18 +155,18 @@ class Sometimes:
                 self._counts[RESUMED_DEAD] += self._paused.pop(who, False)
             case Mark.CRASH:
                 self._paused.pop(who, None)
-            case Mark.MESSAGE_LOST:
-                self._message_lost(what.split(" "))
 
-    def _message_lost(self, words: Sequence[str]) -> None:
-        """`lost`, source, target, client, session, kind, xid, `Multi`, its operations for a request."""
-        match words:
-            case [_, _, _, _, _, "request", _, "Multi", operations] if operations.startswith("Create,Delete,"):
-                self._counts[REQUEST_LOST] += 1
-            case [_, _, _, _, session, "reply", xid, "Multi"]:
-                multi = self._multis.get((int(session[1:]), int(xid)))
-                if multi is not None and tuple(map(type, multi.operations[:2])) == _COMMIT:
-                    self._counts[REPLY_LOST] += self._is_in_log(multi.operations[0].path)
+    def sent(self, message: Message, is_lost: bool) -> None:
+        """Count a lost commit. Fits `Network.on_multi`."""
+        if not is_lost or not isinstance(message.about, ask.Multi):
+            return
+        operations = message.about.operations
+        if tuple(map(type, operations[:2])) != _COMMIT or not self._is_in_log(operations[0].path):
+            return
+        if not message.comes_back:
+            self._counts[REQUEST_LOST] += 1
+        elif (message.session_id, message.xid) in self._multis:  # a refused one has been removed
+            self._counts[REPLY_LOST] += 1
 
     def _is_in_log(self, path: str) -> bool:
         return place(self._table, path)[:1] == ("log",)

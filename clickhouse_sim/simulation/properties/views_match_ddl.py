@@ -8,7 +8,7 @@ from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBrok
 from replica.api.commands import ListTables
 from replica.server.service.server import Server
 
-NAME = INVARIANTS.add("a replica has the views that were created there", "views match CREATE and DROP")
+NAME = INVARIANTS.add("views match CREATE and DROP")
 
 
 async def check_views(name: str, server: Server, shape: ViewShape, seen: SeenByViews) -> None:

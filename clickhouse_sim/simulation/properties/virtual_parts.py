@@ -7,7 +7,7 @@ from replica.api.errors import LogicalError, TableIsReadOnly, UnknownTable, obse
 from replica.protocol.part_set import PartSet
 from replica.server.service.server import DEFAULT_DATABASE, Server
 
-NAME = INVARIANTS.add("virtual parts are current parts and the queue", "virtual parts match parts and queue")
+NAME = INVARIANTS.add("virtual parts match parts and queue")
 
 
 def check_queue(name: str, server: Server) -> None:

@@ -9,7 +9,6 @@ from enum import StrEnum
 from clickhouse_sim.simulation.harness.recording import Recording
 from clickhouse_sim.simulation.harness.report import Course
 from clickhouse_sim.simulation.model.errors import DidNotConverge, ScenarioError
-from clickhouse_sim.simulation.model.names import display, named
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
 from clickhouse_sim.simulation.properties.no_unhandled_exception import NAME as NO_UNHANDLED_EXCEPTION
 from clickhouse_sim.simulation.runners.registry import AnyPlan, AnyReport, play
@@ -20,10 +19,15 @@ from clickhouse_sim.simulation.world.tape import Tape
 class Ending(StrEnum):
     """The four ways in which a history ends."""
 
-    HELD = named("held", "all invariants held")
-    BROKEN = named("broken", "invariant violated")
+    HELD = "held"
+    BROKEN = "broken"
     UNDECIDED = "undecided"
     DID_NOT_CONVERGE = "did not converge"
+
+    @property
+    def text(self) -> str:
+        """The ending as a line of output; JSON has its value."""
+        return {Ending.HELD: "all invariants held", Ending.BROKEN: "invariant violated"}.get(self, self.value)
 
     @property
     def exit_code(self) -> int:
@@ -43,8 +47,8 @@ class Verdict:
     report: AnyReport | Course | None = None
 
     def failure_text(self) -> str:
-        """Return the invariant's display name and the evidence; "" if all invariants held."""
-        return ": ".join(filter(None, (display(self.property), self.message)))
+        """Return the invariant's name and the evidence; "" if all invariants held."""
+        return ": ".join(filter(None, (self.property, self.message)))
 
     def is_same_failure(self, other: Verdict) -> bool:
         """Whether both fail in the same way: the same property, whatever the evidence."""

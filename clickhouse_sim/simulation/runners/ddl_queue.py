@@ -17,7 +17,7 @@ from clickhouse_sim.simulation.harness.recording import Recording
 from clickhouse_sim.simulation.harness.report import RunReport, run_fields
 from clickhouse_sim.simulation.harness.run import CONVERGENCE_SECONDS, pause, prepared, within
 from clickhouse_sim.simulation.harness.sharded import ShardedCluster
-from clickhouse_sim.simulation.model.names import Name, Names
+from clickhouse_sim.simulation.model.names import Names
 from clickhouse_sim.simulation.model.standard_table import DEFINITION
 from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from clickhouse_sim.simulation.properties.clean_shutdown import check_stops
@@ -61,10 +61,10 @@ class DdlPlan:
 
 @dataclass(frozen=True, slots=True)
 class DdlReport(RunReport):
-    faults: dict[Name, int]
-    rates: dict[Name, int]
+    faults: dict[str, int]
+    rates: dict[str, int]
     acknowledged: list[str]
-    sometimes: dict[Name, int]
+    sometimes: dict[str, int]
 
 
 @dataclass(slots=True)
@@ -93,7 +93,7 @@ class _Run:
         self._down: set[tuple[str, str]] = set()  # tasks, each with a host that was down when it was queued
         self._executions: dict[str, list[_Execution]] = {}
         self._acknowledged: list[str] = []
-        self._seen: Counter[Name] = Counter()
+        self._seen: Counter[str] = Counter()
         self._broken: list[PropertyBroken] = []  # the worker would take an exception for the statement's
 
     async def run(self, seed: int) -> DdlReport:
@@ -230,7 +230,7 @@ class _Run:
         data = self._znodes.get(TaskZnodes(task).finished_on(f"{host}:9000"))
         return None if data is None else ExecutionStatus.from_bytes(data)
 
-    def _fail(self, invariant: Name, message: str) -> None:
+    def _fail(self, invariant: str, message: str) -> None:
         self._broken.append(PropertyBroken(invariant, message))
 
 

@@ -17,7 +17,6 @@ from clickhouse_sim.simulation.harness.cluster import SimulatedCluster
 from clickhouse_sim.simulation.harness.recording import Recording
 from clickhouse_sim.simulation.harness.report import RunReport, run_fields
 from clickhouse_sim.simulation.harness.run import CONVERGENCE_SECONDS, heal, pause, prepared, wait_for_clients, within
-from clickhouse_sim.simulation.model.names import Name
 from clickhouse_sim.simulation.model.standard_table import TABLE
 from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from clickhouse_sim.simulation.properties.clean_shutdown import check_stops
@@ -55,10 +54,10 @@ class KeeperMapPlan:
 class KeeperMapReport(RunReport):
     """`acknowledged` has the client whose insert of each key succeeded."""
 
-    faults: dict[Name, int]
-    rates: dict[Name, int]
+    faults: dict[str, int]
+    rates: dict[str, int]
     acknowledged: dict[int, int]
-    sometimes: dict[Name, int]
+    sometimes: dict[str, int]
 
 
 def simulate_keeper_map(

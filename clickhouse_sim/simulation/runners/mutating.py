@@ -21,7 +21,6 @@ from clickhouse_sim.simulation.model.client_history import InsertHistory
 from clickhouse_sim.simulation.model.errors import DidNotConverge
 from clickhouse_sim.simulation.model.merging_tables import merging_table
 from clickhouse_sim.simulation.model.mutation_statements import MUTATED_TABLE, model_rows
-from clickhouse_sim.simulation.model.names import Name
 from clickhouse_sim.simulation.model.places import TableTransaction
 from clickhouse_sim.simulation.model.plans import MutationPlan
 from clickhouse_sim.simulation.model.standard_table import FOLDER, REPLICAS, TABLE
@@ -60,10 +59,10 @@ _LONGEST_WORK_SECONDS = 3600
 class MutationReport(RunReport):
     """As `Report`; `mutations` counts those that were recorded."""
 
-    faults: dict[Name, int]
-    rates: dict[Name, int]
+    faults: dict[str, int]
+    rates: dict[str, int]
     mutations: int
-    sometimes: dict[Name, int]
+    sometimes: dict[str, int]
 
 
 def simulate_mutations(

@@ -18,7 +18,6 @@ from clickhouse_sim.simulation.harness.recording import Recording
 from clickhouse_sim.simulation.harness.report import RunReport, run_fields
 from clickhouse_sim.simulation.harness.run import heal, pause, prepared, wait_for_clients
 from clickhouse_sim.simulation.model.client_history import InsertHistory
-from clickhouse_sim.simulation.model.names import Name
 from clickhouse_sim.simulation.model.plans import PlainPlan
 from clickhouse_sim.simulation.model.standard_table import TABLE
 from clickhouse_sim.simulation.properties.block_ids import ids_of_blocks
@@ -62,12 +61,12 @@ class PlainReport(RunReport):
     """As `Report`. `window` is the initial deduplication window; `statements` counts completed partition commands."""
 
     callbacks: int
-    faults: dict[Name, int]
-    rates: dict[Name, int]
+    faults: dict[str, int]
+    rates: dict[str, int]
     window: int
     acknowledged: dict[int, str]
     statements: int
-    sometimes: dict[Name, int]
+    sometimes: dict[str, int]
 
 
 def simulate_plain(

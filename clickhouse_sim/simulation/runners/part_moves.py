@@ -15,7 +15,6 @@ from clickhouse_sim.simulation.harness.report import RunReport, run_fields
 from clickhouse_sim.simulation.harness.run import CONVERGENCE_SECONDS, pause, prepared, within
 from clickhouse_sim.simulation.harness.sharded import ShardedCluster
 from clickhouse_sim.simulation.model.client_history import block_of, keys_of
-from clickhouse_sim.simulation.model.names import Name, named
 from clickhouse_sim.simulation.model.standard_table import DEFINITION, keys_in
 from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from clickhouse_sim.simulation.properties.clean_shutdown import check_stops
@@ -34,13 +33,13 @@ ONCE = INVARIANTS.add("a move neither loses nor duplicates a part")
 KILL_HOLDS = INVARIANTS.add("a move is cancelled exactly if it was killed")
 UNPINNED = INVARIANTS.add("a finished move leaves no pin")
 
-MOVED = named("a part moved to another shard")
-MOVED_AGAIN = named("a moved part moved back")
-ROLLED_BACK = named("a move was rolled back after its attach")
-KILLED_EARLY = named("a move was killed before its attach")
-KILLED_TOO_LATE = named("a kill was too late for its move")
-RETRIED = named("a step of a move was retried")
-MERGE_REFUSED = named("a pin prevented a merge")
+MOVED = "a part moved to another shard"
+MOVED_AGAIN = "a moved part moved back"
+ROLLED_BACK = "a move was rolled back after its attach"
+KILLED_EARLY = "a move was killed before its attach"
+KILLED_TOO_LATE = "a kill was too late for its move"
+RETRIED = "a step of a move was retried"
+MERGE_REFUSED = "a pin prevented a merge"
 
 _TOPOLOGY = Topology.uniform(2, 2)
 _TABLES = {name: TableZnodes(f"/clickhouse/tables/{_TOPOLOGY.shard_of(name)}/t") for name in _TOPOLOGY.servers}
@@ -63,10 +62,10 @@ class PartMovePlan:
 class PartMoveReport(RunReport):
     """`acknowledged` has the replica that stored each block."""
 
-    faults: dict[Name, int]
-    rates: dict[Name, int]
+    faults: dict[str, int]
+    rates: dict[str, int]
     acknowledged: dict[int, str]
-    sometimes: dict[Name, int]
+    sometimes: dict[str, int]
 
 
 def simulate_part_moves(
@@ -84,7 +83,7 @@ class _Run:
         self._acknowledged: dict[int, str] = {}
         self._required_keys: set[int] = set()
         self._kills: dict[str, set[str]] = {}  # the answers by task UUID; "" for a KILL without one
-        self._sometimes: Counter[Name] = Counter()
+        self._sometimes: Counter[str] = Counter()
 
     async def run(self, seed: int) -> PartMoveReport:
         plan = self._plan

@@ -109,6 +109,7 @@ class _Run:
         )
         self._world = self._cluster.world
         self._world.trace.on_mark = self._sometimes.see
+        self._world.network.on_multi.append(self._sometimes.sent)
         self._destruction = Destruction(self._world, TABLE)
         self._at_rest = PropertiesAtRest(
             self._actors.inserts,

@@ -18,7 +18,6 @@ from clickhouse_sim.simulation.harness.database import DATABASE, ZNODES, Databas
 from clickhouse_sim.simulation.harness.recording import Recording
 from clickhouse_sim.simulation.harness.report import run_fields
 from clickhouse_sim.simulation.harness.run import heal, pause, prepared
-from clickhouse_sim.simulation.model.names import named
 from clickhouse_sim.simulation.properties.clean_shutdown import check_stops
 from clickhouse_sim.simulation.properties.database_log import RESTORED, DatabaseLog, Row
 from clickhouse_sim.simulation.properties.no_unhandled_exception import run_checked
@@ -37,9 +36,9 @@ from replica.cluster.database.znodes import DatabaseZnodes
 from replica.protocol.topology import Shard, Topology
 
 _STRIKES = {
-    named("crash during a database statement"): CRASH,
-    named("full disk during a database statement"): FULL_DISK,
-    named("expired session during a database statement"): SESSION_LOSS,
+    "crash during a database statement": CRASH,
+    "full disk during a database statement": FULL_DISK,
+    "expired session during a database statement": SESSION_LOSS,
 }
 _LAYOUTS = {1: (Shard(("r1", "r2", "r3")),), 2: (Shard(("r1",)), Shard(("r2", "r3")))}
 _VISITOR = "r3"

@@ -19,7 +19,6 @@ from clickhouse_sim.simulation.harness.recording import Recording
 from clickhouse_sim.simulation.harness.report import RunReport, run_fields
 from clickhouse_sim.simulation.harness.run import CONVERGENCE_SECONDS, pause, prepared, within
 from clickhouse_sim.simulation.harness.sharded import ShardedCluster
-from clickhouse_sim.simulation.model.names import Name, named
 from clickhouse_sim.simulation.model.standard_table import DEFINITION
 from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from clickhouse_sim.simulation.properties.clean_shutdown import check_stops
@@ -42,10 +41,10 @@ ON_ITS_SHARD = INVARIANTS.add("a row is only on the shard that its key selects")
 DELIVERED = INVARIANTS.add("an acknowledged row reaches its shard")
 DELIVERED_ONCE = INVARIANTS.add("a shard stores a resent row once")
 
-PARTIAL = named("an insert fails on one shard and succeeds on another")
-RESENT = named("a queued block is sent again")
-SURVIVED = named("queued rows survive a crash")
-LOST = named("a power loss destroys rows that were queued without fsync")
+PARTIAL = "an insert fails on one shard and succeeds on another"
+RESENT = "a queued block is sent again"
+SURVIVED = "queued rows survive a crash"
+LOST = "a power loss destroys rows that were queued without fsync"
 
 _KEY = DEFINITION.columns[:1]
 _ROWS = 4  # per block
@@ -68,10 +67,10 @@ class ShardedPlan:
 class ShardedReport(RunReport):
     """`acknowledged` has the initiator of each block."""
 
-    faults: dict[Name, int]
-    rates: dict[Name, int]
+    faults: dict[str, int]
+    rates: dict[str, int]
     acknowledged: dict[int, str]
-    sometimes: dict[Name, int]
+    sometimes: dict[str, int]
 
 
 def simulate_sharded_inserts(
@@ -94,7 +93,7 @@ class _Run(FaultPoints):
         self._in_background: set[int] = set()
         self._crashed: set[str] = set()
         self._unsynced: set[int] = set()  # blocks
-        self._sometimes: Counter[Name] = Counter()
+        self._sometimes: Counter[str] = Counter()
 
     async def reach(self, point: Point, table: str, zookeeper_path: str = "") -> None:
         if point is Point.AFTER_DISTRIBUTED_SEND and self._tape.choose("response of a shard", self._responses):

@@ -35,7 +35,7 @@ from replica.api.errors import ClickHouseError, NetworkError
 from replica.definition.sql_engine.syntax import parse, settings_of
 from replica.protocol.topology import Shard, Topology
 
-EXPECTED = INVARIANTS.add("what the scenario expects", "an expectation of the scenario")
+EXPECTED = INVARIANTS.add("an expectation of the scenario")
 _LONGEST_WAIT_SECONDS = 3600
 _PRINTED_MARKS = frozenset(
     {Mark.LOG_WRITTEN, Mark.CONFLICT, Mark.LOST, Mark.CLONED, Mark.PART_REGISTERED, Mark.SESSION_EXPIRED}

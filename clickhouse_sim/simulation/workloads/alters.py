@@ -10,7 +10,6 @@ import pyarrow as pa
 
 from clickhouse_sim.simulation.harness.client import SimulatedClient
 from clickhouse_sim.simulation.model.alter_statements import EXPLICIT_VALUES, FIRST_ALTER, AlterStatement, draw_alter
-from clickhouse_sim.simulation.model.names import Name
 from clickhouse_sim.simulation.properties.metadata_versions import REFUSED
 from clickhouse_sim.simulation.properties.schema_model import SchemaModel
 from replica.api.commands import AlterTable, InsertOptions
@@ -25,7 +24,7 @@ class AlterWorkload:
     chance: Chance
     replicas: Sequence[str]
     columns_on: Callable[[str], Sequence[str]]
-    sometimes: dict[Name, int]
+    sometimes: dict[str, int]
     model: SchemaModel = field(default_factory=SchemaModel)
 
     async def prepare(self) -> None:

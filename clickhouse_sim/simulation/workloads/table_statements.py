@@ -7,7 +7,6 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from clickhouse_sim.simulation.harness.client import LONGEST_WAY_SECONDS, SimulatedClient
-from clickhouse_sim.simulation.model.names import Name, named
 from replica.api.commands import (
     Action,
     AlterSettings,
@@ -28,13 +27,13 @@ _TABLE = (DEFAULT_DATABASE, "t")
 _LEADER = "replicated_can_become_leader"
 # Not TTL MERGES: as in ClickHouse, a regular merge then keeps expired rows, which its log entry does not show.
 _STOPPED = (Action.REPLICATED_SENDS, Action.CLEANUP)
-_STATEMENTS: dict[Name, Command] = {
-    named("a table was detached"): DetachTable(*_TABLE),
-    named("a table was detached permanently"): DetachTable(*_TABLE, permanently=True),
-    named("a table was renamed"): RenameTable(*_TABLE, DEFAULT_DATABASE, RENAMED),
-    named("a table was checked"): CheckTable(*_TABLE),
-    named("a replica stopped being a leader"): AlterSettings(*_TABLE, {_LEADER: "0"}),
-    **{named(f"SYSTEM STOP {action} was run"): SwitchAction(action, True, *_TABLE) for action in _STOPPED},
+_STATEMENTS: dict[str, Command] = {
+    "a table was detached": DetachTable(*_TABLE),
+    "a table was detached permanently": DetachTable(*_TABLE, permanently=True),
+    "a table was renamed": RenameTable(*_TABLE, DEFAULT_DATABASE, RENAMED),
+    "a table was checked": CheckTable(*_TABLE),
+    "a replica stopped being a leader": AlterSettings(*_TABLE, {_LEADER: "0"}),
+    **{f"SYSTEM STOP {action} was run": SwitchAction(action, True, *_TABLE) for action in _STOPPED},
 }
 _UNDO: tuple[Command, ...] = (
     RenameTable(DEFAULT_DATABASE, RENAMED, *_TABLE, if_exists=True),
@@ -49,7 +48,7 @@ class TableStatementWorkload:
     client: SimulatedClient
     chance: Chance
     replicas: Sequence[str]
-    sometimes: dict[Name, int]
+    sometimes: dict[str, int]
 
     async def run(self, times: int, pause_seconds: int) -> None:
         self.sometimes.update(dict.fromkeys(_STATEMENTS, 0))

@@ -58,7 +58,7 @@ class Mark(Enum):
 
 
 class Label(StrEnum):
-    """A fault's display name, or an effect that several faults share (docs/internals/simulation.md lists those)."""
+    """A fault's name, or an effect that several faults share (docs/internals/simulation.md lists those)."""
 
     CRASH = "crash"
     POWER_LOSS = "power loss"
@@ -91,15 +91,9 @@ class Label(StrEnum):
 
 
 class Detail(NamedTuple):
-    """What a timeline shows of an event. Unlike the event's text, it is not part of the trace hash.
-
-    `label` replaces that of the mark, and `ends_fault` removes it. `wording` replaces the text; there, `{multi}`
-    stands for the name of the operations in `multi`.
-    """
+    """How a timeline labels an event: `label` replaces that of the mark, and `ends_fault` removes it."""
 
     label: Label | None = None
-    wording: str = ""
-    multi: str = ""
     ends_fault: bool = False
 
 

@@ -24,6 +24,18 @@ Answer = Callable[[bytes], Awaitable[bytes]]
 _SHARES = range(1000)
 PART_COMMIT = "Create,Delete"
 INSERT_COMMIT = "Create,Delete,Create,Create"  # log entry, lock, an id, the part or one more id
+QUORUM_FAILURE = "*Check,Delete,Create"  # checks the log; status, failed_parts
+MULTI_NAMES = {
+    INSERT_COMMIT: "insert commit",
+    PART_COMMIT: "part commit",  # the same, or a part that no replica has yet
+    "CheckNotExists,Create": "block number allocation",
+    "Create,SetData": "log pull, merge assignment or activation",
+    "Create,Create,SetData": "two-entry log pull or queue update",
+    "Create,Check": "part registration",
+    "Delete": "removal of parts or entries",
+    QUORUM_FAILURE: "quorum failure transaction",
+}
+"""The multis that faults aim at, by their first operations."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,11 +48,6 @@ class NetworkConditions:
     loss_permille: int = 0
 
     def __str__(self) -> str:
-        """Return the text for the trace. It is part of the trace hash, so it keeps its released form."""
-        return repr(self).replace("NetworkConditions", "Weather")
-
-    @property
-    def wording(self) -> str:
         delay = f"{self.quickest_seconds} to {self.slowest_seconds} s"
         return f"delays messages by {delay} and loses {self.loss_permille} in 1000"
 
@@ -59,12 +66,12 @@ class _Endpoint:
 class Network:
     """One network for all machines of a run; `conditions` may be changed at any time.
 
-    `on_multi` is called for each multi or its reply when it is sent, with whether it is lost.
+    Each of `on_multi` is called for each multi or its reply when it is sent, with whether it is lost.
     """
 
     def __init__(self, chance: Chance, trace: Trace) -> None:
         self.conditions = HEALTHY
-        self.on_multi: Callable[[Message, bool], None] | None = None
+        self.on_multi: list[Callable[[Message, bool], None]] = []
         self._chance = chance
         self._trace = trace
         self._cuts: set[tuple[str, str]] = set()
@@ -87,11 +94,11 @@ class Network:
         lost = (source, target) in self._cuts or (multi is not None and self._is_muted(multi))
         if not lost and conditions.loss_permille:
             lost = self._chance.choose("message lost", _SHARES) >= 1000 - conditions.loss_permille
-        if multi is not None and self.on_multi is not None:
-            self.on_multi(multi, lost)
+        if multi is not None:
+            for listener in self.on_multi:
+                listener(multi, lost)
         if lost:
-            detail = Detail(wording=f"from {source} to {target} ({what})")
-            self._trace.note("network", f"lost {source} {target} {what}", Mark.MESSAGE_LOST, detail)
+            self._trace.note("network", f"from {source} to {target} ({what})", Mark.MESSAGE_LOST)
             return None
         share = self._chance.choose("message delay", _SHARES) / 1000
         usual = conditions.quickest_seconds + share * (conditions.slowest_seconds - conditions.quickest_seconds)
@@ -107,8 +114,7 @@ class Network:
         if not one_way:
             self._cuts.add((other, one))
         way = f"from {one} to {other}" if one_way else f"between {one} and {other}"
-        detail = Detail(wording=f"drops all messages {way}")
-        self._trace.note("network", f"cut {one} {'>' if one_way else '-'} {other}", Mark.CUT, detail)
+        self._trace.note("network", f"drops all messages {way}", Mark.CUT)
 
     def cut_off_from(self, name: str) -> list[str]:
         """Return the machines that this one cannot reach, or that cannot reach it."""
@@ -117,7 +123,7 @@ class Network:
     def slow_down(self, one: str, other: str, conditions: NetworkConditions) -> None:
         """Apply these conditions to the link between two machines, instead of those of the network."""
         self._slow[one, other] = self._slow[other, one] = conditions
-        detail = Detail(Label.SLOW_LINK, f"{conditions.wording} between {one} and {other}")
+        detail = Detail(Label.SLOW_LINK)
         self._trace.note("network", f"{conditions} between {one} and {other}", Mark.BAD_NETWORK, detail)
 
     def heal(self, one: str, other: str) -> None:
@@ -125,8 +131,7 @@ class Network:
         self._cuts -= {(one, other), (other, one)}
         for way in ((one, other), (other, one)):
             self._slow.pop(way, None)
-        detail = Detail(wording=f"heals the link between {one} and {other}")
-        self._trace.note("network", f"healed {one} - {other}", Mark.HEALED, detail)
+        self._trace.note("network", f"heals the link between {one} and {other}", Mark.HEALED)
 
     def lose_multi_replies(self, client: str) -> None:
         """Lose the reply to each later multi of this client. The coordinator still applies the multis."""
@@ -177,8 +182,8 @@ class Network:
         self._announce("deliver", multi, client, label, f" {seconds:g} s late")
 
     def _announce(self, verb: str, multi: str, client: str, label: Label, ending: str = "") -> None:
-        detail = Detail(label, f"will {verb} the next {{multi}} of {client}{ending}", multi)
-        self._trace.note("network", f"is to {verb} the next {multi} of {client}{ending}", Mark.MUTED, detail)
+        what = f"will {verb} the next {MULTI_NAMES.get(multi, multi)} of {client}{ending}"
+        self._trace.note("network", what, Mark.MUTED, Detail(label))
 
     def _lateness(self, message: Message) -> float:
         wanted, seconds, then = self._next_late.get(message.client, ("", 0.0, None))

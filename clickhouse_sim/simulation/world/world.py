@@ -192,7 +192,7 @@ class World(Generic[S]):
     def resume(self, name: str) -> None:
         """Undo `pause`, if the process is paused."""
         if self._paused.pop(name, None) is not None:
-            self.trace.note(name, "goes on", Mark.RESUMED, Detail(wording="resumes"))
+            self.trace.note(name, "resumes", Mark.RESUMED)
             self._freeze()
 
     def is_paused(self, name: str) -> bool:

@@ -6,7 +6,6 @@ from collections.abc import Iterable
 
 from clickhouse_sim.simulation.model.merging_tables import MATERIALIZE_TTL, combined, unexpired
 from clickhouse_sim.simulation.model.mutation_statements import Row
-from clickhouse_sim.simulation.model.names import named
 from clickhouse_sim.simulation.properties.broken import INVARIANTS
 from clickhouse_sim.simulation.properties.mutations.row_model import AS_MODELLED, PART_MUTATED, Block, RowModel
 from replica.api.commands import MergingMode
@@ -15,10 +14,10 @@ from replica.protocol.part_name import PartName
 
 NAME = INVARIANTS.add("a part follows from its sources and its log entry")
 
-COMBINED = named("a merge combined rows")
-EXPIRED = named("rows expired")
-TTL_MERGE = named("a TTL merge was assigned")
-EMPTIED = named("a part became empty")
+COMBINED = "a merge combined rows"
+EXPIRED = "rows expired"
+TTL_MERGE = "a TTL merge was assigned"
+EMPTIED = "a part became empty"
 
 
 class MergingModel(RowModel):

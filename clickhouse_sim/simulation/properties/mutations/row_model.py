@@ -12,7 +12,6 @@ from itertools import compress
 from math import inf
 
 from clickhouse_sim.simulation.model.mutation_statements import APPLY_MASK, MutationStatement, Row, model_rows
-from clickhouse_sim.simulation.model.names import Name, named
 from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from clickhouse_sim.simulation.world.disk_image import DiskImage
 from replica.protocol.log_entry import LogEntry
@@ -29,12 +28,12 @@ DONE_IS_TRUE = INVARIANTS.add("a finished mutation has no parts left")
 FINISHES = INVARIANTS.add("every mutation finishes")
 MASKS = INVARIANTS.add("masked rows stay in a part until it is rewritten")
 
-PART_MUTATED = named("a part was mutated")
-PART_MASKED = named("a part had masked rows")
-LATE_BLOCK = named("a block was committed after a mutation that covers it")
-KILLED = named("a failing mutation was killed")
-CLEANED_UP = named("a finished mutation was cleaned up")
-UNKNOWN_STATUS = named("a mutation was recorded but not acknowledged")
+PART_MUTATED = "a part was mutated"
+PART_MASKED = "a part had masked rows"
+LATE_BLOCK = "a block was committed after a mutation that covers it"
+KILLED = "a failing mutation was killed"
+CLEANED_UP = "a finished mutation was cleaned up"
+UNKNOWN_STATUS = "a mutation was recorded but not acknowledged"
 
 
 @dataclass(slots=True, eq=False)
@@ -170,7 +169,7 @@ class RowModel:
                 )
 
     def _compare(
-        self, invariant: Name, where: str, rows: list[Row], expected: list[Row], also_lost: Set[int] = frozenset()
+        self, invariant: str, where: str, rows: list[Row], expected: list[Row], also_lost: Set[int] = frozenset()
     ) -> None:
         lost = self.destroyed_keys | also_lost
         extra = list(Counter(rows) - Counter(expected))

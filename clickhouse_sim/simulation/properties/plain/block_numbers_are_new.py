@@ -10,7 +10,7 @@ from clickhouse_sim.simulation.properties.plain.log_model import LogModel
 from clickhouse_sim.simulation.properties.plain.parts_model import PartsModel
 from replica.protocol.part_name import PartName
 
-NAME = INVARIANTS.add("a block number of a plain table is new", "local block numbers are never reused")
+NAME = INVARIANTS.add("local block numbers are never reused")
 
 
 class BlockNumbersAreNew:

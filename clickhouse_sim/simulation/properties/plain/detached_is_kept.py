@@ -13,7 +13,7 @@ from clickhouse_sim.simulation.properties.plain.statements import Statements
 from replica.protocol.part_name import PartName
 from replica.storage.parts.file_names import ATTACHING_PREFIX, DELETING_PREFIX, DETACHED
 
-NAME = INVARIANTS.add("what is detached is kept", "detached parts are kept")
+NAME = INVARIANTS.add("detached parts are kept")
 
 
 class DetachedIsKept:

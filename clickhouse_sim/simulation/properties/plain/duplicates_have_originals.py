@@ -9,7 +9,7 @@ from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBrok
 from clickhouse_sim.simulation.properties.plain.log_model import LogModel
 from replica.api.commands import InsertStatus, PartOutcome
 
-NAME = INVARIANTS.add("a duplicate in a plain table has an original", "a local duplicate has an original")
+NAME = INVARIANTS.add("a local duplicate has an original")
 
 # A client waits no longer than this; the id may leave the window while the answer is on its way.
 _LONGEST_ANSWER_SECONDS = 60

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Iterable
 
-from clickhouse_sim.simulation.model.names import Name
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
 from clickhouse_sim.simulation.properties.plain import sometimes
 from clickhouse_sim.simulation.properties.plain.block_numbers_are_new import BlockNumbersAreNew
@@ -57,7 +56,7 @@ class TableInvariants:
         self.on_broken: Callable[[], object] = lambda: None
 
     @property
-    def sometimes(self) -> dict[Name, int]:
+    def sometimes(self) -> dict[str, int]:
         """Return how often each state was reached, including 0."""
         return {name: self._seen[name] for name in sometimes.NAMES}
 

@@ -11,7 +11,7 @@ from clickhouse_sim.simulation.properties.plain.statements import Statement, Sta
 from replica.api.commands import DropPart, DropPartition
 from replica.protocol.part_name import PartName
 
-NAME = INVARIANTS.add("what a plain table acknowledged is kept, unless dropped", "acknowledged rows are durable")
+NAME = INVARIANTS.add("acknowledged rows are durable")
 
 
 class KeptUnlessDropped:

@@ -8,7 +8,7 @@ from __future__ import annotations
 from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from clickhouse_sim.simulation.properties.plain.log_model import Line, LogModel
 
-NAME = INVARIANTS.add("a block that a local log knows is not stored again", "a logged block is deduplicated")
+NAME = INVARIANTS.add("a logged block is deduplicated")
 
 
 def check_not_known(reference: LogModel, line: Line) -> None:

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from clickhouse_sim.simulation.properties.plain.log_model import Line, LogModel, grown
 
-NAME = INVARIANTS.add("a local log keeps its window", "the deduplication log keeps its window")
+NAME = INVARIANTS.add("the deduplication log keeps its window")
 
 _Entry = tuple[str, str]  # an id, and the part that it came with
 

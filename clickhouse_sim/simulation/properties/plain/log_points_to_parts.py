@@ -11,7 +11,7 @@ from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBrok
 from clickhouse_sim.simulation.properties.plain.log_model import Line
 from clickhouse_sim.simulation.properties.plain.parts_model import Keys, PartsModel
 
-NAME = INVARIANTS.add("a local log points to parts", "deduplication log records match parts")
+NAME = INVARIANTS.add("deduplication log records match parts")
 
 
 def check_line(parts: PartsModel, line: Line, keys_of_id: Callable[[str], Keys]) -> None:

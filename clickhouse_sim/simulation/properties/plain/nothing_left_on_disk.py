@@ -8,7 +8,7 @@ from clickhouse_sim.simulation.world.disk_image import DiskImage
 from replica.storage.parts.file_names import ATTACHING_PREFIX, DELETING_PREFIX, DETACHED
 from replica.storage.parts.local_log_files import TORN_FOLDER
 
-NAME = INVARIANTS.add("a plain table leaves nothing over", "no leftover part directories")
+NAME = INVARIANTS.add("no leftover part directories")
 _LOGS = "deduplication_logs"
 
 

@@ -9,7 +9,7 @@ from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBrok
 from clickhouse_sim.simulation.properties.plain.parts_model import PartsModel, keys_of
 from replica.protocol.part_name import PartName
 
-NAME = INVARIANTS.add("a plain table's parts are disjoint", "local parts are nested or disjoint")
+NAME = INVARIANTS.add("local parts are nested or disjoint")
 
 
 def check_new_part(reference: PartsModel, name: PartName) -> None:

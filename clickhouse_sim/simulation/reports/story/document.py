@@ -9,7 +9,6 @@ from typing import Any, NamedTuple
 
 from clickhouse_sim.simulation.frames.frame import Change, Kind, Picture
 from clickhouse_sim.simulation.harness.recording import Recording
-from clickhouse_sim.simulation.model.names import display
 from clickhouse_sim.simulation.reports.story.lanes import lanes_of
 from clickhouse_sim.simulation.reports.story.steps import REQUEST_MARKS, event_text, fault_label
 from clickhouse_sim.simulation.reports.story.subjects import Subject, Subjects, parts_in
@@ -47,7 +46,7 @@ def story_document(
     table, ends = _ValueTable(), [frame.events.stop for frame in recording.recorder.frames]
     return {
         "title": title,
-        "ending": display(ending),
+        "ending": ending.text,
         "failure": failure,
         "success": success,
         "replay": replay,

@@ -8,7 +8,6 @@ from collections.abc import Iterable
 from contextlib import suppress
 
 from clickhouse_sim.simulation.harness.recording import Event, Operation, Recording
-from clickhouse_sim.simulation.model.names import display
 from clickhouse_sim.simulation.world.marks import FAULT_LABELS, Mark
 from replica.api.commands import InsertStatus
 from replica.protocol.quoting import abbreviated
@@ -94,9 +93,7 @@ def event_text(event: Event, recording: Recording) -> str:
     """Return the sentence of a request, a response or a fault."""
     if event.mark in REQUEST_MARKS:
         return _request_text(event, operation_of(event, recording))
-    detail = event.detail
-    rest = detail.wording.replace("{multi}", display(detail.multi)) if detail.multi else detail.wording
-    text = _SENTENCES.get(event.mark, "{who} {rest}").format(who=event.who, rest=rest or display(event.what))
+    text = _SENTENCES.get(event.mark, "{who} {rest}").format(who=event.who, rest=event.what)
     label = fault_label(event)
     return f"{label.capitalize()}: {text}" if label else text
 

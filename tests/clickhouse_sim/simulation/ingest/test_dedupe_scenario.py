@@ -46,7 +46,7 @@ def test_every_promise_holds_under_faults(plan: DedupePlan) -> None:
 def test_the_interesting_things_do_happen() -> None:
     reports = [simulate_dedupe(seed, plan) for plan in (IN_MEMORY, DURABLE, FULL) for seed in SEEDS]
     faults = {kind for report in reports for kind in report.faults}
-    assert faults == {"crash", "set a clock", "lose messages", "change the route", "fail claims"}
+    assert faults == {"crash", "process clock skew", "message loss", "route change", "ledger errors"}
     for state in reports[0].sometimes:
         assert any(report.sometimes[state] for report in reports), state
 

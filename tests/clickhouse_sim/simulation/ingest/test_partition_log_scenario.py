@@ -43,13 +43,13 @@ def test_every_invariant_holds_under_faults(plan: PartitionLogPlan, seed: int) -
 def test_the_interesting_things_do_happen() -> None:
     reports = [simulate_partition_log(seed) for seed in SEEDS]
     assert {kind for report in reports for kind in report.faults} == {
-        "break transactions",
-        "configure",
+        "database connection loss",
+        "queue options change",
         "crash",
-        "lose messages",
-        "retain",
-        "set the clock of a broker",
-        "set the clock of the database",
+        "message loss",
+        "retention run",
+        "broker clock skew",
+        "database clock skew",
     }
     for state in reports[0].sometimes:
         assert any(report.sometimes[state] for report in reports), state

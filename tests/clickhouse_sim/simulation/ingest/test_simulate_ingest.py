@@ -73,7 +73,7 @@ def test_recording_changes_nothing(name: str) -> None:
         (
             "partition-log",
             (consume, "_with", lambda consumer, offsets: replace(consumer, acked_upto=offsets[-1])),
-            "what is not acknowledged is delivered again",
+            "unacknowledged messages are redelivered",
         ),
     ],
     ids=NAMES,

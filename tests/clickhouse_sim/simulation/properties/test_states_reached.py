@@ -10,6 +10,7 @@ import pytest
 from clickhouse_sim.simulation.properties import sometimes as states
 from clickhouse_sim.simulation.properties.sometimes import NAMES, Sometimes
 from clickhouse_sim.simulation.world.marks import Mark
+from coordinator.clients.delivery import Message
 from coordinator.clients.local_service import Exchange
 from coordinator.core import requests as ask
 from coordinator.core.codes import ErrorCode
@@ -51,7 +52,7 @@ class Seen(NamedTuple):
     mark: Mark
 
 
-Happening = Exchange | Transaction | Told | Seen | PartEvent
+Happening = Exchange | Transaction | Told | Seen | Message | PartEvent
 History = Sequence[Happening]
 
 
@@ -68,6 +69,8 @@ def reached(history: History) -> dict[str, int]:
                 sometimes.answered(*each)
             case Seen():
                 sometimes.see(*each)
+            case Message():
+                sometimes.sent(each, True)
             case PartEvent():
                 sometimes.read([each])
     return {state: count for state, count in sometimes.counts.items() if count}
@@ -90,8 +93,8 @@ def conflict(code: ErrorCode, *operations: ask.MultiOperation) -> list[Happening
     return [asked(*operations), Exchange("r1", 1, "reply", 7, Reply(1, code, refused))]
 
 
-def lost(what: str) -> Seen:
-    return Seen("network", f"lost r1 coordinator r1 s1 {what}", Mark.MESSAGE_LOST)
+def lost(kind: str, *operations: ask.MultiOperation, xid: int = 7) -> Message:
+    return Message("r1", 1, kind, xid, ask.Multi(operations))
 
 
 def opened(session: int = 1, client: str = "r1") -> Exchange:
@@ -102,13 +105,15 @@ def expired(session: int = 1, client: str = "r1") -> Exchange:
     return Exchange(client, session, "expired")
 
 
-PAUSED, RESUMED = Seen("r1", "is paused", Mark.PAUSED), Seen("r1", "goes on", Mark.RESUMED)
+PAUSED, RESUMED = Seen("r1", "is paused", Mark.PAUSED), Seen("r1", "resumes", Mark.RESUMED)
 CRASH = Seen("r1", "loses power", Mark.CRASH)
 WRITES_LOG = ask.Create("/t/log/log-", b"", ask.CreateFlag.SEQUENTIAL)
 FREES_LOCK = ask.Delete(LOCK, -1)
 MAKES_ID = ask.Create(ID, b"p_1_1_0")
 GIVES_UP = ask.Create(FAILED, b"")
-LOST_REPLY = lost("reply 7 Multi")
+PULL = WRITES_LOG, ask.SetData("/t/log", b"", 4)
+OTHER_COMMIT = ask.Create("/s/log/log-", b""), FREES_LOCK
+LOST_REPLY = lost("reply", WRITES_LOG, FREES_LOCK)
 
 # --- transactions ------------------------------------------------------------------------------------------------
 
@@ -170,7 +175,7 @@ REACHES: dict[str, History] = {
     states.COMMIT_CONFLICT: conflict(ErrorCode.NODE_EXISTS, WRITES_LOG, FREES_LOCK, MAKES_ID),
     states.DUPLICATE: [logged(PartEventType.NEW_PART, "p_1_1_0", InsertWasDeduplicated.code)],
     states.WENT_TOGETHER: [told("0_a"), told("0_b")],
-    states.REQUEST_LOST: [lost("request 7 Multi Create,Delete,Create,Create,Check")],
+    states.REQUEST_LOST: [lost("request", WRITES_LOG, FREES_LOCK, MAKES_ID)],
     states.REPLY_LOST: [asked(WRITES_LOG, FREES_LOCK, MAKES_ID), applied(), LOST_REPLY],
     states.CANCELLED: conflict(ErrorCode.NO_NODE, WRITES_LOG, FREES_LOCK),
     states.GAP: [changed(gone(LOCK))],
@@ -220,12 +225,12 @@ NEAR: dict[str, Sequence[History]] = {
         [told("0_a"), told("0_a"), told("0_c", "0_2_2_0")],
         [told("0_a", options=InsertOptions()), told("0_b", options=InsertOptions())],
     ],
-    states.REQUEST_LOST: [[lost("request 7 Multi Create,SetData")], [lost("request 7 Delete /t")], [LOST_REPLY]],
+    states.REQUEST_LOST: [[lost("request", *PULL)], [lost("request", FREES_LOCK)], [LOST_REPLY]],
     states.REPLY_LOST: [
         [*conflict(ErrorCode.NO_NODE, WRITES_LOG, FREES_LOCK), LOST_REPLY],
-        [asked(WRITES_LOG, ask.SetData("/t/log", b"", 4)), applied(), LOST_REPLY],
-        [asked(ask.Create("/s/log/log-", b""), FREES_LOCK), applied(), LOST_REPLY],
-        [asked(WRITES_LOG, FREES_LOCK), applied(), lost("reply 8 Multi")],
+        [asked(*PULL), applied(), lost("reply", *PULL)],
+        [asked(*OTHER_COMMIT), applied(), lost("reply", *OTHER_COMMIT)],
+        [asked(WRITES_LOG, FREES_LOCK), applied(), lost("reply", WRITES_LOG, FREES_LOCK, xid=8)],
         [asked(WRITES_LOG, FREES_LOCK, session=2), LOST_REPLY],
         [LOST_REPLY],
     ],

@@ -152,7 +152,7 @@ def test_a_lost_record_may_be_written_again_under_a_reused_part_name(t: Table) -
     assert t.broken == ""
     t.image.write(LOG, b"")
     t.followed.life_begins()
-    assert t.broken == "a local log keeps its window"
+    assert t.broken == "the deduplication log keeps its window"
 
 
 def drop_without_asking(t: Table) -> None:
@@ -258,25 +258,25 @@ def remove_what_is_detached(t: Table) -> None:
 @pytest.mark.parametrize(
     ("do", "property"),
     [
-        (drop_without_asking, "what a plain table acknowledged is kept, unless dropped"),
-        (come_back_after_a_drop, "what a plain table acknowledged is kept, unless dropped"),
-        (stay_after_a_drop, "what a plain table acknowledged is kept, unless dropped"),
-        (lose_what_was_acknowledged, "what a plain table acknowledged is kept, unless dropped"),
-        (acknowledge_what_is_lost, "what a plain table acknowledged is kept, unless dropped"),
-        (store_what_is_known, "a block that a local log knows is not stored again"),
-        (write_before_the_part, "a local log points to parts"),
-        (write_for_other_rows, "a local log points to parts"),
-        (forget_before_the_part_has_gone, "a local log points to parts"),
-        (rotate_too_early, "a local log keeps its window"),
-        (write_other_lines, "a local log keeps its window"),
-        (lose_a_line_that_was_told, "a local log keeps its window"),
-        (name_an_original_that_never_was, "a duplicate in a plain table has an original"),
-        (refuse_what_left_the_window, "a duplicate in a plain table has an original"),
-        (merge_without_some_rows, "a plain table's parts are disjoint"),
-        (overlap, "a plain table's parts are disjoint"),
-        (take_a_number_again, "a block number of a plain table is new"),
-        (detach_without_a_copy, "what is detached is kept"),
-        (remove_what_is_detached, "what is detached is kept"),
+        (drop_without_asking, "acknowledged rows are durable"),
+        (come_back_after_a_drop, "acknowledged rows are durable"),
+        (stay_after_a_drop, "acknowledged rows are durable"),
+        (lose_what_was_acknowledged, "acknowledged rows are durable"),
+        (acknowledge_what_is_lost, "acknowledged rows are durable"),
+        (store_what_is_known, "a logged block is deduplicated"),
+        (write_before_the_part, "deduplication log records match parts"),
+        (write_for_other_rows, "deduplication log records match parts"),
+        (forget_before_the_part_has_gone, "deduplication log records match parts"),
+        (rotate_too_early, "the deduplication log keeps its window"),
+        (write_other_lines, "the deduplication log keeps its window"),
+        (lose_a_line_that_was_told, "the deduplication log keeps its window"),
+        (name_an_original_that_never_was, "a local duplicate has an original"),
+        (refuse_what_left_the_window, "a local duplicate has an original"),
+        (merge_without_some_rows, "local parts are nested or disjoint"),
+        (overlap, "local parts are nested or disjoint"),
+        (take_a_number_again, "local block numbers are never reused"),
+        (detach_without_a_copy, "detached parts are kept"),
+        (remove_what_is_detached, "detached parts are kept"),
     ],
 )
 def test_each_broken_promise_is_noticed(t: Table, do: Callable[[Table], None], property: str) -> None:

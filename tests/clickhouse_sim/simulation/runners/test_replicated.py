@@ -98,14 +98,14 @@ def test_replicas_that_are_down_for_long_are_lost_and_clone() -> None:
 
 @pytest.mark.exhaustive
 def test_disks_are_lost_files_are_corrupted_and_last_copies_are_destroyed() -> None:
-    assert_reached({"lost disk", "rot"}, (each.faults for each in reports("destructive")))
+    assert_reached({"lost disk", "disk corruption"}, (each.faults for each in reports("destructive")))
     assert any(each.lost_parts for each in reports("destructive"))
 
 
 @pytest.mark.exhaustive
 def test_data_is_destroyed_while_the_log_is_trimmed() -> None:
-    plan = replace(FORGETFUL, destruction=True, faults=12, always=(*FORGETFUL.always, "rot"))
-    assert any("rot" in simulate(seed, plan).faults for seed in SEARCH)
+    plan = replace(FORGETFUL, destruction=True, faults=12, always=(*FORGETFUL.always, "disk corruption"))
+    assert any("disk corruption" in simulate(seed, plan).faults for seed in SEARCH)
 
 
 @pytest.mark.exhaustive
