@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 from importlib.metadata import version
 from pathlib import Path
 
-_PACKAGES = ("pyarrow", "kazoo", "numpy", "numba", "siphash24")
+_PACKAGES = ("pyarrow", "kazoo", "numpy", "siphash24")
 
 
 def description() -> str:

@@ -20,7 +20,7 @@ COPY --from=build /opt/chsim /opt/chsim
 COPY compose/healthy.py /opt/chsim/healthy.py
 RUN useradd --uid 10001 --user-group --home-dir /data --no-create-home --shell /usr/sbin/nologin chsim \
  && install -d -o chsim -g chsim /data /cluster
-ENV PATH=/opt/chsim/bin:$PATH CHSIM_DIR=/cluster PYTHONUNBUFFERED=1 PYTHONDONTWRITEBYTECODE=1 NUMBA_CACHE_DIR=/tmp/numba
+ENV PATH=/opt/chsim/bin:$PATH CHSIM_DIR=/cluster PYTHONUNBUFFERED=1 PYTHONDONTWRITEBYTECODE=1
 USER chsim
 WORKDIR /data
 VOLUME /data

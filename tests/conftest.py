@@ -19,7 +19,6 @@ from hypothesis.internal.conjecture import providers
 
 from benchmarks.processes import free_ports
 from clickhouse_sim.terminal.garbage import collect_less_often
-from replica.hashing.siphash import compile_kernel
 
 pytest_plugins = [
     "pytester",
@@ -83,16 +82,6 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
 def _ctrl_c_as_in_the_foreground() -> None:
     """A shell lets what it starts in the background ignore it, and that is inherited."""
     signal.signal(signal.SIGINT, signal.default_int_handler)
-
-
-@pytest.fixture(scope="session", autouse=True)
-def _compiled_hash() -> None:
-    """Compile the hash before the first test.
-
-    Otherwise a process compiles it after a fixed number of inputs, in whichever test is running. That blocks the
-    event loop for about a second and reads the real clock.
-    """
-    compile_kernel()
 
 
 @pytest.fixture(scope="module", autouse=True)

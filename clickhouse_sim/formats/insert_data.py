@@ -85,7 +85,7 @@ def read_native_blocks(
     taken, size, memory = [], 0, memory or Reservation()
     for block in blocks:
         taken.append(block)
-        size += len(block.encoded())
+        size += block.encoded_size()
         if size > _UNCOMPRESSED_PIECES * _READ_BYTES or not is_plain(block, listed):
             source = as_file(each.encoded() for each in chain(taken, blocks))
             return _like_clickhouse(_counted(source, memory), "Native", schema, listed, settings, memory)

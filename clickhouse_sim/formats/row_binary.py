@@ -2,77 +2,72 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import numpy as np
 import pyarrow as pa
 
 from clickhouse_sim.formats.blocks import MAX_INSERT_BLOCK_SIZE
-from clickhouse_sim.formats.native.binary import compiled
+from clickhouse_sim.formats.native.offsets import Field, field_offsets
 from clickhouse_sim.formats.native.plain_columns import NUMBERS, family, is_plain_type, number_array, string_array
 from replica.schema import DataType, TableSchema
-
-_LARGE_BYTES = 4096  # from here on, the hash of the rows imports numba anyway
 
 
 def row_binary_rows(data: bytes, schema: TableSchema) -> pa.RecordBatch | None:
     """Return the conformed rows. Return None for other types, for invalid data, and for no or several chunks."""
     types = [column.type.value_type for column in schema.columns]
-    if not all(map(is_plain_type, types)):
+    if not all(map(is_plain_type, types)) or not (found := _find_values(data, types)):
         return None
-    widths, nullable = [each.width for each in types], [each.nullable for each in types]
-    shortest_row = sum(1 if each.nullable else each.width or 1 for each in types)
-    spans = np.empty((len(types), 2 * min(len(data) // shortest_row, MAX_INSERT_BLOCK_SIZE)), np.int64)
-    if len(data) < _LARGE_BYTES:
-        rows = _find_values(data, widths, nullable, spans)
-    else:
-        rows = compiled(_find_values)(np.frombuffer(data, np.uint8), np.array(widths), np.array(nullable), spans)
-    if not rows:
-        return None
-    arrays = [_array(data, offsets[: 2 * rows], each) for offsets, each in zip(spans, types, strict=True)]
+    starts, varying_ends = found
+    arrays = []
+    for data_type in types:
+        nulls = None
+        if data_type.nullable:
+            flags = np.frombuffer(data, np.uint8)[starts]
+            if flags.max() > 1:
+                return None
+            nulls = flags == 1
+        ends = varying_ends.pop(0) if _varies(data_type) else starts + data_type.width
+        arrays.append(_array(data, starts, ends, data_type, nulls))
+        starts = ends
     return pa.record_batch(arrays, schema=schema.arrow_schema)
 
 
-def _find_values(data: Any, widths: Any, nullable: Any, spans: np.ndarray) -> int:
-    """Write the start and end of each value, and return the number of rows: 0 unless they are all of the data.
+def _varies(data_type: DataType) -> bool:
+    return data_type.nullable or not data_type.width
 
-    A string has the width 0. Compiled, this has no bounds checks except its own.
+
+def _find_values(data: bytes, types: list[DataType]) -> tuple[np.ndarray, list[np.ndarray]] | None:
+    """Return the starts of the rows, and the ends of the values of each column whose size varies.
+
+    Return None unless the data is one chunk of complete rows.
     """
-    at, row, size = 0, 0, len(data)
-    while at < size:
-        if 2 * row == spans.shape[1]:
-            return 0
-        for column in range(len(widths)):
-            width, is_null = widths[column], False
-            if nullable[column]:
-                if at >= size or data[at] > 1:
-                    return 0
-                is_null = data[at] == 1
-                at += 1
-            if is_null:
-                width = 0
-            elif width == 0:
-                shift, continues = 0, True
-                while continues:
-                    if at >= size or shift > 21:
-                        return 0
-                    width |= (data[at] & 0x7F) << shift
-                    continues = data[at] > 0x7F
-                    at, shift = at + 1, shift + 7
-            spans[column, 2 * row] = at
-            at += width
-            spans[column, 2 * row + 1] = at
-        row += 1
-    return row if at == size else 0
+    varying, gaps = [], [0]
+    for data_type in types:
+        if _varies(data_type):
+            varying.append(data_type)
+            gaps.append(0)
+        else:
+            gaps[-1] += data_type.width
+    lead = gaps.pop(0)
+    if not varying:
+        rows, rest = divmod(len(data), lead)
+        return None if rest or not 0 < rows <= MAX_INSERT_BLOCK_SIZE else (np.arange(0, len(data), lead), [])
+    gaps[-1] += lead  # the next row's first values also lie before the next field
+    fields = [Field(each.nullable, each.width, gap) for each, gap in zip(varying, gaps, strict=True)]
+    offsets = field_offsets(data, lead, fields, MAX_INSERT_BLOCK_SIZE)
+    rows, rest = divmod(len(offsets) - 1, len(fields))
+    if rest or not rows or offsets[-1] != len(data) + lead:
+        return None
+    ends = [offsets[number :: len(fields)] - field.gap for number, field in enumerate(fields, 1)]
+    return offsets[: -1 : len(fields)] - lead, ends
 
 
-def _array(data: bytes, offsets: np.ndarray, data_type: DataType) -> pa.Array:
-    starts, nulls = offsets[::2], None
-    if data_type.nullable:  # the byte before an empty string is its length, 0
-        nulls = (starts == offsets[1::2]) & (np.frombuffer(data, np.uint8)[starts - 1] == 1)
+def _array(
+    data: bytes, starts: np.ndarray, ends: np.ndarray, data_type: DataType, nulls: np.ndarray | None
+) -> pa.Array:
     if not data_type.width:
-        return string_array(data, offsets, nulls)
+        # A NULL has no length, so its flag is skipped as one.
+        return string_array(data, starts if nulls is None else starts + ~nulls, ends, nulls)
     if nulls is not None:
-        starts, data = np.where(nulls, len(data), starts), data + bytes(data_type.width)
+        starts, data = np.where(nulls, len(data), starts + 1), data + bytes(data_type.width)
     at_each_byte = np.ndarray(len(data) - data_type.width + 1, NUMBERS[family(data_type.text)], data, strides=(1,))
     return number_array(at_each_byte[starts], data_type, nulls)

@@ -6,6 +6,7 @@ contiguous and little-endian; `gathered` returns that form.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import TypeAlias
@@ -39,15 +40,6 @@ class Bits:
     def __invert__(self) -> Bits:
         return Bits(~self._touched(), self.first, self.size)
 
-    def aligned(self) -> np.ndarray:
-        """The bitmap moved so that its first byte begins with the first bit. Bits after the last are anything."""
-        packed = self._touched()
-        if not self.first:
-            return packed
-        moved: np.ndarray = packed >> np.uint8(self.first)
-        moved[:-1] |= packed[1:] << np.uint8(8 - self.first)
-        return moved
-
     def unpacked(self) -> np.ndarray:
         return np.unpackbits(self._touched(), count=self.first + self.size, bitorder="little")[self.first :]
 
@@ -74,9 +66,6 @@ class WithNulls:
         return WithNulls(self.values[places], self.valid[places])
 
 
-State: TypeAlias = tuple[int, int, int, int]
-"""Of the hash that pieces go into."""
-
 Piece: TypeAlias = np.ndarray | Bits | WithNulls
 
 
@@ -85,8 +74,10 @@ def gathered(piece: Piece) -> np.ndarray:
     if isinstance(piece, Bits):
         return piece.unpacked()
     if isinstance(piece, WithNulls):
-        filled = np.array(gathered(piece.values))
-        filled[piece.valid.unpacked() == 0] = np.zeros((), filled.dtype)
+        values = gathered(piece.values)
+        unit = math.gcd(values[:1].nbytes, 8)
+        words = values.reshape(-1).view(f"<u{unit}").reshape(len(values), values[:1].nbytes // unit)
+        filled: np.ndarray = words * piece.valid.unpacked()[:, None]  # unlike a mask, this has no branches
         return filled
     return np.ascontiguousarray(piece, piece.dtype.newbyteorder("<"))
 

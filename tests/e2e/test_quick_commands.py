@@ -24,7 +24,6 @@ pytestmark = pytest.mark.slow
 HEAVY = {
     "aiohttp",
     "chdb",
-    "numba",
     "pandas",
     "psycopg",
     "rich",

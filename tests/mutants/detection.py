@@ -27,7 +27,7 @@ T = TypeVar("T")
 DETECTED, SURVIVED, ERROR, TIMEOUT = "detected", "survived", "error", "timeout"
 
 # These take longer to import than a seed takes to run. Patching one of them is reported as an error.
-_PRELOADED = ["pytest", "pandas", "pyarrow.compute", "pyarrow.parquet", "sqlglot", "replica.hashing.siphash_kernel"]
+_PRELOADED = ["pytest", "pandas", "pyarrow.compute", "pyarrow.parquet", "sqlglot"]
 
 
 class Result(NamedTuple):

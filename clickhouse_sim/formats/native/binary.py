@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from functools import cache
-from typing import Any, cast
 
 import numpy as np
 
+from clickhouse_sim.formats.native.offsets import Field, field_offsets
 from replica.api.errors import CannotReadAllData, LimitExceeded, error_class
 
 IncorrectData = error_class(117, "INCORRECT_DATA")
@@ -15,8 +14,6 @@ IncorrectData = error_class(117, "INCORRECT_DATA")
 MAX_MESSAGE_BYTES = 2**30
 _MAX_TEXT_BYTES = 2**24
 _STRINGS_AT_ONCE = 2**16
-_MANY_STRINGS = 4096
-_WINDOW_BYTES = 2**16
 
 
 def varints(*numbers: int) -> bytes:
@@ -122,39 +119,9 @@ class Reader:
         """Skip strings, and return the position after each."""
         found = [np.empty(0, np.int64)]
         while count:
-            self.skip(self.varint())
-            window = self.peek(_WINDOW_BYTES)  # a view would keep the buffer from growing while numba holds it
-            ends = np.empty(min(count, 1 + len(window)), np.int64)
-            if len(ends) < _MANY_STRINGS:
-                known = _find_ends(window, ends)
-            else:
-                known = compiled(_find_ends)(np.frombuffer(window, np.uint8), ends)
-            found.append(ends[:known] + self.position)
-            self.skip(int(ends[known - 1]))
-            count -= known
+            self.skip(self.varint())  # waits for more data, and reads any length
+            ends = field_offsets(self._data, self.position, [Field()], count - 1)
+            found.append(ends)
+            self.skip(int(ends[-1]) - self.position)
+            count -= len(ends)
         return np.concatenate(found)
-
-
-def _find_ends(data: Any, ends: np.ndarray) -> int:
-    """Fill `ends` with 0 and the end of each string, and return how many elements that makes.
-
-    Stop at a length that has not arrived or has more than two bytes. Compiled, this has no other bounds checks.
-    """
-    at = ends[0] = 0
-    for number in range(1, len(ends)):
-        if at < len(data) and data[at] < 0x80:
-            at += data[at] + 1
-        elif at + 1 < len(data) and data[at + 1] < 0x80:
-            at += data[at] - 0x80 + (data[at + 1] << 7) + 2
-        else:
-            return number
-        ends[number] = at
-    return len(ends)
-
-
-@cache
-def compiled(function: Callable[..., int]) -> Callable[..., int]:
-    """Return a loop compiled with numba, which is slow to import."""
-    from replica.hashing import jit
-
-    return cast("Callable[..., int]", jit.compiled(function))

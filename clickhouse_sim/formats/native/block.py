@@ -45,12 +45,19 @@ class Block:
         return cls(tuple(EncodedColumn(name, type_text) for name, type_text in columns))
 
     def encoded(self, revision: int = 0) -> bytes:
+        return b"".join(self._pieces(revision))
+
+    def encoded_size(self) -> int:
+        """Return `len(self.encoded())` without copying the columns."""
+        return sum(map(len, self._pieces(0)))
+
+    def _pieces(self, revision: int) -> list[bytes]:
         kind = b"\x00" if revision >= Since.SERIALIZATION_KIND else b""
         pieces = [_INFO if revision else b"", varints(len(self.columns), self.rows)]
         for column in self.columns:
             type_text = with_state_versions(column.type) if revision >= Since.STATE_VERSIONS else column.type
             pieces += (strings(column.name, type_text), kind, column.data)
-        return b"".join(pieces)
+        return pieces
 
 
 def read_block(reader: Reader, revision: int = 0) -> Block:

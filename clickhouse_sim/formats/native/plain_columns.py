@@ -86,8 +86,7 @@ def _dictionary(column: EncodedColumn, rows: int) -> tuple[int, np.ndarray, np.n
     indexes = np.frombuffer(column.data, f"<u{1 << (flags & 0xFF)}", rows, reader.position)
     if indexes.max() >= keys or flags & ~0xFF not in _USUAL_FLAGS:
         return None
-    indexes = indexes.astype(np.int64)
-    if np.diff(ends, prepend=start)[indexes].sum() > _MAX_EXPANSION * len(column.data):
+    if np.diff(ends, prepend=start).take(indexes.astype(np.int64)).sum() > _MAX_EXPANSION * len(column.data):
         return None  # long keys in many rows take memory that only the engine limits
     return start, ends, indexes
 
@@ -98,17 +97,16 @@ def number_array(numbers: np.ndarray, data_type: DataType, nulls: np.ndarray | N
 
 
 def _strings(data: bytes, start: int, ends: np.ndarray, nulls: np.ndarray | None) -> pa.Array:
-    offsets = np.empty(2 * len(ends) + 1, np.int64)
-    offsets[0], offsets[2::2] = start, ends
-    last_length_bytes = offsets[:-1:2].copy()
-    while (continues := np.frombuffer(data, np.uint8)[last_length_bytes] >= 0x80).any():
-        last_length_bytes += continues
-    offsets[1::2] = last_length_bytes + 1
-    return string_array(data, offsets[1:], nulls)
+    return string_array(data, np.concatenate(([start], ends))[:-1], ends, nulls)
 
 
-def string_array(data: bytes, offsets: np.ndarray, nulls: np.ndarray | None) -> pa.Array:
-    """`offsets` has the start and end of each value. View the data as alternating values and gaps."""
+def string_array(data: bytes, starts: np.ndarray, ends: np.ndarray, nulls: np.ndarray | None) -> pa.Array:
+    """Return the strings whose lengths begin at `starts`. View the data as alternating values and gaps."""
+    last_length_bytes = starts
+    while (continues := np.frombuffer(data, np.uint8).take(last_length_bytes) >= 0x80).any():
+        last_length_bytes = last_length_bytes + continues
+    offsets = np.empty(2 * len(ends), np.int64)
+    offsets[::2], offsets[1::2] = last_length_bytes + 1, ends
     buffers = [None, pa.py_buffer(offsets), pa.py_buffer(data)]
     both = pa.Array.from_buffers(pa.large_binary(), len(offsets) - 1, buffers)
     return both.take(pa.array(np.arange(0, len(both), 2), mask=nulls))

@@ -21,7 +21,7 @@ from replica.hashing.chunks import Piece
 from replica.protocol.plurals import counted
 from replica.protocol.quoting import string_literal
 from replica.schema.types.conversions import OutOfRange, each, is_text, text_of, within
-from replica.schema.types.data_type import Conversion, DataType, Kind, fixed_bytes, with_length_before
+from replica.schema.types.data_type import Conversion, DataType, Kind, fixed_bytes, null_map
 from replica.schema.types.numbers import FixedWidth, Numeric
 
 _UUID = re.compile(r"\s*[0-9A-Fa-f]{8}(-?)[0-9A-Fa-f]{4}\1[0-9A-Fa-f]{4}\1[0-9A-Fa-f]{4}\1[0-9A-Fa-f]{12}\s*")
@@ -46,14 +46,44 @@ class String(DataType):
             yield np.frombuffer(characters, np.uint8, length, first)
         yield offsets[1:] - first if first else offsets[1:]
 
+    def rows(self, values: pa.Array) -> pa.Array:
+        return _string_rows(values if self.nullable else self.filled(values), self.nullable)
+
     def own_rows(self, values: pa.Array) -> pa.Array:
-        ended = pc.binary_join_element_wise(values, pa.scalar(b"\0", self.arrow), pa.scalar(b"", self.arrow))
-        return with_length_before(ended)
+        return _string_rows(values, nullable=False)
 
     def conversion(self, source: pa.DataType) -> Conversion | None:
         if is_text(source):
             return lambda values: pc.cast(values, self.arrow)
         return None
+
+
+def _string_rows(values: pa.Array, nullable: bool) -> pa.Array:
+    """Return each string as an 8-byte length that counts the terminator, the characters, and a zero byte.
+
+    Every insert into a LowCardinality(String) comes here, and joining the three parts takes five times as long as
+    this: Arrow puts zeros before each string, and numpy fills them in. The first of those zeros is the last byte of
+    the previous row, which is why there is an extra string at the end.
+    """
+    header = nullable + 8
+    extended = pa.concat_arrays([values, pa.array([b""], pa.large_binary())])
+    spaced = pc.binary_replace_slice(extended, 0, 0, bytes(1 + header))
+    if values.null_count:
+        spaced = pc.fill_null(spaced, b"\0")
+    _, offset_buffer, buffer = spaced.buffers()
+    offsets = np.frombuffer(offset_buffer, np.int64, len(values) + 1)
+    content = np.frombuffer(buffer, np.uint8)[1:]
+    starts, lengths = offsets[:-1], np.diff(offsets) - header
+    if values.null_count:
+        nulls = null_map(values).view(bool)
+        content[starts[nulls]] = 1
+        starts, lengths = starts[~nulls], lengths[~nulls]
+    for place in range(nullable, header):  # byte by byte, because most lengths have only one
+        content[place:][starts] = lengths.astype(np.uint8)
+        lengths >>= 8
+        if not lengths.any():
+            break
+    return pa.Array.from_buffers(values.type, len(values), [None, offset_buffer, buffer.slice(1)])
 
 
 @dataclass(frozen=True)

@@ -12,10 +12,10 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from replica.hashing.chunks import Piece
-from replica.schema.types.data_type import Conversion, DataType, Kind, null_map
+from replica.schema.types.data_type import Conversion, DataType, Kind, joined_bytes
 from replica.schema.types.nested_text import NestedText
 
-_MANY_ROWS = 4096  # up to here Arrow is done sooner than numba is imported
+_ROWS_AT_ONCE = 1 << 14  # few enough to still be in the CPU cache when they are hashed
 
 
 @dataclass(frozen=True)
@@ -172,28 +172,12 @@ class LowCardinality(_Wrapper):
         return with_one_nan
 
     def stream(self, values: pa.Array) -> Iterator[Piece]:
-        if self.kind is Kind.STRING and len(values) >= _MANY_ROWS:
-            yield from self._compiled_rows(values)
-            return
-        rows = self._rows(values)
-        offsets = np.frombuffer(rows.buffers()[1], "<i8", len(rows) + 1, rows.offset * 8)
-        length = int(offsets[-1] - offsets[0])
-        if length:
-            yield np.frombuffer(rows.buffers()[2], np.uint8, length, int(offsets[0]))
-
-    def _compiled_rows(self, values: pa.Array) -> Iterator[np.ndarray]:
-        from replica.schema.types.string_rows import rows_of_strings
-
-        _, offset_buffer, characters = values.buffers()
-        return rows_of_strings(
-            np.frombuffer(offset_buffer, "<u8", len(values) + 1, values.offset * 8),
-            np.frombuffer(characters or b"", np.uint8),
-            null_map(values) if self.inner.nullable else None,
-        )
+        for first in range(0, len(values), _ROWS_AT_ONCE):
+            yield np.frombuffer(joined_bytes(self._rows(values.slice(first, _ROWS_AT_ONCE))), np.uint8)
 
     def _rows(self, values: pa.Array) -> pa.Array:
-        """Of each different string once. (Numbers that are equal may differ in their bits.)"""
-        if self.kind not in (Kind.STRING, Kind.FIXED_STRING):
+        """Lay out each different FixedString once. (Numbers that are equal may differ in their bits.)"""
+        if self.kind is not Kind.FIXED_STRING:
             return self.inner.rows(values)
         encoded = pc.dictionary_encode(values, null_encoding="encode")
         return self.inner.rows(encoded.dictionary).take(encoded.indices)

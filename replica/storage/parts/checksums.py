@@ -9,12 +9,9 @@ Every hash is ClickHouse's 128-bit SipHash as 16 bytes, first half first, each h
 from __future__ import annotations
 
 import re
-import struct
 from collections.abc import Iterable
 from dataclasses import dataclass
 from functools import lru_cache
-
-from siphash24 import siphash24
 
 from replica.api.errors import ChecksumDoesntMatch, CorruptedData, UnknownFormatVersion
 from replica.hashing.chunks import Piece, gathered
@@ -39,10 +36,7 @@ class FileChecksum:
     hash: bytes
 
     def matches(self, name: str, content: bytes) -> bool:
-        """Check a file against the XOR of the two halves, which a C library computes without loading our kernel."""
-        first, second = struct.unpack("<QQ", self.hash)
-        found = int.from_bytes(siphash24(content).digest(), "little")
-        return (name, len(content), found) == (self.name, self.size, first ^ second)
+        return (name, len(content), _hash_bytes(siphash128(content))) == (self.name, self.size, self.hash)
 
     @classmethod
     def of(cls, name: str, pieces: Iterable[bytes | Piece]) -> FileChecksum:

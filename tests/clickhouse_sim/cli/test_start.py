@@ -24,7 +24,6 @@ _HEAVY = {
     "coordinator.api",
     "chdb",
     "kazoo",
-    "numba",
     "numpy",
     "pyarrow",
 }
@@ -161,7 +160,7 @@ def test_queue_and_sql_start_without_the_slowest_libraries() -> None:
     actions = "clickhouse_sim.cli.actions"
     program = f"import sys, {actions}.sql, {actions}.inspect_cluster; print(*sys.modules)"
     modules = subprocess.run([sys.executable, "-c", program], cwd=ROOT, capture_output=True, text=True, check=True)
-    assert {"aiohttp", "chdb", "numba", "sqlglot"}.isdisjoint(modules.stdout.split())
+    assert {"aiohttp", "chdb", "sqlglot"}.isdisjoint(modules.stdout.split())
 
 
 @pytest.mark.slow

@@ -97,7 +97,7 @@ def binary_value(width, rng):
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-@pytest.mark.parametrize("rows", [2, 900], ids=["interpreted", "compiled"])
+@pytest.mark.parametrize("rows", [2, 900], ids=["small", "large"])
 def test_row_binary(seed, rows):
     rng = random.Random(seed)
     for count in (len(WIDTHS) - 1, 1, 0):
@@ -114,7 +114,7 @@ def test_row_binary(seed, rows):
             is_read_alike(damaged(data, rng, b"\0\1\2\x7f\x80\xff"), "RowBinary", schema_of(*types), {})
 
 
-@pytest.mark.parametrize("prefix", [b"", b"\x01" * 5000], ids=["interpreted", "compiled"])
+@pytest.mark.parametrize("prefix", [b"", b"\x01" * 5000], ids=["small", "large"])
 @pytest.mark.parametrize(
     "row", [b"\0", b"\2\0", b"\0\x80", b"\0\x80\0", b"\0\x81\0a", b"\0\xff\xff\xff\x7f", b"\0" + b"\xff" * 9 + b"\1"]
 )
@@ -129,7 +129,7 @@ def test_the_largest_chunk(extra):
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-@pytest.mark.parametrize("rows", [3, 5000], ids=["interpreted", "compiled"])
+@pytest.mark.parametrize("rows", [3, 5000], ids=["small", "large"])
 def test_native(seed, rows):
     rng = random.Random(seed)
     names = [*rng.sample(list(WIDTHS), len(WIDTHS) if rows == 3 else 2), "String"]

@@ -222,6 +222,16 @@ def test_many_strings_of_a_low_cardinality_are_as_one_by_one(text: str) -> None:
     assert stream_of(many.slice(3), text) == shifted + one_by_one * 1499
 
 
+@pytest.mark.parametrize("length", [0, 254, 255, 256, 65_534, 65_535, 2**24])
+def test_the_length_of_a_low_cardinality_string_counts_its_terminator(length: int) -> None:
+    words = [b"a", b"\xff" * length, b""]
+    rows = [struct.pack("<Q", len(word) + 1) + word + b"\0" for word in words]
+    assert stream_of(pa.array(words, pa.large_binary()), "LowCardinality(String)") == b"".join(rows)
+    with_nulls = pa.array([None, *words, None, None], pa.large_binary())
+    expected = b"\1" + b"".join(b"\0" + row for row in rows) + b"\1\1"
+    assert stream_of(with_nulls, "LowCardinality(Nullable(String))") == expected
+
+
 def test_what_lies_under_a_null_is_not_hashed() -> None:
     validity = pa.py_buffer(bytes([0b101]))
     numbers = pa.Array.from_buffers(pa.uint8(), 3, [validity, pa.py_buffer(bytes([1, 99, 3]))])
@@ -231,6 +241,8 @@ def test_what_lies_under_a_null_is_not_hashed() -> None:
         pa.large_binary(), 3, [validity, offsets, pa.py_buffer(b"aHIDDENb"[:1] + b"HIDDEb")]
     )
     assert stream_of(strings, "Nullable(String)") == expected_strings([b"a", None, b"b"], nullable=True)
+    rows = struct.pack("<xQcx", 2, b"a") + b"\1" + struct.pack("<xQcx", 2, b"b")
+    assert stream_of(strings, "LowCardinality(Nullable(String))") == rows
 
 
 @pytest.mark.parametrize(

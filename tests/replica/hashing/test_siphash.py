@@ -1,12 +1,6 @@
-"""The 128-bit hash: equal to ClickHouse's, equal on both its paths, and compiled wherever it is installed."""
+"""The 128-bit hash equals ClickHouse's, for every layout of its input."""
 
 from __future__ import annotations
-
-import os
-import shutil
-import subprocess
-import sys
-from pathlib import Path
 
 import numpy as np
 import pytest
@@ -14,10 +8,8 @@ import siphash24
 from hypothesis import given
 from hypothesis import strategies as st
 
-from replica.hashing import siphash
 from replica.hashing.chunks import Bits, Piece, WithNulls, gathered, zeros
-from replica.hashing.siphash import SipHash128, compile_kernel, siphash128
-from tests.support.paths import ROOT
+from replica.hashing.siphash import SipHash128, siphash128
 
 
 @pytest.mark.parametrize(
@@ -30,6 +22,23 @@ from tests.support.paths import ROOT
 )
 def test_clickhouses_values(data: bytes, expected: tuple[int, int]) -> None:
     assert siphash128(data) == expected
+
+
+@pytest.mark.parametrize(
+    ("size", "expected"),
+    [
+        (7, (1775195324562140891, 4633666599927279930)),
+        (8, (15951779421803100668, 10879641958470452286)),
+        (9, (9127470409121585862, 12130286217257066275)),
+        (256, (17055734233254737674, 5947019968090737315)),
+        (4095, (1022002826012555024, 15062976545044283142)),
+        (4096, (12037881586252395205, 9107479420276081975)),
+        (1_000_003, (3235748480103749239, 7735177277750983309)),
+    ],
+)
+def test_known_digests_by_length(size: int, expected: tuple[int, int]) -> None:
+    """From ClickHouse's `sipHash128`. These fail if a release of siphash24 changes its C functions or their state."""
+    assert siphash128((b"0123456789" * 100_001)[:size]) == expected
 
 
 def xor_of_halves(data: bytes) -> int:
@@ -64,10 +73,11 @@ def test_a_digest_ends_nothing() -> None:
     assert state.digest() == siphash128(b"abc")
 
 
-@given(st.lists(st.integers(0, 2**64 - 1), max_size=30), st.tuples(*[st.integers(0, 2**64 - 1)] * 4))
-def test_both_paths_are_the_same_function(words: list[int], state: siphash.State) -> None:
-    compiled = siphash._kernel()(*state, np.array(words, "<u8"))
-    assert compiled == siphash._compress_in_python(state, words)
+def test_a_memoryview_is_hashed_as_its_bytes() -> None:
+    state = SipHash128()
+    for view in (memoryview(b""), memoryview(b"_abc")[1:], memoryview(bytearray(b"defg")).cast("H")):
+        state.update(view)
+    assert state.digest() == siphash128(b"abcdefg")
 
 
 @pytest.mark.parametrize("dtype", ["u1", "<u2", "<i8", "<f8"])
@@ -155,82 +165,3 @@ def test_a_column_may_begin_anywhere_in_a_word(width: int, before: int) -> None:
 @pytest.mark.parametrize("size", [0, 1, 262_144, 600_000])
 def test_zeros_are_as_many_as_asked_for(size: int) -> None:
     assert b"".join(piece.tobytes() for piece in zeros(size)) == bytes(size)
-
-
-def run_python(code: str, folder: Path, **environment: str) -> str:
-    kept = {name: value for name, value in os.environ.items() if name in ("PATH", "LD_LIBRARY_PATH")}
-    done = subprocess.run(
-        [sys.executable, "-c", code], cwd=folder, env=kept | environment, capture_output=True, text=True, check=False
-    )
-    assert done.returncode == 0, done.stderr
-    return done.stdout
-
-
-LARGE = "from replica.hashing.siphash import siphash128; print(siphash128(bytes(100_000)))"
-
-
-@pytest.mark.slow
-def test_a_folder_called_coverage_does_not_break_the_kernel(tmp_path):
-    (tmp_path / "coverage").mkdir()
-    (tmp_path / "coverage" / "__init__.py").write_text("name = 'ours'")
-    printed = run_python(f"{LARGE}; import coverage; print(coverage.name)", tmp_path, PYTHONPATH=str(ROOT))
-    assert printed == f"{siphash128(bytes(100_000))}\nours\n"
-
-
-def test_small_hashes_and_imports_do_not_load_numba() -> None:
-    code = """
-import sys, replica, replica.dedup.block_id, replica.dedup.siphash as s
-s.siphash128(b"x" * 80)
-print("numba" in sys.modules)
-"""
-    assert run_python(code, ROOT) == "False\n"
-
-
-@pytest.mark.slow
-def test_hashes_are_equal_before_and_after_the_switch_to_the_compiled_kernel() -> None:
-    code = """
-import sys
-from replica.hashing import siphash
-inputs = [bytes(range(size)) for size in range(100)]
-print([siphash.siphash128(data) for data in inputs], "numba" in sys.modules)
-for _ in range(siphash._MANY_INPUTS):
-    siphash.siphash128(bytes(8))
-print([siphash.siphash128(data) for data in inputs], "numba" in sys.modules)
-"""
-    expected = [siphash128(bytes(range(size))) for size in range(100)]
-    assert run_python(code, ROOT).splitlines() == [f"{expected} False", f"{expected} True"]
-
-
-@pytest.fixture
-def sealed_package(tmp_path: Path) -> Path:
-    """A copy of the package where no machine code can be kept beside the source, not even by root."""
-    shutil.copytree(ROOT / "replica", tmp_path / "replica", ignore=shutil.ignore_patterns("__pycache__"))
-    shutil.copytree(ROOT / "coordinator", tmp_path / "coordinator", ignore=shutil.ignore_patterns("__pycache__"))
-    (tmp_path / "replica" / "hashing" / "__pycache__").write_text("in the way")
-    return tmp_path
-
-
-@pytest.mark.slow
-def test_a_read_only_package_keeps_its_machine_code_in_the_users_cache(sealed_package: Path) -> None:
-    home = sealed_package / "home"
-    home.mkdir()
-    assert run_python(LARGE, sealed_package, HOME=str(home)) == f"{siphash128(bytes(100_000))}\n"
-    assert list(home.rglob("siphash_kernel*.nbi"))
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    "environment", [{"HOME": "/dev/null/nowhere", "XDG_CACHE_HOME": "/dev/null/x"}, {"HOME": ""}]
-)
-def test_with_no_place_to_write_it_is_compiled_all_the_same(
-    sealed_package: Path, environment: dict[str, str]
-) -> None:
-    assert run_python(LARGE, sealed_package, **environment) == f"{siphash128(bytes(100_000))}\n"
-
-
-def test_the_compiled_hash_of_a_short_buffer_equals_the_incremental_one() -> None:
-    compile_kernel()
-    for size in (*range(20), 255, 256, 257, 4096):
-        data, state = bytes(number % 251 for number in range(size)), SipHash128()
-        state.update(data)
-        assert siphash128(data) == state.digest()

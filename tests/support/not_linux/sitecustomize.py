@@ -4,7 +4,6 @@ Native libraries still use Linux, and so does psutil, which has its own code for
 """
 
 import contextlib
-import ctypes
 import errno
 import fcntl
 import mmap
@@ -67,10 +66,6 @@ def stat(path, *, real=os.stat, **options):
     return real(path, **options)
 
 
-def load_library(library, name, *others, real=ctypes.CDLL.__init__, **options):
-    real(library, name and str(name).replace("libllvmlite.dylib", "libllvmlite.so"), *others, **options)
-
-
 class Popen(subprocess.Popen):
     """The SQL engine ignores PYTHONPATH. That of members starts with the standard library, which may hide us."""
 
@@ -94,7 +89,6 @@ import selectors  # noqa: E402
 subprocess._PopenSelector = selectors.SelectSelector
 subprocess.Popen = Popen
 os.stat = stat
-ctypes.CDLL.__init__ = load_library
 os.process_cpu_count = os.cpu_count  # as Python defines it without sched_getaffinity
 sys.platform = "darwin"
 sys.modules["inotify_simple"] = None
