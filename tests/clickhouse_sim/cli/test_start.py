@@ -158,13 +158,13 @@ def test_bash_completes(tmp_path: Path) -> None:
 @pytest.mark.slow
 def test_queue_and_sql_start_without_the_slowest_libraries() -> None:
     actions = "clickhouse_sim.cli.actions"
-    program = f"import sys, {actions}.sql, {actions}.inspect_cluster; print(*sys.modules)"
+    program = f"import sys, {actions}.sql, {actions}.queue; print(*sys.modules)"
     modules = subprocess.run([sys.executable, "-c", program], cwd=ROOT, capture_output=True, text=True, check=True)
     assert {"aiohttp", "chdb", "sqlglot"}.isdisjoint(modules.stdout.split())
 
 
 @pytest.mark.slow
 def test_queue_starts_without_modules_that_it_does_not_use() -> None:
-    program = "import sys, clickhouse_sim.cli.actions.inspect_cluster; print(*sys.modules)"
+    program = "import sys, clickhouse_sim.cli.actions.queue; print(*sys.modules)"
     modules = subprocess.run([sys.executable, "-c", program], cwd=ROOT, capture_output=True, text=True, check=True)
     assert {"http.client", "pyarrow.compute", "replica.schema"}.isdisjoint(modules.stdout.split())
