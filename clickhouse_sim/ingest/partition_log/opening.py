@@ -27,11 +27,16 @@ def is_postgres(database: str) -> bool:
 def open_storage(database: str) -> LogStorage:
     """Open a `postgresql://` address or an SQLite file, which is created if missing.
 
-    Raises BadSetting, StorageUnavailable or StorageUnsuitable.
+    Raises BadSetting, also if the extra `postgres` is missing, StorageUnavailable or StorageUnsuitable.
     """
     if is_postgres(database):
-        from clickhouse_sim.ingest.partition_log.postgres_storage import PostgresStorage
-
+        try:
+            from clickhouse_sim.ingest.partition_log.postgres_storage import PostgresStorage
+        except ImportError as problem:
+            raise BadSetting(
+                f"A partition log in PostgreSQL needs the extra `postgres` ({' '.join(str(problem).split())}). "
+                "Install it with: pip install 'clickhouse-sim[postgres]'"
+            ) from None
         return PostgresStorage(database)
     if not database or "\0" in database or _OTHER_ADDRESS.search(database):
         raise BadSetting(

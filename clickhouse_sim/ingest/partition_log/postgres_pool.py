@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import threading
 import time
 import weakref
@@ -10,6 +11,7 @@ from contextlib import ExitStack, contextmanager
 from typing import Any
 
 import psycopg
+from psycopg.conninfo import conninfo_to_dict
 from psycopg_pool import ConnectionPool, PoolTimeout
 
 from clickhouse_sim.ingest.partition_log.errors import StorageUnavailable
@@ -20,9 +22,13 @@ POOL_SIZE = 8
 IDLE_TRANSACTION_SECONDS = 15.0
 """PostgreSQL disconnects a writer that pauses this long inside a transaction, which releases its locks.
 Shorter than LOCK_WAIT_SECONDS, so that requests waiting for those locks succeed."""
+CONNECT_SECONDS = 10
+"""The default `connect_timeout`. psycopg's own, 130 s, is longer than a client waits for its response."""
 
-_CONNECT_SECONDS = 1.0
-_OPTIONS: dict[str, Any] = {"autocommit": True, "client_encoding": "utf8"}
+_POOL_WAIT_SECONDS = 1.0
+# Only remote_apply waits for more than `on`. The other values can lose a commit in a crash or a failover.
+_DURABLE_COMMITS = """SELECT set_config('synchronous_commit',
+    CASE current_setting('synchronous_commit') WHEN 'remote_apply' THEN 'remote_apply' ELSE 'on' END, false)"""
 
 
 class Connections:
@@ -30,16 +36,19 @@ class Connections:
 
     def __init__(self, address: str) -> None:
         self._address = address
+        self._options: dict[str, Any] = {"autocommit": True, "client_encoding": "utf8"}
+        if "connect_timeout" not in conninfo_to_dict(address) and "PGCONNECT_TIMEOUT" not in os.environ:
+            self._options["connect_timeout"] = CONNECT_SECONDS
         self._probe()
         # Callers queue here, so a timeout of the pool itself always means that it has trouble connecting.
         self._slots = threading.Semaphore(POOL_SIZE)
         self._pool: ConnectionPool[Connection] = ConnectionPool(
             address,
-            kwargs=_OPTIONS,
+            kwargs=self._options,
             configure=_configure,
             min_size=0,
             max_size=POOL_SIZE,
-            reconnect_timeout=_CONNECT_SECONDS,
+            reconnect_timeout=_POOL_WAIT_SECONDS,
             open=True,
         )
         # An unclosed pool would delay the exit of the interpreter.
@@ -67,7 +76,7 @@ class Connections:
         deadline = time.monotonic() + LOCK_WAIT_SECONDS
         while True:
             try:
-                return self._pool.getconn(_CONNECT_SECONDS)
+                return self._pool.getconn(_POOL_WAIT_SECONDS)
             except PoolTimeout:
                 self._probe()
                 if time.monotonic() >= deadline:
@@ -81,7 +90,7 @@ class Connections:
 
     def _probe(self) -> None:
         """Connect directly to raise the real error. The pool connects in the background and only logs errors."""
-        with psycopg.connect(self._address, **_OPTIONS) as connection:
+        with psycopg.connect(self._address, **self._options) as connection:
             _configure(connection)
 
 
@@ -104,4 +113,5 @@ def _configure(connection: Connection) -> None:
         "jit": "off",  # compiling takes longer than a probe
     }
     connection.execute("; ".join(f"SET {name} = '{value}'" for name, value in settings.items()))
+    connection.execute(_DURABLE_COMMITS)
     prepare_schema(connection)
