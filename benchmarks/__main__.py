@@ -39,7 +39,7 @@ _NAMES = (
     "coordinator",
     "memory",
 )
-_LONG = ("verify-times", "verify-cpu", "verify-until", "verify-api", "verify-batches")
+_LONG = ("verify-times", "verify-cpu", "verify-until", "verify-api", "verify-warm", "verify-batches")
 
 
 @click.command()
@@ -68,7 +68,7 @@ _LONG = ("verify-times", "verify-cpu", "verify-until", "verify-api", "verify-bat
     type=click.IntRange(min=1),
     default=3,
     show_default=True,
-    help="verify-cpu, verify-until, verify-api: passes of each command, whose median counts.",
+    help="verify-cpu, verify-until, verify-api, verify-warm: passes of each command, whose median counts.",
 )
 def main(names: tuple[str, ...], inserts: int, absent_for: int, zookeeper: bool, passes: int) -> None:
     """Run the named benchmarks, or all of them, against their baselines.
@@ -194,6 +194,10 @@ def _bench(name: str, inserts: int, absent_for: int, on_zookeeper: bool, passes:
             from benchmarks.verify_costs import verify_api
 
             return partial(verify_api, passes)
+        case "verify-warm":
+            from benchmarks.verify_costs import verify_warm
+
+            return partial(verify_warm, passes)
         case "verify-batches":
             from benchmarks.verification import many_batches
 

@@ -20,8 +20,8 @@ from urllib.parse import urlsplit
 from playwright.sync_api import Browser, Error, Page, sync_playwright
 
 from benchmarks.processes import NotMeasured, Process
-from benchmarks.releases import WORKING_TREE
 from benchmarks.report import Row, compared, in_turns
+from benchmarks.source_tree import WORKING_TREE
 from clickhouse_sim.play.runs import free_cluster, run_scenario
 from clickhouse_sim.simulation.harness.recording import Recording
 from clickhouse_sim.simulation.model.standard_table import TABLE

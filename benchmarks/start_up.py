@@ -1,4 +1,4 @@
-"""The time that short commands take, compared with release 0.6.0. Each release runs clusters of its own."""
+"""The time that short commands take."""
 
 from __future__ import annotations
 
@@ -7,17 +7,16 @@ import resource
 import shutil
 import statistics
 import time
-from contextlib import ExitStack, suppress
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from shlex import join
 from tempfile import TemporaryDirectory
 
 from benchmarks.processes import NotMeasured
-from benchmarks.releases import RELEASE_0_6, WORKING_TREE, Tree, release
 from benchmarks.report import Row, compared, in_turns
+from benchmarks.source_tree import WORKING_TREE, Tree
 
-_BASELINE = "0.6.0"
 _ROUNDS = 11
 _FORM = "{:,.3f} s"
 _PACKAGES = ("clickhouse_sim", "replica", "coordinator")
@@ -36,11 +35,16 @@ parse("SELECT 1")
 gc.freeze()
 """
 _SELECT = ("sql", "SELECT count() FROM t")
-_TARGETS = {
-    ("insert", "t", "plain.csv"): 0.7,
-    ("insert", "t", "gaps.csv"): 0.7,
-    **dict.fromkeys([("queue",), ("log",), ("znodes",), ("status",), ("parts",), _SELECT], 0.5),
-}
+_COMMANDS = (
+    ("insert", "t", "plain.csv"),
+    ("insert", "t", "gaps.csv"),
+    ("queue",),
+    ("log",),
+    ("znodes",),
+    ("status",),
+    ("parts",),
+    _SELECT,
+)
 _TESTS = f"""
 import clickhouse_connect, pytest
 
@@ -54,72 +58,62 @@ def test_an_insert(chsim_cluster, number):
 
 
 def cli() -> list[Row]:
-    """Raises NotInstalled outside a full Git clone."""
+    WORKING_TREE.compile()
     python = WORKING_TREE.python
     ours, nothing = in_turns([partial(python, "-m", "clickhouse_sim", "--help"), partial(python, "-c", "pass")])
-    rows = [compared("chsim --help", ours, "python -c pass", nothing, _FORM, False)]
+    help_row = compared("chsim --help", ours, "python -c pass", nothing, _FORM, False)
     with TemporaryDirectory(prefix="chsim-bench-") as name:
         folder = Path(name)
-        (folder / "release").mkdir()
-        trees = [WORKING_TREE, release(RELEASE_0_6, folder / "release")]
-        for tree in trees:
-            tree.compile()
-        return [*rows, _up_row(trees, folder), *_command_rows(trees, folder), _fixture_row(trees, folder)]
+        return [help_row, _up_row(folder), *_command_rows(folder), _fixture_row(folder)]
 
 
-def _command_rows(trees: list[Tree], folder: Path) -> list[Row]:
+def _command_rows(folder: Path) -> list[Row]:
     for name, text in _FILES.items():
         (folder / name).write_text(text)
     rows = []
-    with ExitStack() as stack:
-        clusters = [partial(_chsim, tree, folder / f"cluster-{number}") for number, tree in enumerate(trees)]
-        for chsim in clusters:
-            stack.callback(chsim, "down")
-            chsim("up", "--replicas", "3")
-            chsim("sql", _CREATE)
-        for command, target in _TARGETS.items():
+    chsim = partial(_chsim, folder / "cluster")
+    try:
+        chsim("up", "--replicas", "3")
+        chsim("sql", _CREATE)
+        for command in _COMMANDS:
             words = [str(folder / word) if word in _FILES else word for word in command]
-            runs = [partial(chsim, *words) for chsim in clusters]
             # The CPU time of a SELECT would leave out the replica's share.
             clock, unit = (time.perf_counter, "wall") if command == _SELECT else (_cpu_of_children, "CPU")
-            ours, theirs = in_turns(runs, _ROUNDS, clock)
-            rows.append(compared(f"chsim {join(command)}, {unit}", ours, _BASELINE, theirs, _FORM, False, target))
+            [seconds] = in_turns([partial(chsim, *words)], _ROUNDS, clock)
+            rows.append(Row(f"chsim {join(command)}, {unit}", _FORM.format(seconds)))
             if "gaps.csv" in command:
                 [floor] = in_turns([partial(WORKING_TREE.python, "-c", _ENGINE_START)], _ROUNDS, clock)
-                rows.append(compared("  only its libraries and SQL engine", floor, _BASELINE, theirs, _FORM, False))
+                rows.append(Row("  only its libraries and SQL engine", _FORM.format(floor)))
+    finally:
+        chsim("down")
     return rows
 
 
-def _up_row(trees: list[Tree], folder: Path) -> Row:
-    """Start a new cluster of each release in turn. The first round is a warm-up."""
-    seconds = [
-        [_up_seconds(tree, folder / f"up-{turn}-{number}") for number, tree in enumerate(trees)]
-        for turn in range(_ROUNDS + 1)
-    ]
-    ours, theirs = map(statistics.median, zip(*seconds[1:], strict=True))
-    return compared("chsim up --replicas 3, wall", ours, _BASELINE, theirs, _FORM, False, 0.6)
+def _up_row(folder: Path) -> Row:
+    """Start a new cluster in each round. The first is a warm-up."""
+    seconds = [_up_seconds(folder / f"up-{number}") for number in range(_ROUNDS + 1)]
+    return Row("chsim up --replicas 3, wall", _FORM.format(statistics.median(seconds[1:])))
 
 
-def _up_seconds(tree: Tree, cluster: Path) -> float:
+def _up_seconds(cluster: Path) -> float:
     started = time.perf_counter()
     try:
-        _chsim(tree, cluster, "up", "--replicas", "3")
+        _chsim(cluster, "up", "--replicas", "3")
         return time.perf_counter() - started
     finally:
         with suppress(NotMeasured):  # a failed start leaves no cluster
-            _chsim(tree, cluster, "down")
+            _chsim(cluster, "down")
 
 
-def _fixture_row(trees: list[Tree], folder: Path) -> Row:
-    sites = [_installed(tree, folder / f"site-{number}") for number, tree in enumerate(trees)]
-    ours, theirs = in_turns([partial(_first_pytest_run, site) for site in sites], 5, _cpu_of_children)
-    return compared("ten tests with the fixture, first run, CPU", ours, _BASELINE, theirs, _FORM, False, 0.7)
+def _fixture_row(folder: Path) -> Row:
+    [seconds] = in_turns([partial(_first_pytest_run, _installed(folder / "site"))], 5, _cpu_of_children)
+    return Row("ten tests with the fixture, first run, CPU", _FORM.format(seconds))
 
 
-def _installed(tree: Tree, site: Path) -> Tree:
-    """Lay out a tree as pip installs a wheel. pytest finds the plugin's modules in the list of installed files."""
+def _installed(site: Path) -> Tree:
+    """Lay out the packages as pip installs a wheel. pytest finds the plugin in the list of installed files."""
     for package in _PACKAGES:
-        shutil.copytree(tree.root / package, site / package, ignore=shutil.ignore_patterns("__pycache__"))
+        shutil.copytree(WORKING_TREE.root / package, site / package, ignore=shutil.ignore_patterns("__pycache__"))
     metadata = site / "clickhouse_sim-0.dist-info"
     metadata.mkdir()
     (metadata / "METADATA").write_text("Metadata-Version: 2.1\nName: clickhouse-sim\nVersion: 0\n")
@@ -143,5 +137,5 @@ def _cpu_of_children() -> float:
     return usage.ru_utime + usage.ru_stime
 
 
-def _chsim(tree: Tree, cluster: Path, *arguments: str) -> str:
-    return tree.python("-m", "clickhouse_sim", *arguments, "--dir", str(cluster))
+def _chsim(cluster: Path, *arguments: str) -> str:
+    return WORKING_TREE.python("-m", "clickhouse_sim", *arguments, "--dir", str(cluster))

@@ -11,9 +11,8 @@ from urllib.request import urlopen
 
 from benchmarks.our_services import ROOT
 from benchmarks.processes import NotMeasured
-from benchmarks.releases import RELEASE_0_4, WORKING_TREE
 from benchmarks.report import Row, compared, in_turns
-from benchmarks.verify_times import SECONDS, compiled_release, measure
+from benchmarks.verify_times import SECONDS, measure
 from clickhouse_sim.testing import ThrowawayCluster
 
 _SCHEMA = ROOT / "examples/schema.sql"
@@ -38,17 +37,16 @@ _TESTS_PER_ROUND = 10  # so that each round has its share of garbage collection
 
 
 def verification() -> list[Row]:
-    with tempfile.TemporaryDirectory() as folder, compiled_release(RELEASE_0_4) as earlier:
+    with tempfile.TemporaryDirectory() as folder:
         large = Path(folder, "schema.sql")
         large.write_text(_SCHEMA.read_text() + "".join(map(_OTHER_TABLE.format, range(_OTHER_TABLES))))
-        cases = ((WORKING_TREE, _SCHEMA), (earlier, _SCHEMA), (WORKING_TREE, large))
-        works = [partial(measure, tree, ("--schema", schema, *_README)) for tree, schema in cases]
-        usual, before, with_tables = in_turns(works, 3)
+        works = [partial(measure, ("--schema", schema, *_README)) for schema in (_SCHEMA, large)]
+        usual, with_tables = in_turns(works, 3)
         rounds = in_turns([partial(_tests, large), partial(_tests, _SCHEMA)], 5)
     ours, theirs = (1000 * seconds / _TESTS_PER_ROUND for seconds in rounds)
     what, test = "verify the README's safe loader", f"a test with a schema of {_OTHER_TABLES + 1} tables"
     return [
-        compared(what, usual, "0.4.0", before, SECONDS, False, 0.4),
+        Row(what, SECONDS.format(usual)),
         compared(f"{what}, {_OTHER_TABLES} unused tables", with_tables, "none", usual, SECONDS, False, 1.5),
         compared(test, ours, "one table", theirs, "{:,.0f} ms", False, 1.5),
     ]
@@ -56,7 +54,7 @@ def verification() -> list[Row]:
 
 def many_batches() -> list[Row]:
     loader = ("--schema", _SCHEMA, "--", sys.executable, "-c", _BATCHES)
-    few, many = (measure(WORKING_TREE, (*loader, count)) for count in ("10", "100"))
+    few, many = (measure((*loader, count)) for count in ("10", "100"))
     what, beside = "verify 100 batches", "10 batches"
     return [
         compared(f"{what}, runs", many.report["executions"], beside, few.report["executions"], "{:,.0f}", False),

@@ -1,4 +1,4 @@
-"""Complete passes of `chsim verify`, in turns with release 0.6.0: a job, a daemon with `--until`, and an API job."""
+"""Complete passes of `chsim verify`: a job, a daemon with `--until`, an API job, and warm starts against `--cold`."""
 
 from __future__ import annotations
 
@@ -6,18 +6,21 @@ import json
 import statistics
 import tempfile
 import threading
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from urllib.parse import parse_qs, urlsplit
 
 from benchmarks.processes import LOOPBACK
-from benchmarks.releases import RELEASE_0_6, WORKING_TREE
 from benchmarks.report import Row, compared
-from benchmarks.verify_times import LOADERS, SECONDS, Measured, compiled_release, install_loaders, measure
+from benchmarks.source_tree import WORKING_TREE
+from benchmarks.verify_times import LOADERS, SECONDS, Measured, arguments_for, install_loaders, measure
 
+_COUNT = "{:,.0f}"
 _GOAL = "SELECT uniqExact(kafka_offset) = 9 FROM page_views"
+_WARM_PROGRAMS = ("cdc_upsert", "airflow_swap", "kafka_offsets")
+_LONGEST_WARM = 0.8  # of a cold pass: a smaller saving would not justify their code
 _EVENTS, _PAGE = 12, 4
 _API_SCHEMA = "CREATE TABLE events (id UInt64, name String) ENGINE = ReplicatedReplacingMergeTree ORDER BY id"
 _API_JOB = """
@@ -34,25 +37,20 @@ while True:
 
 
 def verify_cpu(passes: int) -> list[Row]:
-    ours, before = _with_release(passes, ["--schema", "cdc_upsert.sql", "python", "cdc_upsert.py"])
+    [job] = _medians(passes, arguments_for("cdc_upsert"))
     what = "verify cdc_upsert"
     return [
-        _row(f"{what}, CPU of all processes", ours, "0.6.0", before, lambda each: each.cpu_seconds, 0.8),
-        _row(f"{what}, CPU without the program", ours, "0.6.0", before, lambda each: each.own_cpu_seconds),
-        *_runs(what, ours, before),
+        Row(f"{what}, CPU of all processes", SECONDS.format(job.cpu_seconds)),
+        Row(f"{what}, CPU without the program", SECONDS.format(job.own_cpu_seconds)),
+        *job.count_rows(what),
     ]
 
 
 def verify_until(passes: int) -> list[Row]:
     daemon = ["--schema", "kafka_offsets.sql", "--restart", "python", "kafka_offsets.py"]
-    until, old_until, idle, old_idle = _with_release(
-        passes, ["--until", _GOAL, *daemon], ["--until-idle", "2", *daemon]
-    )
+    until, idle = _medians(passes, ["--until", _GOAL, *daemon], ["--until-idle", "2", *daemon])
     what = "verify kafka_offsets --until, CPU without the program"
-    return [
-        _row(what, until, "--until-idle", idle, lambda each: each.own_cpu_seconds, 1.2),
-        _row("  the same in 0.6.0", old_until, "--until-idle", old_idle, lambda each: each.own_cpu_seconds),
-    ]
+    return [compared(what, until.own_cpu_seconds, "--until-idle", idle.own_cpu_seconds, SECONDS, False, 1.2)]
 
 
 def verify_api(passes: int) -> list[Row]:
@@ -61,39 +59,48 @@ def verify_api(passes: int) -> list[Row]:
         schema.write_text(_API_SCHEMA)
         job.write_text(_API_JOB)
         options: list[str | Path] = ["--schema", schema, "--restart", "--isolated", "--source", urlsplit(url).netloc]
-        ours, before = _with_release(passes, [*options, "python", job, url])
+        [ours] = _medians(passes, [*options, "python", job, url])
     what = "verify an API job"
-    return [_row(what, ours, "0.6.0", before, lambda each: each.seconds, 1.25), *_runs(what, ours, before)]
+    return [Row(what, SECONDS.format(ours.seconds)), *ours.count_rows(what)]
 
 
-def _with_release(passes: int, *commands: Sequence[str | Path]) -> list[Sequence[Measured]]:
-    """Return the passes of this tree and then those of the release, for each command."""
+def verify_warm(passes: int) -> list[Row]:
+    rows = []
+    for program in _WARM_PROGRAMS:
+        arguments = arguments_for(program)
+        warm, cold = _medians(passes, arguments, ["--cold", *arguments])
+        what = f"verify {program}"
+        if warm.why_cold:
+            rows.append(Row(what, "", f"starts were cold, because {warm.why_cold}"))
+        rows += [
+            compared(what, warm.seconds, "--cold", cold.seconds, SECONDS, False, _LONGEST_WARM),
+            compared("  CPU of all processes", warm.cpu_seconds, "--cold", cold.cpu_seconds, SECONDS, False),
+            compared("  starts", warm.starts, "--cold", cold.starts, _COUNT),
+        ]
+    return rows
+
+
+class _Medians:
+    """The median figures of several passes of one command."""
+
+    def __init__(self, passes: Sequence[Measured]) -> None:
+        self.seconds = statistics.median(each.seconds for each in passes)
+        self.cpu_seconds = statistics.median(each.cpu_seconds for each in passes)
+        self.own_cpu_seconds = statistics.median(each.own_cpu_seconds for each in passes)
+        self.runs = statistics.median(each.report["executions"] for each in passes)
+        self.starts = statistics.median(each.report["starts"] for each in passes)
+        self.why_cold = passes[0].report["why_cold"]
+
+    def count_rows(self, what: str) -> list[Row]:
+        return [Row(f"{what}, runs", _COUNT.format(self.runs)), Row(f"{what}, starts", _COUNT.format(self.starts))]
+
+
+def _medians(passes: int, *commands: Sequence[str | Path]) -> list[_Medians]:
+    """Run the commands in turns, and return the figures of each."""
     path = install_loaders()
     WORKING_TREE.compile()
-    with compiled_release(RELEASE_0_6) as earlier:
-        cases = [(tree, command) for command in commands for tree in (WORKING_TREE, earlier)]
-        rounds = [[measure(tree, command, LOADERS, path) for tree, command in cases] for _ in range(passes)]
-    return list(zip(*rounds, strict=True))
-
-
-def _row(
-    what: str,
-    ours: Sequence[Measured],
-    beside: str,
-    theirs: Sequence[Measured],
-    figure: Callable[[Measured], float],
-    target: float | None = None,
-    form: str = SECONDS,
-) -> Row:
-    mine, other = (statistics.median(map(figure, passes)) for passes in (ours, theirs))
-    return compared(what, mine, beside, other, form, False, target)
-
-
-def _runs(what: str, ours: Sequence[Measured], theirs: Sequence[Measured]) -> list[Row]:
-    return [
-        _row(f"{what}, runs", ours, "0.6.0", theirs, lambda each: each.report["executions"], form="{:,.0f}"),
-        _row(f"{what}, starts", ours, "0.6.0", theirs, lambda each: each.report["starts"], form="{:,.0f}"),
-    ]
+    rounds = [[measure(command, LOADERS, path) for command in commands] for _ in range(passes)]
+    return [_Medians(each) for each in zip(*rounds, strict=True)]
 
 
 class _Pages(BaseHTTPRequestHandler):

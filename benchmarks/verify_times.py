@@ -8,7 +8,6 @@ import os
 import shutil
 import subprocess
 import sys
-import tempfile
 import time
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -20,9 +19,9 @@ from typing import Any
 import psutil
 
 from benchmarks.our_services import ROOT
-from benchmarks.processes import NotInstalled, NotMeasured
-from benchmarks.releases import WORKING_TREE, Tree, release
+from benchmarks.processes import NotMeasured
 from benchmarks.report import Row
+from benchmarks.source_tree import WORKING_TREE
 from clickhouse_sim.verify.run.process.processes import STATE_VARIABLE
 
 SECONDS = "{:,.1f} s"
@@ -57,8 +56,8 @@ class Measured:
 def verify_times() -> list[Row]:
     """Verify each program once."""
     path, rows = install_loaders(), []
-    for name, arguments in _PROGRAMS.items():
-        ours = measure(WORKING_TREE, ["--schema", f"{name}.sql", *arguments.split()], LOADERS, path)
+    for name in _PROGRAMS:
+        ours = measure(arguments_for(name), LOADERS, path)
         what = f"verify {name}"
         rows.append(Row(what, SECONDS.format(ours.seconds)))
         rows.append(Row(f"{what}, runs", f"{ours.report['executions']:,}"))
@@ -67,28 +66,22 @@ def verify_times() -> list[Row]:
     return rows
 
 
-@contextmanager
-def compiled_release(commit: str) -> Iterator[Tree]:
-    with tempfile.TemporaryDirectory() as folder:
-        try:
-            tree = release(commit, Path(folder))
-        except NotInstalled as problem:
-            raise NotMeasured(str(problem)) from None
-        tree.compile()
-        yield tree
+def arguments_for(program: str) -> list[str]:
+    """Return the arguments of `chsim verify` for one of the ordinary programs."""
+    return ["--schema", f"{program}.sql", *_PROGRAMS[program].split()]
 
 
-def measure(tree: Tree, arguments: Sequence[str | Path], folder: Path | None = None, path: str = "") -> Measured:
+def measure(arguments: Sequence[str | Path], folder: Path = ROOT, path: str = "") -> Measured:
     """Measure the whole command. `path` precedes the PATH of its program. Raises NotMeasured."""
     command = [sys.executable, "-m", "clickhouse_sim", "verify", "--format", "json", *map(str, arguments)]
-    environment = tree.environment() | {"PATH": os.pathsep.join(filter(None, (path, os.environ["PATH"])))}
+    environment = WORKING_TREE.environment() | {"PATH": os.pathsep.join(filter(None, (path, os.environ["PATH"])))}
     started, earlier_cpu = time.perf_counter(), _cpu_of_ended_children()
     with (
         _adopting_orphans(),
         ThreadPoolExecutor(1) as pool,
         subprocess.Popen(
             command,
-            cwd=folder or tree.root,
+            cwd=folder,
             env=environment,
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
