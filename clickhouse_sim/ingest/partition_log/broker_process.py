@@ -5,11 +5,14 @@ from __future__ import annotations
 import asyncio
 import logging
 import signal
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
+from typing import TypeVar
 
 from clickhouse_sim.ingest.partition_log.broker import Broker
 from clickhouse_sim.ingest.partition_log.errors import PartitionLogError
-from clickhouse_sim.ingest.partition_log.http_server import BrokerServer, DatabaseThread
+from clickhouse_sim.ingest.partition_log.http_server import BrokerServer
 from clickhouse_sim.ingest.partition_log.opening import is_postgres, open_log
 from clickhouse_sim.ingest.partition_log.settings import BrokerSettings
 from clickhouse_sim.ingest.partition_log.validation import check_duration
@@ -18,6 +21,8 @@ _log = logging.getLogger(__name__)
 
 _POSTGRES_THREADS = 1024
 """Started on demand. A request that waits for a locked partition occupies a thread but no connection."""
+
+T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,13 +46,18 @@ async def _serve(options: BrokerOptions, tell: logging.Logger) -> None:
     for number in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(number, told_to_stop.set)
     concurrent = is_postgres(options.database)
-    database = DatabaseThread(_POSTGRES_THREADS if concurrent else 1)
-    try:
+    with ThreadPoolExecutor(_POSTGRES_THREADS if concurrent else 1, thread_name_prefix="database") as threads:
+
+        async def database(work: Callable[[], T], /) -> T:
+            return await asyncio.get_running_loop().run_in_executor(threads, work)
+
         log = await database(lambda: open_log(options.database, options.settings))
         broker = Broker(log, database, concurrent=concurrent)
         try:
-            server = _listening(broker, *options.listen)
-            tell.info("The broker listens on http://%s:%d", options.listen[0], server.port)
+            host, port = options.listen
+            server = BrokerServer(broker, host)
+            port = await _listen(server, host, port)
+            tell.info("The broker listens on http://%s:%d", host, port)
             if server.warning:
                 tell.warning("%s", server.warning)
             retaining = asyncio.create_task(_retain(broker, options.retention_interval, tell))
@@ -56,14 +66,12 @@ async def _serve(options: BrokerOptions, tell: logging.Logger) -> None:
             await server.close()
         finally:
             await broker.close()
-    finally:
-        database.close()
     tell.info("The broker stopped.")
 
 
-def _listening(broker: Broker, host: str, port: int) -> BrokerServer:
+async def _listen(server: BrokerServer, host: str, port: int) -> int:
     try:
-        return BrokerServer(broker, host, port)
+        return await server.listen(port)
     except OSError as problem:
         why = f"Cannot listen on {host}:{port}: {problem.strerror or problem}; choose another address with --listen"
         raise OSError(problem.errno, why) from None

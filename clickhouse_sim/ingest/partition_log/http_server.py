@@ -1,20 +1,21 @@
-"""The broker's HTTP endpoint. Each connection has a thread that passes its requests to the event loop."""
+"""The broker's HTTP endpoint."""
 
 from __future__ import annotations
 
 import asyncio
 import json
 import logging
-import threading
+import socket
 from collections.abc import Awaitable, Callable, Iterable
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
-from http import HTTPStatus
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from functools import partial
 from importlib.resources import files
-from typing import Any, TypeVar
+from typing import Any
 
-from clickhouse_sim.access.http_guard import HttpGuard, Refusal
+from aiohttp import HttpVersion11, hdrs, web
+from aiohttp.http_exceptions import BadHttpMessage, InvalidHeader
+from aiohttp.http_parser import HttpRequestParserPy
+
+from clickhouse_sim.access.http_guard import HttpGuard
 from clickhouse_sim.access.secret import InvalidSecret, exposure_warning
 from clickhouse_sim.ingest.partition_log import wire
 from clickhouse_sim.ingest.partition_log.broker import Broker
@@ -24,72 +25,71 @@ from clickhouse_sim.ingest.partition_log.validation import LARGEST_BODY
 _log = logging.getLogger(__name__)
 
 IDLE_SECONDS = 60
-"""Idle connections are closed after this time."""
+"""A connection is closed after this time without a request, more of its body, or the reading of its response."""
 
-T = TypeVar("T")
+_SHUTDOWN_SECONDS = 5
+_LONGEST_LINE = 1 << 16
+_UNKNOWN_LENGTH = "Send a valid Content-Length. Transfer-Encoding is not supported."
+
 Route = Callable[[bytes], Awaitable[tuple[int, Any]]]
 
 
-class DatabaseThread:
-    """A `Worker` that runs database jobs on up to `threads` threads."""
-
-    def __init__(self, threads: int = 1) -> None:
-        self._thread = ThreadPoolExecutor(threads, thread_name_prefix="database")
-
-    async def __call__(self, work: Callable[[], T], /) -> T:
-        return await asyncio.get_running_loop().run_in_executor(self._thread, work)
-
-    def close(self) -> None:
-        self._thread.shutdown()
-
-
 class BrokerServer:
-    """Serves a broker at an address, port 0 for any free one, until `close`. Made inside the broker's event loop.
+    """Serves a broker from `listen` until `close`. Raises BadSetting if `CHSIM_SECRET` is invalid."""
 
-    Raises OSError if the address is in use, and BadSetting if `CHSIM_SECRET` is invalid.
-    """
-
-    def __init__(self, broker: Broker, host: str, port: int) -> None:
-        loop = asyncio.get_running_loop()
-        routes = _Routes(broker).by_path
-
-        class Handler(_Handler):
-            def answer_to(self, route: Route, body: bytes) -> tuple[int, Any]:
-                async def answer() -> tuple[int, Any]:
-                    return await route(body)
-
-                return asyncio.run_coroutine_threadsafe(answer(), loop).result()
-
-        Handler.routes = routes
+    def __init__(self, broker: Broker, host: str) -> None:
         try:
-            Handler.guard = HttpGuard(host, content_type="application/json")
+            self._guard = HttpGuard(host, content_type="application/json")
         except InvalidSecret as problem:
             raise BadSetting(str(problem)) from None
-        self.warning = exposure_warning("The broker", host, Handler.guard.secret)
-        self._server = _Server((host, port), Handler)
-        self._thread = threading.Thread(target=self._server.serve_forever, name="http", daemon=True)
-        self._thread.start()
+        self.warning = exposure_warning("The broker", host, self._guard.secret)
+        self._host = host
+        self._routes = _Routes(broker).by_path
+        self._server = web.Server(self._respond)
 
-    @property
-    def port(self) -> int:
-        return int(self._server.server_address[1])
+    async def listen(self, port: int) -> int:
+        """Listen on a port, 0 for any free one, and return it. Raises OSError."""
+        listener = socket.socket()  # asyncio would bind each address of a name, to different free ports
+        try:
+            listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            listener.bind((self._host, port))
+        except OSError:
+            listener.close()
+            raise
+        loop = asyncio.get_running_loop()
+        self._listening = await loop.create_server(partial(_Connection, self._server), sock=listener, backlog=128)
+        return int(listener.getsockname()[1])
 
     async def close(self) -> None:
-        """Stop accepting connections."""
-        loop = asyncio.get_running_loop()
-        await loop.run_in_executor(None, self._server.shutdown)
-        await loop.run_in_executor(None, self._thread.join)
-        self._server.server_close()
+        """Stop accepting connections, and give running requests a few seconds to finish."""
+        self._listening.close()
+        self._server.pre_shutdown()
+        await self._server.shutdown(_SHUTDOWN_SECONDS)
 
-
-class _Server(ThreadingHTTPServer):
-    daemon_threads = True
-    allow_reuse_address = True
-    request_queue_size = 128
-
-    def handle_error(self, request: object, client_address: object) -> None:
-        """Log a client disconnect without printing a traceback."""
-        _log.debug("the client disconnected during a request", exc_info=True)
+    async def _respond(self, request: web.BaseRequest) -> web.Response:
+        if request.version > HttpVersion11:
+            return _closing(_error(505, "ERR_HTTP", "Unsupported HTTP version. Use HTTP/1.1."))
+        if refusal := self._guard.check(request.method, request.headers.items()):
+            return _closing(_error(refusal.status, refusal.code, refusal.message, refusal.headers))
+        try:
+            body = await _body(request)
+        except BadRequest as problem:
+            return _closing(_response(problem.status, wire.error_json(problem)))
+        path = request.raw_path
+        if path not in self._routes:
+            return _error(404, "ERR_NOT_FOUND", f"Unknown path {path}. See /openapi.json.")
+        allowed, route = self._routes[path]
+        if request.method != allowed:
+            return _error(
+                405, "ERR_METHOD", f"{path} requires {allowed}, not {request.method}.", [("Allow", allowed)]
+            )
+        try:
+            return _response(*await route(body))
+        except PartitionLogError as problem:
+            return _response(problem.status, wire.error_json(problem))
+        except Exception as problem:  # report a bug to the client and log its traceback
+            _log.exception("%s %s failed", request.method, path)
+            return _error(500, "ERR_INTERNAL", f"{type(problem).__name__}: {problem}")
 
 
 class _Routes:
@@ -138,91 +138,90 @@ class _Routes:
         return 200, openapi()
 
 
-class _Handler(BaseHTTPRequestHandler):
+class _Parser(HttpRequestParserPy):
+    """Unlike aiohttp's C parser, this one accepts unknown methods, which then get status 405."""
+
+    def feed_data(self, *arguments: Any, **options: Any) -> Any:
+        try:
+            return super().feed_data(*arguments, **options)
+        except ValueError:  # as for a Content-Length of thousands of digits
+            raise BadHttpMessage("invalid value") from None
+
+
+class _Connection(web.RequestHandler):
     """One connection, kept alive between requests."""
 
-    protocol_version = "HTTP/1.1"
-    server_version = "chsim-broker"
-    sys_version = ""
-    timeout = IDLE_SECONDS
-    disable_nagle_algorithm = True
-    routes: dict[str, tuple[str, Route]]
-    guard: HttpGuard
+    def __init__(self, server: web.Server) -> None:
+        loop = asyncio.get_running_loop()
+        super().__init__(
+            server,
+            loop=loop,
+            access_log=None,  # type: ignore[arg-type]  # documented, but not annotated
+            keepalive_timeout=IDLE_SECONDS,
+            # Discard a refused body: a client that is still sending would see a reset instead of the response.
+            lingering_time=IDLE_SECONDS,
+        )
+        self._parser = _Parser(
+            self,
+            loop,
+            max_line_size=_LONGEST_LINE,
+            max_field_size=_LONGEST_LINE,
+            auto_decompress=False,
+            max_msg_queue_size=self._max_msg_queue_size,
+        )
 
-    def answer_to(self, route: Route, body: bytes) -> tuple[int, Any]:
-        raise NotImplementedError
+    def eof_received(self) -> bool:  # type: ignore[override]  # as in asyncio, True keeps the connection open
+        """Respond to a complete request even if the client has closed its sending side."""
+        is_idle = not self._messages and self._waiter is not None
+        is_cut_short = self._parser is None or self._parser._payload_parser is not None
+        if is_idle or is_cut_short or not self._request_count:
+            return False
+        self.close()  # after the response
+        return True
 
-    def __getattr__(self, name: str) -> Callable[[], None]:
-        """Route every HTTP method, including unknown ones, to one handler."""
-        if name.startswith("do_"):
-            return self._answer
-        raise AttributeError(name)
-
-    def send_error(self, code: int, message: str | None = None, explain: str | None = None) -> None:
-        """Report malformed HTTP in the same JSON format as other errors."""
-        self.close_connection = True
-        why = message or HTTPStatus(code).phrase
-        self._send(code, _refused(f"Malformed HTTP request: {why}.", "ERR_HTTP"))
-
-    def log_message(self, format: str, *args: object) -> None:
-        """Requests are counted, not logged."""
-
-    def _answer(self) -> None:
-        if refusal := self.guard.check(self.command, self.headers.items()):
-            self._reject(refusal)
-            return
+    async def finish_response(
+        self, request: web.BaseRequest, resp: web.StreamResponse, start_time: float | None
+    ) -> tuple[web.StreamResponse, bool]:
+        """Send the response, and disconnect a client that does not read it."""
         try:
-            status, document = self._result()
-        except PartitionLogError as problem:
-            status, document = problem.status, wire.error_json(problem)
-        except Exception as problem:  # report a bug to the client and log its traceback
-            _log.exception("%s %s failed", self.command, self.path)
-            status, document = 500, {"code": "ERR_INTERNAL", "error": f"{type(problem).__name__}: {problem}"}
-        self._send(status, document)
+            async with asyncio.timeout(IDLE_SECONDS):
+                return await super().finish_response(request, resp, start_time)
+        except TimeoutError:
+            if self.transport:
+                self.transport.abort()
+            return resp, True
 
-    def _reject(self, refusal: Refusal) -> None:
-        # Discard the body first: a client that is still sending would see a reset instead of the response.
-        with suppress(BadRequest):
-            remaining = self._body_length()
-            while chunk := self.rfile.read(min(remaining, 1 << 16)):
-                remaining -= len(chunk)
-        self.close_connection = True
-        self._send(refusal.status, _refused(refusal.message, refusal.code), refusal.headers)
+    def handle_error(
+        self,
+        request: web.BaseRequest,
+        status: int = 500,
+        exc: BaseException | None = None,
+        message: str | None = None,
+    ) -> web.StreamResponse:
+        """Report malformed HTTP as JSON. aiohttp's message is omitted, because it can quote the secret."""
+        if status != 400:
+            return super().handle_error(request, status, exc)
+        if isinstance(exc, InvalidHeader) and exc.hdr == hdrs.CONTENT_LENGTH:
+            return _closing(_error(400, BadRequest.code, _UNKNOWN_LENGTH))
+        return _closing(_error(400, "ERR_HTTP", f"Malformed HTTP request: {type(exc).__name__}."))
 
-    def _send(self, status: int, document: Any, headers: Iterable[tuple[str, str]] = ()) -> None:
-        body = json.dumps(document, separators=(",", ":")).encode()
-        self.send_response(status)
-        self.send_header("Content-Type", "application/json")
-        for name, value in headers:
-            self.send_header(name, value)
-        if status == HTTPStatus.METHOD_NOT_ALLOWED:
-            self.send_header("Allow", self.routes[self.path][0])
-        self.send_header("Content-Length", str(len(body)))
-        if self.close_connection:
-            self.send_header("Connection", "close")
-        self.end_headers()
-        if self.command != "HEAD":
-            self.wfile.write(body)
 
-    def _result(self) -> tuple[int, Any]:
-        body = self.rfile.read(self._body_length())
-        if self.path not in self.routes:
-            return 404, _refused(f"Unknown path {self.path}. See /openapi.json.", "ERR_NOT_FOUND")
-        allowed, route = self.routes[self.path]
-        if self.command != allowed:
-            return 405, _refused(f"{self.path} requires {allowed}, not {self.command}.", "ERR_METHOD")
-        return self.answer_to(route, body)
-
-    def _body_length(self) -> int:
-        """Return the length of the body. If it is unknown or too large, raise BadRequest and end the connection."""
-        length = self.headers.get("Content-Length", "0")
-        if "Transfer-Encoding" in self.headers or not (length.isascii() and length.isdecimal()):
-            self.close_connection = True
-            raise BadRequest("Send a valid Content-Length. Transfer-Encoding is not supported.")
-        if len(length) > 12 or int(length) > LARGEST_BODY:
-            self.close_connection = True
-            raise BadRequest(f"The body exceeds {LARGEST_BODY >> 20} MiB. Split the request.")
-        return int(length)
+async def _body(request: web.BaseRequest) -> bytes:
+    """Read the body. Raises BadRequest if its length is unknown or too large, or it does not arrive."""
+    if hdrs.TRANSFER_ENCODING in request.headers:
+        raise BadRequest(_UNKNOWN_LENGTH)
+    if (request.content_length or 0) > LARGEST_BODY:
+        raise BadRequest(f"The body exceeds {LARGEST_BODY >> 20} MiB. Split the request.")
+    chunks = []
+    try:
+        if request.version == HttpVersion11 and request.headers.get(hdrs.EXPECT, "").lower() == "100-continue":
+            await request.writer.write(b"HTTP/1.1 100 Continue\r\n\r\n")
+        while request.can_read_body:
+            async with asyncio.timeout(IDLE_SECONDS):
+                chunks.append(await request.content.readany())
+    except OSError:  # a timeout or a disconnect
+        raise BadRequest("The body is shorter than its Content-Length.") from None
+    return b"".join(chunks)
 
 
 def openapi() -> Any:
@@ -230,5 +229,17 @@ def openapi() -> Any:
     return json.loads(files(__package__).joinpath("openapi.json").read_text(encoding="utf-8"))
 
 
-def _refused(error: str, code: str) -> dict[str, str]:
-    return {"code": code, "error": error}
+def _response(status: int, document: Any, headers: Iterable[tuple[str, str]] = ()) -> web.Response:
+    body = json.dumps(document, separators=(",", ":")).encode()
+    fields = [("Server", "chsim-broker"), ("Content-Type", "application/json"), *headers]
+    return web.Response(status=status, body=body, headers=fields)
+
+
+def _error(status: int, code: str, error: str, headers: Iterable[tuple[str, str]] = ()) -> web.Response:
+    return _response(status, {"code": code, "error": error}, headers)
+
+
+def _closing(response: web.Response) -> web.Response:
+    """Make the response the last of its connection."""
+    response.force_close()
+    return response
