@@ -1,1 +1,1 @@
-"""The client of a replica's Flight endpoint."""
+"""The clients of a replica's Flight endpoint and of ClickHouse's HTTP interface."""

@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-import base64
 import http.client
 import json
 import os
 import re
 import ssl
-from contextlib import ExitStack, closing, suppress
-from urllib.parse import quote, unquote, urlencode, urlsplit
+from contextlib import closing
+from urllib.parse import unquote
 
 from clickhouse_sim.access.redaction import redacted
+from clickhouse_sim.client.http import HttpClient, split_url
 from clickhouse_sim.inspector.errors import InvalidSource
 from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport
 from clickhouse_sim.inspector.sources.sql.queries import (
@@ -27,34 +27,35 @@ from clickhouse_sim.inspector.sources.sql.routes import SingleRoute
 _TIMEOUT_SECONDS = 20
 _LIMITS = {"readonly": 2, "max_execution_time": _TIMEOUT_SECONDS}
 _TRAILER = re.compile(r"\d+ \w+\s+__exception__\s*$")  # the length and tag of an error within a body
-_LONGEST_GET = 4000  # proxies refuse longer request lines
 
 
-class HttpServer:
-    """A ClickHouse server, or a load balancer in front of several. Raises InvalidSource.
+class HttpServer(HttpClient):
+    """A ClickHouse server, or a load balancer in front of several. Raises InvalidSource."""
 
-    Redirects are not followed, so the credentials go to no other address. Threads can query it at once.
-    """
+    connect_seconds = _TIMEOUT_SECONDS
 
     def __init__(self, url: str, tls: ssl.SSLContext | None = None) -> None:
         try:
-            self._url = urlsplit(url if "://" in url else f"http://{url}")
-            self._port = self._url.port or {"http": 8123, "https": 8443}.get(self._url.scheme)
-            if self._url.scheme not in ("http", "https") or not self._url.hostname:
-                raise ValueError(url)
-            if "@" in self._url.path + self._url.fragment:  # the start of a password would be taken for the port
-                raise ValueError(url)
+            parts, host, port = split_url(url if "://" in url else f"http://{url}")
         except ValueError:
             raise InvalidSource(
                 "--clickhouse needs a URL such as http://host:8123 or https://host:8443, with any password "
                 "percent-encoded"
             ) from None
-        self._host = self._url.hostname
-        self._tls = tls
-        self._idle: list[http.client.HTTPConnection] = []
+        is_secure = parts.scheme == "https"
+        super().__init__(
+            host=host,
+            port=port or (8443 if is_secure else 8123),
+            is_secure=is_secure,
+            user=unquote(parts.username or "") or os.environ.get("CHSIM_CLICKHOUSE_USER", ""),
+            password=unquote(parts.password or "") or os.environ.get("CHSIM_CLICKHOUSE_PASSWORD", ""),
+            tls=tls,
+            path=parts.path or "/",
+            url_query=parts.query,
+        )
         self._limits = _LIMITS
         self.responders: set[str] = set()
-        self.name = f"{self._url.scheme}://{self._url.netloc.rpartition('@')[2]}"
+        self.name = f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}"
 
     def report(self) -> ServerReport:
         """Read this server's system tables. If it cannot be queried, the report has an error."""
@@ -73,8 +74,7 @@ class HttpServer:
 
     def close(self) -> None:
         self.responders.clear()
-        while self._idle:
-            self._idle.pop().close()
+        super().close()
 
     def _query(self, select: str, settings: Settings) -> list[Row]:
         try:
@@ -98,43 +98,15 @@ class HttpServer:
         return list(document["data"])
 
     def _exchange(self, statement: str, settings: Settings) -> tuple[int, str]:
-        # There may be no idle connection, or the server may have closed it.
-        with suppress(IndexError, ConnectionError, ssl.SSLEOFError):
-            return self._request(self._idle.pop(), statement, settings)
-        return self._request(self._connect(), statement, settings)
-
-    def _connect(self) -> http.client.HTTPConnection:
-        if self._url.scheme == "https":
-            return http.client.HTTPSConnection(self._host, self._port, timeout=_TIMEOUT_SECONDS, context=self._tls)
-        return http.client.HTTPConnection(self._host, self._port, timeout=_TIMEOUT_SECONDS)
-
-    def _request(self, connection: http.client.HTTPConnection, statement: str, settings: Settings) -> tuple[int, str]:
-        given = quote(self._url.query, safe="=&%+", errors="surrogateescape")  # http.client's refusal would show it
-        target = f"{self._url.path or '/'}?" + "".join(f"{part}&" for part in (given, urlencode(settings)) if part)
-        with ExitStack() as on_failure:
-            on_failure.callback(connection.close)
-            if len(in_url := urlencode({"query": statement})) <= _LONGEST_GET:
-                connection.request("GET", target + in_url, headers=self._authorization())
-            else:
-                connection.request("POST", target.rstrip("&"), statement.encode(), self._authorization())
-            response = connection.getresponse()
-            try:
-                body = response.read()
-            except http.client.IncompleteRead as error:
-                if b"Code: " not in error.partial:
-                    raise
-                return response.status, error.partial.decode(errors="replace")  # an error omits the last chunk
-            on_failure.pop_all()
-        self._idle.append(connection)
-        if responder := response.getheader("X-ClickHouse-Server-Display-Name"):
+        try:
+            response = self.read(statement, settings, _TIMEOUT_SECONDS)
+        except http.client.IncompleteRead as error:
+            if b"Code: " not in error.partial:
+                raise
+            return 200, error.partial.decode(errors="replace")  # an error after that status omits the last chunk
+        if responder := response.headers.get("X-ClickHouse-Server-Display-Name"):
             self.responders.add(responder)
-        return response.status, body.decode(errors="replace")
-
-    def _authorization(self) -> dict[str, str]:
-        user = unquote(self._url.username or "") or os.environ.get("CHSIM_CLICKHOUSE_USER", "")
-        password = unquote(self._url.password or "") or os.environ.get("CHSIM_CLICKHOUSE_PASSWORD", "")
-        token = base64.b64encode(f"{user or 'default'}:{password}".encode()).decode()
-        return {"Authorization": f"Basic {token}"} if user or password else {}
+        return response.status, response.body.decode(errors="replace")
 
 
 def _shortened(text: str) -> str:

@@ -4,6 +4,7 @@ import http.client
 import json
 import re
 from dataclasses import replace
+from unittest.mock import patch
 from urllib.parse import parse_qs, urlsplit
 
 import pytest
@@ -35,6 +36,7 @@ class Connection:
 
     def __init__(self, **tables):
         self.tables, self.queries = {"replication_queue": [], **tables}, []
+        self.headers = {}
 
     def request(self, method, url, headers):
         (query,) = parse_qs(urlsplit(url).query)["query"]
@@ -54,9 +56,6 @@ class Connection:
     def getresponse(self):
         return self
 
-    def getheader(self, name):
-        return None
-
     def read(self):
         return self.body
 
@@ -67,9 +66,8 @@ class Connection:
         return self.report().rows
 
     def report(self):
-        server = http_server.HttpServer("127.0.0.1:1")
-        server._connect = lambda: self
-        report = server.report()
+        with patch("clickhouse_sim.client.http._Connection", return_value=self):
+            report = http_server.HttpServer("127.0.0.1:1").report()
         assert report.error == ""
         return report
 
@@ -83,8 +81,10 @@ def test_an_error_is_read_from_a_response_without_its_last_chunk(partial, code):
             raise http.client.IncompleteRead(partial)
 
     server = http_server.HttpServer("127.0.0.1:1")
-    server._connect = Interrupted
-    with pytest.raises(QueryFailed) as raised:
+    with (
+        patch("clickhouse_sim.client.http._Connection", return_value=Interrupted()),
+        pytest.raises(QueryFailed) as raised,
+    ):
         server.query("SELECT 1 FROM system.one")
     assert (raised.value.code, isinstance(raised.value, NoResponse)) == (code, code is None)
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import base64
 import http.client
 import os
 import re
@@ -11,13 +10,13 @@ import ssl
 import threading
 from collections.abc import Callable, Iterable
 from concurrent.futures import Future
-from contextlib import closing
 from dataclasses import dataclass, field
-from functools import cache, cached_property
+from functools import cache
 from typing import TypeVar
-from urllib.parse import parse_qsl, unquote, urlencode, urlsplit
+from urllib.parse import parse_qsl, unquote
 
 from clickhouse_sim.access.redaction import redacted
+from clickhouse_sim.client.http import HttpClient, split_url
 from clickhouse_sim.verify.options import BadOptions
 from replica.api.errors import ClickHouseError, NetworkError, error_class
 from replica.definition.sql_engine.engine import connect
@@ -28,7 +27,6 @@ T = TypeVar("T")
 QUERY_SECONDS = 60.0
 CATALOGS = ("system", "information_schema", "INFORMATION_SCHEMA")
 
-_CONNECT_SECONDS = 10.0
 _ERROR = re.compile(r"Code: (\d{1,9})[.,] (?:e\.[^\n]*?Text\(\) = )?(.*)", re.DOTALL)
 _DECORATION = re.compile(r"^DB::Exception: |, e\.what\(\) = .*|\.? \([A-Z_\d]+\)( \(version .*)?$", re.DOTALL)
 _FORM = "--against takes the HTTP interface of a server, such as http://user@localhost:8123?native_port=9000"
@@ -40,15 +38,12 @@ _SWITCHED_OFF = (
 
 
 @dataclass(eq=False)
-class Server:
+class Server(HttpClient):
     """`version`, `database` and `settings` are set by `log_in`. `native_port` is 0 unless the URL gives it."""
 
+    user_agent = "chsim verify"
+
     name: str
-    host: str
-    port: int
-    is_secure: bool
-    user: str
-    password: str = field(repr=False)
     native_port: int = 0
     version: tuple[int, ...] = ()
     database: str = ""
@@ -58,23 +53,28 @@ class Server:
     def at(cls, url: str, name: str) -> Server:
         """Raises BadOptions. Its message never has the URL, whose password may be the malformed part."""
         try:
-            parts = urlsplit(url.strip())
+            parts, host, port = split_url(url.strip())
             given = dict(parse_qsl(parts.query, keep_blank_values=True))
-            port, native_port = parts.port, int(given.pop("native_port", 0))
-            host = (parts.hostname or "").encode("idna").decode()
+            native_port = int(given.pop("native_port", 0))
         except ValueError:
             raise BadOptions(f"{_FORM}. Check the ports, and percent-encode special characters") from None
         user = given.pop("user", "") or unquote(parts.username or "") or os.environ.get("CLICKHOUSE_USER")
         password = given.pop("password", parts.password and unquote(parts.password))
         if password is None:
             password = os.environ.get("CLICKHOUSE_PASSWORD", "")
-        if parts.scheme not in ("http", "https") or not host or not 0 <= native_port < 2**16:
+        if not 0 <= native_port < 2**16:
             raise BadOptions(_FORM)
         if parts.path.strip("/") or given or parts.fragment:
             raise BadOptions(f"{_FORM}, without a path or other parameters. Name a new database with --database")
         is_secure = parts.scheme == "https"
         return cls(
-            name, host, port or (443 if is_secure else 80), is_secure, user or "default", password, native_port
+            name,
+            native_port,
+            host=host,
+            port=port or (443 if is_secure else 80),
+            is_secure=is_secure,
+            user=user or "default",
+            password=password,
         )
 
     @property
@@ -84,10 +84,6 @@ class Server:
     @property
     def url(self) -> str:
         return f"{'https' if self.is_secure else 'http'}://{self.authority}"
-
-    @property
-    def basic_account(self) -> str:
-        return base64.b64encode(f"{self.user}:{self.password}".encode(errors="surrogateescape")).decode()
 
     @property
     def is_legacy(self) -> bool:
@@ -103,43 +99,27 @@ class Server:
                 raise NetworkError("The response is not from ClickHouse")
         self.settings = self.mapping("SELECT name, value FROM system.settings")
 
-    @cached_property
-    def _tls(self) -> ssl.SSLContext:
-        return ssl.create_default_context()
-
     def connect(self, port: int) -> socket.socket:
         """Return a blocking socket. Raises NetworkError."""
         try:
-            connection = socket.create_connection((self.host, port), _CONNECT_SECONDS)
-            connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            if self.is_secure:
-                connection = self._tls.wrap_socket(connection, server_hostname=self.host)
+            return super().connect(port)
         except OSError as problem:
             is_untrusted = isinstance(problem, ssl.SSLCertVerificationError)
             advice = ". For a private authority, set SSL_CERT_FILE" if is_untrusted else ""
             raise NetworkError(
                 f"Cannot connect to {self.host}:{port}: {problem.strerror or problem}{advice}"
             ) from None
-        connection.settimeout(None)
-        return connection
 
     def query(self, sql: str, **parameters: str) -> bytes:
         """Return the output. Raises ClickHouseError."""
         own = {name: "0" for name in _SWITCHED_OFF if self.settings.get(name, "0") != "0"}
-        target = f"/?{urlencode({'wait_end_of_query': '1', **own, **parameters})}"
-        headers = {"Authorization": f"Basic {self.basic_account}", "User-Agent": "chsim verify"}
         try:
-            with closing(http.client.HTTPConnection(self.host, self.port)) as connection:
-                connection.sock = self.connect(self.port)
-                connection.sock.settimeout(QUERY_SECONDS)
-                connection.request("POST", target, sql.encode(errors="surrogateescape"), headers)
-                response = connection.getresponse()
-                body = response.read()
+            status, headers, body = self.execute(sql, {"wait_end_of_query": "1", **own, **parameters}, QUERY_SECONDS)
         except (OSError, http.client.HTTPException) as problem:
             reason = abbreviated(str(problem), 80)
             raise NetworkError(f"No response from {self.url} to {abbreviated(redacted(sql), 80)}: {reason}") from None
-        if response.status != http.HTTPStatus.OK or response.getheader("X-ClickHouse-Exception-Code"):
-            raise error_in(body) or NetworkError(f"HTTP status {response.status}, without an error of ClickHouse")
+        if status != http.HTTPStatus.OK or headers.get("X-ClickHouse-Exception-Code"):
+            raise error_in(body) or NetworkError(f"HTTP status {status}, without an error of ClickHouse")
         return body
 
     def rows(self, sql: str, **parameters: str) -> list[list[str]]:
