@@ -32,7 +32,7 @@ class Tree:
             input="",
         )
         if done.returncode:
-            raise NotMeasured(f"a command failed in {self.root}: {done.stderr[-500:]}")
+            raise NotMeasured(f"a command failed in {self.root}: {(done.stderr or done.stdout)[-500:]}")
         return done.stdout
 
     def compile(self) -> None:

@@ -20,7 +20,9 @@ from benchmarks.source_tree import WORKING_TREE, Tree
 _ROUNDS = 11
 _FORM = "{:,.3f} s"
 _PACKAGES = ("clickhouse_sim", "replica", "coordinator")
-_CREATE = "CREATE TABLE t (id UInt64, name String, at DateTime) ENGINE = ReplicatedMergeTree ORDER BY id"
+_CREATE = (
+    "CREATE TABLE t ON CLUSTER default (id UInt64, name String, at DateTime) ENGINE = ReplicatedMergeTree ORDER BY id"
+)
 _FILES = {
     "plain.csv": "id,name,at\n1,signup,2026-01-01 10:00:00\n2,login,2026-01-01 10:05:00\n",
     "gaps.csv": "id,name,at\n3,,2026-01-01T10:00:00Z\n",  # these values need the SQL engine
