@@ -86,7 +86,7 @@ def _in_one_partition(pair: OurPair, parts: int) -> float:
 def _queue_rows() -> list[Row]:
     with _pair() as pair:
         with closing(pair.connect(0)) as connection:
-            connection.insert(Block(0, 10_000))  # loads the hash kernel
+            connection.insert(Block(0, 10_000))  # the first insert loads modules
         wait_until_replicated(pair)
         few, many = _costs(pair, range(_FEW)), _costs(pair, range(_FEW, _FEW + _MANY))
     return [

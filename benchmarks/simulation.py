@@ -10,7 +10,7 @@ import time
 
 from benchmarks.report import Row, compared
 from clickhouse_sim.simulation.model.plans import Plan
-from clickhouse_sim.simulation.reports.batch import prepare
+from clickhouse_sim.simulation.reports.batch import silence
 from clickhouse_sim.simulation.runners.replicated import simulate
 
 _PLAN = Plan(blocks_per_client=26, optimizes=4, interventions=4, faults=15, pause_seconds=45)
@@ -18,7 +18,7 @@ _SEEDS = 10
 
 
 def simulation() -> list[Row]:
-    prepare()
+    silence()
     simulate(0, _PLAN)  # a warm-up
     started = time.process_time()
     simulated = sum(simulate(seed, _PLAN).simulated_seconds for seed in range(1, _SEEDS + 1))

@@ -19,7 +19,7 @@ from benchmarks.processes import wait_until
 from benchmarks.report import Row
 
 _INSERT = "INSERT INTO t FORMAT RowBinary"
-_WARM_UP_ROWS = 10_000  # enough to load the hash kernel
+_WARM_UP_ROWS = 10_000  # enough to load the modules of large inserts
 _LEAST_SHOWN = 0.05
 
 Reading = dict[str, dict[str, float]]

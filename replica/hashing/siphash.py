@@ -84,7 +84,3 @@ def siphash128(data: bytes) -> tuple[int, int]:
     state = SipHash128()
     state.update(data)
     return state.digest()
-
-
-def compile_kernel() -> None:
-    """Do nothing. Delete this together with its last call, in `simulation/reports/batch.py`."""

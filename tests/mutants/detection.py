@@ -75,7 +75,7 @@ def fixed_choices(header: str) -> dict[str, str]:
 
 def _simulate(mutant: ProtocolMutant, seeds: range) -> Result:
     from clickhouse_sim.simulation.properties.no_unhandled_exception import NAME as PROGRAMMING_ERROR
-    from clickhouse_sim.simulation.reports.batch import prepare
+    from clickhouse_sim.simulation.reports.batch import silence
     from clickhouse_sim.simulation.reports.verdict import Ending, judge
     from clickhouse_sim.simulation.runners.registry import ALL_PLANS
     from clickhouse_sim.simulation.world.tape import Tape
@@ -92,7 +92,7 @@ def _simulate(mutant: ProtocolMutant, seeds: range) -> Result:
             return super().choose(label, options)
 
     collect_less_often()
-    prepare()
+    silence()
     others: Counter[str] = Counter()
     for seed in sorted(seeds, key=lambda seed: str(seed) != mutant.seed):
         verdict = judge(seed, ALL_PLANS[mutant.plan], tape=SteeredTape(seed) if fixed else None)

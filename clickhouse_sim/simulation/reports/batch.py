@@ -19,7 +19,6 @@ from clickhouse_sim.simulation.reports.verdict import Verdict, judge
 from clickhouse_sim.simulation.runners.registry import ALL_PLANS
 from clickhouse_sim.terminal.interrupts import signals_held
 from clickhouse_sim.terminal.without_pandas import hide_pandas
-from replica.hashing.siphash import compile_kernel
 
 _SEEDS_AHEAD = 8
 
@@ -35,7 +34,7 @@ def judge_seeds(seeds: Iterable[int], plan_name: str, jobs: int) -> Iterator[Jud
     """Play every seed, on `jobs` processes; the verdicts in order of the seeds."""
     play = partial(_judged, plan_name)
     if jobs == 1:
-        prepare()
+        silence()
         yield from map(play, seeds)
         return
     with (
@@ -71,7 +70,7 @@ def _worker_environment() -> Iterator[None]:
 def _prepare_worker() -> None:
     threading.Thread(target=_end_with_parent, daemon=True).start()
     hide_pandas()
-    prepare()
+    silence()
 
 
 def _end_with_parent() -> None:
@@ -84,12 +83,6 @@ def _end_with_parent() -> None:
 def silence() -> None:
     """The simulated servers' own log would drown everything else."""
     logging.disable(logging.CRITICAL)
-
-
-def prepare() -> None:
-    """Set up a process that will run many simulations."""
-    silence()
-    compile_kernel()
 
 
 def _judged(plan_name: str, seed: int) -> Judged:
