@@ -25,7 +25,7 @@ from replica.replication.operations.commit_part import commit_part
 from replica.replication.operations.not_done import NotDone
 from replica.replication.operations.transfer_part import transfer_part
 from replica.replication.quorum.confirm import confirm_fetched
-from replica.replication.quorum.failure import give_up_quorum
+from replica.replication.quorum.failure import give_up_quorum, keeps_its_ids
 from replica.replication.quorum.insert_quorum import is_failed
 from replica.replication.scheduling.queue import QueuedEntry
 from replica.replication.state.replicated import TableState
@@ -50,7 +50,8 @@ async def get_part(state: TableState, session: ServerSession, queued: QueuedEntr
     assert wanted is not None
     has_quorum = queued.entry.quorum > 0
     if has_quorum and await is_failed(session, state.znodes.table, wanted):
-        await remove_ids_inside(session, state.znodes.table, wanted)  # see `give_up_quorum`
+        if not keeps_its_ids(queued.entry):
+            await remove_ids_inside(session, state.znodes.table, wanted)  # see `give_up_quorum`
         return False
     source = None
     try:

@@ -13,6 +13,7 @@ from replica.protocol.part_name import PartName
 from replica.protocol.znodes import TableZnodes
 from replica.replication.keeper.session import ServerSession
 from replica.replication.quorum.confirm import parallel_quorum_parts
+from replica.replication.quorum.insert_quorum import DROPPED
 from replica.replication.quorum.pending import pending_quorum
 from replica.replication.quorum.status import LastParts
 
@@ -48,7 +49,7 @@ async def end_quorums_inside(session: ServerSession, table: TableZnodes, drop_ra
 async def _fail(session: ServerSession, table: TableZnodes, part: PartName) -> None:
     while (pending := await pending_quorum(session, table, part)) is not None:
         try:
-            await session.multi(pending.failed())
+            await session.multi(pending.failed(DROPPED))
             return
         except MultiFailed as failure:
             if not isinstance(failure.error, BadVersion):

@@ -47,7 +47,7 @@ async def give_up_quorum(state: TableState, session: ServerSession, entry: LogEn
         Check(table.log, log_version),
         *pending.failed(),
     ]
-    ids = await ids_inside(session, table, part)
+    ids = [] if keeps_its_ids(entry) else await ids_inside(session, table, part)
     is_atomic = can_delete_with(session, ids, operations)
     try:
         await session.multi_checked([*operations, *map(Delete, ids)] if is_atomic else operations)
@@ -56,9 +56,18 @@ async def give_up_quorum(state: TableState, session: ServerSession, entry: LogEn
         return False
     log.warning("%s: part %s has failed its quorum: no active replica has it", state.full_name, part)
     if not is_atomic:
-        # Until its id is gone, a retry gets an unknown status. After a crash here, `get_part` removes the rest.
+        # After a crash here, `get_part` removes the rest.
         await remove_ids_inside(session, table, part)
     return True
+
+
+def keeps_its_ids(entry: LogEntry) -> bool:
+    """Return whether the part's ids outlive its failed quorum, so that a retry is dropped as a duplicate.
+
+    ClickHouse removes only the id that the entry names, and that of an asynchronous insert names none. The entries of
+    a clone, which have no source replica, fail quorums only in the model.
+    """
+    return bool(entry.source_replica) and not entry.block_id
 
 
 async def _everybody_without(state: TableState, session: ServerSession, part: PartName) -> list[Operation]:

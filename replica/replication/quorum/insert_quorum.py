@@ -34,8 +34,7 @@ from replica.api.errors import (
 from replica.protocol.part_name import PartName
 from replica.protocol.znodes import TableZnodes
 from replica.replication.keeper.session import ServerSession
-from replica.replication.quorum.size import AUTO as AUTO
-from replica.replication.quorum.size import quorum_size as quorum_size
+from replica.replication.quorum.size import quorum_size
 from replica.replication.quorum.status import QuorumStatus
 from replica.replication.state.replicated import TableState
 
@@ -43,6 +42,9 @@ _LOOK_AROUND_SECONDS = 1.0
 """How often a wait looks whether the table still takes inserts under the same session, and who is active."""
 _PATIENCE_WITH_DEAD_SECONDS = 10.0
 """How long to wait while too few replicas are active; long enough for a restart."""
+
+DROPPED = b"dropped"
+"""The value in `quorum/failed_parts` of a dropped part. ClickHouse leaves its status, so waiting inserts time out."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -177,13 +179,15 @@ class InsertQuorum:
         """Until the part, of this insert or of the one that it repeats, has its quorum.
 
         As in ClickHouse, the insert waits only for a status of the kind that it would have written. So a `repeated`
-        part that was written with the other kind of quorum, or with none, passes at once.
+        part that was written with the other kind of quorum, or with none, passes at once. It also passes if
+        its quorum fails because no replica has it.
         Raises UnknownStatusOfInsert after `insert_quorum_timeout` without a change, when too many replicas have died
         for it, when the session ends, and when the quorum has failed: then the rows are in no replica that counts.
         """
         try:
             await self._wait_for_status(terms, part)
-            if not repeated and await is_failed(terms.session, self._table, part):
+            (failure,) = await terms.session.get_many([failed_path(self._table, part)])
+            if failure is not None and (not repeated or failure[0] == DROPPED):
                 raise self._unknown(f"part {part} has failed its quorum")
             await self._check_still_active(terms)
         except SessionLost as problem:

@@ -41,8 +41,8 @@ class PendingQuorum:
             )
         return operations
 
-    def failed(self) -> list[Operation]:
-        return [*self._not_reached(), Delete(self._path, self.version), Create(self._failed_path)]
+    def failed(self, reason: bytes = b"") -> list[Operation]:
+        return [*self._not_reached(), Delete(self._path, self.version), Create(self._failed_path, reason)]
 
     def _not_reached(self) -> list[Operation]:
         return [] if self.last is None else [Check(self.table.quorum_last_part, self.last[1])]

@@ -51,14 +51,18 @@ class Systems:
     """The HTTP ports of three real replicas and of three of the model. Scripts may run at the same time."""
 
     def __init__(self, real_ports, model_ports):
-        self._ports = (real_ports, model_ports)
+        self._ports = {"ClickHouse": real_ports, "model": model_ports}
         self._numbers = itertools.count()
 
     def observe(self, script):
         """Return what ClickHouse showed, and what the model showed."""
         database = f"script{next(self._numbers)}"
         with ThreadPoolExecutor() as threads:
-            return list(threads.map(lambda ports: _observe(script, ports, database), self._ports))
+            return list(threads.map(lambda ports: _observe(script, ports, database), self._ports.values()))
+
+    def clients(self, system, names):
+        """Return a context manager for clients of "ClickHouse" or "model", in a new database."""
+        return _clients(self._ports[system], names, f"script{next(self._numbers)}")
 
     def first_difference(self, script):
         return difference_between(*self.observe(script))
@@ -98,12 +102,18 @@ class _Client:
         return Observation(subject, f"error {response.headers['X-ClickHouse-Exception-Code']}", text[:400])
 
 
-def _observe(script, ports, database):
-    clients = {name: _Client(name, port, database) for name, port in ports.items()}
+@contextmanager
+def _clients(ports, names, database):
+    clients = {name: _Client(name, ports[name], database) for name in names}
     with ExitStack() as stack:
-        for name in script.replicas:
-            clients[name].ask("CREATE DATABASE DB", database="default")
-            stack.callback(clients[name].ask, "DROP DATABASE DB SYNC", database="default")
+        for client in clients.values():
+            client.ask("CREATE DATABASE DB", database="default")
+            stack.callback(client.ask, "DROP DATABASE DB SYNC", database="default")
+        yield clients
+
+
+def _observe(script, ports, database):
+    with _clients(ports, script.replicas, database) as clients:
         return list(_run(script, clients))
 
 

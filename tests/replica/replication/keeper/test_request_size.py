@@ -66,6 +66,8 @@ async def kill_after_first_batch(cluster, name):
 async def assert_can_insert_again(cluster, name):
     await cluster.settled(name)
     assert (id_count(cluster), await cluster.keys(name)) == (0, [])
+    await cluster.world.stop(name)  # its cache of ids may have been filled before they were removed
+    await cluster.start(name)
     assert (await insert_batch(cluster, name, KEYS[-1:])).status is InsertStatus.STORED
 
 
@@ -98,18 +100,15 @@ async def test_lost_part_with_many_ids(cluster, crash):
     await assert_can_insert_again(cluster, "r1")
 
 
-@pytest.mark.parametrize("crash", [False, True])
-async def test_failed_quorum_with_many_ids(cluster, crash):
+async def test_a_failed_quorum_keeps_the_ids_of_a_batch(cluster):
     await start(cluster, "r1", "r2")
     await cluster.stop_action("r2", Action.FETCHES)
     await insert_batch(cluster, insert_quorum="2", insert_quorum_timeout=1000)
-    assert id_count(cluster) == len(KEYS)
     cluster.world.service.max_request_bytes = 1024
     await cluster.world.stop("r1")
     await cluster.execute("r2", SwitchAction(Action.FETCHES, False))
-    if crash:
-        await kill_after_first_batch(cluster, "r2")
-    await assert_can_insert_again(cluster, "r2")
+    await cluster.settled("r2")
+    assert (id_count(cluster), await cluster.keys("r2")) == (len(KEYS), [])
 
 
 async def test_a_slow_replica_does_not_remove_the_id_of_a_block_inserted_again(cluster):

@@ -8,8 +8,8 @@ from hypothesis import strategies as st
 
 from replica.api.errors import BadArguments, CannotParseText, ReplicaIsNotInQuorum
 from replica.protocol.part_name import PartName
-from replica.replication.quorum.insert_quorum import quorum_size
 from replica.replication.quorum.settled_parts import settled
+from replica.replication.quorum.size import quorum_size
 from replica.replication.quorum.status import LastParts, QuorumStatus
 
 STATUS = (
