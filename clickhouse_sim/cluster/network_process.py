@@ -19,7 +19,7 @@ from pathlib import Path
 from clickhouse_sim.cluster.errors import ClusterError
 from clickhouse_sim.cluster.folder import NETWORK, ClusterFolder, Link, link_between, write_ready
 from clickhouse_sim.cluster.settings import LOOPBACK, Settings
-from coordinator.primitives.addresses import split_address
+from coordinator.primitives.addresses import Address, split_address
 
 _ANSWER_SECONDS = 10.0
 _CHUNK_BYTES = 1 << 18
@@ -71,7 +71,7 @@ class Network:
         """Who is meant, and where it listens. Replicas are known to each other by their names."""
         if host in self._replicas:
             return host, LOOPBACK, port
-        member = self._coordinators.get((host, port))
+        member = self._coordinators.get(Address(host, port))
         if member is None:
             raise Refused(f"403 {host}:{port} is not a member of this cluster")
         return member, host, port

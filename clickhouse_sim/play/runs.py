@@ -77,7 +77,7 @@ def run_scenario(text: str) -> Run:
     verdict = judged(
         lambda: play_scenario(scenario, lambda line: None, recording, Tape.replaying(()), MOST_STEPS), recording
     )
-    document = story_document(scenario.title, verdict.ending, verdict.failure_text(), "", recording)
+    document = story_document(scenario.title, verdict.ending.text, verdict.failure_text(), "", recording)
     script = recording.recorder.script
     table = script.rows.definition if isinstance(script, Narrator) else None
     return Run(text, scenario, verdict, recording.recorder.frames, table, document)

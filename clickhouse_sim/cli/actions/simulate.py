@@ -25,6 +25,7 @@ from clickhouse_sim.simulation.frames.frame import Kind
 from clickhouse_sim.simulation.harness.recording import Recording
 from clickhouse_sim.simulation.model.standard_table import TABLE
 from clickhouse_sim.simulation.properties.broken import INVARIANTS
+from clickhouse_sim.simulation.properties.defects import DEFECTS
 from clickhouse_sim.simulation.reports.batch import judge_seeds, silence
 from clickhouse_sim.simulation.reports.replay import replay as replayed
 from clickhouse_sim.simulation.reports.run_folder import RecordedRun, read_run, replay_command, write_run
@@ -202,11 +203,13 @@ def _worst(verdicts: Iterable[Verdict]) -> int:
 
 
 def _tell_sometimes(counts: Counter[str]) -> None:
-    """Print the reached states, most frequent first, and then the others."""
-    reached = [f"{count} × {state}" for state, count in counts.most_common() if count]
+    """Print the reached states, most frequent first, then the others, and then the defects that were met."""
+    reached = [f"{count} × {state}" for state, count in counts.most_common() if count and state not in DEFECTS]
     narrate(f"Reached: {', '.join(reached) or 'nothing'}")
     if never := [state for state, count in counts.items() if not count]:
         narrate(f"Never reached: {', '.join(never)}")
+    if met := [f"{counts[defect]} × {defect}" for defect in DEFECTS if counts[defect]]:
+        narrate(f"Defects of ClickHouse: {', '.join(met)}")
 
 
 def _values(seed: int, verdict: Verdict, folder: Path) -> dict[str, object]:

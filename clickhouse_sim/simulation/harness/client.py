@@ -56,11 +56,10 @@ def answer_with(server: Server, answered: Answered = lambda options, outcome: No
                 return to_json(outcome).encode()
             case "insert together":
                 tokens = [SourceToken(rows, by_user) for rows, by_user in record["tokens"]]
-                options = InsertOptions()
                 outcome = await server.insert_together(
-                    DEFAULT_DATABASE, record["table"], options, tokens, table_from_bytes(payload)
+                    DEFAULT_DATABASE, record["table"], InsertOptions(), tokens, table_from_bytes(payload)
                 )
-                answered(options, outcome)
+                answered(InsertOptions(async_insert=True), outcome)  # it is a batch of asynchronous inserts
                 return to_json(outcome).encode()
             case "select":
                 rows = await server.scan(DEFAULT_DATABASE, record["table"], ["k"], sequential_consistency=True)

@@ -8,7 +8,7 @@ from enum import StrEnum
 
 import pyarrow as pa
 
-from replica.api.commands import InsertStatus
+from replica.api.commands import BlockOutcome, InsertStatus
 from replica.dedup.tokens import SourceToken
 
 ROWS_PER_BLOCK = 4
@@ -34,15 +34,21 @@ class Way(StrEnum):
 class InsertHistory:
     """Which blocks were tried, in which way and under which tokens, and which acknowledged with which status.
 
-    `sequential` were acknowledged under a sequential quorum.
+    `sequential` were acknowledged under a sequential quorum. `false_acknowledgements` are the responses that
+    defects of ClickHouse have caused.
     """
 
     tried: dict[int, list[SourceToken]] = field(default_factory=dict)
     ways: dict[int, Way] = field(default_factory=dict)
     acknowledged: dict[int, InsertStatus] = field(default_factory=dict)
     sequential: list[int] = field(default_factory=list)
+    false_acknowledgements: Sequence[BlockOutcome] = ()
     rewritten_parts: int = 0
     unreachable_quorums: int = 0
+
+    def status_of(self, outcome: BlockOutcome) -> InsertStatus:
+        """Return the status that a client may rely on."""
+        return InsertStatus.UNKNOWN if outcome in self.false_acknowledgements else outcome.status
 
     def note(self, number: int, way: Way, token: SourceToken) -> None:
         """A block is about to be tried."""

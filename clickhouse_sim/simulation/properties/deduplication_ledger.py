@@ -45,6 +45,7 @@ class DeduplicationLedger:
         self._failed_parts = table.quorum_failed_parts
         self._seen: dict[str, _Seen] = {}
         self._names: set[str] = set()
+        self._without_rows: set[_Seen] = set()
         self._is_paused = False
         self.forgotten: Counter[str] = Counter()
         self.too_early: list[tuple[str, str]] = []
@@ -66,8 +67,10 @@ class DeduplicationLedger:
                 gone.append(self._seen.pop(name))
             elif directory == self._failed_parts and isinstance(change, NodeCreated):
                 given_up.add(name)
+        if given_up:
+            self._without_rows.update(each for each in (*gone, *self._seen.values()) if each.part in given_up)
         for each in gone:
-            if each.part not in given_up:  # it failed its quorum, so its rows are nowhere
+            if each not in self._without_rows:  # it failed its quorum, so its rows are nowhere
                 self._forget(each, transaction.time_ms)
 
     def _forget(self, gone: _Seen, now_ms: int) -> None:

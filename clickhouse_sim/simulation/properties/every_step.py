@@ -6,6 +6,8 @@ The first violation is stored instead of raised, so that it does not interrupt t
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import replace
 from typing import Protocol
 
 from clickhouse_sim.simulation.model.places import TableTransaction
@@ -15,6 +17,7 @@ from clickhouse_sim.simulation.properties.block_numbers_are_new import BlockNumb
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
 from clickhouse_sim.simulation.properties.clone_clears_queue import CloneClearsQueue
 from clickhouse_sim.simulation.properties.commit_is_atomic import CommitIsAtomic
+from clickhouse_sim.simulation.properties.defects import KEPT_ID, ORPHANED_STATUS, Defects
 from clickhouse_sim.simulation.properties.done_before_removed import DoneBeforeRemoved
 from clickhouse_sim.simulation.properties.duplicates_have_originals import DuplicatesHaveOriginals
 from clickhouse_sim.simulation.properties.failed_is_not_active import FailedIsNotActive
@@ -30,6 +33,7 @@ from clickhouse_sim.simulation.properties.quorum_has_holders import QuorumHasHol
 from clickhouse_sim.simulation.properties.registered_is_expected import RegisteredIsExpected
 from clickhouse_sim.simulation.properties.registered_keeps_its_files import RegisteredKeepsItsFiles
 from clickhouse_sim.simulation.properties.requests_fit import check_request_fits
+from coordinator.api import Delete, MultiFailed, Session
 from coordinator.clients.local_service import Exchange
 from coordinator.core.processor import Transaction
 from replica.api.commands import BlockOutcome, InsertOptions
@@ -60,6 +64,7 @@ class StepInvariants:
         self._folder = folder
         self.broken: PropertyBroken | None = None
         self.on_broken: Callable[[], object] = bool
+        self.defects = Defects()
         self._table = table
         self._is_safe = is_safe
         self._disks_are_lost = disks_are_lost
@@ -70,7 +75,7 @@ class StepInvariants:
         table = self._table
         self._known_blocks = KnownBlocksTakeNoNumber(table)
         self._duplicates = DuplicatesHaveOriginals()
-        holders = PartHolders()
+        self._holders = holders = PartHolders()
         self._quorums = AcknowledgedQuorum(
             holders, lambda name, part: self._is_safe(name, f"{self._folder}/{part}"), self._disks_are_lost
         )
@@ -78,6 +83,7 @@ class StepInvariants:
         self._failed = FailedIsNotActive()
         self._asked = NoRedundantRequests(table)
         self._followers: Sequence[Follower] = (
+            self.defects,
             LocksAreEphemeral(),
             CommitIsAtomic(table),
             LegalLog(),
@@ -123,6 +129,7 @@ class StepInvariants:
 
     def answered(self, options: InsertOptions, outcome: BlockOutcome) -> None:
         """Record a replica's outcome for a block."""
+        outcome = replace(outcome, parts=tuple(self.defects.parts_to_check(options, outcome)))
         try:
             self._duplicates.answered(outcome)
             self._quorums.answered(options, outcome)
@@ -139,6 +146,16 @@ class StepInvariants:
     def look(self, name: str, server: Server) -> None:
         """Check the current state of a replica in memory. Raises PropertyBroken."""
         self._failed.check(name, server)
+
+    async def repair_defects(self, session: Session) -> None:
+        """Delete the znodes that defects have left and that block inserts, as an operator must on ClickHouse."""
+        left = [(KEPT_ID, "/".join((self._table.root, *where))) for where in self.defects.kept_ids]
+        if self.defects.has_orphaned_status(self._holders):
+            left.append((ORPHANED_STATUS, self._table.quorum_status))
+        self.defects.met.update(defect for defect, _ in left)
+        if left:
+            with suppress(MultiFailed):  # one is gone already; the next call deletes the others
+                await session.multi([Delete(path) for _, path in left])
 
     def _keep(self, broken: PropertyBroken) -> None:
         if self.broken is None:

@@ -30,7 +30,7 @@ class Replay:
 
     @property
     def is_identical(self) -> bool:
-        """Return whether the history and the verdict are the recorded ones. The wording of events may differ."""
+        """Return whether the history and the verdict are the recorded ones. The text of derived events may differ."""
         recorded = self.run.verdict
         return (self.trace_hash, self.choices) == (self.run.trace_hash, len(self.run.draws)) and (
             self.verdict.ending,

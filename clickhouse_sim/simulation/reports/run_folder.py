@@ -76,7 +76,8 @@ def write_run(
     }
     (folder / VERDICT).write_text(json.dumps(record, indent=2) + "\n", "utf-8")
     replay = replay_command(folder) if drawn else ""
-    (folder / STORY).write_text(story_page(title, verdict.ending, verdict.failure_text(), replay, recording), "utf-8")
+    page = story_page(title, verdict.ending.text, verdict.failure_text(), replay, recording)
+    (folder / STORY).write_text(page, "utf-8")
     _point_latest_at(folder)
 
 

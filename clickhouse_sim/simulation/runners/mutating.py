@@ -116,7 +116,7 @@ class _Run:
         self._versions = MetadataVersions(self._version_on, self._alters.model.sent, model.sometimes)
         self._stale = StaleVersionWorkload(cluster, cluster.client("versions"), tape, self._versions)
         if recording is not None:
-            recording.course = lambda: self._faults.course(model.sometimes)
+            recording.course = lambda: self._faults.course(self._reached())
 
     async def run(self, seed: int) -> MutationReport:
         await self._create_tables()
@@ -130,13 +130,16 @@ class _Run:
             await self._converge(session)
             killing.cancel()
         self._model.check_recorded()
-        course = self._faults.course(self._model.sometimes)
+        course = self._faults.course(self._reached())
         report = MutationReport(
             *run_fields(seed, self._world), course.faults, course.rates, len(self._model.recorded), course.sometimes
         )
         await session.close()
         await check_stops(self._world)
         return report
+
+    def _reached(self) -> dict[str, int]:
+        return {**self._model.sometimes, **self._followed.defects.met}
 
     def _is_safe(self, name: str, path: str) -> bool:
         renamed = path.replace(FOLDER, table_folder(DEFAULT_DATABASE, RENAMED), 1)
@@ -182,7 +185,8 @@ class _Run:
 
     async def _work(self) -> None:
         plan, tape, names, pause = self._plan, self._tape, self._names, self._plan.pause_seconds
-        operator, history = self._cluster.client("operator"), InsertHistory()
+        operator = self._cluster.client("operator")
+        history = InsertHistory(false_acknowledgements=self._followed.defects.false_acknowledgements)
         quorums = ALL_QUORUMS if plan.quorums else NO_QUORUM
         async with asyncio.TaskGroup() as group:
             for number in range(plan.clients):
@@ -217,6 +221,7 @@ class _Run:
     async def _apply_remedies(self, session: Session) -> None:
         if self._plan.replicated:
             await force_starts(self._cluster, session)
+            await self._followed.repair_defects(session)
             await self._stale.remedy(session)
 
     async def _converge(self, session: Session) -> None:

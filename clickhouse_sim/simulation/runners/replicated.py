@@ -69,8 +69,8 @@ class _Run:
         self._tape = tape
         self._plan = plan
         self._recording = recording
-        self._actors = Actors(plan, tape)
         self._followed = StepInvariants(TABLE, self._is_safe, plan.loses_copies)
+        self._actors = Actors(plan, tape, self._followed.defects)
         self._settings = MergeTreeSettings.from_text(plan.table_settings)
         self._sometimes = Sometimes(TABLE)
         self._ledgers = [DeduplicationLedger(TABLE, self._settings, kind) for kind in HashKind]
@@ -128,7 +128,7 @@ class _Run:
         self._late_block = LateBlock(scene, TABLE) if self._plan.late_blocks else None
         faults = Faults(scene, self._plan.longest_down_seconds, self._plan.always, quorums=self._plan.quorums)
         if self._recording is not None:
-            self._recording.course = lambda: faults.course(self._sometimes.counts)
+            self._recording.course = lambda: faults.course(self._reached())
         await self._play(faults)
         session = await self._cluster.observer()
         await self._converge(session)
@@ -139,6 +139,9 @@ class _Run:
         await session.close()
         await check_stops(self._world)
         return report
+
+    def _reached(self) -> dict[str, int]:
+        return self._sometimes.counts | self._followed.defects.met
 
     def _follow(self, transaction: Transaction) -> None:
         self._actors.log.follow(transaction)
@@ -174,7 +177,7 @@ class _Run:
             watching.cancel()
             heal(faults, self._crashes)
             healed.set()
-            helping = group.create_task(self._help_to_start())
+            helping = group.create_task(self._apply_remedies())
             bound = _LONGEST_WORK_SECONDS + self._plan.pause_seconds * self._plan.blocks_per_client
             await wait_for_clients([acting], bound, self._why_not_quiet)
             if self._late_block is not None:
@@ -184,11 +187,12 @@ class _Run:
     async def _why_not_quiet(self) -> str | None:
         return await self._cluster.why_not_quiet(await self._cluster.observer())
 
-    async def _help_to_start(self) -> None:
-        """Force replicas to start despite unexpected or missing parts, until cancelled."""
+    async def _apply_remedies(self) -> None:
+        """Do what only an operator can, until cancelled."""
         session = await self._cluster.observer()
         while True:
             await force_starts(self._cluster, session)
+            await self._followed.repair_defects(session)
             await asyncio.sleep(30)
 
     async def _lose_and_restore(self, session: Session, faults: Faults) -> Session:
@@ -242,7 +246,7 @@ class _Run:
             missing_rows=self._at_rest.missing_rows,
             rewritten_parts=self._actors.inserts.rewritten_parts,
             deduplication_versions=self._actors.versions,
-            sometimes=self._sometimes.counts,
+            sometimes=self._reached(),
         )
 
     async def _watch_queues(self) -> None:
@@ -268,6 +272,7 @@ class _Run:
         while True:
             past_log = past(await session.children(TABLE.log))
             await force_starts(self._cluster, session)
+            await self._followed.repair_defects(session)
             if await self._cluster.is_quiet(session):
                 broken = None
                 try:

@@ -19,6 +19,7 @@ from clickhouse_sim.simulation.harness.views import draw_shape
 from clickhouse_sim.simulation.model.client_history import InsertHistory, PartitionHistory
 from clickhouse_sim.simulation.model.plans import Plan
 from clickhouse_sim.simulation.model.standard_table import DEFINITION, REPLICAS, TABLE
+from clickhouse_sim.simulation.properties.defects import Defects
 from clickhouse_sim.simulation.properties.log_ledger import LogLedger
 from clickhouse_sim.simulation.workloads.inserts import ALL_QUORUMS, MOSTLY_NO_QUORUM, NO_QUORUM, insert_blocks
 from clickhouse_sim.simulation.workloads.membership import Membership
@@ -42,7 +43,8 @@ class Actors:
     `log` must receive every transaction.
     """
 
-    def __init__(self, plan: Plan, chance: Chance) -> None:
+    def __init__(self, plan: Plan, chance: Chance, defects: Defects) -> None:
+        self._defects = defects
         self._plan = plan
         self._chance = chance
         self._definition = replace(DEFINITION, settings=dict(plan.table_settings))
@@ -51,7 +53,7 @@ class Actors:
         versions = chance.choose("versions of deduplication", STEPS_OF_AN_UPGRADE)
         self.versions = {name: str(chance.choose("version of deduplication", versions)) for name in REPLICAS}
         self.views = draw_shape(chance) if plan.views else None
-        self.inserts = InsertHistory()
+        self.inserts = InsertHistory(false_acknowledgements=defects.false_acknowledgements)
         self.partitions = PartitionHistory()
         self.seen = SeenByViews()
         copied = [SOURCE_BLOCK] if plan.partition_commands else []
@@ -87,7 +89,7 @@ class Actors:
             begin = group.create_task
             for number in range(plan.clients):
                 begin(self._insert(cluster, number))
-            begin(read_now_and_again(cluster, chance, plan.reads, self.inserts))
+            begin(read_now_and_again(cluster, chance, plan.reads, self.inserts, self._defects))
             begin(sync_now_and_again(cluster, chance, plan.reads // 4))
             begin(optimize_now_and_again(operator, chance, REPLICAS, plan.optimizes, 2 * pause))
             begin(self._change_partitions(cluster))

@@ -14,8 +14,6 @@ from dataclasses import dataclass, replace
 from clickhouse_sim.simulation.harness.client import InsertClient
 from clickhouse_sim.simulation.harness.run import pause
 from clickhouse_sim.simulation.model.client_history import ROWS_PER_BLOCK, InsertHistory, Way, block_of
-from clickhouse_sim.simulation.model.client_history import keys_of as keys_of
-from clickhouse_sim.simulation.model.client_history import rows_of as rows_of
 from replica.api.commands import BlockOutcome, InsertOptions, InsertStatus
 from replica.api.errors import ClickHouseError, TooFewLiveReplicas
 from replica.dedup.tokens import SourceToken
@@ -144,7 +142,7 @@ class _Inserting:
     async def _try_queued(self, replica: str, options: InsertOptions, number: int) -> InsertStatus:
         options = replace(options, insert_deduplication_token=token_of(Way.ASYNCHRONOUSLY, number).by_user)
         with suppress(ClickHouseError):
-            return (await self.client.insert(replica, "t", options, block_of(number))).status
+            return self.history.status_of(await self.client.insert(replica, "t", options, block_of(number)))
         return InsertStatus.UNKNOWN
 
     async def _until_known(self, way: Way, numbers: list[int], token: str, quorum: InsertOptions) -> InsertStatus:
@@ -155,7 +153,7 @@ class _Inserting:
             status = InsertStatus.UNKNOWN
             try:
                 outcome = await self._try(way, numbers, tokens, quorum)
-                status = outcome.status
+                status = self.history.status_of(outcome)
                 self.history.rewritten_parts += sum(part.rewrites > 0 for part in outcome.parts)
             except TooFewLiveReplicas:
                 self.history.unreachable_quorums += 1

@@ -5,7 +5,8 @@ from __future__ import annotations
 from clickhouse_sim.simulation.harness.cluster import SimulatedCluster
 from clickhouse_sim.simulation.harness.run import pause
 from clickhouse_sim.simulation.model.client_history import InsertHistory
-from clickhouse_sim.simulation.properties.sequential_reads import check_sequential_read
+from clickhouse_sim.simulation.properties.defects import Defects
+from clickhouse_sim.simulation.properties.sequential_reads import SequentialRead
 from clickhouse_sim.simulation.properties.sync_is_current import check_synced, log_end
 from replica.api.commands import SyncMode, SyncReplica
 from replica.api.errors import ClickHouseError
@@ -13,17 +14,20 @@ from replica.server.service.server import DEFAULT_DATABASE
 from replica.storage.runtime.environment import Chance
 
 
-async def read_now_and_again(cluster: SimulatedCluster, chance: Chance, times: int, history: InsertHistory) -> None:
+async def read_now_and_again(
+    cluster: SimulatedCluster, chance: Chance, times: int, history: InsertHistory, defects: Defects
+) -> None:
     """Run SELECTs. A replica may refuse one, but not answer wrongly. Raises PropertyBroken."""
     client = cluster.client("reader")
     for _ in range(times):
         await pause(chance, 5, "pause before a read")
-        replica, due = chance.choose("replica to read", cluster.replicas), list(history.sequential)
+        replica = chance.choose("replica to read", cluster.replicas)
+        read = SequentialRead(history, defects)
         try:
             keys = await client.settled_keys(replica, "t")
         except ClickHouseError:
             continue
-        check_sequential_read(cluster.world, replica, set(keys), due, history)
+        read.check(cluster.world, replica, set(keys))
 
 
 async def sync_now_and_again(cluster: SimulatedCluster, chance: Chance, times: int) -> None:

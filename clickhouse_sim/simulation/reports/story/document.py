@@ -46,7 +46,7 @@ def story_document(
     table, ends = _ValueTable(), [frame.events.stop for frame in recording.recorder.frames]
     return {
         "title": title,
-        "ending": ending.text,
+        "ending": ending,
         "failure": failure,
         "success": success,
         "replay": replay,

@@ -1,0 +1,104 @@
+"""Recognizes the defects of ClickHouse that the model shares and that would violate an invariant.
+
+Each exception covers only the situation that its test reproduces on ClickHouse 26.11. Those tests are in
+tests/conformance/clickhouse_26/. A run counts the defects that it meets, and its workload then works around them, so
+the checks after quiescence have no exceptions.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Iterable
+
+from clickhouse_sim.simulation.model.names import Names
+from clickhouse_sim.simulation.model.places import ID_DIRECTORIES, TableTransaction, entry_of
+from clickhouse_sim.simulation.properties.part_holders import PartHolders
+from coordinator.core.tree import DataSet, NodeCreated, NodeDeleted
+from replica.api.commands import BlockOutcome, InsertOptions, PartOutcome
+from replica.protocol.part_name import PartName
+from replica.replication.quorum.status import LastParts, QuorumStatus
+
+DEFECTS = Names()
+STALE_ID = DEFECTS.add("the cache of ids dropped an asynchronous insert")  # stale-cache-of-ids.sql, test_defects.py
+FAILED_ORIGINAL = DEFECTS.add("a duplicate succeeded although its original failed its quorum")  # test_defects.py
+KEPT_ID = DEFECTS.add("the id of an asynchronous insert outlived its failed quorum")  # test_defects.py
+MERGED_LAST_PART = DEFECTS.add("a sequential read missed a merged quorum part")  # sequential-read-after-a-merge.sql
+ORPHANED_STATUS = DEFECTS.add("a dropped part blocked sequential quorums")  # drop-a-pending-sequential-quorum.sql
+
+
+class Defects:
+    """The defects of one table. `met` counts them.
+
+    `false_acknowledgements` are responses that report a duplicate of rows which may be gone. The workload sends those
+    blocks again. `last_parts` has each value of `quorum/last_part`, oldest first. `kept_ids` are the
+    directory and name of each id that has outlived its part.
+    """
+
+    def __init__(self) -> None:
+        self.met: Counter[str] = Counter()
+        self.false_acknowledgements: list[BlockOutcome] = []
+        self.last_parts = [LastParts.parse(b"")]
+        self.kept_ids: list[tuple[str, ...]] = []
+        self._asynchronous_parts: set[str] = set()
+        self._removed_ids: set[str] = set()
+        self._parts_of_ids: dict[tuple[str, ...], str] = {}
+        self._failed_ids: set[tuple[str, str]] = set()  # id and part
+        self._sequential_part: PartName | None = None
+
+    def follow(self, transaction: TableTransaction) -> None:
+        failed: set[str] = set()
+        removed: list[tuple[str, str]] = []
+        for where, change in transaction.changes:
+            match where, change:
+                case [directory, _], NodeCreated(data=data) if directory in ID_DIRECTORIES:
+                    self._parts_of_ids[where] = (data or b"").decode()
+                case [directory, block_id], NodeDeleted() if directory in ID_DIRECTORIES:
+                    self._removed_ids.add(block_id)
+                    removed.append((block_id, self._parts_of_ids.pop(where, "")))
+                    self.kept_ids = [each for each in self.kept_ids if each != where]
+                case ["log", _], NodeCreated(data=data):
+                    if (entry := entry_of(data)) is not None and entry.quorum and not entry.block_id:
+                        self._asynchronous_parts.add(str(entry.new_part))
+                case ["quorum", "failed_parts", name], NodeCreated():
+                    failed.add(name)
+                case ["quorum", "last_part"], DataSet(data=data):
+                    self.last_parts.append(LastParts.parse(data or b""))
+                case ["quorum", "status"], NodeCreated(data=data):
+                    self._sequential_part = QuorumStatus.parse(data or b"").part
+                case ["quorum", "status"], NodeDeleted():
+                    self._sequential_part = None
+        self._failed_ids.update((block_id, part) for block_id, part in removed if part in failed)
+        for part in sorted(failed & self._asynchronous_parts):
+            kept = [where for where, name in self._parts_of_ids.items() if name == part]
+            self.kept_ids += kept
+            self._failed_ids.update((block_id, part) for _, block_id in kept)
+
+    def parts_to_check(self, options: InsertOptions, outcome: BlockOutcome) -> list[PartOutcome]:
+        """Record a response, and return its parts that no defect explains."""
+        parts = []
+        for part in outcome.parts:
+            if defect := self._defect_of(options, part):
+                self.met[defect] += 1
+                self.false_acknowledgements.append(outcome)
+            else:
+                parts.append(part)
+        return parts
+
+    def _defect_of(self, options: InsertOptions, part: PartOutcome) -> str | None:
+        for block_id, original in part.known_ids.items():
+            if options.async_insert and not original and block_id in self._removed_ids:
+                return STALE_ID
+            if (block_id, original) in self._failed_ids:
+                return FAILED_ORIGINAL
+        return None
+
+    def merged_past_last_part(self, parts: Collection[PartName], since: int) -> Iterable[PartName]:
+        """Yield the parts that contain the last quorum part and later blocks, for any of `last_parts[since:]`."""
+        for last_parts in self.last_parts[since:]:
+            for last in last_parts.by_partition.values():
+                yield from (part for part in parts if part.contains(last) and part.max_block > last.max_block)
+
+    def has_orphaned_status(self, holders: PartHolders) -> bool:
+        """Return whether `quorum/status` names a part that was dropped, and that no replica has any more."""
+        part = self._sequential_part
+        return part is not None and holders.is_dropped(part) and not holders.of(part)
