@@ -7,7 +7,6 @@ an empty one. `verify` runs `chsim verify` on a program.
 from __future__ import annotations
 
 from importlib import import_module
-from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
@@ -40,25 +39,10 @@ def verify(
 
     Raises BadOptions, also if the program tries to connect to a service that `source` does not name.
     """
-    import click
+    from clickhouse_sim.formats.project_file import find_config
+    from clickhouse_sim.verify.invocation import verify_keywords
 
-    from clickhouse_sim.cli.actions.verify import report_of, report_text, write_reports
-    from clickhouse_sim.cli.commands import verify as commands
-    from clickhouse_sim.cli.commands.verify_config import defaults_of
-    from clickhouse_sim.verify.options import BadOptions
-
-    given = {"command": command, "schema": schema, **options}
-    parameters = [each for each in commands.verify.params if each.name != "output"]
-    try:
-        defaults = defaults_of({key: value for key, value in given.items() if value is not None}, parameters, Path())
-        with commands.verify.make_context("verify", ["--no-config"], default_map=defaults) as context:
-            parsed, junit, html = commands.options_of(context), context.params["junit"], context.params["html"]
-        report = report_of(parsed, junit, html)
-        print(report_text(report, verbose=context.params["verbose"]), end="")
-        write_reports(report, junit, html)
-    except click.ClickException as problem:
-        raise BadOptions(problem.format_message()) from None
-    return report
+    return verify_keywords({"command": command, "schema": schema, **options}, no_config=find_config() is not None)
 
 
 def __getattr__(name: str) -> object:

@@ -19,11 +19,11 @@ from tempfile import TemporaryDirectory
 import click
 
 from benchmarks.processes import NotInstalled
-from clickhouse_sim.cli.actions.verify import report_of
 from clickhouse_sim.cli.commands.verify import options_of, verify
 from clickhouse_sim.faults.catalog import FAULTS
 from clickhouse_sim.verify.coverage import BEHIND_FINDING, NO_BASELINE, NOT_RUN, NOT_SELECTED
-from clickhouse_sim.verify.options import Options
+from clickhouse_sim.verify.invocation import report_of
+from clickhouse_sim.verify.options import BadOptions, Options
 from replica.api.fault_points import Point
 from tests.support import clickhouse_18, clickhouse_26
 from tests.verdicts import loader, measurement
@@ -286,7 +286,10 @@ def main(names, generated, count, skip, faults, against, clickhouse_version, res
     with ExitStack() as stack:
         urls = against or start_servers(stack, generated)
         for name, case in loaders.items():
-            result = stored.get(name) or compare(case, urls, release)
+            try:
+                result = stored.get(name) or compare(case, urls, release)
+            except BadOptions as problem:
+                raise click.UsageError(str(problem)) from None
             if results and name not in stored:
                 with results.open("a") as file:
                     file.write(json.dumps(result | {"faults": faults}) + "\n")

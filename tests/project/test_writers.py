@@ -6,7 +6,6 @@ from pathlib import Path
 
 import pytest
 
-from clickhouse_sim.cli.commands.verify import verify
 from clickhouse_sim.cli.commands.verify_config import read_config
 from clickhouse_sim.verify.report import Cause, Report, Run, Verdict
 from clickhouse_sim.verify.reports.junit_report import junit_xml
@@ -51,7 +50,7 @@ def test_a_writer_is_pinned_and_has_a_complete_plan(writer):
     assert all(other.pins == writer.pins for other in WRITERS.values() if other.prefix == writer.prefix)
     assert not writer.source or writer.source in script.SOURCES
     path = script.EXAMPLES / writer.name / "chsim.toml"
-    options = read_config(path, verify.params)
+    options = read_config(path)
     assert options["command"]
     assert Path(options.get("schema", path)).is_file()
     assert not re.search(r"(?m)^(accept|budget|faults|max-positions|position|schedule|statement)", path.read_text())

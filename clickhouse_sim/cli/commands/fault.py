@@ -7,24 +7,14 @@ from typing import TYPE_CHECKING
 
 import click
 
-from clickhouse_sim.cli.commands.options import FiniteRange, cluster_folder, output_format, replica_option
+from clickhouse_sim.cli.commands.options import FiniteRange, cluster_folder, output_format, parsed_as, replica_option
 
 if TYPE_CHECKING:
     from clickhouse_sim.cli.output.render import Renderer
 
 
-def fault_names(context: click.Context, option: click.Parameter, values: tuple[str, ...]) -> tuple[str, ...]:
-    from clickhouse_sim.faults.catalog import fault_named
-    from replica.api.errors import BadArguments
-
-    try:
-        return tuple(dict.fromkeys(fault_named(name.strip()).name for value in values for name in value.split(",")))
-    except BadArguments as error:
-        raise click.BadParameter(f"{error.message}.") from None
-
-
 @click.command()
-@click.argument("names", nargs=-1, callback=fault_names, metavar="[NAME]...")
+@click.argument("names", nargs=-1, callback=parsed_as("faults"), metavar="[NAME]...")
 @click.option("--list", "describe", is_flag=True, help="Describe all faults.")
 @click.option("--clear", is_flag=True, help="Disarm all faults.")
 @replica_option("Replica to act on. Default: the first running one to arm, all of them to show or clear.")

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-import re
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
@@ -35,21 +34,6 @@ class FiniteRange(click.FloatRange):
         if not math.isfinite(number):
             self.fail(f"{value} is not a finite number.", param, context)
         return number
-
-
-class Duration(click.ParamType[float]):
-    """Seconds, from a number or a text such as 90s, 5m or 1h30m."""
-
-    name = "duration"
-
-    def convert(self, value: Any, param: click.Parameter | None, context: click.Context | None) -> float:
-        number = r"([0-9]{1,9}(?:\.[0-9]+)?) ?"
-        found = re.fullmatch(rf"(?:{number}h ?)?(?:{number}m(?:in)? ?)?(?:{number}s)?|{number}", str(value).strip())
-        amounts = found.groups(default="0") if found else ()
-        seconds = sum(float(amount) * unit for amount, unit in zip(amounts, (3600, 60, 1, 1), strict=False))
-        if not seconds:
-            self.fail(f"{value!r} is not a duration above zero, such as 90s, 5m or 1h30m.", param, context)
-        return seconds
 
 
 class GroupedCommand(click.Command):
@@ -202,33 +186,21 @@ def reading_options(command: _Command) -> _Command:
     return command
 
 
-def _clusters(context: click.Context, option: click.Parameter, values: tuple[str, ...]) -> tuple[str, ...]:
-    _check_names(values, {})
-    return tuple(dict.fromkeys(values))
+def parsed_as(name: str) -> Callable[[click.Context, click.Parameter, Any], Any]:
+    """Return a callback that checks and converts a value as this option of `verify` does."""
 
+    def parsed(context: click.Context, option: click.Parameter, value: Any) -> Any:
+        from clickhouse_sim.verify.options import BadOptions
+        from clickhouse_sim.verify.parameters import PARAMETERS, BadValue
 
-def _macros(context: click.Context, option: click.Parameter, values: tuple[str, ...]) -> dict[str, str]:
-    macros: dict[str, str] = {}
-    for text in values:
-        name, equals, value = text.partition("=")
-        if not equals:
-            raise click.BadParameter(f"{text!r} is not NAME=VALUE, as in shard=01.")
-        if macros.setdefault(name, value) != value:
-            raise click.BadParameter(f"{name} has two values. Keep one of them.")
-    _check_names((), macros)
-    return macros
+        try:
+            return None if value is None else PARAMETERS[name].parsed(value)
+        except BadValue as problem:
+            raise click.BadParameter(str(problem)) from None
+        except BadOptions as problem:
+            raise click.UsageError(str(problem)) from None
 
-
-def _check_names(clusters: tuple[str, ...], macros: dict[str, str]) -> None:
-    if not (clusters or macros):
-        return
-    from replica.api.errors import BadArguments
-    from replica.protocol.macros import ConfiguredNames
-
-    try:
-        ConfiguredNames(clusters, macros)
-    except BadArguments as error:
-        raise click.BadParameter(f"{error.message}.") from None
+    return parsed
 
 
 def configured_names(command: _Command) -> _Command:
@@ -237,7 +209,7 @@ def configured_names(command: _Command) -> _Command:
         "--cluster",
         "clusters",
         multiple=True,
-        callback=_clusters,
+        callback=parsed_as("clusters"),
         metavar="NAME",
         help="Another name of the cluster in system.clusters, besides default. Repeatable.",
     )
@@ -245,7 +217,7 @@ def configured_names(command: _Command) -> _Command:
         "--macro",
         "macros",
         multiple=True,
-        callback=_macros,
+        callback=parsed_as("macros"),
         metavar="NAME=VALUE",
         help="Value of {NAME} in table paths and cluster names. Repeatable.",
     )

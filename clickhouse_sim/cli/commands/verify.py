@@ -2,29 +2,29 @@
 
 from __future__ import annotations
 
-import re
 import shlex
+from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any, TypeVar
 
 import click
 from click.core import ParameterSource
 
-from clickhouse_sim.cli.commands.fault import fault_names
 from clickhouse_sim.cli.commands.options import (
-    Duration,
     FiniteRange,
     GroupedCommand,
     clickhouse_version,
     configured_names,
     deployment,
+    parsed_as,
 )
+from clickhouse_sim.verify.options import MODEL_ONLY, BadOptions, Options
+from clickhouse_sim.verify.parameters import PARAMETERS, Choice, Location, Parameter, Range, check_topology
 
-if TYPE_CHECKING:
-    from clickhouse_sim.verify.options import Options
+_Command = TypeVar("_Command", bound=Callable[..., Any])
 
+_DEFAULTS = Options(())
 _INPUT_FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
-_OUTPUT_FILE = click.Path(dir_okay=False, writable=True, path_type=Path)
 _TOML_FILE = "verify.toml"
 _REPORT_OPTIONS = ("output", "junit", "html", "verbose")
 # These two are `--help`, which must fit a terminal of 80 columns and 24 lines.
@@ -63,90 +63,43 @@ _OPTION_GROUPS = {
     "--delay --outage-attempts --outage-seconds",
     "Reports and stored options": "--verbose --format --junit --html --config",
 }
-_delay = click.option(
-    "--delay",
-    type=FiniteRange(0, 3000),
-    default=5.0,
-    show_default=True,
-    help="Seconds that a slow response or request waits.",
-)
-_format = click.option(
-    "--format",
-    "output",
-    type=click.Choice(["pretty", "json"]),
-    default="pretty",
-    show_default=True,
-    help="Format of stdout.",
-)
-_verbose = click.option("--verbose", is_flag=True, help="Print the coverage, notes and assumptions in full.")
-_junit = click.option("--junit", type=_OUTPUT_FILE, help="Also write a JUnit XML report.")
-_html = click.option("--html", type=_OUTPUT_FILE, help="Also write an HTML report.")
 
 
-def _keys(context: click.Context, option: click.Parameter, values: tuple[str, ...]) -> dict[str, tuple[str, ...]]:
-    keys: dict[str, tuple[str, ...]] = {}
-    for value in values:
-        table = ""
-        for item in value.split(","):
-            named, _, column = (part.strip() for part in item.rpartition("="))
-            if not (table := named or table) or not column:
-                raise click.BadParameter(f"{value!r} is not TABLE=COLUMN[,COLUMN...].")
-            keys[table] = (*keys.get(table, ()), column)
-    return keys
+def _option(name: str, off_switch: str = "", **settings: Any) -> Callable[[_Command], _Command]:
+    """Return the click option for an entry of `PARAMETERS`, with the default of `Options`."""
+    parameter = PARAMETERS[name]
+    if parameter.kind is bool:
+        settings["is_flag"] = True
+    if hasattr(_DEFAULTS, name) and not parameter.repeatable:
+        settings["default"] = getattr(_DEFAULTS, name)
+    settings |= {"type": _click_type(parameter), "multiple": parameter.repeatable, "callback": parsed_as(name)}
+    return click.option(parameter.flag + off_switch, name, **settings)
 
 
-def _expected_files(context: click.Context, option: click.Parameter, values: tuple[str, ...]) -> dict[str, Path]:
-    files = {}
-    for value in values:
-        table, _, path = value.partition("=")
-        if not (table := table.strip()) or not path:
-            raise click.BadParameter(f"{value!r} is not TABLE=FILE.")
-        if table in files:
-            raise click.BadParameter(f"{table} is named twice. Put its rows into one file.")
-        files[table] = _INPUT_FILE(path, option, context)
-    return files
+def _click_type(parameter: Parameter) -> Any:
+    """Return the type that reads a word of the command line, and gives the help and the completion its limits."""
+    match parameter.limit:
+        case Range(int(low), int() | None as high) if parameter.kind is int:
+            return click.IntRange(low, high)
+        case Range() as bounds:
+            return FiniteRange(bounds.low, bounds.high)
+        case Choice(names):
+            return click.Choice(names)
+        case Location(file_okay, dir_okay, writable):
+            return click.Path(not writable, file_okay, dir_okay, writable, path_type=Path)
+    return parameter.kind if parameter.kind in (bool, int) else str
 
 
-def _table_names(context: click.Context, option: click.Parameter, values: tuple[str, ...]) -> tuple[str, ...]:
-    names = tuple(dict.fromkeys(name.strip() for value in values for name in value.split(",")))
-    if "" in names:
-        raise click.BadParameter("a table name is empty.")
-    return names
-
-
-def _gap_names(context: click.Context, option: click.Parameter, values: tuple[str, ...]) -> tuple[str, ...]:
-    from clickhouse_sim.verify.coverage import GAPS
-
-    names = tuple(dict.fromkeys(name.strip() for value in values for name in value.split(",")))
-    if unknown := [name for name in names if name not in GAPS]:
-        raise click.BadParameter(f"{unknown[0]!r} is not a gap that can be accepted. Choose from {', '.join(GAPS)}.")
-    return names
-
-
-def _sources(context: click.Context, option: click.Parameter, values: tuple[str, ...]) -> tuple[str, ...]:
-    if not values:
-        return ()
-    from clickhouse_sim.verify.options import BadOptions
-    from clickhouse_sim.verify.run.services.choice import without_url
-
-    try:
-        return tuple(map(without_url, values))
-    except BadOptions as problem:
-        raise click.UsageError(str(problem)) from None
-
-
-def _part(context: click.Context, option: click.Parameter, value: str | None) -> tuple[int, int] | None:
-    if value is None:
-        return None
-    found = re.fullmatch(r"([0-9]{1,4})/([0-9]{1,4})", value.strip())
-    if not (found and 1 <= int(found[1]) <= int(found[2])):
-        raise click.BadParameter(f"{value!r} is not I/N with I from 1 to N, such as 2/3.")
-    return int(found[1]), int(found[2])
+_format = _option("output", default="pretty", show_default=True, help="Format of stdout.")
+_verbose = _option("verbose", help="Print the coverage, notes and assumptions in full.")
+_junit = _option("junit", help="Also write a JUnit XML report.")
+_html = _option("html", help="Also write an HTML report.")
 
 
 def _load_config(context: click.Context, option: click.Parameter, value: Any) -> Any:
     """Runs for --config and --no-config in either order, before the other options. The second call reads the file."""
-    from clickhouse_sim.cli.commands.verify_config import check_owner, find_config, read_config
+    from clickhouse_sim.cli.commands.verify_config import check_owner, read_config
+    from clickhouse_sim.formats.project_file import find_config
     from clickhouse_sim.terminal.escaping import printable
 
     given = {**context.params, option.name: value}
@@ -156,7 +109,7 @@ def _load_config(context: click.Context, option: click.Parameter, value: Any) ->
     if path is None and not given["no_config"] and (path := find_config()) is not None:
         check_owner(path)
     if path is not None:
-        context.default_map, context.meta[_TOML_FILE] = read_config(path, context.command.params), path
+        context.default_map, context.meta[_TOML_FILE] = read_config(path), path
         click.echo(printable(f"Using options from {path}"), err=True)
     return value
 
@@ -167,8 +120,7 @@ def _is_for_clickhouse(path: Path) -> bool:
 
 def options_of(context: click.Context) -> Options:
     """Return the options of a parsed `verify` command. Raises UsageError."""
-    from clickhouse_sim.cli.commands.verify_config import find_config
-    from clickhouse_sim.verify.options import MODEL_ONLY, Options
+    from clickhouse_sim.formats.project_file import find_config
 
     values = {name: value for name, value in context.params.items() if name not in _REPORT_OPTIONS}
     sources = {name: context.get_parameter_source(name) for name in values}
@@ -196,8 +148,10 @@ def _keep_one_topology(values: dict[str, Any], sources: dict[str, ParameterSourc
     numbers = {sources[name] for name in ("shards", "replicas")} - {ParameterSource.DEFAULT}
     if not (numbers and values["clickhouse_config"]):
         return
-    if sources["clickhouse_config"] in numbers:
-        raise click.UsageError("The ClickHouse configuration decides --shards and --replicas: omit it or them.")
+    try:
+        check_topology({name: values[name] for name in values if sources[name] is sources["clickhouse_config"]})
+    except BadOptions as problem:
+        raise click.UsageError(str(problem)) from None
     for name in ["clickhouse_config"] if ParameterSource.COMMANDLINE in numbers else ["shards", "replicas"]:
         del values[name]
 
@@ -225,238 +179,129 @@ def _apply_stored(values: dict[str, Any], stored: set[str], folder: Path) -> Non
     context_settings={"allow_interspersed_args": False},
 )
 @click.argument("command", nargs=-1, required=True, metavar="-- COMMAND...")
-@click.option(
-    "--schema",
-    type=_INPUT_FILE,
-    help="SQL to run before each run. Omit it if the program creates its tables.",
-)
-@click.option(
-    "--against",
-    multiple=True,
+@_option("schema", help="SQL to run before each run. Omit it if the program creates its tables.")
+@_option(
+    "against",
     metavar="URL",
     help="Use the real ClickHouse with this HTTP address instead of the model. Repeat it for each replica.",
 )
-@click.option(
-    "--database",
-    default="",
+@_option(
+    "database",
     metavar="NAME",
     help="With --against, allow a server that has tables: create this database, and keep the program within it.",
 )
-@click.option(
-    "--key",
-    "keys",
-    multiple=True,
-    callback=_keys,
-    metavar="TABLE=COLUMN,...",
-    help="Compare only these columns of a table. Repeatable.",
-)
-@click.option(
-    "--tables",
-    multiple=True,
-    callback=_table_names,
-    metavar="TABLE,...",
-    help="Compare only these tables. Repeatable.",
-)
-@click.option(
-    "--expect",
-    multiple=True,
-    callback=_expected_files,
-    metavar="TABLE=FILE",
-    help="The table must end with exactly the rows of this file. Repeatable.",
-)
-@click.option(
-    "--assert",
-    "assertions",
-    multiple=True,
-    metavar="SQL",
-    help="A query that must be true after each run. Repeatable.",
-)
-@click.option("--setup", default="", metavar="COMMAND", help="Shell command that refills the source before each run.")
-@click.option("--teardown", default="", metavar="COMMAND", help="Shell command that removes a run's source after it.")
-@click.option(
-    "--more-input",
-    default="",
+@_option("keys", metavar="TABLE=COLUMN,...", help="Compare only these columns of a table. Repeatable.")
+@_option("tables", metavar="TABLE,...", help="Compare only these tables. Repeatable.")
+@_option("expect", metavar="TABLE=FILE", help="The table must end with exactly the rows of this file. Repeatable.")
+@_option("assertions", metavar="SQL", help="A query that must be true after each run. Repeatable.")
+@_option("setup", metavar="COMMAND", help="Shell command that refills the source before each run.")
+@_option("teardown", metavar="COMMAND", help="Shell command that removes a run's source after it.")
+@_option(
+    "more_input",
     metavar="COMMAND",
     help="Shell command that adds a second part of the input: while the program is down after a fault, or else when "
     "it has finished the first.",
 )
-@click.option(
-    "--driver",
-    default="",
+@_option(
+    "driver",
     metavar="COMMAND",
     help="Shell command that sends requests to the program, at CHSIM_PORT. It survives the program's kills.",
 )
-@click.option(
-    "--redelivery",
-    type=Duration(),
+@_option(
+    "redelivery",
+    metavar="DURATION",
     help="Wait this long for the source's lease, such as 90s, and start the program again before a loss counts.",
 )
-@click.option(
-    "--isolated",
-    is_flag=True,
+@_option(
+    "isolated",
     help="State that runs share nothing, as when CHSIM_RUN_ID names their sources, so that they can run at once.",
 )
-@click.option(
-    "--source",
+@_option(
     "sources",
-    multiple=True,
-    callback=_sources,
     metavar="HOST:PORT[=HOW]",
     help="Let the program use this service, and fault it. It also takes HOST:*, a socket's path, a URL or a "
     "'$VARIABLE'. =off allows it without faults, =refuse lets the program run without it, and =tcp states that it is "
     "not HTTP. Repeatable.",
 )
-@click.option(
-    "--unwatched",
-    is_flag=True,
+@_option(
+    "unwatched",
     help="Run the program where verify cannot watch it. It can then reach any server, and no source gets faults.",
 )
-@click.option(
-    "--workdir",
-    type=click.Path(exists=True, file_okay=False, path_type=Path),
-    help="Folder in which the program and the other commands run.",
-)
-@click.option(
-    "--restart/--no-restart",
-    default=None,
+@_option("workdir", help="Folder in which the program and the other commands run.")
+@_option(
+    "restart",
+    "/--no-restart",
     help="State that a scheduler runs the program again after an error or a kill, or that nothing does.",
 )
-@click.option(
-    "--accept",
-    multiple=True,
-    callback=_gap_names,
-    metavar="GAP,...",
-    help="Pass although the cells with this gap were not shown to be right. Repeatable.",
+@_option(
+    "accept", metavar="GAP,...", help="Pass although the cells with this gap were not shown to be right. Repeatable."
 )
-@click.option(
-    "--until-idle",
-    type=FiniteRange(0.1, 86_400),
-    metavar="SECONDS",
-    help="Stop a daemon with SIGTERM once it has written nothing for this long.",
+@_option(
+    "until_idle", metavar="SECONDS", help="Stop a daemon with SIGTERM once it has written nothing for this long."
 )
-@click.option("--until", default="", metavar="SQL", help="Stop a daemon with SIGTERM once this query is true.")
-@click.option(
-    "--linger",
-    type=FiniteRange(0, 86_400),
-    default=0.0,
+@_option("until", metavar="SQL", help="Stop a daemon with SIGTERM once this query is true.")
+@_option(
+    "linger",
     metavar="SECONDS",
     help="Stop a daemon this much later, so that faults also hit its polls, rescans and heartbeats.",
 )
-@click.option(
-    "--routing",
-    type=click.Choice(["sticky", "failover", "failover-in-shard", "round-robin"]),
-    default="failover",
+@_option(
+    "routing",
     show_default=True,
     help="When the load balancer changes replicas: never, after an error (to any shard or its own), or each time.",
 )
-@click.option(
-    "--faults",
-    multiple=True,
-    callback=fault_names,
-    metavar="NAME,...",
-    help="Faults to run in place of the default ones; see chsim fault --list.",
-)
-@click.option(
-    "--position",
-    "positions",
-    multiple=True,
-    type=click.IntRange(1),
-    help="Inject only at the insert with this number. Repeatable.",
-)
-@click.option(
-    "--statement",
-    "statements",
-    multiple=True,
-    type=click.IntRange(1),
-    help="Inject only at the statement with this number. Repeatable.",
-)
-@click.option(
-    "--schedule",
-    default="",
+@_option("faults", metavar="NAME,...", help="Faults to run in place of the default ones; see chsim fault --list.")
+@_option("positions", help="Inject only at the insert with this number. Repeatable.")
+@_option("statements", help="Inject only at the statement with this number. Repeatable.")
+@_option(
+    "schedule",
     metavar="FAULT@PLACE,...",
     help="Run only this combination of faults, such as lost-response@insert:2,outage@statement:5,lag.",
 )
-@click.option(
-    "--explore",
-    type=click.IntRange(0),
-    default=0,
-    metavar="N",
-    help="Also run N random schedules with several faults each.",
-)
-@click.option(
-    "--max-positions",
-    type=click.IntRange(1),
+@_option("explore", metavar="N", help="Also run N random schedules with several faults each.")
+@_option(
+    "max_positions",
     help="Test only a sample of this many inserts, and as many other statements, for each fault. Default: all.",
 )
-@click.option("--seed", type=int, default=0, show_default=True, help="Seed of that sample and of --explore.")
-@click.option(
-    "--exhaustive",
-    is_flag=True,
+@_option("seed", show_default=True, help="Seed of that sample and of --explore.")
+@_option(
+    "exhaustive",
     help="Run every cell, also those of errors to which the program has reacted alike. This takes much longer.",
 )
-@click.option("--fail-fast", is_flag=True, help="Stop at the first wrong rows.")
-@click.option(
-    "--budget",
-    type=Duration(),
+@_option("fail_fast", help="Stop at the first wrong rows.")
+@_option(
+    "budget",
+    metavar="DURATION",
     help="Stop after this time, such as 90s or 5m; what has not run is a gap. Default: 5m if rows are wrong, "
     "and otherwise no limit.",
 )
-@click.option(
-    "--jobs",
-    type=click.IntRange(1, 32),
+@_option(
+    "jobs",
     help="Run up to this many copies of the program at once, each on its own cluster. Default: as many as fit the "
     "machine if they share nothing, and otherwise 1.",
 )
-@click.option(
-    "--cold", is_flag=True, help="Do not fork a Python program from an interpreter that has its libraries loaded."
-)
-@click.option(
-    "--split",
-    callback=_part,
+@_option("cold", help="Do not fork a Python program from an interpreter that has its libraries loaded.")
+@_option(
+    "split",
     metavar="I/N",
     help="Run only part I of N of the faults. chsim merge-reports joins the JSON reports of all parts.",
 )
-@click.option("--replicas", type=click.IntRange(1, 32), default=3, show_default=True, help="Replicas in each shard.")
-@click.option("--shards", type=click.IntRange(1, 32), help="Number of shards. Default: 1.")
-@click.option(
-    "--clickhouse-config",
-    multiple=True,
-    type=click.Path(exists=True, path_type=Path),
+@_option("replicas", show_default=True, help="Replicas in each shard.")
+@_option("shards", help="Number of shards. Default: 1.")
+@_option(
+    "clickhouse_config",
     help="ClickHouse XML or YAML file, or a folder of them, with the shards, macros, settings and profiles. "
     "Repeatable.",
 )
-@click.option("--port", type=click.IntRange(0, 65535), default=0, help="Port of CLICKHOUSE_URL. Default: a free one.")
-@click.option(
-    "--native-port",
-    type=click.IntRange(0, 65535),
-    default=0,
-    help="Value of CLICKHOUSE_NATIVE_PORT. Default: a free port.",
-)
-@clickhouse_version("current")
-@deployment("default")
+@_option("port", help="Port of CLICKHOUSE_URL. Default: a free one.")
+@_option("native_port", help="Value of CLICKHOUSE_NATIVE_PORT. Default: a free port.")
+@clickhouse_version(_DEFAULTS.clickhouse_version)
+@deployment(_DEFAULTS.deployment)
 @configured_names
-@click.option(
-    "--timeout",
-    type=FiniteRange(0.1, 86_400),
-    default=120.0,
-    show_default=True,
-    help="Seconds allowed for each run of the program.",
-)
-@_delay
-@click.option(
-    "--outage-attempts",
-    type=click.IntRange(1),
-    default=10,
-    show_default=True,
-    help="An outage ends after this many failed statements.",
-)
-@click.option(
-    "--outage-seconds",
-    type=FiniteRange(0.1, 86_400),
-    default=10.0,
-    show_default=True,
-    help="An outage ends after this many seconds at the latest.",
-)
+@_option("timeout", show_default=True, help="Seconds allowed for each run of the program.")
+@_option("delay", show_default=True, help="Seconds that a slow response or request waits.")
+@_option("outage_attempts", show_default=True, help="An outage ends after this many failed statements.")
+@_option("outage_seconds", show_default=True, help="An outage ends after this many seconds at the latest.")
 @_verbose
 @_format
 @_junit

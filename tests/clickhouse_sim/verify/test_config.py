@@ -4,6 +4,7 @@ import os
 import shlex
 import subprocess
 import sys
+import tomllib
 from dataclasses import fields, replace
 from pathlib import Path
 
@@ -11,8 +12,8 @@ import pytest
 from click.testing import CliRunner
 
 from clickhouse_sim import testing
-from clickhouse_sim.cli.actions import verify as action
 from clickhouse_sim.cli.main import main
+from clickhouse_sim.verify import invocation
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.report import Report
 from tests.clickhouse_sim.verify.programs import PRELUDE, TABLE
@@ -90,7 +91,7 @@ def project(tmp_path, monkeypatch):
 @pytest.fixture
 def calls(monkeypatch):
     calls = []
-    monkeypatch.setattr(action, "verify", lambda options, *_: calls.append(options) or Report("", "", 0))
+    monkeypatch.setattr(invocation, "verify", lambda options, *_: calls.append(options) or Report("", "", 0))
     return calls
 
 
@@ -241,6 +242,12 @@ def test_a_bad_file_is_a_usage_error(text, message):
     assert (result.exit_code, message in result.stderr, "chsim.toml" in result.stderr) == (2, True, True)
 
 
+def test_keywords_mean_the_same_as_the_flags(parse, calls):
+    testing.verify(**{key.replace("-", "_"): value for key, value in tomllib.loads(STORED).items()})
+    options, expected = calls.pop(), parse(FLAGS)
+    assert (options, options.repeat_command("", 0)) == (expected, expected.repeat_command("", 0))
+
+
 def test_python_takes_the_same_options_and_reads_no_file(calls):
     store("seed = 1")
     testing.verify([Path("load")], Path("s.sql"), key={"t": ["a"]}, assertions="SELECT 1", until_idle=None)
@@ -250,11 +257,34 @@ def test_python_takes_the_same_options_and_reads_no_file(calls):
 
 @pytest.mark.parametrize(
     ("options", "message"),
-    [({"replicas": 0}, "--replicas"), ({"fault": "x"}, "Did you mean 'faults'"), ({"command": []}, "COMMAND")],
+    [
+        ({"replicas": 0}, "'--replicas': 0 is not in the range 1<=x<=32"),
+        ({"fault": "x"}, "Did you mean 'faults'"),
+        ({"command": []}, "COMMAND"),
+        ({"format": "json"}, "Unknown option 'format'"),
+        ({"no_config": True}, "Unknown option 'no_config'"),
+        ({"jobs": True}, "'jobs' must be an integer"),
+        ({"timeout": float("nan")}, "'--timeout': nan is not in the range"),
+        ({"position": [1, 0]}, "'--position': 0 is not in the range x>=1"),
+        ({"routing": "any"}, "'any' is not one of 'sticky'"),
+        ({"deployment": "any"}, "'any' is not one of 'default'"),
+        ({"budget": 0}, "'--budget': 0 is not a duration"),
+        ({"macro": {"replica": "x"}}, "set by each server"),
+        ({"schema": "missing.sql"}, "'missing.sql' does not exist"),
+        ({"workdir": "s.sql"}, "'s.sql' is a file"),
+        ({"html": "sub"}, "'sub' is a directory"),
+        ({"junit": "missing/report.xml"}, "create its folder first"),
+        ({"clickhouse_config": "sub", "replicas": 3}, "decides --shards and --replicas"),
+    ],
 )
 def test_python_has_the_same_validation(options, message):
     with pytest.raises(testing.BadOptions, match=message):
         testing.verify(**{"command": ["load"]} | options)
+
+
+def test_python_refuses_an_unknown_release():
+    with pytest.raises(testing.BadOptions, match=r"clickhouse_version must be one of 24\.8"):
+        testing.verify(["load"], clickhouse_version="1")
 
 
 @pytest.mark.slow

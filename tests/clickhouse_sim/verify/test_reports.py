@@ -6,8 +6,8 @@ from xml.etree import ElementTree
 
 import pytest
 
-from clickhouse_sim.cli.actions.verify import report_text
 from clickhouse_sim.verify.coverage import Cells
+from clickhouse_sim.verify.invocation import report_text
 from clickhouse_sim.verify.report import Cause, Report, RequestSummary, Run, StatementSummary, Step, Verdict
 from clickhouse_sim.verify.reports.history import history_lines
 from clickhouse_sim.verify.reports.html_report import html_page

@@ -10,8 +10,8 @@ from click.testing import CliRunner
 
 from clickhouse_sim import testing
 from clickhouse_sim.access import redaction
-from clickhouse_sim.cli.actions import verify as actions
 from clickhouse_sim.cli.main import main
+from clickhouse_sim.verify import invocation
 from clickhouse_sim.verify.coverage import Cells
 from clickhouse_sim.verify.options import BadOptions
 from clickhouse_sim.verify.report import Cause, Difference, Report, Run, StatementSummary, Step, Verdict
@@ -78,7 +78,7 @@ def test_every_text_of_a_report_and_of_an_early_finding_is_redacted(monkeypatch,
         return report
 
     monkeypatch.setenv("UNIQUE_KEY", "created_at")
-    monkeypatch.setattr(actions, "verify", verify)
+    monkeypatch.setattr(invocation, "verify", verify)
     _, texts = published(*(["--format", "json"] if output == "json" else []), "--", "load")
     assert ("Found after" in texts[0]) == (output == "text")
     for text in texts:
@@ -90,12 +90,12 @@ def test_the_python_api_returns_and_raises_no_secret(monkeypatch):
     def refuse(*arguments):
         raise BadOptions(f"--setup printed {TOKEN}")
 
-    monkeypatch.setattr(actions, "verify", lambda *arguments: leaking_report())
+    monkeypatch.setattr(invocation, "verify", lambda *arguments: leaking_report())
     report = testing.verify(["load"])
     assert "demo-" not in json.dumps(report.record())
     assert report.runs[0].differences[0].extra_sample == ("7\t[HIDDEN]",)
     assert report.verdict is report.runs[0].verdict is Verdict.DUPLICATED
-    monkeypatch.setattr(actions, "verify", refuse)
+    monkeypatch.setattr(invocation, "verify", refuse)
     with pytest.raises(BadOptions, match=r"^--setup printed \[HIDDEN\]$"):
         testing.verify(["load"])
 

@@ -13,8 +13,8 @@ from xml.etree import ElementTree
 import psutil
 import pytest
 
-from clickhouse_sim.cli.actions.verify import report_text
 from clickhouse_sim.verify import verification
+from clickhouse_sim.verify.invocation import report_text
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.run import shortcuts
 from clickhouse_sim.verify.run.process.warm import starts

@@ -4,13 +4,12 @@ import json
 from functools import partial
 from types import SimpleNamespace
 
-import click
 import pytest
 
-from clickhouse_sim.cli.commands.options import Duration
 from clickhouse_sim.cli.output.verify_progress import VerifyProgress
 from clickhouse_sim.verify import verification
 from clickhouse_sim.verify.options import Options
+from clickhouse_sim.verify.parameters import BadValue, seconds_of
 from clickhouse_sim.verify.reports.text_report import conclusion
 from clickhouse_sim.verify.run import time_limit
 from clickhouse_sim.verify.run.daemon import daemon_advice
@@ -126,10 +125,10 @@ def test_progress_counts_the_cells_of_the_verdict(monkeypatch):
 
 @pytest.mark.parametrize(("text", "seconds"), [("90", 90), (1.5, 1.5), ("90s", 90), ("5 min", 300), ("1h30m", 5400)])
 def test_durations(text, seconds):
-    assert Duration()(text) == seconds
+    assert seconds_of(text) == seconds
 
 
 @pytest.mark.parametrize("text", ["", "0", "0m", "-1", "nan", "inf", "5ms", "1h30", "soon"])
 def test_other_texts_are_no_duration(text):
-    with pytest.raises(click.BadParameter, match="such as 90s"):
-        Duration()(text)
+    with pytest.raises(BadValue, match="such as 90s"):
+        seconds_of(text)

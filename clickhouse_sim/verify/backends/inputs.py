@@ -1,0 +1,36 @@
+"""Read the schema file, and report a problem with the user's input as BadOptions."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from clickhouse_sim.access.redaction import redacted
+from clickhouse_sim.cluster.errors import ClusterError
+from clickhouse_sim.formats.sql_text import read_sql
+from clickhouse_sim.formats.text import UndecodableText
+from clickhouse_sim.terminal.escaping import printable
+from clickhouse_sim.verify.options import BadOptions, Refused
+from replica.api.errors import ClickHouseError
+
+
+@contextmanager
+def as_bad_options() -> Iterator[None]:
+    """Raise each error that the user can fix as BadOptions, without secrets or control characters."""
+    try:
+        yield
+    except Refused as problem:
+        raise Refused(printable(redacted(str(problem)))) from None
+    except (BadOptions, ClusterError, ClickHouseError, OSError) as problem:
+        raise BadOptions(printable(redacted(str(problem)))) from None
+
+
+def schema_text(path: Path | None) -> str:
+    if path is None:
+        return ""
+    try:
+        with path.open("rb") as file:
+            return read_sql(file)
+    except UndecodableText as problem:
+        raise BadOptions(f"{path}: {problem.message}") from None

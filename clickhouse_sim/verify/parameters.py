@@ -1,0 +1,341 @@
+"""The values that each option accepts, from the command line, a TOML file or Python. `Options` has the defaults.
+
+The command builds its click options from `PARAMETERS`, also for `--help`, so heavy modules are imported on use.
+"""
+
+from __future__ import annotations
+
+import difflib
+import keyword
+import os
+import re
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from clickhouse_sim.verify.options import BadOptions
+
+
+class BadValue(BadOptions):
+    """The message does not name the option; the caller adds it."""
+
+
+class Range(NamedTuple):
+    low: float
+    high: float | None = None
+
+    def checked(self, number: float) -> float:
+        if not (self.low <= number and (self.high is None or number <= self.high)):
+            bounds = f"x>={self.low}" if self.high is None else f"{self.low}<=x<={self.high}"
+            raise BadValue(f"{number} is not in the range {bounds}.")
+        return number
+
+
+class Choice(NamedTuple):
+    names: Sequence[str]
+
+    def checked(self, name: str) -> str:
+        if name not in self.names:
+            raise BadValue(f"{name!r} is not one of {', '.join(map(repr, self.names))}.")
+        return name
+
+
+class Location(NamedTuple):
+    """A path to read, which must exist, or one to write."""
+
+    file_okay: bool = True
+    dir_okay: bool = True
+    writable: bool = False
+
+    def checked(self, text: str | Path) -> Path:
+        if not os.path.exists(text):
+            problem = "" if self.writable else "does not exist"
+        elif os.path.isdir(text) and not self.dir_okay:
+            problem = "is a directory"
+        elif os.path.isfile(text) and not self.file_okay:
+            problem = "is a file"
+        elif not os.access(text, os.W_OK if self.writable else os.R_OK):
+            problem = "is not writable" if self.writable else "is not readable"
+        else:
+            problem = ""
+        if problem:
+            raise BadValue(f"Path {str(text)!r} {problem}.")
+        return Path(text)
+
+
+class Duration:
+    """The type of seconds that are given as a number or as a text such as 90s, 5m or 1h30m."""
+
+
+@dataclass(frozen=True, slots=True)
+class Parameter:
+    """`limit` applies to each value. `convert` gets the value, or all values of a repeatable option as a tuple."""
+
+    flag: str
+    kind: type = str
+    limit: Range | Choice | Location | None = None
+    convert: Callable[[Any], Any] | None = None
+    repeatable: bool = False
+
+    def parsed(self, value: Any) -> Any:
+        """Return a value of the right type in the form that `Options` stores. Raises BadOptions."""
+        value = tuple(map(self._checked, value)) if self.repeatable else self._checked(value)
+        return self.convert(value) if self.convert else value
+
+    def _checked(self, value: Any) -> Any:
+        if self.limit is not None:
+            value = self.limit.checked(value)
+        if self.kind is Duration:
+            return seconds_of(value)
+        return float(value) if self.kind is float else value
+
+
+def seconds_of(duration: str | float) -> float:
+    """Raises BadValue."""
+    number = r"([0-9]{1,9}(?:\.[0-9]+)?) ?"
+    found = re.fullmatch(rf"(?:{number}h ?)?(?:{number}m(?:in)? ?)?(?:{number}s)?|{number}", str(duration).strip())
+    amounts = found.groups(default="0") if found else ()
+    seconds = sum(float(amount) * unit for amount, unit in zip(amounts, (3600, 60, 1, 1), strict=False))
+    if not seconds:
+        raise BadValue(f"{duration!r} is not a duration above zero, such as 90s, 5m or 1h30m.")
+    return seconds
+
+
+def _keys(values: tuple[str, ...]) -> dict[str, tuple[str, ...]]:
+    keys: dict[str, tuple[str, ...]] = {}
+    for value in values:
+        table = ""
+        for item in value.split(","):
+            named, _, column = (part.strip() for part in item.rpartition("="))
+            if not (table := named or table) or not column:
+                raise BadValue(f"{value!r} is not TABLE=COLUMN[,COLUMN...].")
+            keys[table] = (*keys.get(table, ()), column)
+    return keys
+
+
+def _expected_files(values: tuple[str, ...]) -> dict[str, Path]:
+    files = {}
+    for value in values:
+        table, _, path = value.partition("=")
+        if not (table := table.strip()) or not path:
+            raise BadValue(f"{value!r} is not TABLE=FILE.")
+        if table in files:
+            raise BadValue(f"{table} is named twice. Put its rows into one file.")
+        files[table] = _INPUT_FILE.checked(path)
+    return files
+
+
+def _names(values: tuple[str, ...]) -> tuple[str, ...]:
+    return tuple(dict.fromkeys(name.strip() for value in values for name in value.split(",")))
+
+
+def _table_names(values: tuple[str, ...]) -> tuple[str, ...]:
+    if "" in (names := _names(values)):
+        raise BadValue("a table name is empty.")
+    return names
+
+
+def _gap_names(values: tuple[str, ...]) -> tuple[str, ...]:
+    from clickhouse_sim.verify.coverage import GAPS
+
+    if unknown := [name for name in _names(values) if name not in GAPS]:
+        raise BadValue(f"{unknown[0]!r} is not a gap that can be accepted. Choose from {', '.join(GAPS)}.")
+    return _names(values)
+
+
+def _fault_names(values: tuple[str, ...]) -> tuple[str, ...]:
+    from clickhouse_sim.faults.catalog import fault_named
+    from replica.api.errors import BadArguments
+
+    try:
+        return tuple(dict.fromkeys(fault_named(name).name for name in _names(values)))
+    except BadArguments as error:
+        raise BadValue(f"{error.message}.") from None
+
+
+def _sources(values: tuple[str, ...]) -> tuple[str, ...]:
+    if not values:
+        return ()
+    from clickhouse_sim.verify.run.services.choice import without_url
+
+    return tuple(map(without_url, values))
+
+
+def _part(value: str) -> tuple[int, int]:
+    found = re.fullmatch(r"([0-9]{1,4})/([0-9]{1,4})", value.strip())
+    if not (found and 1 <= int(found[1]) <= int(found[2])):
+        raise BadValue(f"{value!r} is not I/N with I from 1 to N, such as 2/3.")
+    return int(found[1]), int(found[2])
+
+
+def _clusters(values: tuple[str, ...]) -> tuple[str, ...]:
+    _check_names(values, {})
+    return tuple(dict.fromkeys(values))
+
+
+def _macros(values: tuple[str, ...]) -> dict[str, str]:
+    macros: dict[str, str] = {}
+    for text in values:
+        name, equals, value = text.partition("=")
+        if not equals:
+            raise BadValue(f"{text!r} is not NAME=VALUE, as in shard=01.")
+        if macros.setdefault(name, value) != value:
+            raise BadValue(f"{name} has two values. Keep one of them.")
+    _check_names((), macros)
+    return macros
+
+
+def _check_names(clusters: tuple[str, ...], macros: dict[str, str]) -> None:
+    if not (clusters or macros):
+        return
+    from replica.api.errors import BadArguments
+    from replica.protocol.macros import ConfiguredNames
+
+    try:
+        ConfiguredNames(clusters, macros)
+    except BadArguments as error:
+        raise BadValue(f"{error.message}.") from None
+
+
+def _deployment(name: str) -> str:
+    from replica.protocol.configured import DEPLOYMENTS
+
+    return Choice(DEPLOYMENTS).checked(name)
+
+
+_INPUT_FILE = Location(dir_okay=False)
+_OUTPUT_FILE = Location(dir_okay=False, writable=True)
+_SECONDS = Range(0.1, 86_400)
+_MAPPINGS = ("keys", "expect", "macros")
+# By the name of the field of `Options`. The last four choose the reports, and are not fields.
+PARAMETERS = {
+    "command": Parameter("command", repeatable=True),
+    "schema": Parameter("--schema", limit=_INPUT_FILE),
+    "against": Parameter("--against", repeatable=True),
+    "database": Parameter("--database"),
+    "keys": Parameter("--key", convert=_keys, repeatable=True),
+    "tables": Parameter("--tables", convert=_table_names, repeatable=True),
+    "expect": Parameter("--expect", convert=_expected_files, repeatable=True),
+    "assertions": Parameter("--assert", repeatable=True),
+    "setup": Parameter("--setup"),
+    "teardown": Parameter("--teardown"),
+    "more_input": Parameter("--more-input"),
+    "driver": Parameter("--driver"),
+    "redelivery": Parameter("--redelivery", Duration),
+    "isolated": Parameter("--isolated", bool),
+    "sources": Parameter("--source", convert=_sources, repeatable=True),
+    "unwatched": Parameter("--unwatched", bool),
+    "workdir": Parameter("--workdir", limit=Location(file_okay=False)),
+    "restart": Parameter("--restart", bool),
+    "accept": Parameter("--accept", convert=_gap_names, repeatable=True),
+    "until_idle": Parameter("--until-idle", float, _SECONDS),
+    "until": Parameter("--until"),
+    "linger": Parameter("--linger", float, Range(0, 86_400)),
+    "routing": Parameter("--routing", limit=Choice(("sticky", "failover", "failover-in-shard", "round-robin"))),
+    "faults": Parameter("--faults", convert=_fault_names, repeatable=True),
+    "positions": Parameter("--position", int, Range(1), repeatable=True),
+    "statements": Parameter("--statement", int, Range(1), repeatable=True),
+    "schedule": Parameter("--schedule"),
+    "explore": Parameter("--explore", int, Range(0)),
+    "max_positions": Parameter("--max-positions", int, Range(1)),
+    "seed": Parameter("--seed", int),
+    "exhaustive": Parameter("--exhaustive", bool),
+    "fail_fast": Parameter("--fail-fast", bool),
+    "budget": Parameter("--budget", Duration),
+    "jobs": Parameter("--jobs", int, Range(1, 32)),
+    "cold": Parameter("--cold", bool),
+    "split": Parameter("--split", convert=_part),
+    "replicas": Parameter("--replicas", int, Range(1, 32)),
+    "shards": Parameter("--shards", int, Range(1, 32)),
+    "clickhouse_config": Parameter("--clickhouse-config", limit=Location(), repeatable=True),
+    "port": Parameter("--port", int, Range(0, 65535)),
+    "native_port": Parameter("--native-port", int, Range(0, 65535)),
+    "clickhouse_version": Parameter("--clickhouse-version"),  # the model checks it, as a server setting
+    "deployment": Parameter("--deployment", convert=_deployment),
+    "clusters": Parameter("--cluster", convert=_clusters, repeatable=True),
+    "macros": Parameter("--macro", convert=_macros, repeatable=True),
+    "timeout": Parameter("--timeout", float, _SECONDS),
+    "delay": Parameter("--delay", float, Range(0, 3000)),
+    "outage_attempts": Parameter("--outage-attempts", int, Range(1)),
+    "outage_seconds": Parameter("--outage-seconds", float, _SECONDS),
+    "verbose": Parameter("--verbose", bool),
+    "output": Parameter("--format", limit=Choice(("pretty", "json"))),
+    "junit": Parameter("--junit", limit=_OUTPUT_FILE),
+    "html": Parameter("--html", limit=_OUTPUT_FILE),
+}
+
+
+def check_topology(given: Mapping[str, Any]) -> None:
+    """Raise BadOptions if options that were given in one place describe the cluster twice."""
+    if given.get("clickhouse_config") and given.keys() & {"shards", "replicas"}:
+        raise BadOptions("The ClickHouse configuration decides --shards and --replicas: omit it or them.")
+
+
+def arguments_of(
+    values: Mapping[str, Any], folder: Path, parameters: Mapping[str, Parameter] = PARAMETERS
+) -> dict[str, Any]:
+    """Check the names and types of values from TOML or Python, and return them as `Parameter.parsed` takes them.
+
+    Each option is accepted by its flag or its name in `Options`. Paths are relative to `folder`. Raises BadOptions.
+    """
+    known = {
+        spelling.lstrip("-").replace("_", "-"): name
+        for name, parameter in parameters.items()
+        for spelling in (parameter.flag, name)
+    }
+    arguments = {}
+    for key, value in values.items():
+        if (name := known.get(key.replace("_", "-"))) is None:
+            similar = difflib.get_close_matches(key.lower().replace("_", "-"), known, 1)
+            similar += [known[each] for each in similar if keyword.iskeyword(each)]
+            advice = f"Did you mean {' or '.join(map(repr, similar))}?" if similar else "See chsim verify --help-all."
+            raise BadOptions(f"Unknown option {key!r}. {advice}")
+        if name in arguments:
+            raise BadOptions(f"{key!r} is also set under another name. Keep one of them.")
+        arguments[name] = _argument(key, value, name, folder)
+    return arguments
+
+
+def _argument(key: str, value: Any, name: str, folder: Path) -> Any:
+    parameter = PARAMETERS[name]
+    if name == "command" and isinstance(value, str):
+        return ["sh", "-c", value]
+    if not parameter.repeatable:
+        value = _typed(key, value, parameter)
+        return _path(value, folder) if isinstance(parameter.limit, Location) else value
+    if name in _MAPPINGS and isinstance(value, Mapping):
+        value = [f"{table}={','.join(_items(key, each, parameter))}" for table, each in value.items()]
+    items = _items(key, value, parameter)
+    if name == "expect":
+        parts = (each.partition("=") for each in items)
+        return [table + equals + (path and _path(path, folder)) for table, equals, path in parts]
+    return [_path(each, folder) for each in items] if isinstance(parameter.limit, Location) else items
+
+
+def _items(key: str, value: Any, parameter: Parameter) -> list[Any]:
+    return [_typed(key, each, parameter) for each in (value if isinstance(value, list | tuple) else [value])]
+
+
+def _typed(key: str, value: Any, parameter: Parameter) -> Any:
+    """Refuse a value of another type, instead of reading `true` as 1 or 2.5 as 2."""
+    value = os.fspath(value) if isinstance(value, os.PathLike) else value
+    if parameter.kind is bool:
+        is_valid, expected = isinstance(value, bool), "true or false"
+    elif parameter.kind is int:
+        is_valid, expected = type(value) is int, "an integer"
+    elif parameter.kind is float:
+        is_valid, expected = type(value) in (int, float), "a number"
+    elif parameter.kind is Duration:
+        is_valid, expected = type(value) in (int, float, str), 'a number of seconds or a string such as "5m"'
+    else:
+        is_valid, expected = isinstance(value, str) and "\0" not in value, "a string in quotes"
+    if not is_valid:
+        if parameter.repeatable:
+            expected += ", or a list of them"
+        raise BadOptions(f"{key!r} must be {expected}, not {value!r}.")
+    return value
+
+
+def _path(text: str, folder: Path) -> str:
+    return str(folder / os.path.expanduser(text))
