@@ -102,7 +102,10 @@ def check_view_select(query: Node, named: dict[str, Node] | None = None) -> None
     elif tables := children(query, "tables"):
         source = tables[0].get("table_expression", {})
         if "prewhere" in query or source.get("final") or "sample_size" in source:
-            raise _NotSupportedInView("A materialized view cannot have PREWHERE, SAMPLE or FINAL on its source")
+            raise _NotSupportedInView(
+                "A materialized view cannot have PREWHERE, SAMPLE or FINAL on its source. "
+                "It reads only the inserted block; filter that with WHERE"
+            )
         own = {each["name"]: each["subquery"] for each in children(query, "with") if each["type"] == "WithElement"}
         named = {**(named or {}), **own}
         name = source.get("database_and_table_name", {}).get("name", "")
