@@ -182,14 +182,14 @@ def test_start_gives_up_at_last(served_cluster: Any, monkeypatch: pytest.MonkeyP
 
 
 def test_read_only_tables_are_grouped_by_reason(monkeypatch):
-    reasons = {"a": "x", "b": "y", "c": "x", "d": "x", "e": "x", "f": ""}
+    reasons = {"a": "x", "b": "y", "c": "x", "d": "x", "e": "x", "f": "", "g": "x"}
     rows = [
         {"database": "db", "table": name, "is_readonly": bool(why), "zookeeper_exception": why}
         for name, why in reasons.items()
     ]
     monkeypatch.setattr(writable, "system_rows", lambda *_: rows)
     monkeypatch.setattr(writable, "_startup_phases", lambda *_: {})
-    assert writable._by_reason(writable._readonly_tables("")) == "db.a, db.c, db.d and 1 more: x; db.b: y"
+    assert writable._by_reason(writable._readonly_tables("")) == "db.a, db.c, db.d and 2 more: x; db.b: y"
 
 
 def test_a_stopped_cluster_is_started_with_up(served_cluster):

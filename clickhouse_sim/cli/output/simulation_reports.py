@@ -65,7 +65,7 @@ def compared_lines(again: Replay) -> list[str]:
     if again.misfit is not None:
         lines.append(f"the tape no longer matches the code from choice {again.misfit + 1:,} on")
     compared = {
-        "verdict": (_briefly(run.verdict), _briefly(again.verdict)),
+        "verdict": tuple(_briefly(each, each.ending.text) for each in (run.verdict, again.verdict)),
         "choices": (f"{len(run.draws):,}", f"{again.choices:,}"),
         "trace hash": (run.trace_hash, again.trace_hash),
     }
@@ -85,12 +85,12 @@ def _event_lines(again: Replay) -> list[str]:
 
 def compared_values(again: Replay) -> dict[str, Any]:
     """For programs: the same."""
-    difference = again.difference
+    difference, recorded, replayed = again.difference, again.run.verdict, again.verdict
     return {
         "identical": again.is_identical,
         "choices": {"recorded": len(again.run.draws), "replayed": again.choices},
         "trace_hash": {"recorded": again.run.trace_hash, "replayed": again.trace_hash},
-        "verdict": {"recorded": _briefly(again.run.verdict), "replayed": _briefly(again.verdict)},
+        "verdict": {"recorded": _briefly(recorded, recorded.ending), "replayed": _briefly(replayed, replayed.ending)},
         "first_other_event": None
         if difference is None
         else {"event": difference.position + 1, "recorded": difference.one, "replayed": difference.other},
@@ -98,8 +98,8 @@ def compared_values(again: Replay) -> dict[str, Any]:
     }
 
 
-def _briefly(verdict: Verdict) -> str:
-    return ": ".join(filter(None, (verdict.ending, verdict.property, verdict.message)))
+def _briefly(verdict: Verdict, ending: str) -> str:
+    return ": ".join(filter(None, (ending, verdict.property, verdict.message)))
 
 
 # --- a tape that has shrunk --------------------------------------------------------------------------------------

@@ -47,7 +47,7 @@ def test_a_lesson_holds_and_has_a_small_recording_with_notes(number, name, tmp_p
 )
 def test_a_lesson_fails_without_its_premise(name, premise, changed):
     assert premise in LESSONS[name]
-    assert run_scenario(LESSONS[name].replace(premise, changed)).verdict.property == "what the scenario expects"
+    assert run_scenario(LESSONS[name].replace(premise, changed)).verdict.property == "an expectation of the scenario"
 
 
 def test_the_example_in_the_help_of_simulate_runs_outside_a_checkout():

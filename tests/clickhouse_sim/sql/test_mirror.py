@@ -13,6 +13,7 @@ from clickhouse_sim.sql.request import Request, run_request
 from clickhouse_sim.sql.select import parse_select
 from clickhouse_sim.sql.servers import OneServer
 from clickhouse_sim.sql.session import Session
+from replica.api.commands import ColumnDefinition, CreateTable
 from replica.api.errors import ClickHouseError
 from replica.definition.sql_engine.engine import ENGINE
 from tests.support.sql_session import SqlSession
@@ -201,8 +202,9 @@ async def test_a_refusal_names_its_reason(sql, query, reason):
         await sql(query)
 
 
-async def test_a_table_that_clickhouse_would_refuse_is_read_all_the_same(sql):
-    await sql("CREATE TABLE old (k UInt8, _row_exists UInt8) ENGINE = ReplicatedMergeTree ORDER BY k")
+async def test_a_stored_table_that_clickhouse_would_refuse_is_read_all_the_same(server, sql):
+    columns = ColumnDefinition("k", "UInt8"), ColumnDefinition("_row_exists", "UInt8")
+    await server.execute(CreateTable("default", "old", columns, "/old", "r1", order_by="k"))
     assert await sql("SELECT * FROM old") == ""
     await sql("INSERT INTO old VALUES (1, 0)")
     assert await sql("SELECT *, _part FROM old") == "1\t0\tall_0_0_0\n"

@@ -153,7 +153,7 @@ def test_a_lost_reply_does_not_mark_an_earlier_multi():
         r3 is killed
         alice inserts block 1 into r1 -> stored
         r1 gets no replies to multis
-        alice begins to ask r1: CREATE TABLE other (id UInt8) ENGINE = ReplicatedMergeTree ORDER BY id
+        alice begins to ask r1: CREATE TABLE other (id UInt8) ENGINE = ReplicatedMergeTree('/other', 'r1') ORDER BY id
         1 s pass""")
     (multi,) = run.frames[step_with(run, "The reply to a multi is lost")].picture.multis
     assert (multi.title, multi.state) == ("multi: commit", "applied")

@@ -13,7 +13,7 @@ from clickhouse_sim.simulation.world.marks import Mark
 from coordinator.clients.delivery import Message
 from coordinator.clients.local_service import Exchange
 from coordinator.core import requests as ask
-from coordinator.core.codes import ErrorCode
+from coordinator.core.codes import CreateFlag, ErrorCode
 from coordinator.core.processor import Transaction
 from coordinator.core.requests import Reply
 from coordinator.core.tree import Change, DataSet, NodeCreated, NodeDeleted
@@ -107,7 +107,7 @@ def expired(session: int = 1, client: str = "r1") -> Exchange:
 
 PAUSED, RESUMED = Seen("r1", "is paused", Mark.PAUSED), Seen("r1", "resumes", Mark.RESUMED)
 CRASH = Seen("r1", "loses power", Mark.CRASH)
-WRITES_LOG = ask.Create("/t/log/log-", b"", ask.CreateFlag.SEQUENTIAL)
+WRITES_LOG = ask.Create("/t/log/log-", b"", CreateFlag.SEQUENTIAL)
 FREES_LOCK = ask.Delete(LOCK, -1)
 MAKES_ID = ask.Create(ID, b"p_1_1_0")
 GIVES_UP = ask.Create(FAILED, b"")

@@ -88,9 +88,9 @@ async def test_replace_from_an_empty_source_can_be_refused(cluster, engine):
     await create(cluster, "a", engine)
     await create(cluster, "b", engine, 1)
     replace = "ALTER TABLE b REPLACE PARTITION 1 FROM a"
-    assert await error_code(cluster, f"SET allow_replace_partition_from_empty_source = 0; {replace}") == 36
+    assert await error_code(cluster, replace) == 36
     assert await values(cluster, "b") == [1]
-    await cluster.sql(replace, "r1")
+    await cluster.sql(f"SET allow_replace_partition_from_empty_source = 1; {replace}", "r1")
     assert await values(cluster, "b") == []
 
 
