@@ -67,7 +67,6 @@ def _array(
     if not data_type.width:
         # A NULL has no length, so its flag is skipped as one.
         return string_array(data, starts if nulls is None else starts + ~nulls, ends, nulls)
-    if nulls is not None:
-        starts, data = np.where(nulls, len(data), starts + 1), data + bytes(data_type.width)
+    data = data.ljust(2 * data_type.width)  # a NULL is shorter than a value, and gets whatever bytes precede its end
     at_each_byte = np.ndarray(len(data) - data_type.width + 1, NUMBERS[family(data_type.text)], data, strides=(1,))
-    return number_array(at_each_byte[starts], data_type, nulls)
+    return number_array(at_each_byte[ends - data_type.width], data_type, nulls)

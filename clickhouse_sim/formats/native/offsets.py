@@ -2,7 +2,8 @@
 
 Such a value starts with a header that gives its size, so its offset depends on all values before it. numpy and Arrow
 cannot follow that chain, and a Python loop takes a quarter as long per value as the rest of an insert per row. They
-can check a chain, though. So two common cases are guessed and then verified: rows of equal sizes, and short texts.
+can check a chain, though, or follow many at once. So three common cases are guessed and then verified: rows of equal
+sizes, short texts, and other rows whose headers are single bytes that differ from most bytes of the values.
 
 A step is the distance from one header to the next.
 """
@@ -12,16 +13,23 @@ from __future__ import annotations
 import struct
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from functools import lru_cache
+from functools import lru_cache, partial
 from typing import NamedTuple, TypeAlias
 
 import numpy as np
 
-_VALUES_AT_ONCE = 2**14  # bounds temporary memory, and the work that a wrong guess wastes
+_VALUES_AT_ONCE = 2**18  # bounds temporary memory
+_EQUAL_ROWS_AT_ONCE = 2**14  # one odd row sends so many to the loop
 _SAMPLE_ROWS = 64  # enough to choose a guess; for fewer, the loop is faster than numpy
 _MAX_LENGTH_BYTES = 4
 _FIRST_PRINTABLE = 0x20
 _MAX_LONG_RUN = 32  # consecutive texts of 32 bytes or more; each costs a round of numpy calls
+_LANE_ROWS = 160  # balances the numpy calls for each row of a lane against the Python code for each lane
+_MAX_LANE_ROWS = 216  # a lane's length in bytes is only an estimate
+_MIN_LANES = 64  # with fewer, the loop is faster than numpy
+_TRIED_ROWS = 16  # most wrong offsets have met an unusual header by then
+_MAX_GUESSES = 2  # per lane; following more costs as much as the loop
+_PROBED_LANES = 8  # enough to tell whether the data has too many
 
 _Data: TypeAlias = bytes | bytearray
 _Lookup: TypeAlias = tuple[list[int], list[int | None], Callable[[_Data, int], int]]
@@ -75,11 +83,16 @@ def _next_steps(data: _Data, at: int, fields: Sequence[Field], rows: int) -> np.
     sample = _walk(data, at, fields, min(rows, _SAMPLE_ROWS))
     if rows <= _SAMPLE_ROWS or len(sample) < _SAMPLE_ROWS * len(fields):
         return _as_array(sample)
+    rows = min(rows, 2 * _SAMPLE_ROWS * (1 + (len(data) - at) // sum(sample)))  # bounds the loop's list
     first_row, steps = sample[: len(fields)], None
     if sample == first_row * _SAMPLE_ROWS:
+        rows = min(rows, _EQUAL_ROWS_AT_ONCE)
         steps = _equal_rows(data, at, fields, first_row, rows)
-    elif list(fields) == [Field()] and max(sample) <= 0x80 and sum(sample) < 1.5 * _FIRST_PRINTABLE * len(sample):
-        steps = _short_texts(data[at : at + sum(sample) * rows // _SAMPLE_ROWS], rows)
+    else:
+        if list(fields) == [Field()] and max(sample) <= 0x80 and sum(sample) < 1.5 * _FIRST_PRINTABLE * len(sample):
+            steps = _short_texts(data[at : at + sum(sample) * rows // _SAMPLE_ROWS], rows)
+        if steps is None:
+            steps = _in_lanes(data, at, fields, sample, rows)
     return _as_array(_walk(data, at, fields, rows)) if steps is None else steps
 
 
@@ -154,3 +167,57 @@ def _short_texts(data: _Data, rows: int) -> np.ndarray | None:
     lengths = content.take(starts)
     steps: np.ndarray = lengths + 1
     return steps if lengths.max() < 0x80 and np.array_equal(np.diff(starts), steps[:-1]) else None
+
+
+def _in_lanes(data: _Data, at: int, fields: Sequence[Field], sample: list[int], rows: int) -> np.ndarray | None:
+    """Return the steps of up to `rows` rows, or None if the loop is likely to be faster.
+
+    The data is cut into lanes, and a row belongs to the lane in which it ends. numpy follows guessed chains through
+    all lanes at once. A chain is right if it enters its lane where the previous lane ended. The loop reads each lane
+    that has no such chain.
+    """
+    lane_bytes = sum(sample) * _LANE_ROWS // _SAMPLE_ROWS
+    limits = np.arange(at + lane_bytes, len(data), lane_bytes)[: rows // _LANE_ROWS]
+    if len(limits) < _MIN_LANES:
+        return None
+    content, tables = np.frombuffer(data, np.uint8), np.array([_lookup(field)[0] for field in fields])
+    tables[tables == 0] = len(data)  # a header of several bytes ends a chain
+    by_field = np.reshape(sample, (-1, len(fields))).T
+    longest = by_field.max(axis=1, keepdims=True)
+    usual = tables <= longest + np.ptp(by_field, axis=1, keepdims=True) // 8  # the sample may lack the longest
+    usual[[field.nullable for field in fields], 2:] = False  # a flag is 0 or 1
+    likely_rows = partial(_likely_rows, content, tables, usual, int(longest.sum()))
+    has_short_headers = (tables == longest).any(axis=1).all()
+    if not has_short_headers or len(likely_rows(limits[:_PROBED_LANES])) > _MAX_GUESSES * _PROBED_LANES:
+        return None
+    trace = [likely_rows(limits[:-1])[: _MAX_GUESSES * len(limits)]]
+    for table in [*tables] * _MAX_LANE_ROWS:
+        trace.append(trace[-1] + table.take(content.take(trace[-1], mode="clip")))
+    offsets, lanes = np.array(trace), limits[:-2].searchsorted(trace[0])
+    steps, row_ends = np.diff(offsets, axis=0), offsets[len(fields) :: len(fields)]
+    firsts, lasts = ((len(fields) * (row_ends < limits[each]).sum(axis=0)).tolist() for each in (lanes, lanes + 1))
+    chains = {offsets.item(first, chain): chain for chain, first in enumerate(firsts)}
+    found = []
+    for limit in limits.tolist():
+        if (chain := chains.pop(at, None)) is not None:
+            found.append(steps[firsts[chain] : lasts[chain], chain])
+            at = offsets.item(lasts[chain], chain)
+        else:
+            walked = _walk(data[at : min(limit, at + 2 * lane_bytes)], 0, fields, _MAX_LANE_ROWS)
+            del walked[(len(walked) - 1) // len(fields) * len(fields) :]  # the row that leaves the lane
+            found.append(_as_array(walked))
+            at += sum(walked)
+    return np.concatenate(found)[: rows * len(fields)]
+
+
+def _likely_rows(
+    content: np.ndarray, tables: np.ndarray, usual: np.ndarray, row_bytes: int, limits: np.ndarray
+) -> np.ndarray:
+    """Return offsets shortly before the limits that are reached through several rows with only usual headers."""
+    places = np.add.outer(limits - (_TRIED_ROWS + 2) * row_bytes, np.arange(row_bytes)).ravel()
+    for _ in range(_TRIED_ROWS):
+        previous = places
+        for table, is_usual in zip(tables, usual, strict=True):
+            headers = content.take(places, mode="clip")
+            places = (places + table.take(headers)).compress(is_usual.take(headers))
+    return np.array(sorted({*places.tolist()} - {*previous.tolist()}), np.int64)  # of consecutive rows, only the last

@@ -83,3 +83,42 @@ def test_rows_of_one_size_may_differ_in_a_later_field():
 @pytest.mark.parametrize("values", [[], [b"\1a"] * 100, [b"\0", b"\2ab"] * 100])
 def test_it_stops_at_an_incomplete_or_overlong_header(values, header):
     assert field_offsets(b"".join(values) + header, 0, [Field()], 1000).tolist() == ends_of(values)
+
+
+ROW_FIELDS = [Field(), Field(nullable=True, width=4), Field(gap=8)]
+
+
+def keyed_rows(rng, fields, count, kind="short", nulls=0.3):
+    """Return the values of RowBinary rows. The zeros in their gaps look like headers."""
+
+    def value(field):
+        if field.nullable and rng.random() < nulls:
+            return b"\1"
+        return bytes(field.nullable) + (rng.randbytes(field.width) or encoded([TEXTS[kind](rng)])[0])
+
+    return [value(field) + rng.randbytes(2).ljust(8, b"\0")[: field.gap] for _ in range(count) for field in fields]
+
+
+@pytest.mark.parametrize("fields", [ROW_FIELDS, [Field(gap=8)], [Field(nullable=True, width=4, gap=8)]])
+def test_lanes_spare_the_loop(fields, monkeypatch):
+    values, walk, walked = keyed_rows(random.Random(4), fields, 40_000), offsets._walk, []
+    monkeypatch.setattr(offsets, "_walk", lambda *arguments: walked.append(len(steps := walk(*arguments))) or steps)
+    assert field_offsets(b"".join(values), 0, fields, 10**6).tolist() == ends_of(values)
+    assert sum(walked) < len(values) / 10
+
+
+@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("kind", TEXTS)
+def test_lanes_with_odd_rows_among_them(kind, seed, monkeypatch):
+    monkeypatch.setattr(offsets, "_MIN_LANES", 10)
+    monkeypatch.setattr(offsets, "_MAX_GUESSES", 100)  # follow wrong chains too
+    rng = random.Random(seed)
+    values = keyed_rows(rng, ROW_FIELDS, 3000, kind) + keyed_rows(rng, ROW_FIELDS, 1000, rng.choice([*TEXTS]), 1)
+    for odd in [*ODD_ONES, [bytes(10**5)]]:
+        place = 3 * rng.randrange(3900)
+        values[place : place + 3 * len(odd) : 3] = encoded(odd)
+    data, ends = b"".join([b"abc", *values]), ends_of(values, 3)
+    for rows in (2000, 4000, 10**6):
+        assert field_offsets(data, 3, ROW_FIELDS, rows).tolist() == ends[: 3 * rows + 1]
+    overlong = data[: ends[6000]] + b"\x80" * 5 + data[ends[6000] :]
+    assert field_offsets(overlong, 3, ROW_FIELDS, 4000).tolist() == ends[:6001]
