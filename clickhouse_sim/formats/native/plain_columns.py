@@ -28,15 +28,18 @@ _ARROW_SCALES = (0, 3, 6, 9)
 
 def is_plain(block: Block, schema: TableSchema) -> bool:
     """Return whether `plain_rows` can read a block that has the schema's column names."""
-    return all(_is_plain_column(column, schema.column(column.name).type, block.rows) for column in block.columns)
-
-
-def _is_plain_column(column: EncodedColumn, data_type: DataType, rows: int) -> bool:
-    if column.type != data_type.text or not is_plain_type(data_type):
-        return False
-    if column.type in _DICTIONARIES:
-        return _dictionary(column, rows) is not None
-    return column.string_ends is not None or family(column.type) in NUMBERS
+    expanded = 0
+    for column in block.columns:
+        data_type = schema.column(column.name).type
+        if column.type != data_type.text or not is_plain_type(data_type):
+            return False
+        if column.type in _DICTIONARIES and (dictionary := _dictionary(column, block.rows)):
+            start, ends, indexes = dictionary
+            expanded += int(np.diff(ends, prepend=start).take(indexes.astype(np.int64)).sum())
+        elif column.string_ends is None and family(column.type) not in NUMBERS:
+            return False
+    # Long keys in many rows take memory that only the engine limits.
+    return expanded <= _MAX_EXPANSION * sum(len(column.data) for column in block.columns)
 
 
 def is_plain_type(data_type: DataType) -> bool:
@@ -86,8 +89,6 @@ def _dictionary(column: EncodedColumn, rows: int) -> tuple[int, np.ndarray, np.n
     indexes = np.frombuffer(column.data, f"<u{1 << (flags & 0xFF)}", rows, reader.position)
     if indexes.max() >= keys or flags & ~0xFF not in _USUAL_FLAGS:
         return None
-    if np.diff(ends, prepend=start).take(indexes.astype(np.int64)).sum() > _MAX_EXPANSION * len(column.data):
-        return None  # long keys in many rows take memory that only the engine limits
     return start, ends, indexes
 
 

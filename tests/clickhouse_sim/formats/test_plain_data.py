@@ -195,6 +195,14 @@ def test_the_engine_reads_unusual_dictionaries(rows, dictionaries):
     assert not is_low_cardinality_read_alike("String", rows, dictionaries)
 
 
+@pytest.mark.parametrize(("dictionaries", "is_plain"), [(1, True), (2, False)])
+def test_dictionaries_share_the_room_that_the_whole_block_gives_them(dictionaries, is_plain):
+    text, data = "LowCardinality(String)", struct.pack("<Q", 1) + dictionary([bytes(50)], [0] * 1000)
+    columns = [EncodedColumn(f"c{at}", text, data) for at in range(dictionaries)]
+    block = Block((*columns, EncodedColumn(f"c{dictionaries}", "UInt64", bytes(8000))), 1000)
+    assert is_read_alike(block.encoded(), "Native", schema_of(*[text] * dictionaries, "UInt64"), {}) == is_plain
+
+
 def test_the_engine_reads_a_scale_that_arrow_lacks():
     assert not is_read_alike(bytes(range(8)), "RowBinary", schema_of("DateTime64(2)"), {})
 
