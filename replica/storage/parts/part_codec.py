@@ -31,16 +31,10 @@ class ParquetCodec:
         return "data.parquet"
 
     def encode(self, rows: pa.Table) -> bytes:
-        sink = pa.BufferOutputStream()
-        self._write(sink, rows.schema, [rows])
-        return bytes(sink.getvalue())
+        return self.encode_batches(rows.schema, [rows])
 
     def encode_batches(self, schema: pa.Schema, batches: Iterable[pa.Table]) -> bytes:
-        sink = io.BytesIO()  # slower for a small file, but its value is not copied
-        self._write(sink, schema, batches)
-        return sink.getvalue()
-
-    def _write(self, sink: pa.NativeFile | io.BytesIO, schema: pa.Schema, batches: Iterable[pa.Table]) -> None:
+        sink = io.BytesIO()  # unlike that of Arrow's streams, its value is not copied
         schema = _without_metadata(schema)
         # Every option that shapes the bytes is pinned here, whatever the library's defaults become.
         with pq.ParquetWriter(
@@ -62,6 +56,7 @@ class ParquetCodec:
                 # Parquet stores values and not buffers, so a column in one piece needs no copy.
                 columns = [each if _is_one_piece(each) else _canonical_column(each) for each in rows.columns]
                 writer.write_table(pa.Table.from_arrays(columns, schema=schema), _ROWS_PER_GROUP)
+        return sink.getvalue()
 
     def decode(self, data: bytes) -> pa.Table:
         try:
