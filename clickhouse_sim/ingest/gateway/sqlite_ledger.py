@@ -20,8 +20,7 @@ from clickhouse_sim.ingest.gateway.errors import (
     DedupeIdentityLedgerError,
 )
 from clickhouse_sim.ingest.gateway.statistics import DedupeIdentityLedgerStats
-from clickhouse_sim.ingest.sqlite_reasons import reason
-from clickhouse_sim.ingest.write_ahead import use_write_ahead_log
+from clickhouse_sim.ingest.sqlite_files import reason, use_write_ahead_log, write_transaction
 
 FORMAT_VERSION = 1
 """Stored as `PRAGMA user_version`."""
@@ -109,7 +108,7 @@ class SqliteIdentityLedger:
             raise DedupeIdentityLedgerError("together() blocks cannot be nested. End the open block first.")
         self._undo = []
         try:
-            with self._translated_errors("write to"), _transaction(self._open()):
+            with self._translated_errors("write to"), write_transaction(self._open()):
                 yield
         except BaseException:
             for undo in self._undo:
@@ -147,7 +146,7 @@ class SqliteIdentityLedger:
         use_write_ahead_log(connection, _WAIT_SECONDS)
         connection.execute("PRAGMA synchronous = FULL")
         connection.execute("PRAGMA fullfsync = ON")  # on macOS, fsync does not flush the drive's cache
-        with _transaction(connection):
+        with write_transaction(connection):
             if connection.execute("SELECT count(*) FROM sqlite_master").fetchone() == (0,):
                 for statement in _SCHEMA:
                     connection.execute(statement)
@@ -176,15 +175,3 @@ class SqliteIdentityLedger:
             raise DedupeIdentityLedgerError(
                 f"Cannot {doing} the identity ledger {self.database_path}: {reason(problem)}."
             ) from problem
-
-
-@contextmanager
-def _transaction(connection: sqlite3.Connection) -> Iterator[None]:
-    connection.execute("BEGIN IMMEDIATE")
-    try:
-        yield
-        connection.execute("COMMIT")
-    except BaseException:
-        if connection.in_transaction:  # some errors have ended it already
-            connection.execute("ROLLBACK")
-        raise

@@ -5,10 +5,10 @@ from __future__ import annotations
 import logging
 import os
 import re
+import time
 from uuid import uuid4
 
 from clickhouse_sim.access.redaction import redacted
-from clickhouse_sim.ingest.partition_log.clock import steady_seconds
 from clickhouse_sim.ingest.partition_log.errors import BadSetting
 from clickhouse_sim.ingest.partition_log.log import PartitionLog
 from clickhouse_sim.ingest.partition_log.settings import BrokerSettings, settings_from
@@ -49,4 +49,4 @@ def open_log(database: str, settings: BrokerSettings | None = None) -> Partition
     """Open a log on the database. `settings` defaults to the environment's. Raises like `open_storage`."""
     settings = settings or settings_from(os.environ)
     warn = logging.getLogger(__name__).warning
-    return PartitionLog(open_storage(database), now=steady_seconds, new_id=uuid4, settings=settings, warn=warn)
+    return PartitionLog(open_storage(database), now=time.monotonic, new_id=uuid4, settings=settings, warn=warn)

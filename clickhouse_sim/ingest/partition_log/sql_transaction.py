@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import json
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager
 from typing import Any
 
 from clickhouse_sim.ingest.partition_log.defaults import DEFAULT_WINDOW_SECONDS
@@ -150,81 +152,95 @@ class SqlTransaction:
         return found[0][0] if found else None
 
 
-class SqlQuestions:
-    """The statements that are a transaction of their own."""
+class SqlStorage(ABC):
+    """The part of a `LogStorage` that both databases share: the statements that are a transaction of their own."""
 
-    def __init__(self, rows: Rows) -> None:
-        self._rows = rows
+    @abstractmethod
+    def _rows(self, statement: str, parameters: Sequence[object]) -> list[tuple[Any, ...]]: ...
 
-    def make_partition(self, queue: str, partition: str) -> None:
-        self._rows("INSERT INTO queues (name) VALUES (?) ON CONFLICT DO NOTHING", (queue,))
-        self._rows(
-            "INSERT INTO log_partitions (queue, name) VALUES (?, ?) ON CONFLICT DO NOTHING", (queue, partition)
-        )
+    @abstractmethod
+    def _time(self) -> int:
+        """Return the database's clock, in microseconds."""
 
-    def partition(self, queue: str, partition: str) -> PartitionState | None:
-        found = self._rows(
-            """SELECT p.id, q.dedup_window_seconds, p.last_offset
-                FROM log_partitions p JOIN queues q ON q.name = p.queue WHERE p.queue = ? AND p.name = ?""",
-            (queue, partition),
-        )
-        return PartitionState(*found[0]) if found else None
+    @abstractmethod
+    def _begun(self) -> AbstractContextManager[object]:
+        """Return the scope of statements that write."""
 
-    def hydration(self, partition_id: int, slack_seconds: int, after: int) -> Hydration:
+    @abstractmethod
+    def _translated_errors(self) -> AbstractContextManager[None]: ...
+
+    def partition(self, queue: str, partition: str) -> PartitionState:
+        select = """SELECT p.id, q.dedup_window_seconds, p.last_offset
+            FROM log_partitions p JOIN queues q ON q.name = p.queue WHERE p.queue = ? AND p.name = ?"""
+        names = (queue, partition)
+        with self._translated_errors():
+            found = self._rows(select, names)
+            if not found:
+                with self._begun():
+                    self._rows("INSERT INTO queues (name) VALUES (?) ON CONFLICT DO NOTHING", (queue,))
+                    self._rows("INSERT INTO log_partitions (queue, name) VALUES (?, ?) ON CONFLICT DO NOTHING", names)
+                found = self._rows(select, names)
+        return PartitionState(*found[0])
+
+    def hydration(self, partition_id: int, slack_seconds: int, after: int = -1) -> Hydration:
         """One statement, and so one snapshot.
 
         The window is counted from the last write and not from now: no later probe looks back further, wherever the
         clock is set to meanwhile.
         """
-        found = self._rows(
-            """SELECT q.dedup_window_seconds, p.last_offset, t.base_offset, t.created_at, t.hashes
-                FROM log_partitions p JOIN queues q ON q.name = p.queue
-                LEFT JOIN log_txns t ON t.partition_id = p.id AND t.end_offset > ?
-                    AND t.created_at >= p.written_at - (q.dedup_window_seconds + ?) * 1000000
-                WHERE p.id = ? ORDER BY t.base_offset""",
-            (after, slack_seconds, partition_id),
-        )
-        rows = [
-            TxnsRow(base, created_at, bytes(hashes)) for *_, base, created_at, hashes in found if base is not None
-        ]
-        return Hydration(found[0][0], found[0][1], rows)
+        with self._translated_errors():
+            found = self._rows(
+                """SELECT q.dedup_window_seconds, p.last_offset, t.base_offset, t.created_at, t.hashes
+                    FROM log_partitions p JOIN queues q ON q.name = p.queue
+                    LEFT JOIN log_txns t ON t.partition_id = p.id AND t.end_offset > ?
+                        AND t.created_at >= p.written_at - (q.dedup_window_seconds + ?) * 1000000
+                    WHERE p.id = ? ORDER BY t.base_offset""",
+                (after, slack_seconds, partition_id),
+            )
+            rows = [
+                TxnsRow(base, created_at, bytes(hashes)) for *_, base, created_at, hashes in found if base is not None
+            ]
+            return Hydration(found[0][0], found[0][1], rows)
 
     def configure(self, queue: str, options: QueueOptions) -> None:
-        self._rows(
-            """INSERT INTO queues VALUES (?, ?, ?) ON CONFLICT (name) DO UPDATE SET
-                dedup_window_seconds = excluded.dedup_window_seconds,
-                retention_seconds = excluded.retention_seconds""",
-            (queue, options.dedup_window_seconds, options.retention_seconds),
-        )
+        with self._translated_errors(), self._begun():
+            self._rows(
+                """INSERT INTO queues VALUES (?, ?, ?) ON CONFLICT (name) DO UPDATE SET
+                    dedup_window_seconds = excluded.dedup_window_seconds,
+                    retention_seconds = excluded.retention_seconds""",
+                (queue, options.dedup_window_seconds, options.retention_seconds),
+            )
 
-    def partitions(self, queue: str | None, partition: str | None) -> list[int]:
+    def partitions(self, queue: str | None = None, partition: str | None = None) -> list[int]:
         wanted = {"queue": queue, "name": partition}
         given = {column: value for column, value in wanted.items() if value is not None}
         where = " AND ".join(["id >= 0", *(f"{column} = ?" for column in given)])
-        return [
-            id for (id,) in self._rows(f"SELECT id FROM log_partitions WHERE {where} ORDER BY id", [*given.values()])
-        ]
-
-    def waiting(self, queue: str, partition: str | None, group: str, now: int) -> list[int]:
-        found = self._rows(
-            """SELECT p.id FROM log_partitions p
-                LEFT JOIN log_consumers c ON c.partition_id = p.id AND c.consumer_group = ?
-                WHERE p.queue = ? AND (p.name = ? OR ?)
-                    AND p.last_offset > coalesce(c.acked_upto, -1) AND p.last_offset >= p.log_start
-                    AND (coalesce(c.leased_until, 0) <= ? OR c.leased_upto < p.log_start)
-                ORDER BY coalesce(c.leased_until, 0), p.id""",
-            (group, queue, partition or "", partition is None, now),
-        )
+        with self._translated_errors():
+            found = self._rows(f"SELECT id FROM log_partitions WHERE {where} ORDER BY id", [*given.values()])
         return [id for (id,) in found]
 
+    def waiting(self, queue: str, partition: str | None, group: str) -> list[int]:
+        with self._translated_errors():
+            found = self._rows(
+                """SELECT p.id FROM log_partitions p
+                    LEFT JOIN log_consumers c ON c.partition_id = p.id AND c.consumer_group = ?
+                    WHERE p.queue = ? AND (p.name = ? OR ?)
+                        AND p.last_offset > coalesce(c.acked_upto, -1) AND p.last_offset >= p.log_start
+                        AND (coalesce(c.leased_until, 0) <= ? OR c.leased_upto < p.log_start)
+                    ORDER BY coalesce(c.leased_until, 0), p.id""",
+                (group, queue, partition or "", partition is None, self._time()),
+            )
+            return [id for (id,) in found]
+
     def counts(self) -> StorageCounts:
-        (row,) = self._rows(
-            """SELECT (SELECT count(*) FROM queues), (SELECT count(*) FROM log_partitions),
-                (SELECT coalesce(sum(end_offset - base_offset + 1), 0) FROM log_segments),
-                (SELECT count(*) FROM log_txns)""",
-            (),
-        )
-        return StorageCounts(*map(int, row))
+        with self._translated_errors():
+            (row,) = self._rows(
+                """SELECT (SELECT count(*) FROM queues), (SELECT count(*) FROM log_partitions),
+                    (SELECT coalesce(sum(end_offset - base_offset + 1), 0) FROM log_segments),
+                    (SELECT count(*) FROM log_txns)""",
+                (),
+            )
+            return StorageCounts(*map(int, row))
 
 
 def marks(values: Sequence[object]) -> str:

@@ -6,36 +6,36 @@ A transaction begins with SQLite's write lock, which is the row lock of every pa
 from __future__ import annotations
 
 import sqlite3
+import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 from typing import Any
 
 from clickhouse_sim.ingest.format_version import version_problem
-from clickhouse_sim.ingest.partition_log.clock import wall_microseconds
 from clickhouse_sim.ingest.partition_log.errors import StorageUnavailable, StorageUnsuitable
 from clickhouse_sim.ingest.partition_log.hash_search import grouped, occurrences
 from clickhouse_sim.ingest.partition_log.identity import HASH_BYTES
-from clickhouse_sim.ingest.partition_log.messages import QueueOptions
 from clickhouse_sim.ingest.partition_log.push import push_one
-from clickhouse_sim.ingest.partition_log.sql_transaction import SqlQuestions, SqlTransaction, tables
+from clickhouse_sim.ingest.partition_log.sql_transaction import SqlStorage, SqlTransaction, tables
 from clickhouse_sim.ingest.partition_log.storage import (
-    Hydration,
     LockedPartition,
     LogTransaction,
-    PartitionState,
     PushVerdict,
-    StorageCounts,
     TxnsRow,
 )
-from clickhouse_sim.ingest.sqlite_reasons import reason
-from clickhouse_sim.ingest.write_ahead import use_write_ahead_log
+from clickhouse_sim.ingest.sqlite_files import reason, use_write_ahead_log, write_transaction
 
 FORMAT_VERSION = 1
 """Stored as `PRAGMA user_version`."""
 _APPLICATION_ID = 0x706C6F67  # "plog"
 _WAIT_SECONDS = 30.0
 """How long to wait for another process's write lock."""
+
+
+def wall_microseconds() -> int:
+    """Return Unix time in microseconds, the database clock for SQLite."""
+    return time.time_ns() // 1000
 
 
 class SqliteTransaction(SqlTransaction):
@@ -90,7 +90,7 @@ class SqliteTransaction(SqlTransaction):
         return (TxnsRow(*row) for row in found)
 
 
-class SqliteStorage:
+class SqliteStorage(SqlStorage):
     """A `LogStorage` in a file, which is made where it is missing; its folder must be there. One thread at a time.
 
     `now` is the clock in microseconds. Raises StorageUnsuitable for a file that is another program's,
@@ -105,7 +105,6 @@ class SqliteStorage:
             self._connection = sqlite3.connect(
                 self.address, timeout=_WAIT_SECONDS, isolation_level=None, check_same_thread=False
             )
-            self._questions = SqlQuestions(self._rows)
         try:
             self._prepare()
         except BaseException:
@@ -116,36 +115,6 @@ class SqliteStorage:
     def transaction(self) -> Iterator[LogTransaction]:
         with self._translated_errors(), self._begun() as connection:
             yield SqliteTransaction(connection, self._now)
-
-    def partition(self, queue: str, partition: str) -> PartitionState:
-        with self._translated_errors():
-            found = self._questions.partition(queue, partition)
-            if found is None:
-                with self._begun():
-                    self._questions.make_partition(queue, partition)
-                found = self._questions.partition(queue, partition)
-        assert found is not None
-        return found
-
-    def hydration(self, partition_id: int, slack_seconds: int, after: int = -1) -> Hydration:
-        with self._translated_errors():
-            return self._questions.hydration(partition_id, slack_seconds, after)
-
-    def configure(self, queue: str, options: QueueOptions) -> None:
-        with self._translated_errors(), self._begun():
-            self._questions.configure(queue, options)
-
-    def partitions(self, queue: str | None = None, partition: str | None = None) -> list[int]:
-        with self._translated_errors():
-            return self._questions.partitions(queue, partition)
-
-    def waiting(self, queue: str, partition: str | None, group: str) -> list[int]:
-        with self._translated_errors():
-            return self._questions.waiting(queue, partition, group, self._now())
-
-    def counts(self) -> StorageCounts:
-        with self._translated_errors():
-            return self._questions.counts()
 
     def close(self) -> None:
         """Close the file. Idempotent."""
@@ -160,6 +129,12 @@ class SqliteStorage:
 
     def _rows(self, statement: str, parameters: Sequence[object]) -> list[tuple[Any, ...]]:
         return self._open().execute(statement, parameters).fetchall()
+
+    def _time(self) -> int:
+        return self._now()
+
+    def _begun(self) -> AbstractContextManager[sqlite3.Connection]:
+        return write_transaction(self._open())
 
     def _prepare(self) -> None:
         """Create the tables of a new file, or validate an existing one."""
@@ -183,18 +158,6 @@ class SqliteStorage:
         ((version,),) = self._rows("PRAGMA user_version", ())
         if problem := version_problem(f"The partition log {self.address}", version, FORMAT_VERSION):
             raise StorageUnsuitable(problem)
-
-    @contextmanager
-    def _begun(self) -> Iterator[sqlite3.Connection]:
-        connection = self._open()
-        connection.execute("BEGIN IMMEDIATE")
-        try:
-            yield connection
-            connection.execute("COMMIT")
-        except BaseException:
-            if connection.in_transaction:  # some errors have ended it already
-                connection.execute("ROLLBACK")
-            raise
 
     @contextmanager
     def _translated_errors(self) -> Iterator[None]:

@@ -6,7 +6,8 @@ from pathlib import Path
 
 import psycopg
 
-from clickhouse_sim.ingest.partition_log.postgres_storage import SCHEMA, PostgresStorage
+from clickhouse_sim.ingest.partition_log.postgres_schema import SCHEMA
+from clickhouse_sim.ingest.partition_log.postgres_storage import PostgresStorage
 from clickhouse_sim.ingest.partition_log.sqlite_storage import SqliteStorage
 from clickhouse_sim.ingest.partition_log.storage import LogStorage
 

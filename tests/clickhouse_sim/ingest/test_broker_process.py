@@ -35,10 +35,10 @@ from clickhouse_sim.ingest.partition_log import (
     StorageUnavailable,
     StorageUnsuitable,
     open_log,
-    open_storage,
 )
 from clickhouse_sim.ingest.partition_log.client import BrokerClient
 from clickhouse_sim.ingest.partition_log.http_server import _Routes, openapi
+from clickhouse_sim.ingest.partition_log.opening import open_storage
 from clickhouse_sim.ingest.partition_log.validation import LARGEST_BATCH, LARGEST_BODY, LONGEST_SECONDS
 
 pytestmark = pytest.mark.slow

@@ -12,7 +12,8 @@ import pytest
 
 from clickhouse_sim.ingest.partition_log import PushItem, StorageUnavailable, StorageUnsuitable, open_log
 from clickhouse_sim.ingest.partition_log.identity import hash_of
-from clickhouse_sim.ingest.partition_log.postgres_storage import SCHEMA, PostgresStorage
+from clickhouse_sim.ingest.partition_log.postgres_schema import SCHEMA
+from clickhouse_sim.ingest.partition_log.postgres_storage import PostgresStorage
 
 Connect = Callable[[], "psycopg.Connection[tuple[Any, ...]]"]
 

@@ -19,13 +19,13 @@ from clickhouse_sim.ingest.partition_log import (
     QueueOptions,
     StorageUnavailable,
     open_log,
-    open_storage,
     postgres_pool,
     postgres_transaction,
 )
 from clickhouse_sim.ingest.partition_log import log as log_module
 from clickhouse_sim.ingest.partition_log.broker import Broker
 from clickhouse_sim.ingest.partition_log.client import BrokerClient
+from clickhouse_sim.ingest.partition_log.opening import open_storage
 from tests.clickhouse_sim.ingest.test_broker_process import Process
 
 pytestmark = [pytest.mark.real_time, pytest.mark.slow]

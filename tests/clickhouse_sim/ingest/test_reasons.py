@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from clickhouse_sim.ingest.json_reasons import why_no_json
 from clickhouse_sim.ingest.partition_log import BadRequest
 from clickhouse_sim.ingest.partition_log.wire import loaded
-from clickhouse_sim.ingest.sqlite_reasons import reason
+from clickhouse_sim.ingest.sqlite_files import reason
 
 
 @pytest.mark.parametrize(

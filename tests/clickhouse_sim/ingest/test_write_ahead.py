@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from clickhouse_sim.ingest.write_ahead import use_write_ahead_log
+from clickhouse_sim.ingest.sqlite_files import use_write_ahead_log
 
 
 def test_the_switch_waits_while_another_holds_the_file(tmp_path: Path) -> None:
