@@ -11,7 +11,7 @@ from clickhouse_sim.cluster.folder import write_ready
 from clickhouse_sim.daemons.ports import free_port
 from clickhouse_sim.daemons.process_log import log_to_stderr
 from coordinator.service import server
-from coordinator.service.journal import JournalDamaged, JournalInUse
+from coordinator.service.journal_files import JournalDamaged, JournalInUse
 
 
 def serve(listen: tuple[str, int], folder: Path, tick_ms: int) -> None:

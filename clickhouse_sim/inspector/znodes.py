@@ -9,7 +9,7 @@ import contextlib
 from dataclasses import dataclass
 
 from clickhouse_sim.inspector.model.entries import DecodedEntry, decode_entry
-from clickhouse_sim.inspector.sources.discovery import find_tables
+from clickhouse_sim.inspector.sources.discovery import search
 from clickhouse_sim.inspector.sources.readers import NotRecorded, Reader, concurrently
 from clickhouse_sim.inspector.sources.secrets import shown_znode, task_of
 from clickhouse_sim.inspector.sources.snapshot import NO_STAT, child_of
@@ -26,7 +26,7 @@ class Znode:
 
 async def tables(session: Reader) -> list[str]:
     """The paths of all replicated tables, sorted."""
-    return (await find_tables(session))[0]
+    return (await search(session)).tables
 
 
 async def replicas(session: Reader, table_path: str) -> list[str]:

@@ -28,7 +28,8 @@ from clickhouse_sim.simulation.world.gate import Gate
 from clickhouse_sim.simulation.world.tape import Tape
 from clickhouse_sim.sql.context import CLICKHOUSE
 from clickhouse_sim.sql.session import Session
-from clickhouse_sim.sql.statements import Question, parse_script
+from clickhouse_sim.sql.show import Question
+from clickhouse_sim.sql.statements import parse_script
 from clickhouse_sim.sql.view_select import ViewEngine
 from coordinator.core.tree import Node, Tree
 from replica.api import commands

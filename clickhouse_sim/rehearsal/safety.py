@@ -20,7 +20,8 @@ from clickhouse_sim.rehearsal.blocks import inserts_with_reused_numbers
 from clickhouse_sim.sql.mutations import KillMutations
 from clickhouse_sim.sql.optimize import Optimization
 from clickhouse_sim.sql.session import Session
-from clickhouse_sim.sql.statements import Question, Statement, parse_script
+from clickhouse_sim.sql.show import Question
+from clickhouse_sim.sql.statements import Statement, parse_script
 from replica.api import commands
 from replica.api.errors import ClickHouseError
 from replica.protocol.plurals import listed

@@ -8,11 +8,12 @@ from dataclasses import replace
 from typing import cast
 
 from clickhouse_sim.inspector.model.table import Replica
+from clickhouse_sim.inspector.znodes import children
 from clickhouse_sim.rehearsal.blocks import rows_in
 from clickhouse_sim.rehearsal.facts import Fact, Unknown
 from clickhouse_sim.rehearsal.incident import Incident
 from clickhouse_sim.rehearsal.obstacles import FailingDisk, Failures
-from clickhouse_sim.rehearsal.operations import delete_znode, set_znode
+from clickhouse_sim.rehearsal.operations import set_znode
 from clickhouse_sim.simulation.harness.client import SimulatedClient
 from clickhouse_sim.simulation.harness.cluster import SimulatedCluster
 from clickhouse_sim.simulation.harness.recording import FOLLOWED_ENTRIES, Recording
@@ -216,7 +217,7 @@ class Stage(SimulatedCluster):
         paths, states = self.incident.paths, self.states()
         marks: list[object] = [await self.session.exists(paths.log)]
         is_idle = len(states) == len(self.world.running) > 0
-        last = max(await self._children(paths.mutations), default="").encode()
+        last = max(await children(self.session, paths.mutations), default="").encode()
         for name, state in states.items():
             own = paths.replica(name)
             queue, pointer, *others = await self.session.get_many(
@@ -227,14 +228,5 @@ class Stage(SimulatedCluster):
             is_idle &= not (state.is_readonly or len(state.parts_to_check))
         return marks, is_idle
 
-    async def _children(self, path: str) -> list[str]:
-        try:
-            return await self.session.children(path)
-        except NoNode:
-            return []
-
     async def set_znode(self, path: str, value: bytes) -> None:
         await set_znode(self.session, path, value)
-
-    async def delete_znode(self, path: str) -> None:
-        await delete_znode(self.session, path)

@@ -16,7 +16,8 @@ from clickhouse_sim.simulation.scenarios.sql import Link
 from clickhouse_sim.sql.ddl.create import DerivedCreate
 from clickhouse_sim.sql.insert import InsertStatement
 from clickhouse_sim.sql.session import Session
-from clickhouse_sim.sql.statements import Question, parse_script
+from clickhouse_sim.sql.show import Question
+from clickhouse_sim.sql.statements import parse_script
 from replica.api import commands
 from replica.api.commands import BlockOutcome, Command
 from replica.api.errors import ClickHouseError

@@ -56,9 +56,13 @@ def parse_partition_action(action: Node, name: tuple[str, str], context: Context
 
 
 def alter_sync(context: Context) -> int:
-    text = context.settings.get("alter_sync", "1")
+    return sync_setting(context, "alter_sync", 1)
+
+
+def sync_setting(context: Context, setting: str, default: int) -> int:
+    text = context.settings.get(setting, str(default))
     if text not in ("0", "1", "2", "3"):
-        raise BadArguments(f"setting alter_sync must be 0, 1, 2 or 3, not {text!r}")
+        raise BadArguments(f"setting {setting} must be 0, 1, 2 or 3, not {text!r}")
     return int(text)
 
 

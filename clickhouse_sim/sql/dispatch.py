@@ -272,7 +272,7 @@ class Dispatcher:
                 with dropped_on_failure(definition, servers, new):
                     yield from _fill(definition, servers, insert.options, blocks)
             finally:
-                self._note_temporary_tables()
+                self.session.note_temporary_tables()
             return
         with replacement(definition, str(self.new_uuid()), servers, scope) as temporary:
             yield from _fill(temporary, servers, insert.options, blocks)
@@ -323,7 +323,7 @@ class Dispatcher:
     ) -> Executed | ExecutedOnCluster:
         if is_temporary(command):
             rows = self.session.temporary.execute(command)
-            self._note_temporary_tables()
+            self.session.note_temporary_tables()
             return Executed(command, rows)
         is_implied = self._implies_cluster(parsed)
         changes_catalog = parsed.context.profile.ddl_on_cluster and isinstance(command, CatalogChange)
@@ -347,9 +347,6 @@ class Dispatcher:
         if len(errors) == len(outcomes):
             raise errors[0]
         return ExecutedOnCluster(command, outcomes, [each.name for each in members if not each.address])
-
-    def _note_temporary_tables(self) -> None:
-        self.session.context = replace(self.session.context, temporary_tables=self.session.temporary.names)
 
     def _implies_cluster(self, parsed: Parsed) -> bool:
         return parsed.context.profile.ddl_on_cluster and not self.pinned

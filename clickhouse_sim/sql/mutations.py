@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from clickhouse_sim.sql import run
-from clickhouse_sim.sql.alter_partition import alter_sync, inactive_timeout
+from clickhouse_sim.sql.alter_partition import alter_sync, inactive_timeout, sync_setting
 from clickhouse_sim.sql.answer import Answer
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.query.server_functions import refuse_server_calls
@@ -15,7 +15,7 @@ from clickhouse_sim.sql.select import Query, query_of
 from clickhouse_sim.sql.servers import Replica
 from clickhouse_sim.sql.setting_rules import refuse_settings
 from replica.api.commands import KillMutation, KillPartMove, Mutate
-from replica.api.errors import BadArguments, NotImplementedInModel, SupportIsDisabled, error_with_code
+from replica.api.errors import NotImplementedInModel, SupportIsDisabled, error_with_code
 from replica.definition.expression.settings import is_function_setting
 from replica.definition.sql_engine.syntax import (
     Node,
@@ -77,7 +77,7 @@ def parse_kill(tree: Node, context: Context) -> KillMutations:
 
 def parse_mutation(actions: Sequence[Node], name: tuple[str, str], context: Context) -> Mutate:
     """Return one mutation for the actions. ClickHouse counts CLEAR as an ALTER, which only `alter_sync` waits for."""
-    sync = alter_sync(context) if all(map(is_clear, actions)) else _sync(context, "mutations_sync", 0)
+    sync = alter_sync(context) if all(map(is_clear, actions)) else sync_setting(context, "mutations_sync", 0)
     if not context.is_on("allow_non_metadata_alters", default=True):
         raise error_with_code(
             _ALTER_OF_COLUMN_IS_FORBIDDEN, "This ALTER rewrites data: set allow_non_metadata_alters = 1"
@@ -89,7 +89,7 @@ def parse_delete(tree: Node, context: Context) -> Mutate:
     """Rewrite a lightweight DELETE as InterpreterDeleteQuery.cpp does."""
     if not context.is_on("enable_lightweight_delete", default=True):
         raise SupportIsDisabled("Lightweight DELETE is disabled: set enable_lightweight_delete = 1")
-    sync = _sync(context, "lightweight_deletes_sync", 2)
+    sync = sync_setting(context, "lightweight_deletes_sync", 2)
     mutation = _mutation([_update_action(tree)], context.table_of(tree), context, sync)
     asked = {name: text for name, text in context.changed_settings.items() if name in DELETE_SETTINGS}
     return replace(mutation, settings={**mutation.settings, **asked})
@@ -100,7 +100,7 @@ def parse_update(tree: Node, context: Context) -> Mutate:
     if not context.is_on("enable_lightweight_update", default=True):
         raise SupportIsDisabled("Lightweight UPDATE is disabled: set enable_lightweight_update = 1")
     action = {**_update_action(tree), "update_assignments": tree["assignments"]}
-    return _mutation([action], context.table_of(tree), context, _sync(context, "mutations_sync", 0) or 1)
+    return _mutation([action], context.table_of(tree), context, sync_setting(context, "mutations_sync", 0) or 1)
 
 
 def _update_action(tree: Node) -> Node:
@@ -134,13 +134,6 @@ def _bind(action: Node, name: tuple[str, str], context: Context) -> None:
         if node["type"] == "Function" and node["name"] == "currentDatabase":
             node.clear()
             node.update(string_node(context.database))
-
-
-def _sync(context: Context, setting: str, default: int) -> int:
-    text = context.settings.get(setting, str(default))
-    if text not in ("0", "1", "2", "3"):
-        raise BadArguments(f"setting {setting} must be 0, 1, 2 or 3, not {text!r}")
-    return int(text)
 
 
 def check_lightweight_update(update: Mutate, context: Context, server: Replica) -> None:

@@ -9,6 +9,7 @@ from typing import Any, Protocol
 
 import pyarrow as pa
 
+from coordinator.primitives.addresses import split_address
 from replica.api.commands import BlockOutcome, Command, InsertOptions
 
 
@@ -52,12 +53,8 @@ class Member:
     native: Callable[[], str] = field(default=str, compare=False, repr=False)
 
     @property
-    def host(self) -> str:
-        return self.address.rpartition(":")[0]
-
-    @property
     def port(self) -> int:
-        return int(self.address.rpartition(":")[2] or 0)
+        return split_address(self.address).port if self.address else 0
 
 
 class Servers(Protocol):

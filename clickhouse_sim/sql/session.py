@@ -25,6 +25,9 @@ class Session:
         self.context = Context(profile.of_user.database, dict(profile.of_user.settings), profile=profile)
         self.temporary = TemporaryTables()
 
+    def note_temporary_tables(self) -> None:
+        self.context = replace(self.context, temporary_tables=self.temporary.names)
+
 
 @dataclass(frozen=True, slots=True)
 class ContextChange:

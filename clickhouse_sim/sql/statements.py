@@ -26,7 +26,6 @@ from clickhouse_sim.sql.session import ContextChange, check_inner_settings, pars
 from clickhouse_sim.sql.setting_rules import apply_statement_settings
 from clickhouse_sim.sql.show import Question, object_query_tree, parse_object_query, parse_show
 from clickhouse_sim.sql.system import parse_system
-from clickhouse_sim.sql.table_name import parse_table_name
 from clickhouse_sim.sql.table_statements import parse_attach, parse_check, parse_detach, parse_rename
 from clickhouse_sim.sql.temporary.names import TEMPORARY_DATABASE, bind_temporary
 from replica.api.commands import Command, CreateMemoryTable, DropTable
@@ -34,17 +33,6 @@ from replica.api.commands.entities import CreateEntities, DropEntities
 from replica.api.errors import BadArguments, ClickHouseError, NotImplementedInModel, SqlSyntaxError, SupportIsDisabled
 from replica.definition.sql_engine.guard import check_access
 from replica.definition.sql_engine.syntax import Node, check_nesting, children, copied, name_parts, parse, to_sql
-
-__all__ = [
-    "Parsed",
-    "Question",
-    "Statement",
-    "first_words",
-    "parse_script",
-    "parse_statement",
-    "parse_statements",
-    "parse_table_name",
-]
 
 Statement = (
     Command | DerivedCreate | InsertStatement | Question | Optimization | KillMutations | KillQueries | ContextChange

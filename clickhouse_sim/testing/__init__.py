@@ -14,8 +14,9 @@ if TYPE_CHECKING:
     from os import PathLike
 
     from clickhouse_sim.testing.cluster import ThrowawayCluster
+    from clickhouse_sim.verify.coverage import Verdict
     from clickhouse_sim.verify.options import BadOptions
-    from clickhouse_sim.verify.report import Report, Verdict
+    from clickhouse_sim.verify.report import Report
 
 __all__ = ["BadOptions", "Report", "ThrowawayCluster", "Verdict", "verify"]
 

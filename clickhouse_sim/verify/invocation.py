@@ -18,7 +18,8 @@ from clickhouse_sim.verify.reports.html_report import html_page
 from clickhouse_sim.verify.reports.junit_report import junit_xml
 from clickhouse_sim.verify.reports.secrets import without_secrets
 from clickhouse_sim.verify.reports.text_report import report_lines
-from clickhouse_sim.verify.verification import Interrupted, Progress, Watcher, verify
+from clickhouse_sim.verify.run.progress import Progress, Watcher
+from clickhouse_sim.verify.verification import Interrupted, verify
 
 _NO_OUTPUT = logging.NullHandler()
 

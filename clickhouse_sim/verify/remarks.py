@@ -18,10 +18,9 @@ from collections.abc import Collection, Iterator
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.schedule import long_delay, long_outage_attempts, long_outage_seconds
 from clickhouse_sim.verify.options import Options
-from clickhouse_sim.verify.oracle.limits import listed
 from clickhouse_sim.verify.report import Cause
 from clickhouse_sim.verify.run.search.tasks import Result
-from replica.protocol.plurals import counted
+from replica.protocol.plurals import counted, listed
 from replica.protocol.topology import Topology
 
 ASSUMPTIONS = (

@@ -11,8 +11,6 @@ from clickhouse_sim.verify.coverage import BEHIND_FINDING, NOT_RUN, Cells, Verdi
 from replica.protocol.plurals import counted
 from replica.protocol.quoting import abbreviated
 
-__all__ = ["Cause", "Difference", "Report", "Run", "Service", "Split", "StatementSummary", "Step", "Verdict"]
-
 SEVERAL = "several faults"
 EARLIER_VERSION = "0.3.0"  # in `stated` of a report that did not record it
 PROGRAM, COORDINATOR = "program", "coordinator"  # the actors of a step, besides the replicas
@@ -211,7 +209,7 @@ class Report:
 
     `inserts`, `rows`, `statements`, `refused` and `sent` describe the run without faults. `stated` names the options
     that state the right result. `assumed` and `untested` are short phrases that limit a pass, and `notes` are
-    sentences that state facts. A doubt is a gap: only earlier releases wrote `warnings`, and each prevents a pass.
+    sentences that state facts. A doubt is a gap: only chsim up to 0.7 wrote `warnings`, and each prevents a pass.
     `hint` says why runs went one at a time.
 
     An entry of `runs` can stand for several `executions` of the program, and each of those for several `starts`.

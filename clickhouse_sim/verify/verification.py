@@ -63,8 +63,6 @@ from clickhouse_sim.verify.run.shortcuts import Mode, Shortcuts
 from clickhouse_sim.verify.run.time_limit import TimeLimit
 from clickhouse_sim.verify.services import check_sources, service_gaps, services_of
 
-__all__ = ["Interrupted", "Progress", "Watcher", "runs", "verify"]
-
 _CLOCK_TICK_SECONDS = 1.0
 _NOTICEABLE_BACKOFF_SECONDS = 0.4
 _FEW_INSERTS = 3

@@ -37,6 +37,7 @@ from coordinator.clients.kazoo_handler import Handler
 from coordinator.clients.kazoo_multi import MultiFailure, MultiRecord, as_sent
 from coordinator.clients.kazoo_reads import MultiReadRecord, SharedReads
 from coordinator.core.codes import CreateFlag, client_error, ends_session
+from coordinator.primitives.addresses import join_address
 from coordinator.primitives.features import CHECK_NOT_EXISTS, FEATURE_FLAGS_PATH, announces
 from coordinator.primitives.paths import is_valid_new_path, is_valid_path
 from coordinator.primitives.shielded import shielded
@@ -112,7 +113,7 @@ class KazooCoordinator:
         """A session with the first of the server's addresses that gives one. Raises CoordinatorUnreachable."""
         host, port = server
         refusal = api.CoordinatorUnreachable(f"{host}:{port}: the name does not resolve")
-        for address in [_joined(host, port)] if self._proxy else await _resolved(host, port):
+        for address in [join_address(host, port)] if self._proxy else await _resolved(host, port):
             session = KazooSession(
                 address,
                 self._chroot,
@@ -446,8 +447,4 @@ async def _resolved(host: str, port: int) -> list[str]:
         found = await asyncio.get_running_loop().getaddrinfo(host.strip("[]"), port, type=socket.SOCK_STREAM)
     except OSError:
         return []
-    return list(dict.fromkeys(_joined(str(info[4][0]), port) for info in found))
-
-
-def _joined(host: str, port: int) -> str:
-    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+    return list(dict.fromkeys(join_address(str(info[4][0]), port) for info in found))

@@ -1,4 +1,4 @@
-"""Parse HOST:PORT."""
+"""Parse and write HOST:PORT."""
 
 from __future__ import annotations
 
@@ -16,3 +16,8 @@ def split_address(text: str) -> Address:
     if not host or not port.isdecimal() or int(port) > 65535:
         raise ValueError(f"{text!r} is not host:port, as in 127.0.0.1:2181")
     return Address(host.strip("[]"), int(port))
+
+
+def join_address(host: str, port: int) -> str:
+    """Return `host:port`, with an IPv6 host in brackets."""
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"

@@ -23,7 +23,6 @@ from coordinator.service.journal_files import (
     MARK_FILE,
     SNAPSHOT_HEADER,
     CommitMark,
-    JournalDamaged,
     JournalInUse,
     files_of,
     owner_only,
@@ -31,8 +30,6 @@ from coordinator.service.journal_files import (
 )
 from coordinator.service.journal_recovery import Recovered, recover
 from coordinator.service.log_records import encode_state, encode_transaction, record
-
-__all__ = ["Journal", "JournalDamaged", "JournalInUse", "Recovered", "recover"]
 
 _PARTIAL = ".partial"
 
@@ -53,7 +50,7 @@ class Journal:
         self._on_durable = on_durable
         self._on_failure = on_failure
         self._lock = _exclusive_lock(folder)
-        for path in (*folder.glob("log-*"), *folder.glob("snapshot-*")):  # earlier releases let anyone read them
+        for path in (*folder.glob("log-*"), *folder.glob("snapshot-*")):  # older chsim let anyone read them
             with suppress(OSError):  # another user's file, or a file system without permissions
                 path.chmod(FILE_MODE)
         self._staged: list[_Record | State] = []

@@ -22,7 +22,8 @@ from coordinator.core.watches import Notification
 from coordinator.primitives.addresses import split_address
 from coordinator.primitives.shielded import shielded
 from coordinator.service.connection import Connection
-from coordinator.service.journal import Journal, Recovered
+from coordinator.service.journal import Journal
+from coordinator.service.journal_recovery import Recovered
 from coordinator.wire import four_letter
 from coordinator.wire.four_letter import ServerStatus
 from coordinator.wire.protocol import (

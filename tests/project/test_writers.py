@@ -7,7 +7,8 @@ from pathlib import Path
 import pytest
 
 from clickhouse_sim.cli.commands.verify_config import read_config
-from clickhouse_sim.verify.report import Cause, Report, Run, Verdict
+from clickhouse_sim.verify.coverage import Verdict
+from clickhouse_sim.verify.report import Cause, Report, Run
 from clickhouse_sim.verify.reports.junit_report import junit_xml
 from scripts import verify_writers as script
 

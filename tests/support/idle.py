@@ -26,7 +26,8 @@ from replica.replication.state.replicated import TableState
 from replica.replication.state.stored_table import ServerShare
 from replica.server.engines.replicated_merge_tree import ReplicatedTable
 from replica.server.service.catalog import Catalog
-from replica.server.system_tables import Asked, scan_system_table
+from replica.server.system_tables import scan_system_table
+from replica.server.system_tables.asked import Asked
 from replica.storage.runtime.environment import Environment
 from replica.storage.telemetry.zookeeper_log import ZooKeeperLog
 from tests.support.cluster import Cluster, definition, rows

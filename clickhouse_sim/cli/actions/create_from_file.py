@@ -38,6 +38,7 @@ from clickhouse_sim.terminal.standard_streams import standard_input
 from replica.api.commands import CreateTable, DescribeDatabase, ShowCreateTable
 from replica.api.errors import ClickHouseError, IllegalColumn, IllegalTypeOfArgument, UnknownTable
 from replica.definition.expression.key import compile_key
+from replica.definition.metadata.clauses import qualified
 from replica.definition.metadata.table_structure import TableStructure
 from replica.definition.sql_engine.syntax import parse_expressions, to_sql
 from replica.protocol.quoting import backquote_if_needed
@@ -88,7 +89,7 @@ def ensure_table(
                 if not exists:
                     _create(table, client, servers)
         if warnings and not exists:  # a corrected file would otherwise be added to these rows
-            narrate(f"To load the file differently, first run DROP TABLE {_qualified(database, name)} SYNC.")
+            narrate(f"To load the file differently, first run DROP TABLE {qualified(database, name)} SYNC.")
         if exists and (order_by or partition_by):
             narrate("The table keeps its keys: --order-by and --partition-by apply only to a new table.")
         yield request
@@ -106,10 +107,6 @@ def _creation_lock(folder: Path) -> Iterator[None]:
         os.close(descriptor)
 
 
-def _qualified(database: str, name: str) -> str:
-    return f"{backquote_if_needed(database)}.{backquote_if_needed(name)}"
-
-
 def _use_existing_table(database: str, name: str, servers: Servers) -> bool:
     """Return whether the table exists, and report it if so. Raises UnknownTable if only other replicas have it."""
     present, missing = [], []
@@ -123,7 +120,7 @@ def _use_existing_table(database: str, name: str, servers: Servers) -> bool:
                 missing.append(member.name)
     if not present:
         return False
-    table = _qualified(database, name)
+    table = qualified(database, name)
     if missing:
         problem = (
             f"Table {table} exists on {present[0]}, but not on {', '.join(missing)}. To add it, run its CREATE "

@@ -47,12 +47,6 @@ class Found:
     unsearched: dict[str, str] = field(default_factory=dict)
 
 
-async def find_tables(reader: Reader, root: str = "/") -> tuple[list[str], dict[str, str]]:
-    """Return the table paths at or below `root`, and the paths that could not be searched, with the reasons."""
-    found = await search(reader, root)
-    return found.tables, found.unsearched
-
-
 async def search(reader: Reader, root: str = "/", further_roots: Collection[str] = ()) -> Found:
     """Return everything at or below the roots, in the order of the paths."""
     found = Found()

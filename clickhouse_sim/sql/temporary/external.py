@@ -5,7 +5,7 @@ from __future__ import annotations
 import io
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 
 import pyarrow as pa
 
@@ -74,11 +74,7 @@ def external_tables(tables: Sequence[ExternalTable], session: Session, settings:
                             sink.send(block)
                 except ClickHouseError as error:
                     raise type(error)(f"External table {table.name}: {error.message}") from None
-            _note_names(session)
+            session.note_temporary_tables()
             yield
     finally:
-        _note_names(session)
-
-
-def _note_names(session: Session) -> None:
-    session.context = replace(session.context, temporary_tables=session.temporary.names)
+        session.note_temporary_tables()

@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 
+from clickhouse_sim.verify.coverage import Verdict
 from clickhouse_sim.verify.history.attempts import Attempt
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.tables import Contents
@@ -32,9 +33,10 @@ from clickhouse_sim.verify.oracle.shards import (
     split_versions,
     unreplicated_shard,
 )
-from clickhouse_sim.verify.report import Cause, Verdict
+from clickhouse_sim.verify.report import Cause
 from replica.api.commands import AlterTable, DropTable, Mutate, PartitionCommand, RenameTable
 from replica.api.errors import CannotReadAllData
+from replica.protocol.plurals import listed
 
 _NAMED_ADDRESSES = 5
 _NO_SUDO = '"no new privileges" flag is set'  # in sudo's own message
@@ -93,8 +95,8 @@ def with_other_addresses(judgement: Judgement, seen: Observation, addresses: Seq
     if seen.attempts or not addresses or not (cause := judgement.reason):
         return judgement
     why = (
-        f"The program opened a connection to {_listed(addresses)} and sent no insert to verify. If that is a "
-        "ClickHouse server, it may have received the rows: check it. The program was not started again."
+        f"The program opened a connection to {listed(addresses, _NAMED_ADDRESSES)} and sent no insert to verify. "
+        "If that is a ClickHouse server, it may have received the rows: check it. The program was not started again."
     )
     if cause.kind != "no-inserts":
         why += f" {cause.explanation}"
@@ -111,16 +113,11 @@ def with_other_addresses(judgement: Judgement, seen: Observation, addresses: Seq
     return replace(judgement, reason=Cause(cause.kind, why, remedy))
 
 
-def _listed(addresses: Sequence[str]) -> str:
-    others = len(addresses) - _NAMED_ADDRESSES
-    return ", ".join(addresses[:_NAMED_ADDRESSES]) + (f" and {others} more" if others > 0 else "")
-
-
 def remembers_progress(changed_file: str, addresses: Sequence[str] = ()) -> Judgement:
     """Judge a second run that has inserted nothing. `changed_file` is one that the first wrote, if known."""
     why = "The second run without faults inserted nothing, so the first has used up the input or left a checkpoint."
     if addresses:
-        why = f"The program opened a connection to {_listed(addresses)}. {why}"
+        why = f"The program opened a connection to {listed(addresses, _NAMED_ADDRESSES)}. {why}"
     if changed_file:
         why += f" It changed {changed_file}."
     remedy = "Keep any checkpoint in $CHSIM_STATE_DIR, which is empty in each run. Use --setup to refill the input."

@@ -8,6 +8,7 @@ from clickhouse_sim.verify.history.attempts import Attempt
 from clickhouse_sim.verify.history.observation import Observation
 from replica.api.commands import DeduplicateInsert, DeduplicateInsertSelect, RowSource
 from replica.api.fault_points import Point
+from replica.protocol.plurals import listed
 
 OWN_TOKEN = (
     "Give each batch its own insert_deduplication_token, such as its source and offsets. Retries and restarts must "
@@ -38,7 +39,7 @@ def deduplication_steps(seen: Observation, attempt: Attempt) -> list[str]:
     is_allowed = not settings and (not is_unordered or bool(attempt.token))
     steps = list(_table_steps(seen, attempt, is_allowed=is_allowed))
     if settings:
-        steps.append(f"Insert with {_joined(settings)}.")
+        steps.append(f"Insert with {listed(settings, most=len(settings))}.")
     if is_unordered and not attempt.token:
         steps.append("End the SELECT with ORDER BY ALL.")
     return steps
@@ -66,7 +67,7 @@ def _settings(seen: Observation, attempt: Attempt) -> Iterator[str]:
 
 def _must_be_synchronous(seen: Observation, attempt: Attempt, *, has_older_settings: bool) -> bool:
     """Return True if no setting gives this asynchronous insert an id of its own."""
-    # Earlier releases have ids for single asynchronous inserts only in a replicated table without views.
+    # Earlier ClickHouse releases have ids for single asynchronous inserts only in a replicated table without views.
     is_direct = is_replicated(seen, attempt, attempt.table) and not (_has_views(attempt) or attempt.routes)
     if not is_direct and (has_older_settings or attempt.is_flushed_as_one):
         return True
@@ -109,8 +110,4 @@ def replicated_engine(seen: Observation) -> str:
 
 
 def _named(tables: set[str]) -> str:
-    return _joined(sorted(tables)) if len(tables) <= _NAMED_TABLES else f"{min(tables)} and the insert's other tables"
-
-
-def _joined(names: list[str]) -> str:
-    return " and ".join(filter(None, (", ".join(names[:-1]), names[-1])))
+    return listed(sorted(tables)) if len(tables) <= _NAMED_TABLES else f"{min(tables)} and the insert's other tables"

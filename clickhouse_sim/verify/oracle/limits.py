@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.schedule import parse_schedule
@@ -16,9 +16,8 @@ from clickhouse_sim.verify.plan.table import ends_deduplicated_copy
 from clickhouse_sim.verify.report import Cause
 from replica.api.commands import PartitionCommand
 from replica.api.fault_points import Point
-from replica.protocol.plurals import counted
+from replica.protocol.plurals import counted, listed
 
-_NAMED = 3
 _WAIT_FOR_ALL = (
     "Before that read, wait for earlier mutations with mutations_sync = 2, and for other writes with SYSTEM SYNC "
     "REPLICA on the server that reads. If a statement is slow, verify with less data."
@@ -189,8 +188,3 @@ def is_sequential(clean: Observation) -> bool:
     """Return True if the program waits for each statement and its rows, so that no two can share a flush."""
     is_queued = any(attempt.is_unconfirmed or attempt.is_queued for attempt in clean.attempts)
     return not (is_queued or clean.history.is_concurrent())
-
-
-def listed(names: Sequence[str]) -> str:
-    more = f" and {len(names) - _NAMED} more" if len(names) > _NAMED else ""
-    return ", ".join(names[:_NAMED]) + more

@@ -15,8 +15,9 @@ from clickhouse_sim.verify.coverage import (
     NOT_SELECTED,
     OTHER_PART,
     Cells,
+    Verdict,
 )
-from clickhouse_sim.verify.report import EARLIER_VERSION, SEVERAL, Report, Run, StatementSummary, Verdict
+from clickhouse_sim.verify.report import EARLIER_VERSION, SEVERAL, Report, Run, StatementSummary
 from clickhouse_sim.verify.reports.excerpt import short_sql, shortened
 from clickhouse_sim.verify.reports.history import MESSAGE_WIDTH, SQL_WIDTH, history_lines
 from clickhouse_sim.verify.reports.tracebacks import error_lines
@@ -190,7 +191,7 @@ def conclusion(report: Report) -> str:
     if "--assert" in report.stated:
         shown += ", and every --assert held,"
     total = sum(cells.count for cells in counted_cells)
-    runs = counted(report.executions or len(report.runs), "run")  # earlier releases did not count executions
+    runs = counted(report.executions or len(report.runs), "run")  # older chsim did not count executions
     return f"PASSED{part}: {shown} in {counted(total, 'cell')} ({runs}).{_unchecked(report)}"
 
 

@@ -10,7 +10,8 @@ import numpy as np
 import pyarrow as pa
 
 from replica.api.errors import BadArguments, TypeMismatch
-from replica.definition.expression import Expression, compile_expression
+from replica.definition.expression.compile import compile_expression
+from replica.definition.expression.compiled import Expression
 from replica.definition.sql_engine.syntax import parse_expressions, to_sql, walk
 from replica.protocol.topology import Shard
 from replica.schema import Column, TableSchema

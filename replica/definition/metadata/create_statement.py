@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from replica.api.commands import ColumnDefinition, CreateSpecialTable, CreateTable, TableDefinition
 from replica.api.errors import SqlSyntaxError
-from replica.definition.expression import Key
+from replica.definition.expression.key import Key
 from replica.definition.metadata.clauses import comment_clause, elements_text, engine_full, qualified, words
 from replica.definition.metadata.table_structure import TableStructure
 from replica.definition.sql_engine.syntax import formatted
@@ -48,7 +48,7 @@ def laid_out(query: str) -> str:
     try:
         return formatted(query, one_line=False)
     except SqlSyntaxError:
-        return query  # an earlier release stored it, whose parser accepted other dialects too
+        return query  # an older chsim stored it, whose parser accepted other dialects too
 
 
 def _key(key: Key) -> str:

@@ -12,7 +12,8 @@ from functools import lru_cache
 
 from replica.api.commands import CreateTable, MergingMode, TableDefinition
 from replica.api.errors import IncompatibleColumns, MetadataMismatch, ThereIsNoColumn
-from replica.definition.expression import Key, check_defaults, check_primary_key, compile_key
+from replica.definition.expression.defaults import check_defaults
+from replica.definition.expression.key import Key, check_primary_key, compile_key
 from replica.definition.expression.spelling import plain_spelling
 from replica.definition.metadata.clauses import constraint_text, index_text
 from replica.definition.metadata.merging import Merging

@@ -71,8 +71,8 @@ class ChildConnection:
         self._idle.set()
         return Output(data, *header["counts"])
 
-    def stream(self, sql: str, format: str, params: Mapping[str, str] | None = None) -> Generator[Output]:
-        header, data = self._begin("stream", sql, format, params)
+    def stream(self, sql: str, format: str) -> Generator[Output]:
+        header, data = self._begin("stream", sql, format, None)
         while header["more"]:
             yield Output(data, *header["counts"])
             header, data = self._exchange()

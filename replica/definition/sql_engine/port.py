@@ -52,7 +52,7 @@ class Connection(Protocol):
         """Run a statement and return all of its output."""
         ...
 
-    def stream(self, sql: str, format: str, params: Mapping[str, str] | None = None) -> Generator[Output]:
+    def stream(self, sql: str, format: str) -> Generator[Output]:
         """Run a SELECT and yield each block as a complete document of the format, with any header repeated.
 
         After an unfinished stream the connection is unusable.

@@ -18,7 +18,7 @@ from replica.api.fault_points import Point
 from replica.protocol.log_entry import INSERT_TYPES, MERGE_TYPES
 from replica.replication.keeper.session import ServerSession
 from replica.replication.log.alter_sequence import why_out_of_sequence
-from replica.replication.operations import execute
+from replica.replication.operations.execute import execute
 from replica.replication.operations.merge_parts import becomes_fetch
 from replica.replication.operations.not_done import NotDone
 from replica.replication.scheduling.merge_limits import max_bytes_to_merge, max_bytes_to_mutate
@@ -104,8 +104,8 @@ class Executor:
             merges_blocked=self._state.blockers.is_stopped(Action.MERGES),
             ttl_merges_blocked=self._state.blockers.is_stopped(Action.TTL_MERGES),
             part_bytes=self._state.store.bytes_on_disk(),
-            max_source_parts_bytes_for_merge=max_bytes_to_merge(merges.running, merges.capacity, None, settings),
-            max_source_part_bytes_for_mutation=max_bytes_to_mutate(merges.running, merges.capacity, None, settings),
+            max_source_parts_bytes_for_merge=max_bytes_to_merge(merges.running, merges.capacity, settings),
+            max_source_part_bytes_for_mutation=max_bytes_to_mutate(merges.running, merges.capacity, settings),
             max_bytes_to_merge_at_max_space_in_pool=settings.max_bytes_to_merge_at_max_space_in_pool,
             max_postpone_time_for_failed_replicated_fetches_ms=settings.max_postpone_time_for_failed_replicated_fetches_ms,
             max_postpone_time_for_failed_replicated_merges_ms=settings.max_postpone_time_for_failed_replicated_merges_ms,

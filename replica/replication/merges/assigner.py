@@ -123,7 +123,7 @@ class MergeAssigner:
             queued = self._state.queue.count(*MERGE_TYPES)
             if queued >= settings.max_replicated_merges_in_queue:
                 return Assignment.LIMITED
-            max_bytes = max_bytes_to_merge(queued, settings.max_replicated_merges_in_queue, None, settings)
+            max_bytes = max_bytes_to_merge(queued, settings.max_replicated_merges_in_queue, settings)
             with_ttl = len(self._state.queue) - self._state.queue.count(MergeType.REGULAR)
             most = min(
                 settings.max_replicated_merges_with_ttl_in_queue, settings.max_number_of_merges_with_ttl_in_pool

@@ -89,7 +89,7 @@ class PlainMerges:
         state = self._state
         if state.blockers.is_stopped(Action.MERGES):
             return None
-        max_bytes = max_bytes_to_merge(pool.running, pool.capacity, None, state.structure.settings)
+        max_bytes = max_bytes_to_merge(pool.running, pool.capacity, state.structure.settings)
         left = state.structure.settings.max_number_of_merges_with_ttl_in_pool - len(self._with_ttl)
         for merge_type, choose in background_choices(state, self._search, max_bytes, left):
             if not isinstance(found := self._chosen(choose), str):
@@ -138,7 +138,7 @@ class PlainMerges:
             pool.finish()
 
         for name in parts_to_mutate(state, self._predicate()):
-            if max_bytes_to_mutate(pool.running, pool.capacity, None, state.structure.settings) == 0:
+            if max_bytes_to_mutate(pool.running, pool.capacity, state.structure.settings) == 0:
                 return
             if (version := next_version(state, name)) and self._mutation_backoff.is_over(name, result := version[0]):
                 if not pool.try_start():

@@ -14,7 +14,7 @@ import pyarrow as pa
 
 from replica.api.commands import Mutate
 from replica.api.errors import ClickHouseError
-from replica.definition.expression import compile_expression
+from replica.definition.expression.compile import compile_expression
 from replica.definition.expression.engine_evaluator import non_deterministic_functions
 from replica.definition.metadata.table_structure import TableStructure
 from replica.definition.sql_engine.engine import connect

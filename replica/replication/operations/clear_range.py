@@ -16,7 +16,6 @@ from replica.replication.keeper.batches import delete_batches
 from replica.replication.keeper.session import ServerSession
 from replica.replication.state.replicated import TableState, insert_time_operations
 from replica.storage.parts.part_store import PartState
-from replica.storage.telemetry.part_log import PartEventType
 
 
 def refuse_undecided_parts(state: TableState, drop_range: PartName) -> None:
@@ -65,14 +64,7 @@ async def delete_inside(state: TableState, drop_range: PartName) -> None:
     What is unregistered is not to be on the disk without an entry that says why: a start would take it for a part of
     another table.
     """
-    for part in await state.store.delete_dropped(drop_range):
-        state.part_log.add(
-            PartEventType.REMOVE_PART,
-            str(part.name),
-            part.name.partition_id,
-            rows=part.rows,
-            size_in_bytes=part.bytes_on_disk,
-        )
+    await state.delete_dropped(drop_range)
 
 
 async def _delete(session: ServerSession, paths: list[str]) -> None:

@@ -5,6 +5,7 @@ ClickHouse: StorageReplicatedMergeTree.cpp, `executeLogEntry`.
 
 from __future__ import annotations
 
+from replica.api.errors import LogicalError
 from replica.protocol.log_entry import PART_PRODUCING_TYPES, EntryType
 from replica.replication.keeper.session import ServerSession
 from replica.replication.operations.alter_metadata import alter_metadata
@@ -15,7 +16,6 @@ from replica.replication.operations.get_part import get_part
 from replica.replication.operations.has_part import has_part
 from replica.replication.operations.merge_parts import merge_parts
 from replica.replication.operations.mutate_part import mutate_part
-from replica.replication.operations.refused import refusal
 from replica.replication.operations.replace_range import replace_range
 from replica.replication.scheduling.queue import QueuedEntry
 from replica.replication.state.replicated import TableState
@@ -51,5 +51,9 @@ async def execute(state: TableState, session: ServerSession, queued: QueuedEntry
         case EntryType.CLONE_PART_FROM_SHARD:
             await clone_part_from_shard(state, session, entry)
         case _:
-            raise refusal(queued)
+            # Obsolete types are parsed but not executed, as in ClickHouse. They block no other entry.
+            raise LogicalError(
+                f"Unexpected log entry type: {entry.type} ({queued.znode_name}). No server since 20.3 writes or "
+                "executes it: if the entry is not needed, remove its znode from the queue and restart the replica"
+            )
     return True

@@ -179,13 +179,7 @@ class CopiedParts:
 
     def _record_in_part_log(self, published: Sequence[StoredPart]) -> None:
         for part in published:
-            self.state.part_log.add(
-                PartEventType.NEW_PART,
-                str(part.name),
-                part.name.partition_id,
-                rows=part.rows,
-                size_in_bytes=part.bytes_on_disk,
-            )
+            self.state.log_part(PartEventType.NEW_PART, part)
 
     async def give_up(self) -> None:
         """Leave nothing of what was not committed. A cancellation waits until that is so."""

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from replica.api.errors import BadArguments, InvalidPartitionValue
 from replica.definition.metadata.partition_id import check_partition_id
-from replica.replication.state.partition_value import id_of_value
-from replica.replication.state.stored_table import StoredTable
+from replica.replication.state.stored_table import StoredTable, id_of_value
 
 
 async def meant_partition(table: StoredTable, value: str, partition_id: str) -> str | None:

@@ -30,7 +30,6 @@ from replica.replication.partition_commands.replace_local import move_local_part
 from replica.replication.state.non_replicated import PlainState
 from replica.storage.parts.part_store import StoredPart
 from replica.storage.runtime.cancellation import to_the_end
-from replica.storage.telemetry.part_log import PartEventType
 
 
 async def carry_out_plain(state: PlainState, command: PartitionCommand) -> None:
@@ -104,7 +103,7 @@ async def drop_parts(state: PlainState, chosen: Callable[[], Sequence[StoredPart
             state.store.drop(part.name)
         try:
             for part in parts:
-                await _delete(state, part)
+                await state.delete_dropped(part.name)
         finally:
             for part in parts:
                 if state.store.get(part.name) is None:
@@ -112,14 +111,3 @@ async def drop_parts(state: PlainState, chosen: Callable[[], Sequence[StoredPart
                 else:
                     state.store.take_back(part.name, state.now())
         await state.save_log()
-
-
-async def _delete(state: PlainState, part: StoredPart) -> None:
-    for gone in await state.store.delete_dropped(part.name):
-        state.part_log.add(
-            PartEventType.REMOVE_PART,
-            str(gone.name),
-            gone.name.partition_id,
-            rows=gone.rows,
-            size_in_bytes=gone.bytes_on_disk,
-        )

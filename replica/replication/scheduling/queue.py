@@ -149,10 +149,6 @@ class ReplicationQueue:
     def min_unprocessed_insert_time(self) -> int:
         return self._insert_times.min_unprocessed
 
-    @property
-    def max_processed_insert_time(self) -> int:
-        return self._insert_times.max_processed
-
     def take_insert_time_changes(self) -> InsertTimeChanges:
         """The insert times that changed since the last call, for the caller to write to the replica's znodes."""
         return self._insert_times.take_changes()

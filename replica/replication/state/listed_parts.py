@@ -11,7 +11,7 @@ from urllib.parse import parse_qsl, unquote, urlencode
 import pyarrow as pa
 
 from replica.api.errors import NoSuchDataPart
-from replica.definition.expression import compile_expression
+from replica.definition.expression.compile import compile_expression
 from replica.definition.expression.settings import Settings
 from replica.protocol.part_name import PartName
 from replica.replication.state.scan import Readable, scan_parts

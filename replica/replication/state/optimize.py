@@ -10,8 +10,7 @@ from replica.api.errors import CannotAssignOptimize, SupportIsDisabled
 from replica.definition.metadata.partition_id import check_partition_id
 from replica.protocol.log_entry import MergeType
 from replica.protocol.part_name import PartName
-from replica.replication.state.partition_value import id_of_value
-from replica.replication.state.stored_table import StoredTable
+from replica.replication.state.stored_table import StoredTable, id_of_value
 
 
 @dataclass(frozen=True, slots=True)

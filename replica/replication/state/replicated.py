@@ -89,10 +89,10 @@ class TableState(StoredTable):
         self.startup_phase: StartupPhase | None = StartupPhase.FIRST_ATTEMPT
         self._uuid_filter = PartFilter()
 
-    def check_part(self, name: PartName, delay_seconds: float = 0) -> None:
+    def check_part(self, name: PartName) -> None:
         """Schedule a check of a missing or suspect part, unless it is being dropped."""
         if self.queue.is_going_to_be_dropped(name) is None:
-            self.parts_to_check.add(name, asyncio.get_running_loop().time() + delay_seconds)
+            self.parts_to_check.add(name, asyncio.get_running_loop().time())
 
     @contextmanager
     def reading(self, *names: PartName) -> Iterator[None]:

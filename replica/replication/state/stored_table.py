@@ -11,6 +11,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field, replace
+from functools import partial
 
 from replica.api.commands import Action, CreateTable, Engine, InsertOptions
 from replica.api.errors import ClickHouseError, SupportIsDisabled
@@ -138,12 +139,17 @@ class StoredTable(ABC):
     async def delete(self, part: StoredPart) -> None:
         """Remove a part that does not count from the disk."""
         await self.store.delete(part)
+        self.log_part(PartEventType.REMOVE_PART, part)
+
+    async def delete_dropped(self, drop_range: PartName) -> None:
+        """Remove the dropped parts in the range from the disk."""
+        for part in await self.store.delete_dropped(drop_range):
+            self.log_part(PartEventType.REMOVE_PART, part)
+
+    def log_part(self, event: PartEventType, part: StoredPart) -> None:
+        """Add a row with the part's size to system.part_log."""
         self.part_log.add(
-            PartEventType.REMOVE_PART,
-            str(part.name),
-            part.name.partition_id,
-            rows=part.rows,
-            size_in_bytes=part.bytes_on_disk,
+            event, str(part.name), part.name.partition_id, rows=part.rows, size_in_bytes=part.bytes_on_disk
         )
 
     def parts_to_do(self, mutation: Mutation) -> list[PartName]:
@@ -240,3 +246,9 @@ class StoredTable(ABC):
     @abstractmethod
     def attached_part_id(self, partition_id: str, content_hash: bytes) -> str:
         """The id of a part that is attached, by its total checksum; "" where it may come any number of times."""
+
+
+async def id_of_value(table: StoredTable, value: str) -> str:
+    """Return the partition id. Raises as `PartitionKey.id_of`, which may call the SQL engine except for a number."""
+    job = partial(table.structure.partition_key.id_of, value)
+    return job() if value.isdecimal() else await table.environment.workers.run("evaluate partition", job)

@@ -39,7 +39,7 @@ from replica.replication.log.sync import sync_replica
 from replica.replication.membership.registration import add_later_znodes, create_or_join
 from replica.replication.membership.restoration import check_registered
 from replica.replication.membership.unregistration import drop_other_replica
-from replica.replication.partition_commands import carry_out
+from replica.replication.partition_commands.carry_out import carry_out
 from replica.replication.partition_commands.logged import Logged, wait_until_done
 from replica.replication.quorum.settled_parts import settled_parts
 from replica.replication.state.optimize import Optimize, asked_by

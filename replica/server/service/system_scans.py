@@ -9,7 +9,8 @@ import pyarrow as pa
 
 from replica.api.commands import Dependent
 from replica.server.service.components import Components
-from replica.server.system_tables import SYSTEM_TABLES, Asked, scan_system_table, system_table
+from replica.server.system_tables import SYSTEM_TABLES, scan_system_table, system_table
+from replica.server.system_tables.asked import Asked
 from replica.server.system_tables.partition_values import load_partition_values
 
 

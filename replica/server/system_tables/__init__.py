@@ -37,8 +37,6 @@ from replica.server.system_tables.view_refreshes import VIEW_REFRESHES
 from replica.server.system_tables.zookeeper import ZOOKEEPER
 from replica.server.system_tables.zookeeper_log import ZOOKEEPER_LOG
 
-__all__ = ["SYSTEM_TABLES", "Asked", "SystemTable", "scan_system_table", "system_table"]
-
 SYSTEM_TABLES: dict[str, SystemTable] = {
     "detached_parts": DETACHED_PARTS,
     "detached_tables": DETACHED_TABLES,

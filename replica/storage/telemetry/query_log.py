@@ -71,10 +71,10 @@ class QueryLog:
         while self._posted:
             self._record(*self._posted.popleft())
 
-    def report(self, query: ReportQuery, own: OwnQuery | None = None) -> bool:
+    def report(self, query: ReportQuery) -> bool:
         """Record a query's start, progress or end. Return whether KILL QUERY has cancelled it."""
         self.collect()
-        return self._record(query, own, self._clock.now())
+        return self._record(query, None, self._clock.now())
 
     def _record(self, query: ReportQuery, own: OwnQuery | None, now: float) -> bool:
         earlier = self._running.pop(query.query_id, None)

@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from clickhouse_sim.sql.show import ShowTables
-from clickhouse_sim.sql.statements import parse_statements, parse_table_name
+from clickhouse_sim.sql.statements import parse_statements
+from clickhouse_sim.sql.table_name import parse_table_name
 from replica.api.commands import ColumnDefinition, CreateTable, DescribeTable, Engine
 from replica.api.errors import ClickHouseError
 

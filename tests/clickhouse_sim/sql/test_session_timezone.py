@@ -7,7 +7,7 @@ import pytest
 
 from clickhouse_sim.testing import ThrowawayCluster
 from replica.api.errors import NotImplementedInModel
-from replica.definition.expression import compile_expression
+from replica.definition.expression.compile import compile_expression
 from replica.definition.expression.dates import OF_DAYS
 from replica.definition.expression.engine_evaluator import compile_in_engine
 from replica.schema import Column, TableSchema, conform, parse_type

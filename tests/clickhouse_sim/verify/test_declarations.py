@@ -16,7 +16,7 @@ def test_a_note_names_what_has_no_effect(verify):
     )
     report = json.loads(verify("--faults lost-request --position 1", "retry(EVENTS)", schema).stdout)
     assert report["rows"] == {"default.events": 6, "default.s": 1}
-    assert report["notes"] == ["These declarations have no effect: Kafka table default.radio, role r."]
+    assert report["notes"] == ["These declarations have no effect: Kafka table default.radio and role r."]
     assert report["exit_code"] == 0
 
 

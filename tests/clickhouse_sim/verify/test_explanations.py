@@ -7,6 +7,7 @@ import pyarrow as pa
 import pytest
 
 from clickhouse_sim.faults.catalog import FAULTS, Kind
+from clickhouse_sim.verify.coverage import Verdict
 from clickhouse_sim.verify.explain.findings import cause_of, renumbered
 from clickhouse_sim.verify.history.attempts import Attempt, Route
 from clickhouse_sim.verify.history.observation import Exit, Observation
@@ -16,7 +17,7 @@ from clickhouse_sim.verify.history.tables import Contents, Roles, Tables
 from clickhouse_sim.verify.oracle.comparison import differences
 from clickhouse_sim.verify.oracle.deduplication import OWN_TOKEN
 from clickhouse_sim.verify.oracle.judgement import Judgement
-from clickhouse_sim.verify.report import Difference, Verdict
+from clickhouse_sim.verify.report import Difference
 from replica.api.commands import BlockOutcome, InsertOptions, InsertStatus, PartOutcome, ViewOutcome
 from replica.api.fault_points import Point
 from replica.protocol.topology import Topology

@@ -8,12 +8,13 @@ from dataclasses import replace
 import pytest
 
 from clickhouse_sim.faults.catalog import Kind
+from clickhouse_sim.verify.coverage import Verdict
 from clickhouse_sim.verify.explain.findings import cause_of
 from clickhouse_sim.verify.history.facts import Facts
 from clickhouse_sim.verify.history.schedule import Conditions
 from clickhouse_sim.verify.history.tables import Contents, Roles, Tables
 from clickhouse_sim.verify.oracle.judgement import Judgement
-from clickhouse_sim.verify.report import Difference, Verdict
+from clickhouse_sim.verify.report import Difference
 from clickhouse_sim.verify.run.search.triggers import clock
 from replica.api.commands import CreateView
 from replica.api.fault_points import Point

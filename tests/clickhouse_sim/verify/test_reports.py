@@ -6,9 +6,9 @@ from xml.etree import ElementTree
 
 import pytest
 
-from clickhouse_sim.verify.coverage import Cells
+from clickhouse_sim.verify.coverage import Cells, Verdict
 from clickhouse_sim.verify.invocation import report_text
-from clickhouse_sim.verify.report import Cause, Report, RequestSummary, Run, StatementSummary, Step, Verdict
+from clickhouse_sim.verify.report import Cause, Report, RequestSummary, Run, StatementSummary, Step
 from clickhouse_sim.verify.reports.history import history_lines
 from clickhouse_sim.verify.reports.html_report import html_page
 from clickhouse_sim.verify.reports.junit_report import junit_xml

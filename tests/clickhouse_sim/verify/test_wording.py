@@ -11,6 +11,7 @@ import pytest
 
 from clickhouse_sim.faults.catalog import FAULTS, Kind
 from clickhouse_sim.verify.backends.description import facts_of
+from clickhouse_sim.verify.coverage import Verdict
 from clickhouse_sim.verify.explain import remedies
 from clickhouse_sim.verify.explain.fault_causes import other_result
 from clickhouse_sim.verify.explain.findings import cause_of
@@ -23,7 +24,7 @@ from clickhouse_sim.verify.history.tables import Contents, Roles, Tables
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.oracle.deduplication import OWN_TOKEN, TOKEN_AFTER_DELETE
 from clickhouse_sim.verify.oracle.judgement import Judgement
-from clickhouse_sim.verify.report import Difference, Verdict
+from clickhouse_sim.verify.report import Difference
 from clickhouse_sim.verify.reports.text_report import report_lines
 from clickhouse_sim.verify.run.confirmation import confirming_servers
 from replica.api.commands import (

@@ -263,7 +263,7 @@ def limits_of(state: ReplicaState) -> Limits:
         fetches_blocked=state.moment.is_stopped("FETCHES", server, table),
         merges_blocked=state.moment.is_stopped("MERGES", server, table),
         part_bytes={PartName.parse(name): size for name, size in sizes.items()},
-        max_source_parts_bytes_for_merge=max_bytes_to_merge(ANY_BUSY, POOL_SIZE + ANY_BUSY, None, settings),
+        max_source_parts_bytes_for_merge=max_bytes_to_merge(ANY_BUSY, POOL_SIZE + ANY_BUSY, settings),
         max_bytes_to_merge_at_max_space_in_pool=settings.max_bytes_to_merge_at_max_space_in_pool,
         max_fetches=FETCH_LIMIT if state.history.scenario == "10-fetches-limited" else 16,
         fetches_executing=sum(row["is_currently_executing"] for row in state.moment.queue_rows(server, table)),

@@ -18,8 +18,9 @@ from coordinator.core.processor import Processor, SessionClosed, SessionOpened, 
 from coordinator.core.tree import AclSet, DataSet, NodeCreated, NodeDeleted, Tree
 from coordinator.primitives.acl import OPEN_TO_ALL, READ_ONLY_TO_ALL
 from coordinator.service import journal as journal_module
-from coordinator.service.journal import Journal, JournalDamaged, JournalInUse, Recovered, recover
-from coordinator.service.journal_files import MARK_FILE, CommitMark
+from coordinator.service.journal import Journal
+from coordinator.service.journal_files import MARK_FILE, CommitMark, JournalDamaged, JournalInUse
+from coordinator.service.journal_recovery import Recovered, recover
 from coordinator.service.log_records import decode_transaction, encode_transaction
 from coordinator.service.server import CoordinatorServer
 from tests.coordinator.service.manual_clock import ManualClockServer

@@ -12,8 +12,9 @@ import pytest
 
 from coordinator.core.processor import State, Transaction
 from coordinator.core.tree import DataSet, Tree
-from coordinator.service.journal import Journal, JournalDamaged, recover
-from coordinator.service.journal_files import MARK_FILE, CommitMark, files_of
+from coordinator.service.journal import Journal
+from coordinator.service.journal_files import MARK_FILE, CommitMark, JournalDamaged, files_of
+from coordinator.service.journal_recovery import recover
 from coordinator.service.server import CoordinatorServer
 from tests.coordinator.service.test_journal import TRANSACTIONS, log_file, wait_for, written
 from tests.support.raw_client import RawClient, create, set_data

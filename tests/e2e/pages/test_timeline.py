@@ -11,7 +11,8 @@ from clickhouse_sim.simulation.reports.story import story_page
 from clickhouse_sim.simulation.scenarios.play import play_scenario
 from clickhouse_sim.simulation.scenarios.scenario import Scenario
 from clickhouse_sim.simulation.world.tape import Tape
-from clickhouse_sim.verify.report import Cause, Report, Run, Step, Verdict
+from clickhouse_sim.verify.coverage import Verdict
+from clickhouse_sim.verify.report import Cause, Report, Run, Step
 from clickhouse_sim.verify.reports.html_report import html_page
 from tests.support.chsim import Chsim
 

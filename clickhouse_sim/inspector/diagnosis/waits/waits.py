@@ -78,8 +78,8 @@ class Waits:
                 others = self._other_causes(replica, entry, entry.entry)
                 self._causes[replica, entry.znode] = cause.together_with(others)
 
-    def is_overdue(self, time: float, patience: float = 1) -> bool:
-        return self.table.age(time) >= self.stuck_after * patience
+    def is_overdue(self, time: float) -> bool:
+        return self.table.age(time) >= self.stuck_after
 
     def cause(self, replica: Replica, entry: DecodedEntry) -> Cause:
         """Return the first obstacle. Its `others` would remain after its remedy."""

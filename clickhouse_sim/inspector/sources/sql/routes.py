@@ -22,6 +22,7 @@ from clickhouse_sim.inspector.sources.sql.queries import (
     QueryFailed,
     Settings,
 )
+from coordinator.primitives.addresses import join_address
 from replica.protocol.quoting import string_literal
 
 # The config.xml of releases before 23 has these examples, with members that do not exist.
@@ -52,7 +53,7 @@ class _Member(NamedTuple):
 
     @property
     def address(self) -> str:
-        return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+        return join_address(self.host, self.port)
 
 
 @dataclass(frozen=True, slots=True)
@@ -195,7 +196,7 @@ class _Search:
                 self._is_old_release = True
                 self._add_one_by_one(members)
             else:
-                own = self._local.intersection(members)  # old releases take all ports of their machine for local
+                own = self._local.intersection(members)  # old ClickHouse takes all ports of its machine for local
                 for member in set(members) - own if len(own) == 1 else members:
                     self._fail(member, error)
 
@@ -227,7 +228,7 @@ class _Search:
             self._routes.append(route)
 
     def _add_one_by_one(self, members: list[_Member]) -> None:
-        """Old releases have only remote(), which connects as the user `default` without a password."""
+        """Old ClickHouse releases have only remote(), which connects as the user `default` without a password."""
         for member in members:
             if member in self._reached or member in self._errors:
                 continue

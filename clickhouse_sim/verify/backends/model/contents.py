@@ -26,7 +26,7 @@ from clickhouse_sim.verify.backends.model.shards import (
 from clickhouse_sim.verify.backends.rows import read_rows, rows_in, types_of
 from clickhouse_sim.verify.history.tables import Contents, Roles, Rows, Tables
 from replica.api.commands import DECLARED_ENGINES, CreateSpecialTable
-from replica.definition.expression import compile_expression
+from replica.definition.expression.compile import compile_expression
 from replica.definition.expression.key import Key
 from replica.definition.metadata.table_structure import TableStructure
 from replica.definition.sql_engine.engine import connect

@@ -10,13 +10,12 @@ import hashlib
 import re
 from typing import Any
 
-import pyarrow as pa
-
 from clickhouse_sim.sql.query.sources import ClusterSource
 from clickhouse_sim.sql.query.usage import mentioned_names, needed_columns, takes_all_columns
 from clickhouse_sim.sql.references import references
 from clickhouse_sim.testing.cluster import ThrowawayCluster
 from replica.api.errors import ClickHouseError
+from replica.definition.sql_engine.rows import arrow_stream
 from replica.definition.sql_engine.syntax import parse, walk
 from replica.schema import TableSchema
 from replica.schema.virtual_columns import with_part
@@ -64,14 +63,7 @@ def _digest(source: ClusterSource, sql: str) -> bytes:
             columns = TableSchema(tuple(column for column in stored.columns if column.name in needed))
             rows = source.scan(reference.name, with_part(stored) if reads_all else columns, (), None)
             digest.update(repr((engine, [(each.name, each.type.text) for each in stored.columns])).encode())
-            digest.update(_serialized(rows))
+            digest.update(arrow_stream(rows.combine_chunks()))
     except ClickHouseError:  # the query itself reports it
         return b""
     return digest.digest()
-
-
-def _serialized(rows: pa.Table) -> bytes:
-    sink = pa.BufferOutputStream()
-    with pa.ipc.new_stream(sink, rows.schema) as writer:
-        writer.write_table(rows.combine_chunks())
-    return bytes(sink.getvalue())

@@ -8,9 +8,8 @@ from collections.abc import Iterator, Mapping
 from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.verify.backends.server.catalog import STREAM_ENGINES
 from clickhouse_sim.verify.backends.server.trial import Trial
-from clickhouse_sim.verify.oracle.limits import listed
 from clickhouse_sim.verify.report import Cause
-from replica.protocol.plurals import counted
+from replica.protocol.plurals import counted, listed
 
 _GAP = "outside-proxy"
 _USE_PROXY = "Let every connection of the program use CLICKHOUSE_URL or CLICKHOUSE_NATIVE_PORT."

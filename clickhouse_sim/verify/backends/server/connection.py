@@ -18,6 +18,7 @@ from urllib.parse import parse_qsl, unquote
 from clickhouse_sim.access.redaction import redacted
 from clickhouse_sim.client.http import HttpClient, split_url
 from clickhouse_sim.verify.options import BadOptions
+from coordinator.primitives.addresses import join_address
 from replica.api.errors import ClickHouseError, NetworkError, error_class
 from replica.definition.sql_engine.engine import connect
 from replica.protocol.quoting import abbreviated, string_literal, unescape
@@ -79,7 +80,7 @@ class Server(HttpClient):
 
     @property
     def authority(self) -> str:
-        return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+        return join_address(self.host, self.port)
 
     @property
     def url(self) -> str:
@@ -133,7 +134,7 @@ class Server(HttpClient):
         return {row[0]: row[1] for row in self.rows(sql)}
 
     def children(self, path: str) -> list[str]:
-        """List a znode that exists. Old releases fail for a missing one."""
+        """List a znode that exists. Old ClickHouse releases fail for a missing one."""
         return self.column(f"SELECT name FROM system.zookeeper WHERE path = {string_literal(path)}")
 
 

@@ -28,9 +28,9 @@ from replica.api.errors import (
     UnknownFunction,
     UnknownIdentifier,
 )
-from replica.definition.expression import Expression, compile_expression
 from replica.definition.expression.arrow_evaluator import compile_node
-from replica.definition.expression.compiled import Modulo
+from replica.definition.expression.compile import compile_expression
+from replica.definition.expression.compiled import Expression, Modulo
 from replica.definition.expression.nodes import Call, Literal, Name, Node, Parentheses
 from replica.definition.expression.syntax import parse, to_text
 from replica.schema import Column, DataType, TableSchema, conform, parse_type

@@ -14,7 +14,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from replica.api.errors import BadArguments, ClickHouseError, IllegalColumn
-from replica.definition.expression import compile_partition_key
+from replica.definition.expression.key import compile_partition_key
 from replica.definition.metadata.partition import PartitionKey
 from replica.definition.metadata.partition_id import check_partition_id, partition_id
 from replica.schema import Column, DataType, TableSchema, conform, parse_type

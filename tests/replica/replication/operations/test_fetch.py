@@ -23,8 +23,8 @@ from replica.protocol.log_entry import EntryType, LogEntry
 from replica.protocol.part_name import PartName
 from replica.protocol.znodes import Host
 from replica.replication.background.uncertain_parts import settle_uncertain_parts
-from replica.replication.operations import execute
 from replica.replication.operations.commit_part import commit_part
+from replica.replication.operations.execute import execute
 from replica.replication.operations.not_done import NotDone
 from replica.replication.scheduling.queue import QueuedEntry
 from replica.storage.parts.part_files import PartImage

@@ -8,8 +8,8 @@ GIB = 1 << 30
 DEFAULT = MergeTreeSettings()
 
 
-def to_merge(busy: int, capacity: int = 32, disk: int | None = None, **settings: int) -> int:
-    return max_bytes_to_merge(busy, capacity, disk, MergeTreeSettings(**settings))
+def to_merge(busy: int, capacity: int = 32, **settings: int) -> int:
+    return max_bytes_to_merge(busy, capacity, MergeTreeSettings(**settings))
 
 
 def test_with_slots_free_any_merge_may_begin() -> None:
@@ -45,18 +45,11 @@ def test_settings_of_the_limits() -> None:
     assert lowered == to_merge(28)  # half the way, either way
 
 
-def test_a_merge_takes_half_of_the_free_space() -> None:
-    assert to_merge(0, disk=10 * GIB + 1) == 5 * GIB
-    assert to_merge(32, disk=10 * GIB) == MIB
-    assert to_merge(0, disk=0) == 0
-
-
 def test_mutations() -> None:
-    def to_mutate(busy: int, disk: int | None = None, **settings: int) -> int | None:
-        return max_bytes_to_mutate(busy, 32, disk, MergeTreeSettings(**settings))
+    def to_mutate(busy: int, **settings: int) -> int | None:
+        return max_bytes_to_mutate(busy, 32, MergeTreeSettings(**settings))
 
     assert [to_mutate(busy) for busy in (0, 12, 13, 32)] == [None, None, 0, 0]
-    assert to_mutate(0, 1100) == 1000
     assert [to_mutate(busy, max_number_of_mutations_for_replica=3) for busy in (2, 3)] == [None, 0]
-    assert max_bytes_to_mutate(1, 4, None, DEFAULT) is None
-    assert max_bytes_to_mutate(2, 4, None, DEFAULT) == 0
+    assert max_bytes_to_mutate(1, 4, DEFAULT) is None
+    assert max_bytes_to_mutate(2, 4, DEFAULT) == 0

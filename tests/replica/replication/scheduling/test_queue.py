@@ -363,7 +363,7 @@ def test_insert_times_follow_fetches_and_attaches_only() -> None:
     changes = queue.take_insert_time_changes()
     assert (changes.min_unprocessed, changes.max_processed) == (50, 30)
     queue.remove(nth(queue, 0))
-    assert (queue.min_unprocessed_insert_time, queue.max_processed_insert_time) == (0, 50)
+    assert (queue.min_unprocessed_insert_time, queue.take_insert_time_changes().max_processed) == (0, 50)
 
 
 def test_siblings_before_the_merge_move_to_the_tail() -> None:

@@ -22,6 +22,7 @@ from clickhouse_sim.verify.backends.server.ownership.ledger import PREFIX, Ledge
 from clickhouse_sim.verify.backends.server.ownership.replication import is_in_use
 from clickhouse_sim.verify.options import BadOptions, Options, without_password
 from replica.api.errors import AccessDenied, ClickHouseError, NetworkError, SqlSyntaxError
+from replica.protocol.plurals import listed
 from replica.protocol.quoting import backquote
 
 WRONG_ACCOUNT = ("UNKNOWN_USER", "WRONG_PASSWORD", "REQUIRED_PASSWORD", "AUTHENTICATION_FAILED")
@@ -112,7 +113,7 @@ def _ledgers(options: Options) -> list[Ledger]:
 
 
 def _check_grants(ledger: Ledger, database: str) -> None:
-    """Since 24.11, this can be asked without creating anything. `_rehearse` covers earlier releases."""
+    """Since 24.11, this can be asked without creating anything. `_rehearse` covers earlier ClickHouse releases."""
     own, used = backquote(ledger.table.database), backquote(database or ledger.server.database)
     grants = [f"{name} ON {own}.*" for name in (*_GRANTS, *_DATABASE_GRANTS)]
     grants += [f"{name} ON {used}.*" for name in (*_GRANTS, *(_DATABASE_GRANTS if database else ()))]
@@ -157,9 +158,8 @@ def _check_unused(ledger: Ledger, database: str) -> None:
         return
     where = f"database IN {literals(databases.difference(CATALOGS))} AND NOT is_temporary"
     if tables := sorted(map(".".join, server.rows(f"SELECT database, name FROM system.tables WHERE {where}"))):
-        more = f" and {len(tables) - _NAMED_TABLES:,} more" if len(tables) > _NAMED_TABLES else ""
         raise BadOptions(
-            f"{server.url} has tables: {', '.join(tables[:_NAMED_TABLES])}{more}. Use an empty server, or add "
+            f"{server.url} has tables: {listed(tables, _NAMED_TABLES)}. Use an empty server, or add "
             "--database NAME to keep the program within a new database"
         )
 
