@@ -28,7 +28,7 @@ from clickhouse_sim.cluster.config_files import (
 _OF_USERS = ("profiles", "users", "quotas", "roles")
 _OF_IDENTITY = ("macros", "interserver_http_host", "display_name", "include_from", "listen_host", "tcp_port")
 _SUGGESTS_SERVER = re.compile(r"(?i)shard|replica|host|node|server")
-_DEFAULT_INCLUDES = "metrika.xml"  # older releases read it from /etc without an include_from
+_DEFAULT_INCLUDES = "metrika.xml"  # older ClickHouse releases read it from /etc without an include_from
 
 
 @dataclass(frozen=True, slots=True)

@@ -317,7 +317,7 @@ def _made(entry: LogEntry) -> list[PartName]:
 
 
 def _followers(table: Table) -> set[str]:
-    """Return the replicas that may not lead. Old releases elect one leader, and the others forward statements."""
+    """Return the replicas that may not lead. Old ClickHouse elects one leader, and the others forward statements."""
     election = table.node("leader_election")
     if election.gap or any(table.node(f"leader_election/{name}").stat.ephemeral_owner for name in election.children):
         return set()

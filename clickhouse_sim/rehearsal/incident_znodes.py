@@ -105,7 +105,7 @@ class ZnodeTranslation:
                 pending += (child_of(path, name) for name in node.children)
 
     def _add_optional(self, znodes: dict[str, Node]) -> None:
-        """Add the znodes that an old release lacks, and that a current one creates when it starts."""
+        """Add the znodes that an old ClickHouse release lacks, and that a current one creates when it starts."""
         for replica, version in self.versions.items():
             contents = ReplicaContents(self.structure.metadata_text, self.structure.columns_text, version, False, "")
             for request in table_creation(self.paths, self.paths.replica(replica), contents):

@@ -110,7 +110,7 @@ class Intervention:
                 if holder := self._stage.lock_holders.pop(self._replicas[name].session, None):
                     await holder.close()
             case Action.SET_ZNODE if found := _PART_ZNODE.fullmatch(step.target):
-                # Old releases need children of the znode, and may use the month syntax. The model takes neither.
+                # Old ClickHouse needs children of the znode, and may use the month syntax. The model takes neither.
                 await self._stage.set_znode(f"{found[1]}/{decode_part(found[2])}", b"")
             case Action.REPAIR:
                 self._failures.lift(lambda each: each.replica == name and each.kind == step.target)

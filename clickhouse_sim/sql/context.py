@@ -105,7 +105,7 @@ class Context:
     def changed_settings(self) -> dict[str, str]:
         """The defaults of the release that applies, overridden by the explicit settings.
 
-        `compatibility` can select an earlier release than the profile's, but not a later one.
+        `compatibility` can select an earlier ClickHouse release than the profile's, but not a later one.
         """
         versions = [each for each in (self.settings.get("compatibility"), self.profile.release) if each]
         if not versions:

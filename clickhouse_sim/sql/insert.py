@@ -144,7 +144,7 @@ def options_in(context: Context) -> InsertOptions:
 
 
 def _refuse_async_view_deduplication(options: InsertOptions, context: Context) -> None:
-    """Earlier releases have this check (executeQuery.cpp). `compatibility` does not restore it in the current one."""
+    """Old ClickHouse has this check (executeQuery.cpp). `compatibility` does not restore it in a current one."""
     if (
         context.profile.release
         and options.async_insert

@@ -49,7 +49,7 @@ def _is_plain(text: str) -> bool:
 def expanded(text: str, values: Mapping[str, str], *, is_stored: bool = False) -> str:
     """Return the text with every macro expanded. Raises NoElementsInConfig for one without a value (Macros.cpp).
 
-    A stored path may have a name with a hyphen in braces, which earlier releases took literally.
+    A stored path may have a name with a hyphen in braces, which older chsim took literally.
     """
     for name in _MACRO.findall(text):
         if name not in values and not (is_stored and "-" in name):

@@ -100,7 +100,7 @@ class DdlLog:
 
 @dataclass(slots=True)
 class DdlQueue(DdlLog):
-    """Hosts are named host:port. `connected` says whether each has a session; older releases do not record it."""
+    """Hosts are named host:port. `connected` says whether each has a session; old ClickHouse omits it."""
 
     connected: dict[str, bool] = field(default_factory=dict)
 
@@ -248,7 +248,7 @@ def decode_databases(snapshot: Snapshot) -> list[Database]:
 
 
 def _stored_tables(snapshot: Snapshot, root: str) -> set[str] | None:
-    """Snapshots of earlier releases lack the names. There are none while the log is at its first, empty entry."""
+    """Snapshots of older chsim lack the names. There are none while the log is at its first, empty entry."""
     metadata = snapshot.node(f"{root}/metadata") or Node()
     if not metadata.gap:
         return set(map(unquote, metadata.children))

@@ -161,6 +161,6 @@ def _quorum(path: str, node: Node) -> Quorum:
 
 def _lock(path: str, node: Node) -> Lock | None:
     if not (node.stat.ephemeral_owner or node.data):
-        return None  # old releases leave an empty persistent znode for each abandoned number
+        return None  # old ClickHouse releases leave an empty persistent znode for each abandoned number
     partition = name_of(parent_of(path))
     return Lock(path, partition, sequence_number(path), node.stat.ephemeral_owner, node.stat.ctime / 1000)

@@ -157,7 +157,7 @@ class Layout:
         return self._answers[one, other]
 
     def _own(self, place: Place) -> dict[str, set[tuple[int, str, int]]]:
-        """Old releases set is_local for every port of their machine."""
+        """Old ClickHouse releases set is_local for every port of their machine."""
         members = defaultdict(set)
         for row in self._local[place[0]]:
             members[row["cluster"]].add(_member(row))

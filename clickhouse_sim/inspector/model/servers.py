@@ -130,7 +130,7 @@ def _set_parts_on_disk(replica: Replica, report: ServerReport) -> None:
 
 
 def without_definition(replica: Replica, report: ServerReport) -> Absence | None:
-    """Old releases do not list their detached tables, so there the two cases look the same."""
+    """Old ClickHouse releases do not list their detached tables, so there the two cases look the same."""
     if not replica.is_detached or "detached_tables" not in report.rows:
         return None
     rows = (*report.rows["detached_tables"], *report.rows["replicas"])

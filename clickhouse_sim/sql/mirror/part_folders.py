@@ -30,7 +30,7 @@ _numbers = count(1)
 
 
 class DefinitionRefused(Exception):
-    """The engine cannot hold a table as it is defined. Release 0.1.0 accepted some that ClickHouse does not."""
+    """The engine cannot hold a table as it is defined. chsim 0.1.0 accepted some that ClickHouse does not."""
 
     def __init__(self, table: Mirrored) -> None:
         self.definition = table.definition

@@ -71,7 +71,7 @@ class Attempt:
     origins: Sequence[Attempt] = ()
     delivered: list[Attempt] = field(default_factory=list)
     flushed_with: tuple[int, ...] = ()  # the numbers of all inserts in its asynchronous batch
-    is_flushed_as_one: bool = False  # an earlier release has one id for that whole batch
+    is_flushed_as_one: bool = False  # an earlier ClickHouse release has one id for that whole batch
     is_queued: bool = False  # some rows entered a send queue
     random_key: str = ""  # a Distributed table that chose among several shards by chance
     changed_key: str = ""  # one whose sharding key has other values than in the insert that this one repeats

@@ -46,7 +46,7 @@ async def move_part_to_shard(state: TableState, command: MovePartToShard) -> Non
     if destination == state.znodes.table:
         raise BadArguments("Source and destination are the same: give the ZooKeeper path of the other shard's table")
     name = PartName.parse(command.part)
-    # A replica that imitates an older release could not write the move's log entries.
+    # A replica that imitates an older ClickHouse release could not write the move's log entries.
     entry_bytes(LogEntry(EntryType.SYNC_PINNED_PART_UUIDS, 0, log_entry_id=command.path), state.structure.settings)
     for _ in range(TRIES):
         session = state.writable_session()

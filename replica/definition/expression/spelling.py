@@ -1,6 +1,6 @@
 """Compare expression texts regardless of redundant parentheses and operator notation.
 
-Release 0.1.0 stored `ORDER BY (a)` as `(a)` and `mod(a, 2)` as `a % 2`. The SQL engine's syntax tree gives `a` and
+chsim 0.1.0 stored `ORDER BY (a)` as `(a)` and `mod(a, 2)` as `a % 2`. The SQL engine's syntax tree gives `a` and
 `modulo(a, 2)`. Tables of either spelling have the same structure.
 """
 

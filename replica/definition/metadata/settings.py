@@ -75,7 +75,7 @@ _OF_DEFINITION = re.compile(
     r"(?!remote_fs|vertical_merge|the_endpoint|row_mask|max_bytes_limit|reduce_blocking)\w+|\w+_mode"
     r"|index_granularity\w*|min_\w+_for_wide_part|storage_policy|default_compression_codec"
 )
-# Earlier releases stored these in any spelling that ClickHouse accepts, such as '10M', and their tables must open.
+# Older chsim stored these in any spelling that ClickHouse accepts, such as '10M', and its tables must open.
 _FORMERLY_STORED = (
     "max_replicated_fetches_network_bandwidth",
     "max_replicated_sends_network_bandwidth",

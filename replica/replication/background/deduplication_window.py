@@ -2,7 +2,7 @@
 
 ClickHouse: ReplicatedMergeTreeCleanupThread.cpp, `clearOldBlocks`. The window is enforced only during cleanup; until
 then, surplus ids still deduplicate. Each generation of ids has its own directory. All are cleaned, because other
-replicas or an earlier release may have written there.
+replicas or an older ClickHouse may have written there.
 """
 
 from __future__ import annotations

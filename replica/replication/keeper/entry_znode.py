@@ -1,6 +1,6 @@
 """Log entries out of znodes and into them, as far as this replica knows their format version.
 
-The table setting `max_log_entry_format_version` lets a replica be an older release: it writes nothing newer, and
+The table setting `max_log_entry_format_version` lets a replica be an older ClickHouse: it writes nothing newer, and
 whatever it reads that is newer is to it what a version 8 is to all of them.
 """
 

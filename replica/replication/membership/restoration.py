@@ -161,7 +161,7 @@ async def _waiting_parts(state: TableState) -> list[PartName]:
 async def _attach(state: TableState, session: ServerSession, name: PartName) -> None:
     """Commit a copy of the part, then remove it from `detached/`."""
     environment, path, table = state.environment, _waiting_path(state, name), state.znodes.table
-    earlier_record = table.deduplication_hash(f"{name.partition_id}_restored_{name}")  # of releases up to 0.6.0
+    earlier_record = table.deduplication_hash(f"{name.partition_id}_restored_{name}")  # of chsim up to 0.6.0
     if any(await session.get_many([f"{table.restored_parts}/{name}", earlier_record])):
         await environment.disk.remove(path)
         return

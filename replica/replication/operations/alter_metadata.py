@@ -41,7 +41,7 @@ async def clone_metadata(state: TableState, session: ServerSession, source: Repl
                 and (await session.get(state.znodes.table.metadata))[1].version
             ):
                 raise  # the source was dropped, and its ALTERs must come from another replica
-            return  # replicas of old releases have no such znode
+            return  # replicas of old ClickHouse releases have no such znode
         if not (int(version) or stat.version or state.definition.metadata_version):
             return  # neither replica was ever altered
         latest = (await session.get(state.znodes.table.metadata))[1].version

@@ -104,7 +104,7 @@ class Writes:
     def flushes_as_one(self, name: Name, options: InsertOptions) -> bool:
         """Return True if the release makes a flush one ordinary insert, with the token of the first one in it.
 
-        In earlier releases, only ReplicatedMergeTreeSinkWithAsyncDeduplicate has an id for each insert
+        In earlier ClickHouse releases, only ReplicatedMergeTreeSinkWithAsyncDeduplicate has an id for each insert
         (StorageReplicatedMergeTree.cpp, `write`).
         """
         if self._release == CURRENT:

@@ -8,7 +8,7 @@
     <table>.detached  marks a table that is detached permanently
     <table>.new.json  the replacement of a table; it takes effect once `<table>.json` is gone
 
-Dots in names are escaped. Older releases read every `.json` file, so they refuse what they do not understand.
+Dots in names are escaped. An older chsim reads every `.json` file, so it refuses what it does not understand.
 """
 
 from __future__ import annotations
@@ -182,7 +182,7 @@ class Catalog:
 
 
 def _check_case(folder: str, definition: Entry) -> None:
-    """On a file system that ignores case, earlier releases stored database `d` in the folders of a dropped `D`."""
+    """On a file system that ignores case, older chsim stored database `d` in the folders of a dropped `D`."""
     own = escape_for_file_name(definition.database)
     if own != folder and own.lower() == folder.lower():
         raise CorruptedData(

@@ -121,7 +121,7 @@ class TableLifecycle:
         instance = await self._compile(definition)
         if isinstance(instance, Table):
             for column in instance.state.structure.schema.columns:
-                check_depth(column.type)  # not on loading, because earlier releases accepted such types
+                check_depth(column.type)  # not on loading, because older chsim accepted such types
         if isinstance(instance, ReplicatedTable):
             old = self._tables.get((definition.database, definition.table))
             if isinstance(old, ReplicatedTable) and old.state.znodes.root == instance.state.znodes.root:

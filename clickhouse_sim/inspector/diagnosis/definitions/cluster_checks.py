@@ -46,7 +46,7 @@ def cluster_problems(
                 f"internal_replication is off {place}, but {hosts} replicate {local}. Each insert is written to "
                 "every replica, and only deduplication keeps its rows from being stored again."
             )
-            # Older releases cannot turn it on for the cluster that a Replicated database defines.
+            # Older ClickHouse releases cannot turn it on for the cluster that a Replicated database defines.
             is_default = cluster in replicated_databases(own.report)
             yield found(Severity.INFO if is_default else Severity.WARNING, "internal-replication-off", evidence)
         elif one.internal_replication == 1 and copy is not peer and not (copy.status or peer.status):

@@ -146,7 +146,7 @@ def has_unlisted_parts(replica: Replica) -> bool:
 def refetching_values(table: Table, disk: Disk, replica: Replica) -> dict[str, object]:
     """Return the values of the remedy that makes the replica fetch its unexpected parts."""
     names = [row["name"] for row in disk.unexpected]
-    # Old releases fail to start if a registered part lacks these children.
+    # Old ClickHouse releases fail to start if a registered part lacks these children.
     paths = (path for each in table.replicas for path in each.registered.values())
     children = ("/columns", "/checksums") if any(table.snapshot.nodes[path].children for path in paths) else ()
     znodes = [name + child for name in names for child in ("", *children)]

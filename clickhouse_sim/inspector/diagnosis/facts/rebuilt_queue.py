@@ -69,7 +69,7 @@ class RebuiltQueue:
 
 
 def with_full_range(entry: LogEntry) -> LogEntry:
-    """Old releases write a range to drop without a mutation version, although it also drops mutated parts."""
+    """Old ClickHouse writes a range to drop without a mutation version, although it also drops mutated parts."""
     dropped = entry.drop_range
     if dropped is None or not dropped.is_fake_drop_range:
         return entry

@@ -50,7 +50,7 @@ _FAILING = {
         "|Bytes read: 0. Bytes expected: 8|HTTP Basic authenti"
     ),
 }
-# The same input gives the same error. Old releases print only the number of LOGICAL_ERROR.
+# The same input gives the same error. Old ClickHouse releases print only the number of LOGICAL_ERROR.
 _PERMANENT = re.compile(
     r"Code: 49\b|LOGICAL_ERROR|NOT_IMPLEMENTED|SUPPORT_IS_DISABLED|UNKNOWN_FORMAT_VERSION|FORMAT_VERSION_TOO_OLD"
     "|UNKNOWN_PART_TYPE|UNKNOWN_CODEC|BAD_DATA_PART_NAME|METADATA_MISMATCH|INCOMPATIBLE_COLUMNS"

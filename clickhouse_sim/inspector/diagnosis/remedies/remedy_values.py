@@ -288,7 +288,7 @@ def missing_part_values(
     for part, holder in holders.items():
         path = holder.registered[part]
         names.append(name_of(path))  # which differs from `part` in the month syntax
-        # Old releases cannot load a table if a registered part lacks its children, columns and checksums.
+        # Old ClickHouse releases cannot load a table if a registered part lacks its children, columns and checksums.
         znodes += [name_of(path), *(f"{name_of(path)}/{child}" for child in table.snapshot.nodes[path].children)]
     return {
         "parts": names,

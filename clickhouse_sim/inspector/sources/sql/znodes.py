@@ -41,7 +41,7 @@ _Result = _Listing | str  # a string is the reason for a refusal
 _Map = Callable[[Callable[[list[str]], dict[str, _Result]], Iterable[list[str]]], Iterator[dict[str, _Result]]]
 
 _TASKS = 1024
-_QUERIES_AT_ONCE = 6  # old releases wait for Keeper twice for each path
+_QUERIES_AT_ONCE = 6  # old ClickHouse releases wait for Keeper twice for each path
 _MOST_QUERY_BYTES = 200_000  # max_query_size is 262,144 by default
 _BYTES_PER_SELECT = 450  # more than its text, because a union of thousands takes too long
 _MOST_ROWS = 50_000  # in one query, unless a single directory has more
@@ -240,7 +240,7 @@ class _Directories:
         self.sizes: dict[str, int] = {}
         self._most_rows = most_rows
         self._connection = connection
-        self._has_path_lists = True  # old releases understand only `path = '...'`
+        self._has_path_lists = True  # old ClickHouse releases understand only `path = '...'`
         self.retries = 0
 
     def size(self, path: str) -> int:
@@ -299,7 +299,7 @@ class _Directories:
         raise CoordinatorUnreachable(f"cannot read system.zookeeper on {self._connection.name}: {text}")
 
     def _isolate(self, paths: list[str], error: str) -> dict[str, _Result]:
-        """One protected znode fails the whole query, and in old releases so does one that has been deleted."""
+        """One protected znode fails the whole query, and in old ClickHouse so does one that has been deleted."""
         is_deleted = bool(_NO_NODE.search(error))
         if len(paths) == 1:
             return {paths[0]: {} if is_deleted else f"{NoAuth.meaning} for it or for one of its children"}

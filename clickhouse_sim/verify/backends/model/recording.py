@@ -348,7 +348,7 @@ class RecordingServer(Server):
             for attempt, parts in zip(flushed, outcome.inserts or [outcome.parts] * len(flushed), strict=False):
                 attempt.outcome = replace(outcome, parts=parts)
                 if outcome.views and options.deduplicate_blocks_in_dependent_materialized_views:
-                    # Earlier releases do not support ids of single inserts in views (executeQuery.cpp).
+                    # Earlier ClickHouse releases do not support ids of single inserts in views (executeQuery.cpp).
                     attempt.is_flushed_as_one = self._config.settings.clickhouse_version != CURRENT
             return outcome
         except ClickHouseError as problem:

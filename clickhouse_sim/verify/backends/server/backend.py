@@ -174,7 +174,7 @@ class ServerBackend:
         waiting = [(ledger, t) for ledger in self._ledgers for t in ledger.tables.values() if t.engine in actions]
         for ledger, table in sorted(waiting, key=lambda pair: -len(pair[0].tables.written_through([pair[1].name]))):
             self._guard.admit_flush(table, ledger)
-            with suppress(SqlSyntaxError):  # an old release cannot flush a send queue
+            with suppress(SqlSyntaxError):  # an old ClickHouse release cannot flush a send queue
                 table.server.query(f"{actions[table.engine]} {quoted(table.name)}")
 
     def _conclude_inserts(self) -> bool:

@@ -117,7 +117,7 @@ class Catalog(dict[TableName, Table]):
     @classmethod
     def read(cls, server: Server, databases: Collection[str]) -> Catalog:
         for _ in range(_RETRIES):
-            with suppress(UnknownTable, TableIsDropped):  # an old release fails during a RENAME or DROP
+            with suppress(UnknownTable, TableIsDropped):  # an old ClickHouse release fails during a RENAME or DROP
                 return cls._read(server, databases)
         return cls._read(server, databases)
 

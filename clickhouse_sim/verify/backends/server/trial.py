@@ -38,7 +38,7 @@ from replica.protocol.topology import Topology
 
 T = TypeVar("T")
 
-_OLD_SESSION_SECONDS = 2.5  # an old release has no close_session, and checks its timeouts once a second
+_OLD_SESSION_SECONDS = 2.5  # an old ClickHouse release has no close_session, and checks its timeouts once a second
 _MATCHED_CHARACTERS = 2000
 _USED_SETTINGS = ("insert", "deduplicate", "_sync", "send_progress", "replace_running", "views_ignore_errors")
 

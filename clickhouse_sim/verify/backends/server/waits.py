@@ -94,6 +94,6 @@ def awaited_count(statement: Description, replicas: int) -> int:
 
 
 def _number(text: str) -> int:
-    """An old release reads the leading digits of a setting, so `False` is 0. A current one refuses other text."""
+    """Old ClickHouse reads the leading digits of a setting, so `False` is 0. A current one refuses other text."""
     digits = re.match(r"\+?\d{1,20}", text)
     return int(digits[0]) if digits else 0

@@ -336,7 +336,7 @@ def _exists(name: TableName, ledger: Ledger) -> bool:
 
 
 def _is_detached(name: TableName, ledger: Ledger) -> bool:
-    """An old release cannot list detached tables, and overwrites one in CREATE or RENAME. Later ones refuse that."""
+    """Old ClickHouse cannot list detached tables, and overwrites one in CREATE or RENAME. Later, that is refused."""
     if not ledger.server.is_legacy:
         return False
     try:

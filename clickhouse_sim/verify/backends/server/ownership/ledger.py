@@ -107,7 +107,7 @@ class Ledger:
         self.claim(claims := [Claim(Object.DATABASE, name)])
         try:
             self.server.query(f"CREATE DATABASE {backquote(name)}")
-            # An old release cannot list detached databases, and attaches one instead of failing.
+            # An old ClickHouse release cannot list detached databases, and attaches one instead of failing.
             if self.server.is_legacy and Catalog.read(self.server, [name]):
                 self.server.query(f"DETACH DATABASE {backquote(name)}")
                 raise Refusal(f"the server has a detached database {name}. Use another name")
@@ -149,7 +149,7 @@ class Ledger:
                     yield from self.server.column(f"SELECT name FROM {quoted(table)} WHERE kind = '{Object.PATH}'")
 
     def wake_up(self) -> None:
-        """An old release sleeps for 10 s after a stopped queue. A new table wakes its BackgroundProcessingPool."""
+        """Old ClickHouse sleeps for 10 s after a stopped queue. A new table wakes its BackgroundProcessingPool."""
         if self.server.is_legacy:
             name = quoted(TableName(self.table.database, _WAKE_UP))
             self.server.query(f"CREATE TABLE IF NOT EXISTS {name} (x UInt8) ENGINE = MergeTree ORDER BY x")

@@ -52,7 +52,7 @@ class Replication:
             if shard != "1" or database:
                 raise Refusal(f"the cluster {cluster} has several shards or a default_database")
             for ledger, rows in hosts.items():
-                # An old release counts every port of its host as local.
+                # An old ClickHouse release counts every port of its host as local.
                 has_port = not ledger.server.is_legacy or ledger.server.native_port in (0, int(port))
                 if ledger not in members and has_port and [host, port, shard, database, "1"] in rows:
                     members.append(ledger)

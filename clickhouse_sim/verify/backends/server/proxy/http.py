@@ -127,7 +127,7 @@ class HttpRequest(Request):
             raise Refusal("a request has a path other than /, whose handler may run any statement")
 
     def _name_database(self, database: str) -> str:
-        """Make the server use the database that the statement is checked for. Old releases ignore the header."""
+        """Make the server use the database that the statement is checked for. Old ClickHouse ignores the header."""
         if "database" in self._parameters:
             self._target = self._target.replace(b"?database=&", b"?").replace(b"&database=&", b"&")
             self._target = self._target.removesuffix(b"database=").rstrip(b"&?")

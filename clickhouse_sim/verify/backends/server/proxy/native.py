@@ -142,7 +142,7 @@ class NativeRequest(Request):
         self.sample = Sample(bytes)
         with suppress(SqlSyntaxError):
             _, end, data_format = next_statement(self.text)
-            reads_inline_data = self.server.version >= (19,)  # earlier releases ask for blocks in any case
+            reads_inline_data = self.server.version >= (19,)  # earlier ClickHouse releases ask for blocks in any case
             if data_format and reads_inline_data and self.text[end:].strip("; \t\r\n"):
                 self.has_data = True
                 self.sample.add(self.text[end:].encode(errors="surrogateescape"))

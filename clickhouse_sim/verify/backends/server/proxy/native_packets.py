@@ -142,7 +142,7 @@ def find_native_port(server: Server, ledger: TableName) -> int:
 def _reported_ports(server: Server) -> Iterator[int]:
     plain = ("DISTINCT port FROM system.clusters WHERE is_local", "tcpPort()")
     for selected in ("getServerPort('tcp_port_secure')",) if server.is_secure else plain:
-        with suppress(ClickHouseError):  # an old release lacks the function
+        with suppress(ClickHouseError):  # old ClickHouse lacks the function
             yield from map(int, server.column(f"SELECT {selected}"))
 
 
