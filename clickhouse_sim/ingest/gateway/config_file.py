@@ -5,16 +5,35 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Any, Unpack, cast
+from typing import Any, TypedDict, Unpack, cast
 
 from clickhouse_sim.formats.text import UndecodableText, text_of
 from clickhouse_sim.ingest.gateway.errors import DedupeConfigError
 from clickhouse_sim.ingest.gateway.gateway import DedupeGateway
-from clickhouse_sim.ingest.gateway.options import FileOptions, Options
+from clickhouse_sim.ingest.gateway.ledger import DedupeIdentityLedger
 from clickhouse_sim.ingest.gateway.windows import chosen_windows, is_duration
 from clickhouse_sim.ingest.json_reasons import why_no_json
 
 _WINDOWS = ("sliding_window_seconds", "max_sliding_window_seconds")
+
+
+class FileOptions(TypedDict, total=False):
+    """The options available in a configuration file."""
+
+    preset: str
+    sliding_window_seconds: float
+    max_sliding_window_seconds: float
+    auto_cleanup: bool
+    auto_cleanup_interval_seconds: float
+    durable_identity_ledger_path: str | Path
+    max_durable_identities: int
+
+
+class Options(FileOptions, total=False):
+    """All keyword arguments of `DedupeGateway`, including those that only code can pass."""
+
+    now_provider: Callable[[], float]
+    identity_ledger: DedupeIdentityLedger
 
 
 def _is_positive_integer(value: object) -> bool:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextvars import ContextVar
+from functools import partial
 from typing import Protocol, TypeVar, runtime_checkable
 
 from clickhouse_sim.inspector.sources.snapshot import Node, Snapshot
@@ -62,19 +63,13 @@ class PacedReader:
         return await self._send(self._session.get, path, watch)
 
     async def get_many(self, paths: Sequence[str]) -> list[tuple[bytes, Stat] | None]:
-        return await concurrently(self._get_or_none, paths)
+        return await concurrently(partial(get_or_none, self), paths)
 
     async def exists(self, path: str, watch: Watch | None = None) -> Stat | None:
         return await self._send(self._session.exists, path, watch)
 
     async def children(self, path: str, watch: Watch | None = None) -> list[str]:
         return await self._send(self._session.children, path, watch)
-
-    async def _get_or_none(self, path: str) -> tuple[bytes, Stat] | None:
-        try:
-            return await self.get(path)
-        except NoNode:
-            return None
 
     async def _send(self, method: Callable[[str, Watch | None], Awaitable[T]], path: str, watch: Watch | None) -> T:
         async with self._slots:
@@ -115,6 +110,13 @@ class SnapshotReader:
         if path not in self._snapshot.nodes:
             raise NoNode(path) if self._snapshot.node(path) is None else NotRecorded(path)
         return self._snapshot.nodes[path]
+
+
+async def get_or_none(reader: Reader, path: str) -> tuple[bytes, Stat] | None:
+    try:
+        return await reader.get(path)
+    except NoNode:
+        return None
 
 
 async def concurrently(

@@ -9,7 +9,6 @@ from clickhouse_sim.sql.columns import select_columns
 from clickhouse_sim.sql.context import Context, name_at
 from clickhouse_sim.sql.ddl.declared import is_declared
 from clickhouse_sim.sql.ddl.dictionaries import parse_dictionary
-from clickhouse_sim.sql.ddl.parameterized import is_parameterized, parse_parameterized_view
 from clickhouse_sim.sql.ddl.refresh import with_refresh
 from clickhouse_sim.sql.ddl.special import merged_columns
 from clickhouse_sim.sql.ddl.tables import (
@@ -31,6 +30,7 @@ from replica.api.commands import (
     CreateDatabase,
     CreateDeclaredDatabase,
     CreateDistributed,
+    CreatePlainView,
     CreateReplicatedDatabase,
     CreateView,
     Definition,
@@ -245,3 +245,19 @@ def _database(tree: Node, context: Context) -> CreateDatabase:
         given[name] = text
     own = {name: text for name, text in settings_of(storage.get("settings")).items() if not setting_type(name)}
     return CreateReplicatedDatabase(*common, **given, settings=own)
+
+
+def is_parameterized(tree: Node) -> bool:
+    return any(node["type"] == "QueryParameter" for node in walk(tree["select"]))
+
+
+def parse_parameterized_view(tree: Node, context: Context) -> CreatePlainView:
+    """Parse CREATE VIEW with `{name:Type}` placeholders. Its columns depend on the arguments, so none are stored.
+
+    Raises NotImplementedInModel if a parameter names a table.
+    """
+    select = tree["select"]
+    tables = tuple(dict.fromkeys((each.database, each.table) for each in table_references(select, context.database)))
+    if any(not all(name) for name in tables):
+        raise NotImplementedInModel("A parameter of a view cannot name a table: create a view for each table")
+    return CreatePlainView(*context.table_of(tree), to_sql(select), (), tables)

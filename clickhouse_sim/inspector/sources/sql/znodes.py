@@ -13,10 +13,11 @@ import re
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from typing import Any, TypeVar
 
 from clickhouse_sim.inspector.sources.discovery import MAX_CHILDREN, too_many
-from clickhouse_sim.inspector.sources.readers import Reader, concurrently, least_tasks
+from clickhouse_sim.inspector.sources.readers import Reader, concurrently, get_or_none, least_tasks
 from clickhouse_sim.inspector.sources.snapshot import NO_STAT, Row, is_root, name_of, parent_of, split_keeper
 from clickhouse_sim.inspector.sources.sql.queries import (
     ACCESS_DENIED,
@@ -163,10 +164,10 @@ class _BatchedReader:
         return sorted(await self._listing(path))
 
     async def get_many(self, paths: Sequence[str]) -> list[tuple[bytes, Stat] | None]:
-        return await concurrently(self._get_or_none, paths)
+        return await concurrently(partial(get_or_none, self), paths)
 
     async def exists(self, path: str, watch: Watch | None = None) -> Stat | None:
-        found = await self._get_or_none(path)
+        found = await get_or_none(self, path)
         return found[1] if found else None
 
     async def children(self, path: str, watch: Watch | None = None) -> list[str]:
@@ -176,12 +177,6 @@ class _BatchedReader:
                 raise NoNode(path)
             await self.get(path)
         return names
-
-    async def _get_or_none(self, path: str) -> tuple[bytes, Stat] | None:
-        try:
-            return await self.get(path)
-        except NoNode:
-            return None
 
     async def _listing(self, path: str, *, may_reuse: bool = False) -> _Listing:
         self._requests += 1
