@@ -10,8 +10,6 @@ from typing import NamedTuple
 
 import psutil
 
-from coordinator.primitives.addresses import join_address
-
 LOCALHOST = frozenset(("127.0.0.1", "::1", "0.0.0.0", "::"))  # Linux takes the last two for the first two
 
 _FAMILY_BYTES = 2
@@ -49,7 +47,7 @@ class Address(NamedTuple):
     def __str__(self) -> str:
         if self.is_unix:
             return self.host
-        return join_address(self.host, self.port)
+        return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
 
     @property
     def is_unix(self) -> bool:
