@@ -206,7 +206,8 @@ async def test_sync_replica_uses_the_timeout_of_the_session(cluster):
 async def test_a_replacement_takes_effect_only_after_its_rows_are_stored(cluster, engine):
     await create(cluster, "a", REPLICATED, 1)
     statement = f"REPLACE TABLE a (n UInt32, CONSTRAINT c CHECK n < 5) ENGINE = {engine} ORDER BY n AS SELECT"
-    assert await error_code(cluster, f"{statement} 9") == 469
+    with pytest.raises(ClickHouseError, match="Constraint"):
+        await cluster.sql(f"{statement} 9")
     await cluster.sql(f"{statement} n + 1 FROM a")
     await cluster.settled()
     assert await values(cluster, "a") == await values(cluster, "a", "r2") == [2]
