@@ -17,7 +17,6 @@ import pyarrow.ipc as ipc
 import pyarrow.parquet as pq
 
 from replica.api.errors import CorruptedData
-from replica.storage.runtime.environment import BatchCodec, PartCodec
 
 _ROWS_PER_GROUP = 1 << 17
 
@@ -154,21 +153,3 @@ def _validated(rows: pa.Table) -> pa.Table:
 
 def _corrupted(file_name: str, problem: Exception) -> CorruptedData:
     return CorruptedData(f"{file_name} cannot be read as the rows of a part: {problem}")
-
-
-def batched(codec: PartCodec) -> BatchCodec:
-    return codec if isinstance(codec, BatchCodec) else _WholeParts(codec)
-
-
-@dataclass(frozen=True, slots=True)
-class _WholeParts:
-    """Adapts a codec that has only `encode` and `decode`."""
-
-    codec: PartCodec
-
-    def encode_batches(self, schema: pa.Schema, batches: Iterable[pa.Table]) -> bytes:
-        return self.codec.encode(pa.concat_tables([schema.empty_table(), *batches]))
-
-    def decode_batches(self, data: bytes, names: Sequence[str], max_rows: int) -> Iterator[pa.Table]:
-        rows = self.codec.decode(data).select(names)
-        return (rows.slice(start, max_rows) for start in range(0, rows.num_rows, max_rows))

@@ -26,7 +26,7 @@ from replica.protocol.quoting import backquote
 from replica.schema import Column, TableSchema
 from replica.storage.parts.checksums import FileChecksum, PartChecksums, PartHeader, hash_of_files
 from replica.storage.parts.file_names import escape_for_file_name
-from replica.storage.parts.part_codec import ArrowCodec, ParquetCodec, batched
+from replica.storage.parts.part_codec import ArrowCodec, ParquetCodec
 from replica.storage.parts.ttl_file import TTL_FILE, TtlRange, ttl_files
 from replica.storage.runtime.environment import Disk, PartCodec, PartFiles
 
@@ -132,7 +132,7 @@ def build_part(rows: pa.Table, schema: TableSchema, codec: PartCodec, ttl: tuple
 def build_large_part(batches: Iterable[pa.Table], count: int, schema: TableSchema, codec: PartCodec) -> PartImage:
     """As `build_part`, with the same header, for `count` rows in batches."""
     schema = schema.stored
-    data = batched(codec).encode_batches(schema.arrow_schema, batches)
+    data = codec.encode_batches(schema.arrow_schema, batches)
     return _image((codec.file_name, data), count, _batched_checksums(data, count, schema, codec), schema, ())
 
 
@@ -184,7 +184,7 @@ def read_batches(part: PartFiles, codec: PartCodec, names: Sequence[str], max_ro
         yield read_part(part, codec).select(names)
         return
     _check_files(part, codec)
-    yield from batched(codec).decode_batches(dict(part.files)[codec.file_name], names, max_rows)
+    yield from codec.decode_batches(dict(part.files)[codec.file_name], names, max_rows)
 
 
 def claimed_rows(part: PartFiles) -> int:
@@ -309,7 +309,7 @@ def _column_checksums(rows: pa.Table, schema: TableSchema) -> tuple[FileChecksum
 def _batched_checksums(data: bytes, count: int, schema: TableSchema, codec: PartCodec) -> tuple[FileChecksum, ...]:
     def batches(name: str) -> Iterator[pa.Array]:
         found = 0
-        for rows in batched(codec).decode_batches(data, [name], BATCH_ROWS):
+        for rows in codec.decode_batches(data, [name], BATCH_ROWS):
             _check_schema(rows, pa.schema([schema.arrow_schema.field(name)]), codec)
             found += rows.num_rows
             yield from rows.column(0).chunks

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar, runtime_checkable
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar
 
 import pyarrow as pa
 
@@ -208,11 +208,6 @@ class PartCodec(Protocol):
     def decode(self, data: bytes) -> pa.Table:
         """Raises `CorruptedData` when the bytes are not what `encode` wrote."""
         ...
-
-
-@runtime_checkable
-class BatchCodec(Protocol):
-    """Optional methods of a `PartCodec`, which bound the memory for large parts."""
 
     def encode_batches(self, schema: pa.Schema, batches: Iterable[pa.Table]) -> bytes:
         """As `encode`, holding one batch at a time. The bytes depend on where the batches end."""
