@@ -126,7 +126,7 @@ def test_insert_select(http, table, rows):
     ("column", "rows"), [("FixedString(1000000)", 8000), ("String DEFAULT repeat(toString(k), 1000000)", 70)]
 )
 def test_defaults_count(http, column, rows):
-    name = http.create(f"k UInt64, s {column}")
+    name = http.create(f"k UInt64, s {column}", "ORDER BY k SETTINGS allow_suspicious_fixed_string_types = 1")
     assert http.outcome("1\n" * rows, query=f"INSERT INTO {name} (k) FORMAT CSV") == REFUSED
     assert http.sql(f"SELECT count() FROM {name}") == "0"
 

@@ -229,11 +229,11 @@ def test_create_as_select_reads_before_it_replaces(send):
     assert send("SELECT * FROM counter") == "2\n"
 
 
-def test_the_cli_takes_a_function_as_a_partition(folder):
+def test_the_cli_takes_a_tuple_of_a_function_as_a_partition(folder):
     *_, left = Chsim(folder).sql(
         "CREATE TABLE days (d Date) ENGINE = MergeTree PARTITION BY d ORDER BY d;"
         "INSERT INTO days VALUES ('2026-01-01'), ('2026-01-02');"
-        "ALTER TABLE days DROP PARTITION toDate('2026-01-01'); SELECT groupArray(d) AS d FROM days"
+        "ALTER TABLE days DROP PARTITION tuple(toDate('2026-01-01')); SELECT groupArray(d) AS d FROM days"
     )
     assert left == {"d": ["2026-01-02"]}
 

@@ -8,7 +8,7 @@ from clickhouse_sim.simulation.scenarios.sql import wait
 from replica.server.engines.reads import Reads
 from tests.support.sql_session import SqlSession
 
-MERGE_TREE = "ReplicatedMergeTree ORDER BY k"
+MERGE_TREE = "ReplicatedMergeTree('/t', '{replica}') ORDER BY k"
 DROP, ADD = "ALTER TABLE t DROP COLUMN extra", "ALTER TABLE t ADD COLUMN extra UInt8"
 
 
@@ -53,7 +53,8 @@ class Interrupted(SqlSession):
 async def test_a_select_is_not_disturbed(cluster, engine, statements, results):
     server = (await cluster.start("r1")).server
     for number in count(1):
-        await SqlSession(server)(f"CREATE OR REPLACE TABLE t (k UInt8, extra UInt8) ENGINE = {engine}")
+        await SqlSession(server)("DROP TABLE IF EXISTS t SYNC")
+        await SqlSession(server)(f"CREATE TABLE t (k UInt8, extra UInt8) ENGINE = {engine}")
         await SqlSession(server)("INSERT INTO t VALUES (1, 0)")
         reader = Interrupted(server, number, statements)
         assert await reader("SELECT k + (toTypeName(k) = 'Float32') / 2 FROM t") in results

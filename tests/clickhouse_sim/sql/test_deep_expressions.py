@@ -9,7 +9,7 @@ from replica.api.errors import TooDeepAst
 from replica.definition.sql_engine.syntax import MAX_LEVELS
 from tests.support.sql_session import SqlSession
 
-TABLE = "CREATE TABLE t (k UInt32, d DateTime, {}) ENGINE = ReplicatedMergeTree {}"
+TABLE = "CREATE TABLE t (k UInt32, d DateTime, {}) ENGINE = ReplicatedMergeTree('/t', 'r1') {}"
 PLACES = [
     TABLE.format("v UInt64 DEFAULT {0}", "ORDER BY k"),
     TABLE.format("v UInt64 MATERIALIZED {0}", "ORDER BY k"),

@@ -9,7 +9,8 @@ from tests.support.cluster import let_run
 
 TABLE = """
     CREATE TABLE t (k UInt8, v UInt8 DEFAULT 9, m UInt8 MATERIALIZED k, INDEX i k TYPE minmax)
-    ENGINE = ReplicatedMergeTree PARTITION BY k ORDER BY k;
+    ENGINE = ReplicatedMergeTree PARTITION BY k ORDER BY k
+    SETTINGS enable_block_number_column = 1, enable_block_offset_column = 1;
     INSERT INTO t VALUES (1, 1), (2, 2)"""
 ROWS = "SELECT k, v FROM t ORDER BY k"
 
@@ -99,7 +100,8 @@ async def test_a_lightweight_update_is_visible_when_it_returns(cluster):
 @pytest.mark.slow
 async def test_a_condition_of_any_type_selects_the_rows_where_it_is_not_zero(cluster):
     await cluster.sql(
-        """CREATE TABLE c (k UInt8, b Bool, n Nullable(Bool), l LowCardinality(UInt8), v UInt8)
+        """SET allow_suspicious_low_cardinality_types = 1;
+        CREATE TABLE c (k UInt8, b Bool, n Nullable(Bool), l LowCardinality(UInt8), v UInt8)
         ENGINE = Memory; INSERT INTO c VALUES (0, false, NULL, 0, 0), (1, true, true, 2, 0)""",
         "r1",
     )

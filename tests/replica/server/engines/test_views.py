@@ -266,7 +266,7 @@ async def test_what_the_table_itself_does_not_have_reaches_no_view(cluster: Clus
 
 async def test_a_column_that_the_target_lacks_since_it_was_made_anew_is_left_out(cluster: Cluster) -> None:
     r1 = await one(cluster, "big")
-    await run(r1, "CREATE MATERIALIZED VIEW mv TO big AS SELECT k, v FROM t; DROP TABLE big")
+    await run(r1, "CREATE MATERIALIZED VIEW mv TO big AS SELECT k, v FROM t; DROP TABLE big SYNC")
     await r1.server.execute(plain("big", columns=(ColumnDefinition("k", "UInt64"),)))
     await eventually(lambda: not r1.table("big").state.is_readonly)
 
