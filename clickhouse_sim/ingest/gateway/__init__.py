@@ -28,8 +28,10 @@ from clickhouse_sim.ingest.gateway.ledger import DedupeIdentityLedger
 from clickhouse_sim.ingest.gateway.monitor_routes import Fate, MonitorRoute, Routed, deliver
 from clickhouse_sim.ingest.gateway.sqlite_ledger import SqliteIdentityLedger
 from clickhouse_sim.ingest.gateway.statistics import DedupeGatewayStats, DedupeIdentityLedgerStats
+from clickhouse_sim.ingest.gateway.windows import PRESETS, Windows
 
 __all__ = [
+    "PRESETS",
     "DedupeConfigError",
     "DedupeError",
     "DedupeFilterResult",
@@ -47,6 +49,7 @@ __all__ = [
     "MonitorRoute",
     "Routed",
     "SqliteIdentityLedger",
+    "Windows",
     "create_dedupe_gateway_from_config_file",
     "deliver",
     "load_dedupe_gateway_config_file",

@@ -33,8 +33,8 @@ from clickhouse_sim.ingest.partition_log.messages import (
     QueueOptions,
     Receipt,
 )
-from clickhouse_sim.ingest.partition_log.opening import open_log
-from clickhouse_sim.ingest.partition_log.settings import BrokerSettings
+from clickhouse_sim.ingest.partition_log.opening import open_log, open_storage
+from clickhouse_sim.ingest.partition_log.settings import BrokerSettings, settings_from
 
 __all__ = [
     "ZERO_UUID",
@@ -59,4 +59,6 @@ __all__ = [
     "StorageUnsuitable",
     "UnknownTransactionId",
     "open_log",
+    "open_storage",
+    "settings_from",
 ]
