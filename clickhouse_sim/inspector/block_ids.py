@@ -9,7 +9,7 @@ import pyarrow as pa
 
 from replica.dedup.block_id import block_id, insert_extension
 from replica.dedup.tokens import ViewStep
-from replica.definition.expression import complete
+from replica.definition.expression.defaults import complete
 from replica.definition.metadata.table_structure import TableStructure
 from replica.schema import Kind, TableSchema, conform
 from replica.schema.types.opaque import Opaque

@@ -29,7 +29,7 @@ _MAX_LANE_ROWS = 216  # a lane's length in bytes is only an estimate
 _MIN_LANES = 64  # with fewer, the loop is faster than numpy
 _TRIED_ROWS = 16  # most wrong offsets have met an unusual header by then
 _MAX_GUESSES = 2  # per lane; following more costs as much as the loop
-_PROBED_LANES = 8  # enough to tell whether the data has too many
+_PROBED_LANES = 8  # a sample that shows whether the data exceeds _MAX_GUESSES
 
 _Data: TypeAlias = bytes | bytearray
 _Lookup: TypeAlias = tuple[list[int], list[int | None], Callable[[_Data, int], int]]

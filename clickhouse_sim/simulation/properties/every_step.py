@@ -152,10 +152,10 @@ class StepInvariants:
         left = [(KEPT_ID, "/".join((self._table.root, *where))) for where in self.defects.kept_ids]
         if self.defects.has_orphaned_status(self._holders):
             left.append((ORPHANED_STATUS, self._table.quorum_status))
-        self.defects.met.update(defect for defect, _ in left)
         if left:
             with suppress(MultiFailed):  # one is gone already; the next call deletes the others
                 await session.multi([Delete(path) for _, path in left])
+                self.defects.met.update(defect for defect, _ in left)
 
     def _keep(self, broken: PropertyBroken) -> None:
         if self.broken is None:

@@ -34,7 +34,7 @@ from replica.api.errors import (
     UnknownTable,
 )
 from replica.dedup.mode import Deduplication
-from replica.definition.expression import rows_to_store
+from replica.definition.expression.constraints import rows_to_store
 from replica.definition.expression.defaults import with_columns
 from replica.definition.metadata.clauses import described_column, engine_name
 from replica.definition.metadata.create_statement import create_table_query, laid_out

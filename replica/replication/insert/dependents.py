@@ -13,7 +13,7 @@ import pyarrow as pa
 
 from replica.api.commands import BlockOutcome
 from replica.api.errors import ClickHouseError
-from replica.definition.expression import rows_to_store
+from replica.definition.expression.constraints import rows_to_store
 from replica.definition.expression.engine_evaluator import BLOCK, Lookups
 from replica.definition.expression.settings import Settings
 from replica.definition.metadata.table_structure import TableStructure

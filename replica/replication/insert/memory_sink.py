@@ -11,7 +11,7 @@ from replica.api.commands import BlockOutcome, InsertOptions
 from replica.api.commands.inserts import accepted
 from replica.dedup.info import DeduplicationInfo
 from replica.dedup.tokens import SourceToken
-from replica.definition.expression import rows_to_store
+from replica.definition.expression.constraints import rows_to_store
 from replica.replication.insert.dependents import Route
 from replica.replication.insert.sink import push_to_views, refuse_too_many_parts
 from replica.replication.state.memory import MemoryTable

@@ -12,7 +12,8 @@ import pyarrow as pa
 from replica.api.commands import MergingMode
 from replica.dedup.hashes import DeduplicationHash, HashKind
 from replica.dedup.info import DeduplicationInfo, PartitionRows, repeated
-from replica.definition.expression import complete, sort_block
+from replica.definition.expression.defaults import complete
+from replica.definition.expression.key import sort_block
 from replica.definition.expression.settings import Settings
 from replica.definition.metadata.table_structure import TableStructure
 from replica.storage.parts.engine_merge import inserted_rows

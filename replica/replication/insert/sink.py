@@ -28,7 +28,7 @@ from replica.api.fault_points import ConnectionDropped, Point
 from replica.dedup.chunk_number import chunk_number
 from replica.dedup.info import DeduplicationInfo
 from replica.dedup.tokens import SourceToken, ViewStep
-from replica.definition.expression import rows_to_store
+from replica.definition.expression.constraints import rows_to_store
 from replica.definition.expression.engine_evaluator import Lookups
 from replica.definition.expression.settings import Settings
 from replica.definition.metadata.table_structure import TableStructure

@@ -27,8 +27,8 @@ from replica.cluster.distributed.sink import DistributedSink, Statement
 from replica.cluster.distributed.table import DistributedTable
 from replica.dedup.mode import Deduplication, deduplication_of
 from replica.dedup.tokens import SourceToken
-from replica.definition.expression import complete
 from replica.definition.expression.conversion import converted_insert
+from replica.definition.expression.defaults import complete
 from replica.definition.expression.engine_evaluator import looked_up
 from replica.definition.metadata.releases import CURRENT
 from replica.replication.insert.dependents import Dependent, Passage, Route, Sharded, lookups_in

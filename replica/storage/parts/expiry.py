@@ -8,7 +8,8 @@ from __future__ import annotations
 import numpy as np
 import pyarrow as pa
 
-from replica.definition.expression import complete, sort_block
+from replica.definition.expression.defaults import complete
+from replica.definition.expression.key import sort_block
 from replica.definition.metadata.table_structure import TableStructure
 from replica.definition.metadata.ttl import TtlKind, TtlRule
 from replica.definition.sql_engine.engine import connect

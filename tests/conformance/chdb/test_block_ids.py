@@ -19,7 +19,7 @@ from clickhouse_sim.sql.insert import InsertValues
 from clickhouse_sim.sql.inserted_table import parse_inserted_table
 from clickhouse_sim.sql.statements import parse_statements
 from replica.api.commands import CreateTable
-from replica.definition.expression import sort_block
+from replica.definition.expression.key import sort_block
 from replica.definition.metadata.table_structure import TableStructure
 from replica.schema import conform
 from replica.schema.types import DataType, Kind, parse_type

@@ -15,11 +15,11 @@ import pytest
 
 from replica.api.errors import ClickHouseError
 from replica.dedup.block_id import block_id, insert_extension
-from replica.definition.expression import complete, sort_block
 from replica.definition.expression.arrow_evaluator import compile_node
 from replica.definition.expression.compile import compile_expression
 from replica.definition.expression.dates import OF_DAYS
-from replica.definition.expression.key import compile_key, compile_partition_key
+from replica.definition.expression.defaults import complete
+from replica.definition.expression.key import compile_key, compile_partition_key, sort_block
 from replica.definition.expression.syntax import parse, to_text
 from replica.definition.metadata.partition import PartitionKey
 from replica.protocol.quoting import string_literal

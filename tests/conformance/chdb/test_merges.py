@@ -9,8 +9,7 @@ from dataclasses import fields
 import pyarrow as pa
 import pytest
 
-from replica.definition.expression import sort_block
-from replica.definition.expression.key import compile_key
+from replica.definition.expression.key import compile_key, sort_block
 from replica.definition.metadata.settings import MergeTreeSettings
 from replica.protocol.part_name import PartName
 from replica.protocol.quoting import readable_size

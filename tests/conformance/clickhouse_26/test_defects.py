@@ -4,6 +4,7 @@ The simulator's invariants make an exception for each; see clickhouse_sim/simula
 """
 
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 
 import pytest
 
@@ -38,6 +39,16 @@ def leave_a_pending_quorum(r1, r2, *, async_insert):
     assert r1(f"INSERT INTO t SETTINGS async_insert = {async_insert}, {QUORUM} = 200 VALUES (1)") == "error 319"
 
 
+@contextmanager
+def waiting_retry(r2, timeout_ms):
+    """Yield the future answer of a retry that r2 has recognized as a duplicate."""
+    before = r2(DUPLICATES)
+    with ThreadPoolExecutor() as threads:
+        retry = threads.submit(r2, f"INSERT INTO t SETTINGS async_insert = 0, {QUORUM} = {timeout_ms} VALUES (1)")
+        wait_until(lambda: r2(DUPLICATES) != before)
+        yield retry
+
+
 def fail_the_quorum(r1, r2):
     assert (r1("DETACH TABLE t"), r2("SYSTEM START FETCHES t")) == ("", "")
     wait_until(lambda: r2(FAILED) == "1")
@@ -46,10 +57,7 @@ def fail_the_quorum(r1, r2):
 def test_a_duplicate_succeeds_if_the_quorum_that_it_waits_for_fails(replicas):
     r1, r2 = replicas
     leave_a_pending_quorum(r1, r2, async_insert=0)
-    before = r2(DUPLICATES)
-    with ThreadPoolExecutor() as threads:
-        retry = threads.submit(r2, f"INSERT INTO t SETTINGS async_insert = 0, {QUORUM} = 60000 VALUES (1)")
-        wait_until(lambda: r2(DUPLICATES) != before)
+    with waiting_retry(r2, 60000) as retry:
         fail_the_quorum(r1, r2)
         assert retry.result() == ""
     assert (r1("ATTACH TABLE t"), r1("SYSTEM SYNC REPLICA t")) == ("", "")
@@ -59,10 +67,7 @@ def test_a_duplicate_succeeds_if_the_quorum_that_it_waits_for_fails(replicas):
 def test_a_duplicate_does_not_succeed_if_the_part_that_it_waits_for_is_dropped(replicas):
     r1, r2 = replicas
     leave_a_pending_quorum(r1, r2, async_insert=0)
-    before = r2(DUPLICATES)
-    with ThreadPoolExecutor() as threads:
-        retry = threads.submit(r2, f"INSERT INTO t SETTINGS async_insert = 0, {QUORUM} = 4000 VALUES (1)")
-        wait_until(lambda: r2(DUPLICATES) != before)
+    with waiting_retry(r2, 4000) as retry:
         assert r1("ALTER TABLE t DROP PARTITION tuple() SETTINGS alter_sync = 2") == ""
         assert retry.result() == "error 319"
 

@@ -3,7 +3,7 @@
 import pyarrow as pa
 import pytest
 
-from replica.definition.expression import complete
+from replica.definition.expression.defaults import complete
 from replica.schema import Column, TableSchema, conform, parse_type
 
 

@@ -7,12 +7,11 @@ import pytest
 
 from replica.api.commands import ColumnDefinition
 from replica.api.errors import ClickHouseError
-from replica.definition.expression import complete, sort_block
 from replica.definition.expression.compile import compile_expression
 from replica.definition.expression.compiled import Modulo
-from replica.definition.expression.defaults import check_defaults
+from replica.definition.expression.defaults import check_defaults, complete
 from replica.definition.expression.engine_evaluator import compile_in_engine, evaluate_in_engine
-from replica.definition.expression.key import compile_key
+from replica.definition.expression.key import compile_key, sort_block
 from replica.definition.metadata.partition import PartitionKey
 from replica.definition.sql_engine.engine import connect
 from replica.definition.sql_engine.rows import column_list, create_table, insert_rows

@@ -21,9 +21,8 @@ from replica.api.errors import (
     UnknownIdentifier,
     ValueIsOutOfRangeOfDataType,
 )
-from replica.definition.expression import complete, sort_block
-from replica.definition.expression.defaults import check_defaults
-from replica.definition.expression.key import check_primary_key, compile_key
+from replica.definition.expression.defaults import check_defaults, complete
+from replica.definition.expression.key import check_primary_key, compile_key, sort_block
 from replica.schema import Column, TableSchema, conform, parse_type
 
 

@@ -4,7 +4,7 @@ import pyarrow as pa
 import pytest
 
 from replica.api.commands import ColumnDefinition
-from replica.definition.expression import complete
+from replica.definition.expression.defaults import complete
 from replica.definition.sql_engine.engine import connect
 from replica.definition.sql_engine.rows import column_list, create_table, insert_rows, select_rows
 from replica.schema import TableSchema

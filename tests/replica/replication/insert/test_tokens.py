@@ -15,7 +15,7 @@ from coordinator.api import CheckNotExists
 from replica.api.commands import BlockOutcome, DeduplicateInsert, InsertOptions, InsertStatus, PartOutcome
 from replica.dedup.info import DeduplicationInfo
 from replica.dedup.tokens import SourceToken
-from replica.definition.expression import complete
+from replica.definition.expression.defaults import complete
 from replica.protocol.log_entry import LogEntry
 from replica.replication.insert.commit import PartCommit
 from replica.replication.insert.piece import Recipe, pieces_of

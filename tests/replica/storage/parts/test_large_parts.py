@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from replica.api.commands import ColumnDefinition
 from replica.api.errors import ChecksumDoesntMatch
-from replica.definition.expression import sort_block
+from replica.definition.expression.key import sort_block
 from replica.definition.metadata.table_structure import TableStructure
 from replica.schema import Column, TableSchema, parse_type
 from replica.schema.types import converted

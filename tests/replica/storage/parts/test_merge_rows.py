@@ -6,8 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from replica.definition.expression import sort_block
-from replica.definition.expression.key import compile_key
+from replica.definition.expression.key import compile_key, sort_block
 from replica.schema import Column, TableSchema, parse_type
 from replica.storage.parts.merge_rows import merge_rows
 
