@@ -22,6 +22,7 @@ class Point(StrEnum):
     BETWEEN_TABLE_AND_VIEW = "between-table-and-view"
     BETWEEN_SHARDS = "between-shards"  # a Distributed table writes to a shard other than its first
     BEFORE_RESPONSE = "before-response"
+    BETWEEN_COMMITS = "between-commits"  # a statement other than an insert has a part of its effect
     BEFORE_DISTRIBUTED_SEND = "before-distributed-send"  # a send queue has read a file or a batch
     AFTER_DISTRIBUTED_SEND = "after-distributed-send"  # the shard has acknowledged it; the files are still there
     BEFORE_SENDING_PART = "before-sending-part"

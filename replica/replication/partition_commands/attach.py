@@ -17,6 +17,7 @@ from replica.api.errors import (
     PartIsTemporarilyLocked,
     UnknownStatusOfInsert,
 )
+from replica.api.fault_points import Point
 from replica.protocol.part_name import PartName
 from replica.protocol.part_set import PartSet
 from replica.replication.insert.piece import Piece
@@ -51,7 +52,9 @@ async def attach_partition(table: StoredTable, command: AttachPartition) -> None
     what was attached before stays attached, what was not stays in `detached/`.
     """
     table.check_alterable()
-    for name in await _parts_to_attach(table, command):
+    for position, name in enumerate(await _parts_to_attach(table, command)):
+        if position:
+            await table.reach(Point.BETWEEN_COMMITS)
         await to_the_end(_attach(table, name))
 
 

@@ -10,6 +10,7 @@ from contextlib import AsyncExitStack
 from coordinator.api import BadVersion, CoordinationError, Create, Delete, MultiFailed, Set
 from replica.api.commands import MovePartition
 from replica.api.errors import BadArguments, CannotAssignAlter, KeeperException, NotImplementedInModel
+from replica.api.fault_points import Point
 from replica.protocol.log_entry import EntryType, LogEntry
 from replica.protocol.part_name import PartName
 from replica.replication.keeper.block_number import BlockNumberLock
@@ -56,6 +57,7 @@ async def move_partition(state: TableState, command: MovePartition) -> None:
         await _announce(state, session, alter_stat.version)
         await clear_range(state, session, drop_range)
         arrived = await _bring_in(state, destination, session, partition_id)
+        await state.reach(Point.BETWEEN_COMMITS)
         await wait_until_done(destination, [arrived], command.alter_sync, command.inactive_timeout)
         dropped = await _drop(state, session, drop_range, delimiter)
         await pull_before_the_intent_ends(state)
