@@ -1,6 +1,7 @@
-"""Every active part of a writable replica is registered at all times.
+"""Every active part of a writable replica is registered at all times, unless its insert's outcome is unknown.
 
-A part activated before its commit could be read and then disappear.
+A part activated before its commit could be read and then disappear. ClickHouse accepts that only for a part whose
+insert has failed with an unknown status, until the check that is scheduled for it.
 """
 
 from __future__ import annotations
@@ -26,5 +27,5 @@ def check_shown(name: str, server: Server, table: TableZnodes, nodes: Mapping[st
         return
     registered = table.replica(name).parts
     for part in state.store.active_parts():
-        if f"{registered}/{part.name}" not in nodes:
+        if f"{registered}/{part.name}" not in nodes and part.name not in state.parts_to_check.uncertain:
             raise PropertyBroken(NAME, f"part {part.name} is active on {name} but not registered")

@@ -3,6 +3,7 @@
 ClickHouse: ReplicatedMergeTreePartCheckThread.cpp, `checkPartAndFix`, `searchForMissingPartAndFetchIfPossible`. There
 are three results: nothing is wrong (or another replica will supply the part), the part is fetched again
 (`replica.replication.operations.fetch_again`), or it is lost forever (`replica.replication.operations.lost_part`).
+An active part that is not registered, such as that of an insert whose commit never arrived, is detached.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ from replica.replication.keeper.session import ServerSession
 from replica.replication.operations.fetch_again import fetch_again, unregister_replaced
 from replica.replication.operations.lost_part import replace_by_empty_part
 from replica.replication.scheduling.queue import QueuedEntry
+from replica.replication.state.parts_to_check import YOUNG_PART_SECONDS
 from replica.replication.state.replicated import Puller, TableState
 from replica.storage.parts.checksums import PartHeader, compare
 from replica.storage.parts.part_files import verified_part
@@ -27,7 +29,6 @@ from replica.storage.parts.part_store import PartState, StoredPart
 log = logging.getLogger(__name__)
 
 ERROR_SECONDS = 5.0
-YOUNG_PART_SECONDS = 300.0
 _OUTDATED_SLACK_SECONDS = 30.0
 
 
@@ -65,6 +66,8 @@ async def check_part(state: TableState, session: ServerSession, puller: Puller, 
         return None
     registered = await _registered(session, state.znodes.part(str(name)))
     part = state.store.get(name)
+    if name in state.parts_to_check.uncertain and (part is None or part.state is PartState.OUTDATED):
+        return None  # it was dropped or detached meanwhile
     if part is None:
         if registered is not None:
             await fetch_again(state, session, name, puller)
@@ -90,9 +93,12 @@ async def _registered(session: ServerSession, path: str) -> PartHeader | None:
 
 
 async def _unexpected(state: TableState, part: StoredPart) -> float | None:
-    """A part that is here but not registered may still become so while it is young."""
+    """A part that is here but not registered may still become so while it is young.
+
+    An uncertain part cannot: the session of its commit has ended.
+    """
     age = state.now() - part.modification_time
-    if age < YOUNG_PART_SECONDS:
+    if age < YOUNG_PART_SECONDS and part.name not in state.parts_to_check.uncertain:
         return min(YOUNG_PART_SECONDS, YOUNG_PART_SECONDS - age)  # longer only says that the clock was set back
     log.warning("%s: part %s is on the disk but not registered, detaching it", state.full_name, part.name)
     await state.store.detach(part, "unexpected")

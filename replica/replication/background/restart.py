@@ -22,7 +22,7 @@ from replica.replication.background.cleanup import clean_up
 from replica.replication.background.lost_replica import clone_if_lost
 from replica.replication.background.part_check import check_parts
 from replica.replication.background.taken_place import TakenPlace
-from replica.replication.background.uncertain_parts import settle_uncertain_parts
+from replica.replication.background.unsettled_parts import settle_parts
 from replica.replication.keeper.entry_znode import read_entry
 from replica.replication.keeper.session import ServerSession
 from replica.replication.log.executor import Executor
@@ -64,6 +64,7 @@ async def keep_active(state: TableState, host: Host, identifier: str, move_parts
             if puller is not None:
                 await _work_until_lost(state, session, puller, move_parts)
                 state.become_readonly("its session was lost" if not session.alive else "its znodes are gone")
+                await state.note_progress()  # ends the wait of SYNC REPLICA
                 retry_seconds = _SHORTEST_RETRY_SECONDS
                 continue
         except ReplicaIsAlreadyActive:
@@ -201,7 +202,7 @@ async def _work_until_lost(
         Executor(state, session).run(),
         assigner.run(),
         clean_up(state, session),
-        settle_uncertain_parts(state, session),
+        settle_parts(state, session),
         attach_restored_parts(state, session),
         check_parts(state, session, puller),
         watch_mutations(state, session),

@@ -307,11 +307,12 @@ class PartCommit(PieceCommit):
         return ""
 
     def _unknown(self, part: StoredPart) -> PartOutcome:
-        # Keep the only copy: if the commit was applied, its ids make every retry a duplicate.
-        self._state.uncertain_parts.add(part.name, only_copy=True)
+        if self._state.store.pre_active(part.name) is part:  # see `_stored`
+            self._state.show_uncertain_part(part)
         return self._outcome(
             InsertStatus.UNKNOWN,
             part_name=str(part.name),
-            error="the session was lost during the commit and the result could not be checked; insert the same "
+            error="the session was lost during the commit and the result could not be checked. The part is "
+            "visible on this replica, and is detached in 300 seconds unless it was committed; insert the same "
             "block again",
         )

@@ -67,7 +67,7 @@ async def _commit(
         await _register(state, session, [(part.name, part.header) for part in published], not_failed)
     except SessionLost:
         for part in published:
-            state.uncertain_parts.add(part.name, only_copy=False)
+            state.unsettled_parts.add(part.name)
         raise
     except (ClickHouseError, CoordinationError):
         await withdraw_all(state, parts)

@@ -65,7 +65,7 @@ async def _commit(
     try:
         replaced = await _register(state, session, puller, name, temporary.image.header)
     except SessionLost:
-        state.uncertain_parts.add(name, only_copy=False)
+        state.unsettled_parts.add(name)
         raise
     except (ClickHouseError, CoordinationError):
         await _withdraw(state, part, temporary)

@@ -10,13 +10,21 @@ import asyncio
 
 from replica.protocol.part_name import PartName
 
+# MAX_AGE_OF_LOCAL_PART_THAT_WASNT_ADDED_TO_ZOOKEEPER: for this long, an unregistered part may still be committed.
+YOUNG_PART_SECONDS = 300.0
+
 
 class PartsToCheck:
-    """Unique names in order of arrival. Times are monotonic seconds."""
+    """Unique names in order of arrival. Times are monotonic seconds.
+
+    `uncertain` are those of inserts whose commit has an unknown outcome.
+    """
 
     def __init__(self) -> None:
         self._due: dict[PartName, float] = {}
+        self.uncertain: set[PartName] = set()
         self._changed = asyncio.Event()
+        self._settled = asyncio.Event()
 
     def __len__(self) -> int:
         return len(self._due)
@@ -30,14 +38,29 @@ class PartsToCheck:
             self._due[name] = due
             self._changed.set()
 
+    def add_uncertain(self, name: PartName, due: float) -> None:
+        self.uncertain.add(name)
+        self.put_off(name, due)
+
+    async def hasten_uncertain(self, now: float) -> None:
+        """Make the checks of the uncertain parts due, and wait until they are done."""
+        names = sorted(self.uncertain)
+        for name in names:
+            self.put_off(name, now)
+        while self.uncertain.intersection(names):
+            self._settled.clear()
+            await self._settled.wait()
+
     def put_off(self, name: PartName, due: float) -> None:
         """Look again later, after the others."""
-        self.settle(name)
+        self._due.pop(name, None)
         self.add(name, due)
 
     def settle(self, name: PartName) -> None:
         """The part needs no look any more."""
         self._due.pop(name, None)
+        self.uncertain.discard(name)
+        self._settled.set()
 
     def due(self, now: float) -> PartName | None:
         """The first one whose time has come."""

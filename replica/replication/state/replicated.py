@@ -8,14 +8,15 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Protocol
 
-from coordinator.api import Operation, Set
+from coordinator.api import Operation, SessionLost, Set
 from replica.api.commands import Action, CreateTable, InsertOptions
 from replica.api.commands.clients import StartupPhase
 from replica.api.errors import (
     ChecksumDoesntMatch,
+    ClickHouseError,
     CorruptedData,
     KeeperException,
     NoSuchDataPart,
@@ -39,8 +40,9 @@ from replica.replication.scheduling.queue import ReplicationQueue
 from replica.replication.scheduling.throttler import Throttler
 from replica.replication.state.mutations import Mutation
 from replica.replication.state.optimize import Optimizer
-from replica.replication.state.parts_to_check import PartsToCheck
+from replica.replication.state.parts_to_check import YOUNG_PART_SECONDS, PartsToCheck
 from replica.replication.state.stored_table import ServerShare, StoredTable
+from replica.storage.parts.part_store import StoredPart
 
 
 class Puller(Protocol):
@@ -73,7 +75,7 @@ class TableState(StoredTable):
         self.loading_mutations = asyncio.Lock()
         self.activation_attempted = asyncio.Event()
         self.restored = asyncio.Event()
-        self.uncertain_parts = UncertainParts()
+        self.unsettled_parts = UnsettledParts()
         self.parts_to_check = PartsToCheck()
         self.last_queue_update_exception = ""
         self.last_queue_update = 0.0
@@ -93,6 +95,31 @@ class TableState(StoredTable):
         """Schedule a check of a missing or suspect part, unless it is being dropped."""
         if self.queue.is_going_to_be_dropped(name) is None:
             self.parts_to_check.add(name, asyncio.get_running_loop().time())
+
+    def show_uncertain_part(self, part: StoredPart) -> None:
+        """Activate an inserted part whose commit has an unknown outcome, and check it after five minutes.
+
+        It must be kept: if the commit was applied, it is the only copy, and its ids make every retry a duplicate.
+        If not, queries read it on this replica alone until the check detaches it. The queue does not know it, so it
+        is neither merged nor mutated.
+        """
+        self.activate(part)
+        self.parts_to_check.add_uncertain(part.name, asyncio.get_running_loop().time() + YOUNG_PART_SECONDS)
+
+    async def resolve_uncertain_parts(self) -> None:
+        """Check the uncertain parts now instead of after five minutes, and return when none is left.
+
+        The checks need a session, so this waits while the table is read-only. It also returns if the table is dropped
+        or restarted, because the next start resolves them.
+        """
+        with suppress(ClickHouseError):
+            await self.requests.wait_for(self.parts_to_check.hasten_uncertain(asyncio.get_running_loop().time()))
+
+    async def delete_dropped(self, drop_range: PartName) -> None:
+        for name in sorted(filter(drop_range.contains, self.parts_to_check.uncertain)):
+            if self.store.active_containing(name) is None:
+                self.parts_to_check.settle(name)
+        await super().delete_dropped(drop_range)
 
     @contextmanager
     def reading(self, *names: PartName) -> Iterator[None]:
@@ -218,6 +245,7 @@ class TableState(StoredTable):
         self._puller = None
         self._readonly_reason = reason
         self.activation_attempted.set()
+        self.mutations.notify()
 
     def writable_session(self) -> ServerSession:
         """The session under which this replica is active.
@@ -227,6 +255,13 @@ class TableState(StoredTable):
         self.requests.check()
         if self._session is None or not self._session.alive:
             raise self._readonly_error()
+        return self._session
+
+    def waiting_session(self) -> ServerSession:
+        """As `writable_session`, for a statement that has written its entry: a lost session raises SessionLost."""
+        self.requests.check()
+        if self._session is None or not self._session.alive:
+            raise SessionLost(f"{self.full_name} became read-only: {self._readonly_reason}")
         return self._session
 
     def optimizer(self) -> Optimizer:
@@ -286,28 +321,27 @@ class TableState(StoredTable):
         return TableIsReadOnly(f"Table {self.full_name} is read-only on this replica: {self._readonly_reason}")
 
 
-class UncertainParts:
-    """Pre-active parts whose commit has an unknown status because its session was lost."""
+class UnsettledParts:
+    """Pre-active parts whose registration got no response. See `replica.replication.background.unsettled_parts`."""
 
     def __init__(self) -> None:
-        self._only_copies: dict[PartName, bool] = {}
+        self._names: list[PartName] = []
         self._arrived = asyncio.Event()
 
-    def __iter__(self) -> Iterator[tuple[PartName, bool]]:
-        """Each with whether its rows may be nowhere else."""
-        return iter(list(self._only_copies.items()))
+    def __iter__(self) -> Iterator[PartName]:
+        return iter(list(self._names))
 
-    def add(self, name: PartName, *, only_copy: bool) -> None:
-        self._only_copies[name] = only_copy
+    def add(self, name: PartName) -> None:
+        self._names.append(name)
         self._arrived.set()
 
     def settle(self, name: PartName) -> None:
         """Its status is known now."""
-        del self._only_copies[name]
+        self._names.remove(name)
 
     async def wait(self) -> None:
         """Wait until there is one."""
-        while not self._only_copies:
+        while not self._names:
             self._arrived.clear()
             await self._arrived.wait()
 

@@ -115,7 +115,7 @@ def _own(state: TableState, now: float) -> dict[str, Any]:
         "readonly_start_time": None if readonly_since is None else int(readonly_since),
         "is_session_expired": int(state.server.sessions.current is None),
         "future_parts": len(state.queue.future_parts),
-        "parts_to_check": len(state.parts_to_check) + sum(1 for _ in state.uncertain_parts),
+        "parts_to_check": len(state.parts_to_check) + sum(1 for _ in state.unsettled_parts),
         "zookeeper_name": "default",
         "zookeeper_path": state.znodes.table.root,
         "replica_name": state.znodes.name,

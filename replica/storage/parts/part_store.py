@@ -1,7 +1,7 @@
 """The parts that one table has on this server: their folders, and which of them count.
 
 Part states are ClickHouse's (MergeTreeDataPartState.h). A *pre-active* part has its final name and is served to
-fetches, but no SELECT sees it until its commit is known; an *active* part counts; an *outdated* one is covered by
+fetches, but no SELECT sees it until its commit has ended; an *active* part counts; an *outdated* one is covered by
 an active part and waits to be deleted. Which parts exist is on the disk; the states are derived and in memory.
 """
 
@@ -350,12 +350,9 @@ class PartStore:
     async def load(self, now: float) -> None:
         """Find the parts on the disk after a start; what is broken goes to `detached/`, what is temporary goes.
 
-        What a crash has interrupted in `detached/` is brought to its end.
-
         Every sound part is active afterwards, or outdated when another covers it.
         """
         await make_durable_folder(self._disk, self._folder)
-        await self.detached.end_what_a_crash_interrupted()
         loaded = []
         for entry in await self._disk.list(self._folder):
             if entry.startswith(_TEMPORARY):

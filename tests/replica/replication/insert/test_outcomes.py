@@ -15,11 +15,10 @@ import pytest
 from replica.api.commands import InsertOptions, InsertStatus, PartOutcome
 from replica.protocol.log_entry import LogEntry
 from replica.protocol.part_name import PartName
-from replica.replication.background.uncertain_parts import settle_uncertain_parts
 from replica.replication.insert.commit import PartCommit
 from replica.replication.insert.sink import insert_block
 from replica.storage.parts.part_store import PartState
-from tests.support.cluster import IMPATIENT, PATIENT, ROOT, Cluster, eventually, let_run, rows
+from tests.support.cluster import IMPATIENT, PATIENT, ROOT, Cluster, let_run, rows
 from tests.support.idle import IdleReplica, activate, idle_replica, piece_of
 
 
@@ -143,46 +142,6 @@ async def test_the_disk_refuses_the_final_name(inserting: Inserting) -> None:
     assert inserting.on_disk() == ["0_0_0_0"]
     assert inserting.replica.state.store.parts() == []
     assert await inserting.locks() == []
-
-
-async def test_unknown_and_then_found_uncommitted_it_is_detached(inserting: Inserting, cluster: Cluster) -> None:
-    state = inserting.replica.state
-
-    async def cut_off() -> None:
-        cluster.loses = lambda label: True
-        inserting.replica.coordinator.sever()
-
-    while_committing(inserting, cut_off)
-    outcome = await inserting.insert(2)
-    cluster.loses = lambda label: False
-    assert outcome.status is InsertStatus.UNKNOWN
-    assert inserting.on_disk() == ["0_0_0_0"], "perhaps the only copy"
-    settling = asyncio.create_task(settle_uncertain_parts(state, await inserting.replica.later_session()))
-    await eventually(lambda: inserting.on_disk() == ["detached"])
-    assert [path.name for path in (inserting.folder / "detached").iterdir()] == ["ignored_0_0_0_0"]
-    assert list(state.uncertain_parts) == []
-    settling.cancel()
-
-
-async def test_unknown_and_then_found_committed_it_counts(inserting: Inserting) -> None:
-    state, session = inserting.replica.state, inserting.replica.session
-    temporary = await state.store.write_temporary("tmp_insert_", piece_of(state, 2).image)
-    part = await state.store.publish(temporary, PartName.parse("0_0_0_0"), 0)
-    state.uncertain_parts.add(part.name, only_copy=True)
-    await session.create(state.znodes.part("0_0_0_0"))
-    settling = asyncio.create_task(settle_uncertain_parts(state, session))
-    await eventually(lambda: part.state is PartState.ACTIVE)
-    assert list(state.uncertain_parts) == []
-    settling.cancel()
-
-
-async def test_unknown_stays_unknown_while_nobody_answers(inserting: Inserting) -> None:
-    state = inserting.replica.state
-    name = PartName.parse("0_0_0_0")
-    state.uncertain_parts.add(name, only_copy=True)
-    inserting.replica.before("exists", inserting.replica.session.close)
-    await settle_uncertain_parts(state, inserting.replica.session)
-    assert list(state.uncertain_parts) == [(name, True)]
 
 
 async def test_before_its_commit_it_is_served_to_fetches_and_shown_to_nobody(inserting: Inserting) -> None:

@@ -91,7 +91,7 @@ async def check_once_and_for_all(cluster: Cluster, replica: Replica) -> None:
             break
     assert status in KNOWN
     await eventually(lambda: not replica.table().state.requests._storing)  # a cancelled insert continues
-    await eventually(lambda: len(replica.table().state.store.active_parts()) == 1)
+    await replica.table().state.resolve_uncertain_parts()
     assert await replica.count() == 1
     assert (await replica.insert(rows(2))).status is InsertStatus.DUPLICATE
     session = await cluster.session()

@@ -22,7 +22,7 @@ from replica.api.errors import (
 from replica.protocol.log_entry import EntryType, LogEntry
 from replica.protocol.part_name import PartName
 from replica.protocol.znodes import Host
-from replica.replication.background.uncertain_parts import settle_uncertain_parts
+from replica.replication.background.unsettled_parts import settle_parts
 from replica.replication.operations.commit_part import commit_part
 from replica.replication.operations.execute import execute
 from replica.replication.operations.not_done import NotDone
@@ -451,8 +451,8 @@ async def test_a_fetch_whose_commit_got_no_answer_is_settled_by_the_next_session
             await fetching.get(part)
         fetching.r1.session.multi = multi  # type: ignore[method-assign]
     assert [part.state for part in state.store.parts()] == [PartState.PRE_ACTIVE] * 2
-    settling = asyncio.create_task(settle_uncertain_parts(state, fetching.r1.session))
-    await eventually(lambda: list(state.uncertain_parts) == [])
+    settling = asyncio.create_task(settle_parts(state, fetching.r1.session))
+    await eventually(lambda: list(state.unsettled_parts) == [])
     await eventually(lambda: fetching.on_disk() == ["0_0_0_0"])
     settling.cancel()
     assert [str(part.name) for part in state.store.active_parts()] == ["0_0_0_0"]

@@ -19,7 +19,7 @@ async def test_the_part_does_not_stay_pre_active(cluster, monkeypatch):
         await rename(*paths, **options)
 
     monkeypatch.setattr(disk, "rename", rename_as_the_session_ends)
-    state.uncertain_parts.add(name, only_copy=False)
+    state.unsettled_parts.add(name)
     await asyncio.sleep(10)
     assert not session.alive
     assert state.store.get(name) is None
