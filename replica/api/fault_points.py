@@ -5,7 +5,7 @@ from __future__ import annotations
 from enum import StrEnum
 from typing import ClassVar
 
-from replica.api.errors import NetworkError, TimeoutExceeded
+from replica.api.errors import ClickHouseError, NetworkError, TimeoutExceeded
 
 
 class Point(StrEnum):
@@ -67,4 +67,11 @@ class ErrorAfterHeaders(TimeoutExceeded):
 
 
 class CoordinatorOutage(Exception):
-    """Raised before or after a replicated commit: the session ends, and the insert's retries are used up."""
+    """Raised before or after a replicated commit: the session ends, and the insert's retries are used up.
+
+    With an `error`, that ends the retries instead, as a time limit or KILL QUERY does.
+    """
+
+    def __init__(self, error: ClickHouseError | None = None) -> None:
+        super().__init__()
+        self.error = error

@@ -125,8 +125,10 @@ class PartCommit(PieceCommit):
             await self._state.reach(Point.BEFORE_COMMIT)
             await session.multi_checked(self._commit_operations(part, taken, quorum))
             await self._state.reach(Point.AFTER_COMMIT)
-        except CoordinatorOutage:
+        except CoordinatorOutage as outage:
             await session.close()
+            if outage.error:
+                return replace(self._unknown(part), error=outage.error.message, error_code=outage.error.code)
             return self._unknown(part)
         except MultiFailed as failure:
             self._temporary = await state.store.withdraw(part, piece.image, self._folder_again)
