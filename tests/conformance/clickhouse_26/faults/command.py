@@ -1,0 +1,81 @@
+"""`scripts/differential --faults`: compare cells with the recording of ClickHouse, or record them."""
+
+import json
+import random
+import re
+import threading
+from dataclasses import asdict
+
+import click
+
+from tests.conformance.clickhouse_26.faults.operations import OPERATIONS
+from tests.conformance.clickhouse_26.faults.recording import PATH, Recording, differing_fields
+from tests.conformance.clickhouse_26.faults.runner import baselines, run_cells
+
+
+def selected(cells, pattern="", sample=None, seed=0, part=(1, 1)):
+    """Return the cells whose name matches, or a seeded sample of them. The `part` (2, 5) is the second fifth."""
+    cells = [cell for cell in cells if re.search(pattern, str(cell))]
+    if sample is not None and sample < len(cells):
+        cells = random.Random(seed).sample(cells, sample)
+    number, parts = part
+    return cells[number - 1 :: parts]
+
+
+def difference(recording, side, cell, outcome):
+    """Describe how an outcome differs from the nearest recorded one, or return None if it is recorded."""
+    if recording.allows(cell, outcome):
+        return None
+    if cell not in recording.outcomes:
+        return f"{cell} is not recorded. Run: scripts/differential --faults '^{cell}$' --record"
+    nearest = min(recording.outcomes[cell], key=lambda recorded: len(differing_fields(outcome, recorded)))
+    lines = [f"{cell} differs on {side}"]
+    for name in differing_fields(outcome, nearest):
+        for source, values in (("recorded", nearest), (side, outcome)):
+            lines.append(f"  {name:11} {source:10} {json.dumps(asdict(values)[name])}")
+    return "\n".join(lines)
+
+
+def compare(recording, sides, cells, **options):
+    """Print each difference, and return the number of runs that differ."""
+    differences = []
+    for side in sides:
+
+        def report(cell, outcome, side=side):
+            if text := difference(recording, side, cell, outcome):
+                differences.append(cell)
+                click.echo(text)
+
+        before = len(differences)
+        run_cells(side, cells, report, **options)
+        agreeing = len(cells) - (len(differences) - before)
+        click.echo(f"{side}: {agreeing} of {len(cells)} cells agree with the recording")
+    return len(differences)
+
+
+def with_new_operations(recording):
+    """Find the points of the operations that the recording lacks."""
+    if missing := [name for name in OPERATIONS if name not in recording.baselines]:
+        recording.baselines.update(baselines("ClickHouse", missing))
+    return recording
+
+
+def record(recording, cells, **options):
+    """Add ClickHouse's outcomes to the recording. A cell keeps its earlier outcomes, so repeats show its races."""
+    lock = threading.Lock()
+
+    def report(cell, outcome):
+        with lock:
+            if cell in recording.outcomes and (text := difference(recording, "ClickHouse", cell, outcome)):
+                click.echo(text)
+            recording.add(cell, outcome)
+
+    try:
+        run_cells("ClickHouse", cells, report, **options)
+    finally:
+        recording.write()
+    click.echo(f"Recorded {len(cells)} cells in {PATH}")
+
+
+def read_recording():
+    return Recording.read() if PATH.exists() else Recording()
