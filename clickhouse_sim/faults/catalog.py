@@ -55,6 +55,7 @@ _AT_SOURCE = (
     Effect.SOURCE_ERROR,
     Effect.KILL_BEFORE_SOURCE_REQUEST,
 )
+_MIDWAY_POINTS = (Point.BETWEEN_PARTITIONS, Point.BETWEEN_TABLE_AND_VIEW, Point.BETWEEN_COMMITS)
 _ENDING_PROGRAM = (
     Effect.KILL_PROGRAM,
     Effect.STOP_PROGRAM,
@@ -88,6 +89,7 @@ class Fault:
     the statement is executed after its retry or, with `waits_for_exit`, after the program has exited. With
     `needs_retry`, a program that exits after it at an insert has given up, unless the user says that it is restarted.
     With `is_long`, an outage or a wait is meant to outlast the program's own limit, so it runs at few places.
+    With `needs_quorum`, only an insert with `insert_quorum` can have its error.
     """
 
     name: str
@@ -102,6 +104,7 @@ class Fault:
     waits_for_exit: bool = False
     is_in_result: bool = False  # it fires after the first rows of a read
     needs_retry: bool = False
+    needs_quorum: bool = False
     is_default: bool = True
     is_in_rewrite: bool = False  # the kill comes while a file is being written, and not after that
     rows: int = 0
@@ -121,12 +124,32 @@ class Fault:
     @property
     def is_before(self) -> bool:
         """True if the statement has had no effect when the fault fires."""
-        return self.point in (
+        return self.is_late or self.point in (
             Point.INSERT_RECEIVED,
             Point.BEFORE_ASYNC_FLUSH,
             Point.BEFORE_WRITE,
             Point.BEFORE_COMMIT,
         )
+
+    @property
+    def is_at_commit(self) -> bool:
+        """True if it also fires within any other statement that passes its point, such as ATTACH PARTITION."""
+        return self.point in (Point.BEFORE_COMMIT, Point.AFTER_COMMIT, Point.BETWEEN_COMMITS)
+
+    @property
+    def leaves_uncertain_part(self) -> bool:
+        """True if the replica shows a part that was not committed, until its check removes that."""
+        return self.effect is Effect.LOSE_SESSION and self.point is Point.BEFORE_COMMIT
+
+    @property
+    def stays_down(self) -> bool:
+        """True if verify restarts the replica only after its session has expired, and the others have noticed."""
+        return self.effect is Effect.KILL_REPLICA and self.point is Point.BEFORE_QUORUM
+
+    @property
+    def is_late_entry(self) -> bool:
+        """True if the query has ended, and only its request to the coordinator is still on its way."""
+        return self.is_late and self.error is errors.KeeperException
 
     @property
     def ends_program(self) -> bool:
@@ -162,7 +185,9 @@ class Fault:
     @property
     def needs_model(self) -> bool:
         """True if a proxy cannot apply it, because it happens inside a server or changes a query."""
-        is_midway = self.point in (Point.BETWEEN_PARTITIONS, Point.BETWEEN_TABLE_AND_VIEW) or self.needs_shards
+        if self.leaves_uncertain_part and self.error is not errors.UnknownStatusOfInsert:
+            return True  # from a proxy, it would be that error before the statement
+        is_midway = self.needs_shards or self.point in _MIDWAY_POINTS
         is_visible = self.ends_program or self.effect in (Effect.FAIL, Effect.DELAY, Effect.LOSE_SESSION, Effect.LAG)
         return is_midway or not (is_visible or self.hits_source)
 
@@ -211,8 +236,10 @@ _MESSAGES = {
     "QUERY_WAS_CANCELLED": "Query was cancelled",
     "TABLE_IS_READ_ONLY": "Table is in readonly mode",
     "TIMEOUT_EXCEEDED": "Timeout exceeded",
+    "TOO_FEW_LIVE_REPLICAS": "Number of alive replicas is less than requested quorum",
     "TOO_MANY_PARTS": "Too many parts in table",
     "TOO_MANY_SIMULTANEOUS_QUERIES": "Too many simultaneous queries",
+    "UNEXPECTED_ZOOKEEPER_ERROR": "Unexpected logical error while adding block",
     "UNFINISHED": "The statement is not finished on all replicas. It will be done asynchronously",
     "UNKNOWN_STATUS_OF_INSERT": "Unknown quorum status: timeout while waiting for it",
     "UNKNOWN_TABLE": "Table does not exist",
@@ -235,6 +262,21 @@ def _fail(
     when = {_AFTER: "after the statement", _MIDWAY: "after a part of an insert"}.get(point, "before the statement")
     description = f"{what} {when}"
     return Fault(name, point, Effect.FAIL, description, statements, error, needs_retry=needs_retry)
+
+
+def _uncertain(name: str, error: type[ClickHouseError]) -> Fault:
+    description = f"{error.name} in a commit that is not applied, whose part is visible on its replica for a while"
+    return Fault(name, Point.BEFORE_COMMIT, Effect.LOSE_SESSION, description, error=error)
+
+
+def _between_commits(name: str, error: type[ClickHouseError]) -> Fault:
+    description = f"{error.name} between two commits of a statement, such as MOVE PARTITION"
+    return Fault(f"{name}-between-commits", Point.BETWEEN_COMMITS, Effect.FAIL, description, error=error)
+
+
+def _of_quorum(name: str, error: type[ClickHouseError]) -> Fault:
+    description = f"{error.name} before a quorum insert is stored"
+    return Fault(name, Point.BEFORE_WRITE, Effect.FAIL, description, error=error, needs_quorum=True)
 
 
 def _outage(name: str, point: Point, error: type[ClickHouseError], statements: Kind, what: str) -> Fault:
@@ -304,6 +346,8 @@ FAULTS = {
         _kill(Point.BEFORE_ASYNC_FLUSH, "with the rows in its asynchronous insert queue"),
         _kill(Point.BEFORE_COMMIT, "before the first commit"),
         _kill(Point.AFTER_COMMIT, "after the first commit"),
+        _kill(Point.BEFORE_QUORUM, "with the only copy of a part, and stays down until its quorum has failed"),
+        _kill(Point.BETWEEN_COMMITS, "between two commits of a statement, such as MOVE PARTITION"),
         _kill(Point.BETWEEN_PARTITIONS, "after committing one of several partitions"),
         _kill(Point.BETWEEN_TABLE_AND_VIEW, "before the rows reach a materialized view"),
         Fault(
@@ -324,18 +368,13 @@ FAULTS = {
             error=errors.NetworkError,
             needs_retry=True,
         ),
-        Fault(
-            "session-lost-before-commit",
-            Point.BEFORE_COMMIT,
-            Effect.LOSE_SESSION,
-            "UNKNOWN_STATUS_OF_INSERT, and the commit was not applied",
-            needs_retry=True,
-        ),
+        replace(_uncertain("session-lost-before-commit", errors.UnknownStatusOfInsert), needs_retry=True),
         Fault(
             "session-lost-after-commit",
             Point.AFTER_COMMIT,
             Effect.LOSE_SESSION,
             "UNKNOWN_STATUS_OF_INSERT, and the commit was applied",
+            error=errors.UnknownStatusOfInsert,
             needs_retry=True,
         ),
         _fail("read-only", Point.BEFORE_WRITE, errors.TableIsReadOnly, Kind.SYSTEM | Kind.CHANGE, needs_retry=True),
@@ -432,6 +471,14 @@ FAULTS = {
             "TOO_MANY_PARTS in the target of a materialized view",
             error=errors.TooManyParts,
         ),
+        _uncertain("timeout-exceeded-in-commit", errors.TimeoutExceeded),
+        _uncertain("cancelled-in-commit", errors.QueryWasCancelled),
+        _between_commits("keeper-error", errors.KeeperException),
+        _between_commits("read-only", errors.TableIsReadOnly),
+        _between_commits("timeout-exceeded", errors.TimeoutExceeded),
+        _between_commits("unfinished", errors.Unfinished),
+        _of_quorum("unexpected-keeper-error", errors.UnexpectedZooKeeperError),
+        _of_quorum("too-few-live-replicas", errors.TooFewLiveReplicas),
         _fail("timeout-exceeded-after", _AFTER, errors.TimeoutExceeded, Kind.WRITE),
         _fail("cancelled-after", _AFTER, errors.QueryWasCancelled, Kind.WRITE),
         Fault(
@@ -469,6 +516,15 @@ FAULTS = {
         _late("late-request", "The connection closes", ConnectionDropped, _CHANGES),
         _late("proxy-504-late", "A proxy returns status 504", GatewayTimeout, _CHANGES),
         _late("timeout-exceeded-late", "An asynchronous insert times out", errors.TimeoutExceeded, Kind.NONE),
+        Fault(
+            "keeper-error-late",
+            None,
+            Effect.FAIL,
+            "KEEPER_EXCEPTION, and the statement takes effect just before the next write",
+            Kind.CHANGE,
+            errors.KeeperException,
+            is_late=True,
+        ),
         _late("slow-request", "The request waits until the client leaves", ConnectionDropped, _CHANGES, Effect.DELAY),
         _long_outage(
             "long-outage", _BEFORE, ConnectionDropped, Kind.ANY, "The connection closes before each statement"

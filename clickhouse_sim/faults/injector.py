@@ -13,7 +13,7 @@ from typing import Any, NoReturn, Protocol
 from clickhouse_sim.faults.catalog import Effect, Fault, can_fire, fault_named
 from coordinator.api import Coordinator, NoNode
 from replica.api.commands import ArmFault, FaultCommand
-from replica.api.errors import BadArguments
+from replica.api.errors import BadArguments, UnknownStatusOfInsert
 from replica.api.fault_points import CoordinatorOutage, Point
 from replica.dedup.hashes import HashKind
 from replica.protocol.znodes import TableZnodes
@@ -116,7 +116,7 @@ class Injector(FaultPoints):
             case Effect.DELAY:
                 await asyncio.sleep(seconds)
             case Effect.LOSE_SESSION:
-                raise CoordinatorOutage
+                raise CoordinatorOutage(None if fault.error is UnknownStatusOfInsert else fault.raised(table))
             case Effect.FAIL | Effect.KILL_PROGRAM | Effect.STOP_PROGRAM | Effect.EVICT_IDS:
                 if fault.effect is Effect.EVICT_IDS:
                     await self._evict_ids()

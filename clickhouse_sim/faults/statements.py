@@ -69,7 +69,9 @@ class _Observer(StatementObserver):
 
     def sending(self, table: str) -> None:
         def is_due(fault: Fault, command: ArmFault) -> bool:
-            return fault.is_held and command.table in ("", table) and _has_text(self.statement, command.statement)
+            if fault.is_late_entry or not fault.is_held:
+                return False
+            return command.table in ("", table) and _has_text(self.statement, command.statement)
 
         self._reach(is_due, table)
 

@@ -83,6 +83,7 @@ class ReplicaHost:
 
     def __init__(self, shared: Shared, config: ServerConfig, image: DiskImage) -> None:
         self.name = config.name
+        self.keeps_sessions = False
         self._shared = shared
         self._image = image
         self._is_cloud = config.topology().configured.is_cloud
@@ -148,16 +149,20 @@ class ReplicaHost:
         return [row["fault"] for row in self.injector.execute(ListFaults()) if not row["fired"]]
 
     def kill(self) -> None:
-        """End the server. Its sessions expire at once."""
+        """End the server. Its sessions expire at once, unless it `keeps_sessions`."""
         if not self._gate.open:
             return
         del self._shared.running[self.name]
         self._disk.crash(lose_unsynced=False)
         self._coordinator.sever()
-        for session in self._shared.service.sessions_of(self.name):
-            self._shared.service.expire(session)
+        if not self.keeps_sessions:
+            self.expire_sessions()
         for task in self.tasks:
             task.cancel()
+
+    def expire_sessions(self) -> None:
+        for session in self._shared.service.sessions_of(self.name):
+            self._shared.service.expire(session)
 
     def crash(self) -> NoReturn:
         self.kill()

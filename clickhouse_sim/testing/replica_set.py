@@ -71,6 +71,8 @@ class ReplicaSet:
         self.primary = names[0]
         self.restarts = False
         self.before_request: Callable[[], Awaitable[None]] | None = None  # of a client, before it takes its query id
+        # `heal` skips these. A request for one awaits its function, which takes it out.
+        self.kept_down: dict[str, Callable[[], Awaitable[None]]] = {}
         self.hosts: list[ReplicaHost] = []  # the last of each name, and earlier ones with tasks or armed faults
         self._settings = settings
         self._configured = configured or ConfiguredNames()
@@ -107,6 +109,8 @@ class ReplicaSet:
 
     async def route(self, name: str | None, client: object = None) -> ReplicaHost:
         """Return the replica for a request, once it is ready. See `ConnectionBalancer` for `client`."""
+        if bring_back := self.kept_down.get(name or self.primary):
+            await bring_back()
         if self.restarts:
             await self.heal()
         if self.connections and self.running and name is None and client is not None:
@@ -139,7 +143,7 @@ class ReplicaSet:
             await asyncio.sleep(_POLL_SECONDS)
 
     async def heal(self) -> None:
-        await asyncio.gather(*map(self.start, self.names))
+        await asyncio.gather(*(self.start(name) for name in self.names if name not in self.kept_down))
 
     async def _wait_until_started(self) -> None:
         for host in list(self.running.values()):
@@ -217,12 +221,21 @@ class ReplicaSet:
     async def drain(self) -> None:
         """Wait until the running replicas have executed the log and the mutations. Raises Unfinished."""
         await self.catch_up_with_ddl(self.names)
+        await self.resolve_uncertain_parts()
         await self.sync()
         await self._finish_mutations()  # first, because a failing mutation never leaves the queue
         for host in list(self.running.values()):
             for table in host.server.started_replicas():
                 state = host.server.replicated_table(table.state.database, table.state.name).state
                 await host.call(_finish_queue(state))
+
+    async def resolve_uncertain_parts(self) -> None:
+        """Check the parts whose commit has an unknown outcome now, and not after five minutes."""
+        for host in list(self.running.values()):
+            for table in list(host.server.stored_tables()):
+                if isinstance(table, TableState) and table.parts_to_check.uncertain:
+                    with suppress(ConnectionDropped):
+                        await host.call(table.resolve_uncertain_parts())
 
     async def _finish_mutations(self) -> None:
         """Wait until the running replicas have applied all mutations. Call after `sync`. Raises Unfinished."""

@@ -152,6 +152,14 @@ class Firing(ABC):
                 is_error = statement.ended is None or attempt.is_unconfirmed or is_killed
                 await self._hit(armed, statement, attempt, table, server=server, is_error=is_error)
 
+    async def passed(self, statement: Statement, server: str, point: Point, table: str, zookeeper_path: str) -> None:
+        """As `reached`, within a statement other than an insert."""
+        armed = self._armed.get(statement)
+        if not (armed and armed.fault.is_at_commit and can_fire(armed.fault, point, zookeeper_path)):
+            return
+        if statement.times_at(point) > armed.skip:
+            await self._hit(armed, statement, None, table, server=server)
+
     def armed_for(self, attempt: Attempt) -> Fault | None:
         return armed.fault if (armed := self._armed.get(attempt)) else None
 
@@ -234,6 +242,8 @@ class Firing(ABC):
         armed = self._armed.get(statement)
         if not armed or armed.fault.is_held or armed.fault.is_in_result or armed.fault.effect is Effect.DELAY_DDL:
             return
+        if armed.fault.is_at_commit:
+            return
         is_due = is_before == (armed.fault.is_before or armed.fault.changes_result)
         if is_due and (statement.sends_status_early or not armed.fault.needs_sent_status):
             await self._hit(armed, statement, None, "")
@@ -310,7 +320,10 @@ class Firing(ABC):
     async def _move_balancer(self, hit: Hit, *, is_error: bool) -> None:
         """Let the load balancer react to a fault. At a request that still runs, it usually stays on its server."""
         fault, conditions, history = hit.injection.fault, self._conditions, self._history
-        stays = fault.outlasts_client and not conditions.leaves_requests
+        if conditions.keeps_server and fault.is_at_commit:
+            hit.next_server = self._balancer.primary
+            return
+        stays = fault.outlasts_client and not (conditions.leaves_requests or fault.is_late_entry)
         if not stays:
             self._spread_connections()
             if is_error and not fault.is_silent:
@@ -476,4 +489,6 @@ def _has_no_effect(injection: Injection, statement: Statement) -> bool:
         return True
     is_first_part = len(statement.attempts) <= 1 and not injection.skip
     has_committed = any(attempt.times_at(Point.AFTER_COMMIT) for attempt in statement.attempts)
+    if injection.fault.leaves_uncertain_part or statement.points:
+        return False
     return injection.fault.is_before and is_first_part and not (injection.fault.is_late or has_committed)

@@ -42,11 +42,12 @@ class LagPolicy:
 
     def __init__(self, staleness: Staleness, options: Options) -> None:
         self.staleness = staleness
-        self.is_visible = False
+        self.has_begun = self.is_visible = False
         self._limits = (options.outage_attempts, options.outage_seconds)
         self._polls: dict[str, tuple[Statement, Poll]] = {}  # by shape, each with its latest statement
 
     def begin(self) -> None:
+        self.has_begun = True
         self.is_visible = self.staleness is not Staleness.NONE
 
     def must_catch_up(self, missing: int) -> bool:

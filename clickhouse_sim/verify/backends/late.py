@@ -8,6 +8,7 @@ from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 
+from clickhouse_sim.faults.catalog import Kind
 from clickhouse_sim.faults.held_requests import await_release, lose_client
 from clickhouse_sim.sql.request import Client
 from clickhouse_sim.verify.history.schedule import Conditions, Injection, delay_of
@@ -21,10 +22,15 @@ class _Held:
     client: Client
     is_late: bool  # otherwise it is dropped
     is_queued: bool  # its query has ended, and its rows wait in the asynchronous insert queue
+    is_entry: bool  # its query has ended, and its request to the coordinator is on its way
     last_overtaker: int | None
     is_released: bool = False
     polls: Counter[str] = field(default_factory=Counter)  # by text
     has_ended: asyncio.Event = field(default_factory=asyncio.Event)
+
+    @property
+    def is_running(self) -> bool:
+        return not (self.is_queued or self.is_entry)
 
     @property
     def is_in_ddl_queue(self) -> bool:
@@ -49,7 +55,9 @@ class LateRequests:
         if not cell.fault.waits_for_exit:
             is_executed = cell.fault.is_late and not self._conditions.drops_requests
             last_overtaker = self._conditions.ends_after.get(cell.place)
-            self._held[statement] = _Held(statement, client, is_executed, cell.fault.ends_query, last_overtaker)
+            is_entry = cell.fault.is_late_entry
+            is_queued = cell.fault.ends_query and not is_entry
+            self._held[statement] = _Held(statement, client, is_executed, is_queued, is_entry, last_overtaker)
 
     async def hold(
         self, statement: Statement, client: Client, cell: Injection, on_failure: Callable[[], None]
@@ -72,20 +80,21 @@ class LateRequests:
 
     def on_server(self, server: str) -> list[Statement]:
         """Return those whose query is running there."""
-        return [sent for sent, held in self._abandoned().items() if sent.replica == server and not held.is_queued]
+        return [sent for sent, held in self._abandoned().items() if sent.replica == server and held.is_running]
 
     async def complete_running(self, statement: Statement) -> None:
         """Execute the running requests on the servers that a statement reaches."""
         for sent, held in self._abandoned().items():
             is_reached = sent.replica == statement.replica or statement.facts.is_on_cluster
-            held.is_released |= is_reached and not held.is_queued
+            held.is_released |= is_reached and held.is_running
         await self.execute_released()
 
     async def starting(self, statement: Statement) -> None:
-        """Execute the requests that are ahead of this one in the DDL queue, or whose queued rows it flushes."""
+        """Execute the requests that are ahead of this one in the DDL queue, or that it cannot overtake otherwise."""
         ahead = [held for held in self._abandoned().values() if held.is_in_ddl_queue]
         due = ahead if statement.enters_ddl_queue else []
         due += [held for sent, held in self._held.items() if held.is_queued and _flushes(statement, sent)]
+        due += [held for sent, held in self._abandoned().items() if held.is_entry and _follows_entry(statement, sent)]
         for held in due:
             held.is_released = True
         if due:
@@ -143,6 +152,19 @@ class LateRequests:
 
     def end(self) -> None:
         self._is_over = True
+
+
+def _follows_entry(statement: Statement, late: Statement) -> bool:
+    """Return True if the late entry of a statement must arrive before this one is executed.
+
+    It has its block numbers already, so it would not affect a later write. And its own replica can use the
+    coordinator again only after the old session has ended.
+    """
+    if statement.kind & Kind.WRITE:
+        return True
+    return "SYNC_REPLICA" in statement.facts.actions and (
+        statement.replica == late.replica or statement.facts.is_on_cluster
+    )
 
 
 def _flushes(statement: Statement, insert: Statement) -> bool:

@@ -5,11 +5,11 @@ from __future__ import annotations
 from dataclasses import replace
 
 from clickhouse_sim.faults.catalog import Effect, Kind
-from clickhouse_sim.verify.explain.remedies import on_cluster, safe_retry, sentences, start_over
+from clickhouse_sim.verify.explain.remedies import copy_once, on_cluster, safe_retry, sentences, start_over
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.statements import Hit, Statement
 from clickhouse_sim.verify.report import Cause
-from replica.api.commands import Mutate, SyncReplica
+from replica.api.commands import MovePartition, Mutate, SyncReplica
 
 
 def unread_error(hit: Hit, ignored: Cause) -> Cause:
@@ -67,9 +67,13 @@ def _after_late_request(seen: Observation, clean: Observation, late: Statement) 
         return sentences(retry, *(safe_retry(seen, clean, attempt) for attempt in late.attempts[:1]))
     if late.is_swap:
         return start_over(seen)
+    if any(isinstance(command, MovePartition) for command in late.commands):
+        return copy_once(seen, late)
     kill = f"Give the statement a query_id. After an error, first end it with KILL QUERY{on_cluster(seen)} … SYNC."
     if isinstance(late.last_command, Mutate):
         return f"{kill} A recorded mutation outlives its query, so make it safe to repeat, and retry it unchecked."
+    if late.uses_keeper and late.kind is Kind.CHANGE:
+        return f"{kill} Then repeat it unchecked, because its log entry can still arrive. It must be safe to repeat."
     sync = "run SYSTEM SYNC REPLICA and " if seen.has_replicas and seen.has_replicated_table else ""
     return f"{kill} Only then {sync}check its effect or continue."
 

@@ -9,6 +9,7 @@ from clickhouse_sim.faults.catalog import Kind
 from clickhouse_sim.verify.explain.abandoned_causes import abandoned_statement, interrupted_create
 from clickhouse_sim.verify.explain.causes import cause_in_other_shard, cause_of_duplicates
 from clickhouse_sim.verify.explain.clock_causes import with_timing
+from clickhouse_sim.verify.explain.commit_causes import failed_quorum, interrupted_command, uncertain_part
 from clickhouse_sim.verify.explain.fault_causes import (
     interrupted_program,
     other_result,
@@ -77,12 +78,19 @@ def cause_of(seen: Observation, clean: Observation, judgement: Judgement) -> Cau
     if judgement.passed:
         return judgement.reason
     found = [difference for difference in judgement.differences if not difference.added]
+    if judgement.is_due_to_uncertain_part:
+        cause = uncertain_part(seen)
+        return replace(cause, kind=judgement.gap) if judgement.gap else cause
     if judgement.gap:
         cause = judgement.reason or interrupted_create(seen) or unreadable_checkpoint(seen) or _gave_up(seen)
     elif not (judgement.reason or seen.conditions.schedule):
         return _without_faults(seen, found)
     elif judgement.is_due_to_order and (read := seen.history.reordered()):
         return unordered_read(read)
+    elif any(difference.lost for difference in found) and (lost := failed_quorum(seen)):
+        return lost
+    elif found and (interrupted := interrupted_command(seen)):
+        return interrupted
     else:
         cause = _after_faults(seen, clean, judgement.reason, found)
         if judgement.is_due_to_lag:

@@ -10,9 +10,12 @@ from clickhouse_sim.verify.history.attempts import Attempt
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.statements import Statement
 from clickhouse_sim.verify.oracle.deduplication import deduplication_steps, replicated_engine, token_step
-from replica.api.commands import AttachPartition, OptimizeTable, RowSource
+from replica.api.commands import AttachPartition, MovePartition, OptimizeTable, RowSource
 
 FOREGROUND = "Set distributed_foreground_insert = 1"
+CONFIRMED_QUORUM = (
+    "Set async_insert = 0. After an error or a restart, repeat the insert until it has succeeded twice in a row."
+)
 REPEATABLE_COPY = (
     "Copy with REPLACE PARTITION, or into a ReplacingMergeTree. No token stops a repeated INSERT … SELECT once its "
     "source has merged."
@@ -98,6 +101,16 @@ def fresh_copy(seen: Observation) -> str:
     if seen.is_cloud:
         return f"Set {_SEQUENTIAL}."
     return f"Run {sync_all(seen, 'SOURCE')} first." if seen.can_change_servers else ""
+
+
+def copy_once(seen: Observation, statement: Statement) -> str:
+    """REPLACE PARTITION removes the other rows of the partition, so each load needs its own."""
+    is_moved = any(isinstance(command, MovePartition) for command in statement.commands)
+    return sentences(
+        "Give each load its own partition, and copy it with REPLACE PARTITION, which can be repeated.",
+        fresh_copy(seen),
+        "Then drop the source's partition." if is_moved else "",
+    )
 
 
 def shared_rows(seen: Observation, table: str) -> str:

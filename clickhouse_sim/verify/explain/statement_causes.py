@@ -6,8 +6,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 
 from clickhouse_sim.verify.explain.remedies import (
-    fresh_copy,
-    sentences,
+    copy_once,
     start_over,
     subject,
 )
@@ -156,16 +155,6 @@ def _repeated(seen: Observation, first: Statement, again: Statement, *, is_chang
             return Cause(
                 "repeated-statement",
                 f"{what}, which attached the parts a second time.",
-                _copy_once(seen, first),
+                copy_once(seen, first),
             )
     return None
-
-
-def _copy_once(seen: Observation, statement: Statement) -> str:
-    """REPLACE PARTITION removes the other rows of the partition, so each load needs its own."""
-    is_moved = any(isinstance(command, MovePartition) for command in statement.commands)
-    return sentences(
-        "Give each load its own partition, and copy it with REPLACE PARTITION, which can be repeated.",
-        fresh_copy(seen),
-        "Then drop the source's partition." if is_moved else "",
-    )

@@ -153,6 +153,7 @@ class Conditions:
     # --- the load balancer ---
     routing: str = "sticky"  # as in --routing
     leaves_requests: bool = False  # it also moves on when the program gives up on a request that still runs
+    keeps_server: bool = False  # it stays on its server after a fault in a commit
     # On Cloud, the connection that begins after statements of these shapes gets a server of its own. None means that
     # no connection does, and () that the first one does.
     isolated: tuple[str, ...] | None = None
@@ -185,6 +186,7 @@ class Conditions:
     # --- how the servers treat inserts and reads ---
     deduplicates: bool = True  # if False, every block is stored
     flushes_at_once: bool = False  # an asynchronous insert that the program waits for waits for no others to join it
+    resolves_parts: bool = False  # a part whose commit is unknown is checked before the next statement
     reversal: Reversal = Reversal.REPEATED
 
     # --- starting and stopping the program ---
@@ -231,7 +233,7 @@ def _parse_entry(entry: str) -> Injection:
         raise BadOptions(f"--schedule: {entry!r} is not FAULT@insert:N, FAULT@statement:N, FAULT@recovery or lag")
     if found["turn"] and not fault.hits_source:
         raise BadOptions(f"--schedule: in {entry!r}, the fault does not fire at a request to a service. Omit the +")
-    counts_events = fault.hits_source or fault.effect is Effect.KILL_IN_CHECKPOINT
+    counts_events = fault.hits_source or fault.is_at_commit or fault.effect is Effect.KILL_IN_CHECKPOINT
     if found["skip"] and found["noun"] == "statement" and not counts_events:
         raise BadOptions(f"--schedule: in {entry!r}, only an insert has boundaries to skip. Use FAULT@insert:N+K")
     number = int(found["number"] or 0)

@@ -33,7 +33,7 @@ from replica.api.commands import (
     RowSource,
 )
 from replica.api.errors import ClickHouseError
-from replica.api.fault_points import ConnectionDropped, ProxyError
+from replica.api.fault_points import ConnectionDropped, Point, ProxyError
 from replica.protocol.plurals import counted
 from replica.protocol.quoting import abbreviated
 
@@ -141,6 +141,7 @@ class Statement:
     attempts: list[Attempt] = field(default_factory=list)  # the blocks that it inserted, in their order
     commands: list[Command] = field(default_factory=list)  # those that its own replica executed
     last_command: Command | None = None  # on any server
+    points: Counter[tuple[Point, str]] = field(default_factory=Counter)  # as in `Attempt`, if it is a change
     write_numbers: dict[str, int] = field(default_factory=dict)  # on the model, one for each table that it changes
     mutated_parts: int = 0  # how many parts its mutation covers, in a run with `Conditions.mutated_part`
     reloads: set[tuple[str, str]] = field(default_factory=set)  # a dictionary, or "" for all, and a server
@@ -151,6 +152,8 @@ class Statement:
     local_reads: dict[tuple[str, str], str] = field(default_factory=dict)  # engines, by local table and server
     reads_catalog: bool = False  # it read the parts, row counts or columns of tables, but not from their rows
     inspects: set[str] = field(default_factory=set)  # those of `REPLICATION_TABLES` that it read
+    counts_part_checks: bool = False  # it read `parts_to_check` of system.replicas
+    uncertain_reads: set[str] = field(default_factory=set)  # the `reads` with a part whose commit was unknown
     read_logs: tuple[str, ...] = ()  # system tables such as query_log; only the model records them
 
     # --- how lag affected it ---
@@ -232,6 +235,9 @@ class Statement:
         if any(attempt.is_unconfirmed for attempt in self.attempts):
             return f"OK, {rows} queued"
         return f"OK, {rows}"
+
+    def times_at(self, point: Point) -> int:
+        return sum(count for (passed, _), count in self.points.items() if passed is point)
 
     def mutates(self, table: str) -> bool:
         return any(isinstance(each, Mutate) and f"{each.database}.{each.table}" == table for each in self.commands)

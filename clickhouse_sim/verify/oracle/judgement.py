@@ -14,8 +14,9 @@ from clickhouse_sim.verify.history.observation import Exit, Observation
 from clickhouse_sim.verify.history.tables import Tables
 from clickhouse_sim.verify.oracle.comparison import Keys, differences, has_copies, unchecked_totals
 from clickhouse_sim.verify.oracle.dropped_inserts import reliance_on_flush
+from clickhouse_sim.verify.oracle.proxy_limits import unshown_part
 from clickhouse_sim.verify.oracle.retries import was_stored_by_retry
-from clickhouse_sim.verify.oracle.safer_model import reliance, reliance_on_logs
+from clickhouse_sim.verify.oracle.safer_model import reliance_on_logs
 from clickhouse_sim.verify.oracle.side_tables import SideWrites, is_start_log, side_writes
 from clickhouse_sim.verify.report import Cause, Difference
 from replica.api.commands import Mutate, PartitionCommand, RenameTable
@@ -32,6 +33,7 @@ class Judgement:
     error_logs: Sequence[str] = ()  # tables that were not compared
     start_logs: Sequence[str] = ()  # tables that may have rows from each start
     is_due_to_lag: bool = False  # the run ends better if replicas do not lag
+    is_due_to_uncertain_part: bool = False  # it ends better if no statement reads a part that was not committed
     is_due_to_order: bool = False  # it ends better if reads return their rows in the usual order
     is_due_to_clock: bool = False  # it ends better if its retries come in another second
 
@@ -135,8 +137,7 @@ def _judge_right_rows(seen: Observation, clean: Observation, keys: Keys) -> Judg
         return inconclusive(
             "unchecked-total", why, "Add a column that counts the rows, or make the total repeatable."
         )
-    reliances = [reliance(seen.history, hit) for hit in seen.hits]
-    reliances += [reliance_on_flush(seen), reliance_on_logs(seen.history, "this run")]
+    reliances = [unshown_part(seen), reliance_on_flush(seen), reliance_on_logs(seen.history, "this run")]
     reliances.append(reliance_on_logs(clean.history, "the run without faults"))
     relied = next(filter(None, reliances), None)
     return Judgement(Verdict.INCONCLUSIVE, relied, gap=relied.kind) if relied else PASSED

@@ -7,15 +7,13 @@ from collections import Counter
 from collections.abc import Iterator
 
 from clickhouse_sim.verify.history.observation import Observation
-from clickhouse_sim.verify.history.schedule import parse_schedule
 from clickhouse_sim.verify.history.tables import Tables
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.oracle.comparison import varying_columns
+from clickhouse_sim.verify.oracle.proxy_limits import needs_model
 from clickhouse_sim.verify.oracle.shards import scattered_versions, skipping_read, untested_key
-from clickhouse_sim.verify.plan.table import ends_deduplicated_copy
 from clickhouse_sim.verify.report import Cause
 from replica.api.commands import PartitionCommand
-from replica.api.fault_points import Point
 from replica.protocol.plurals import counted, listed
 
 _WAIT_FOR_ALL = (
@@ -32,7 +30,7 @@ def gaps(clean: Observation, again: Tables, options: Options) -> list[Cause]:
     key = None if options.shards or options.clickhouse_config else untested_key(clean, again)
     causes = [key, skipping_read(clean), *scattered_versions(clean), *clean.blind_spots]
     causes += [*_equal_rows(clean, again), *_uncompared_tables(clean), _order_dependent(clean)]
-    causes += _needs_model(clean, options) if options.against else [_unsupported_statement(clean)]
+    causes += needs_model(clean, options) if options.against else [_unsupported_statement(clean)]
     second_part = clean.history.statements[clean.history.first_part :]
     if options.more_input and not any(statement.has_rows for statement in second_part):
         why = "The program inserted nothing after --more-input, so no restart with new input was tested."
@@ -154,34 +152,6 @@ def _unsupported_statement(clean: Observation) -> Cause | None:
             why = f"The model refused {statement.label} with {statement.error}, so its effect was not tested."
             return Cause("unsupported-statement", why, "Verify the program on a real server, with --against.")
     return None
-
-
-def _needs_model(clean: Observation, options: Options) -> Iterator[Cause]:
-    """Yield a gap for each failure of this program's inserts that a proxy cannot cause.
-
-    As with any cell, options that select other faults leave it out.
-    """
-    named = set(options.faults)
-    if options.schedule:
-        named.update(cell.fault.name for cell in parse_schedule(options.schedule))
-    remedy = "Verify it without --against too. If that passes, accept this gap."
-    buffered = next((attempt for attempt in clean.attempts if attempt.is_buffered), None)
-    if buffered and not named:
-        why = f"Inserts into {buffered.table} wait in a Buffer table, where a crash loses them. That was not tested."
-        yield Cause("needs-model", why, "Insert into the Buffer table's destination, with async_insert if needed.")
-    midway = (Point.BETWEEN_PARTITIONS, Point.BETWEEN_TABLE_AND_VIEW)
-    divided = next((attempt for attempt in clean.attempts if attempt.times_at(*midway)), None)
-    if divided and (not named or "session-lost-after-commit" in named):
-        why = f"Insert {divided.number} can fail after a part of its effect, which a proxy cannot make it do."
-        yield Cause("needs-model", why, remedy)
-    awaited = next((attempt for attempt in clean.attempts if attempt.has_quorum), None)
-    if awaited and (not named or "quorum-timeout" in named):
-        why = f"Insert {awaited.number} can fail before it has its quorum, which a proxy cannot make it do."
-        yield Cause("needs-model", why, remedy)
-    copy = next((attempt for attempt in clean.attempts if ends_deduplicated_copy(clean.history, attempt)), None)
-    if copy and not named:
-        why = f"Insert {copy.number} copies a table, and relies on deduplication. No merge came before its retry."
-        yield Cause("needs-model", why, remedy)
 
 
 def is_sequential(clean: Observation) -> bool:

@@ -21,6 +21,8 @@ LEADING = (
     "shard-failure",
     "kill-before-async-flush",
     "session-lost-before-commit",
+    "kill-before-quorum",
+    "keeper-error-between-commits",
     "late-request",
 )
 LIKELY = (

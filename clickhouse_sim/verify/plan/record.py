@@ -52,6 +52,7 @@ class Record:
         self._last_write = max((sent.number for sent in clean.statements if not sent.is_read), default=0)
         self._last_batches = _last_batches(clean.statements[: self._last_write], self._loops)
         self._idle_reads = _idle_reads(clean)
+        self._reads_tables = any(statement.sees_data for statement in clean.statements)
         self._at_places: dict[Signal, dict[Place, Reaction]] = defaultdict(dict)
         self._at_sites: dict[tuple[Signal, Hashable], Reaction] = {}
         self._presumed: dict[tuple[Signal, Place], Reaction] = {}
@@ -59,6 +60,8 @@ class Record:
     def add(self, reactions: Mapping[Injection, Reaction]) -> None:
         """Only statements without effect count, so that the signal alone explains a difference."""
         for cell, reaction in reactions.items():
+            if cell.fault.name == "session-lost-before-commit" and not cell.skip and cell.position:
+                self._note(cell, self.signal(cell), reaction)  # no other fault has that signal without an effect
             if self.is_probe(cell) or (cell.fault.effect is Effect.DELAY and cell.fault.is_before):
                 self._note(cell, self.signal(cell), reaction)
                 retry = self.retry_in_last_batch(cell)
@@ -162,6 +165,8 @@ class Record:
             return fault.effect, self._idle_reads.get(cell.statement, cell.statement)
         if fault.ends_program and cell.statement in self._idle_reads:
             return fault, self._idle_reads[cell.statement]
+        if fault.leaves_uncertain_part and cell.position:
+            return self._key_of_uncertain_part(cell)
         if fault.effect not in (Effect.FAIL, Effect.DELAY) or fault.is_in_result:
             return None
         situation, signal = self._situation(cell), self.signal(cell)
@@ -171,8 +176,24 @@ class Record:
             return None
         if reaction == (WAIT,):
             return cell.place, signal
-        gives_up = fault.needs_retry and bool(cell.position) and not self._restarts and self.exits(cell)
-        return cell.place, cell.skip, situation, reaction, gives_up
+        return cell.place, cell.skip, situation, reaction, self._gives_up(cell)
+
+    def _gives_up(self, cell: Injection) -> bool:
+        return cell.fault.needs_retry and bool(cell.position) and not self._restarts and self.exits(cell)
+
+    def _key_of_uncertain_part(self, cell: Injection) -> Hashable | None:
+        """A part that nothing reads is as if it had never been written, so the insert just ends before it."""
+        if (reaction := self.reaction(cell, self.signal(cell))) is None:
+            return None
+        if any(step.order is None and step != EXIT for step in reaction):
+            return None  # the recovery may read the part, and then depend on it
+        if self._reads_tables:
+            skip, point = cell.skip, Point.BEFORE_COMMIT
+        elif cell.skip:
+            skip, point = cell.skip - 1, Point.BETWEEN_PARTITIONS
+        else:
+            skip, point = 0, _BEFORE
+        return cell.place, skip, Situation(point), reaction, self._gives_up(cell)
 
     def _key_of_long_wait(self, cell: Injection) -> Hashable | None:
         """The batches of a loop share these runs. The shorter kills and errors still run at each of them."""

@@ -57,7 +57,7 @@ def _untested(cells: Sequence[Injection], record: Record) -> Iterator[Injection]
 
 
 def _follows_effect(cell: Injection) -> bool:
-    return cell.fault.point in (Point.BEFORE_RESPONSE, None) and not cell.fault.is_in_result
+    return cell.fault.point in (Point.BEFORE_RESPONSE, None) and not (cell.fault.is_in_result or cell.fault.is_late)
 
 
 def _outcome(cell: Injection, record: Record) -> Signal | Reaction:

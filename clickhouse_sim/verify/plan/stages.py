@@ -145,7 +145,7 @@ class Stages:
         return Stage(groups, lambda group: not (group.is_delay or group.is_long or _may_await_lease(group.cells[0])))
 
     def _leading_faults(self) -> Stage:
-        groups = self._cells(lambda cell: cell.fault.name in LEADING)
+        groups = self._cells(_is_leading)
         self._expect(has_probes=True)
         return Stage(groups)
 
@@ -335,6 +335,11 @@ class Stages:
 
 def _place(cell: Injection) -> Place:
     return cell.place
+
+
+def _is_leading(cell: Injection) -> bool:
+    """An uncertain part in a later partition is usually alike to another cell, once the first has run."""
+    return cell.fault.name in LEADING and not (cell.skip and cell.fault.leaves_uncertain_part)
 
 
 def _is_delay(cell: Injection) -> bool:

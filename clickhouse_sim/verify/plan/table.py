@@ -55,8 +55,11 @@ _ALSO_ALONE = (
     "kill-after-statement",
     "kill-program-before-insert",
 )
-# A closed connection and two errors also come after each further partition and view.
+# These also come at each further partition and view.
 _AT_EVERY_BOUNDARY = (
+    "kill-before-quorum",
+    "session-lost-before-commit",
+    "timeout-exceeded-in-commit",
     "kill-between-partitions",
     "kill-between-table-and-view",
     "memory-limit-midway",
@@ -66,6 +69,7 @@ _LONG_IN_MAIN_LOOP = ("long-outage", "long-stall", "long-slow-request")
 _LONG_AT_LAST_INSERT = ("long-too-many-parts-outage", "long-stall")
 _SHARD_DRAWS = 10  # a random choice of two shards stays the same so often once in 1,024 verifications
 _SHORTEST_PAUSE_SECONDS = 0.01  # a timer cannot aim at a shorter one
+_MOST_COMMITS = 4  # of one statement, such as an ATTACH of many parts; each takes a run
 _MOST_FAULTS = 4
 _DRAWS = 4  # for each random schedule, since some are equal
 _SHARE_WITH_LAG = _SHARE_AT_A_RETRY = _SHARE_IN_RECOVERY = 0.4
@@ -178,7 +182,9 @@ class Plan:
             return True
         if fault.effect is Effect.DELAY or not is_at_an_end:
             return False
-        repeats_a_change = statement.kind is Kind.CHANGE and (fault.is_late or not fault.is_before)
+        repeats_a_change = statement.kind is Kind.CHANGE and (
+            fault.is_late or fault.is_at_commit or not fault.is_before
+        )
         # For plain inserts and reads, the default plan waits to see whether `also_alone` is needed.
         is_due = self._options.runs_every_cell or statement.changes_stored_rows
         return repeats_a_change or (is_due and fault.name in (*_ALSO_ALONE, *self._options.faults))
@@ -248,7 +254,9 @@ class Plan:
                 statement.is_read and fault.point is Point.BEFORE_RESPONSE and not fault.is_silent
             )
             if _applies(fault, statement) and (statement.number in self._options.statements or not is_redundant):
-                yield self._at_statement(fault, statement)
+                cell = self._at_statement(fault, statement)
+                times = statement.times_at(fault.point) if fault.point and fault.is_at_commit else 1
+                yield from (replace(cell, skip=skip) for skip in range(min(times, _MOST_COMMITS)))
 
     def _selection(self, fault: Fault) -> list[Injection]:
         options, cells = self._options, self._cells[fault]
@@ -283,7 +291,7 @@ class Plan:
                 if fault.changes_result and not _applies(fault, statement):
                     raise BadOptions(f"--schedule: statement {entry.statement} cannot have {fault.name}. Omit it")
                 if _applies(fault, statement) or not statement.attempts:
-                    entry = self._at_statement(fault, statement)
+                    entry = replace(self._at_statement(fault, statement), skip=entry.skip)
                 else:
                     entry = self._at_insert(fault, (attempts or statement.attempts)[0])
             schedule.append(self._in_pause(entry) if fault.pause_share and entry.statement else entry)
@@ -337,6 +345,8 @@ class Plan:
 
     def _reaches(self, attempt: Attempt, fault: Fault) -> bool:
         if fault.needs_replication and not attempt.paths:
+            return False
+        if fault.needs_quorum and not attempt.times_at(Point.BEFORE_QUORUM):
             return False
         if fault.is_late and fault.error is TimeoutExceeded and (Point.BEFORE_ASYNC_FLUSH, "") not in attempt.points:
             return False
@@ -437,6 +447,8 @@ def _can_observe(statement: Statement, fault: Fault) -> bool:
 
 def _applies(fault: Fault, statement: Statement) -> bool:
     """The faults of an INSERT with rows fire at its blocks."""
+    if fault.is_at_commit:
+        return any(can_fire(fault, *point) for point in statement.points)
     if fault.effect is Effect.DELAY_DDL:
         return statement.is_distributed_ddl and not statement.waits_for_all_hosts
     if fault.changes_result:

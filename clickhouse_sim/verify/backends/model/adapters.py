@@ -10,6 +10,7 @@ from typing import Any, TypeVar
 import numpy as np
 import pyarrow as pa
 
+from clickhouse_sim.faults.catalog import Kind
 from clickhouse_sim.sql.ddl_statements import DispatchedStatements
 from clickhouse_sim.verify.backends.model.attribution import (
     ATTEMPTS,
@@ -74,9 +75,14 @@ class ObservedPoints(FaultPoints):
             await self._reading(copy, table)
         elif point is Point.BEFORE_OPTIMIZE_WAIT:  # it waits for the whole queue, and not only for its own merges
             await self._trial.lag.catch_up_copy(copy)
+        elif point is Point.BEFORE_ORIGINAL_QUORUM:
+            if self._trial.is_recording:
+                await self._trial.lag.downtime.end()
         elif point is Point.BEFORE_WAIT:
             if statement := current_statement():
                 await self._trial.awaiting(statement, copy)
+        elif (statement := current_statement()) and statement.kind is Kind.CHANGE:
+            await self._trial.passed(statement, self._replica, point, table, zookeeper_path)
         elif not _is_between_servers(point):
             await self._trial.reached(current_origins(), self._replica, point, table, zookeeper_path)
 

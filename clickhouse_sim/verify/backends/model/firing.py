@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from contextlib import ExitStack
 from dataclasses import replace
 
-from clickhouse_sim.faults.catalog import Effect, Fault
+from clickhouse_sim.faults.catalog import FAULTS, Effect, Fault
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.query_settings import amount
 from clickhouse_sim.testing.replica_set import ReplicaSet
@@ -13,7 +14,8 @@ from clickhouse_sim.verify.backends import Listener
 from clickhouse_sim.verify.backends.firing import Firing
 from clickhouse_sim.verify.backends.model.lag import Lag
 from clickhouse_sim.verify.backends.model.merges import merge_parts
-from clickhouse_sim.verify.history.schedule import Conditions
+from clickhouse_sim.verify.history.attempts import Attempt
+from clickhouse_sim.verify.history.schedule import Conditions, Injection
 from clickhouse_sim.verify.history.statements import History, Statement
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.plan.places import Places
@@ -74,7 +76,7 @@ class Faults(Firing):
     def interrupts(self, statement: Statement) -> bool:
         """Return True if a fault ends the statement while it waits for its change, which then continues."""
         if statement.error:  # a late request
-            return self._conditions.kills_requests
+            return self._conditions.kills_requests or FAULTS[statement.fault].is_late_entry
         armed = self._armed.get(statement)
         return armed is not None and armed.fault.ends_query
 
@@ -94,7 +96,27 @@ class Faults(Firing):
             )
         await self.executed(statement)
 
+    async def _hit(
+        self,
+        injection: Injection,
+        statement: Statement,
+        attempt: Attempt | None,
+        table: str,
+        *,
+        server: str = "",
+        is_error: bool = True,
+    ) -> None:
+        """No other replica may fetch the part while a fault that leaves it without a copy waits for the clock."""
+        with ExitStack() as stack:
+            if injection.fault.stays_down:
+                sends_allowed = self._replicas.host(server).injector.sends_allowed
+                sends_allowed.clear()
+                stack.callback(sends_allowed.set)
+            await super()._hit(injection, statement, attempt, table, server=server, is_error=is_error)
+
     async def _fire(self, fault: Fault, server: str, table: str) -> None:
+        if fault.stays_down and not self._replicas.topology.configured.is_cloud:  # there, all replicas have the part
+            self._lag.downtime.begin(self._replicas.host(server), table)
         if fault.effect is Effect.LOSE_POWER:
             await self._lag.sends.lose_unsynced(server)
         if fault.effect is Effect.MERGE_SOURCE:

@@ -18,6 +18,7 @@ from itertools import count
 from clickhouse_sim.testing.replica_set import ReplicaSet
 from clickhouse_sim.verify.backends.lag import LagPolicy, Poll
 from clickhouse_sim.verify.backends.model.ddl_tasks import DdlTasks, log_of
+from clickhouse_sim.verify.backends.model.downtime import Downtime
 from clickhouse_sim.verify.backends.model.partial_mutation import PartialMutation
 from clickhouse_sim.verify.backends.model.sends import Sends
 from clickhouse_sim.verify.history.schedule import Staleness
@@ -56,6 +57,7 @@ class Lag:
         self._partial: dict[str, PartialMutation] = {}  # by table
         self.ddl = DdlTasks(replicas)
         self.sends = Sends(replicas)
+        self.downtime = Downtime(replicas)
         self._late_ddl: dict[tuple[str, str], str] = {}  # the last held task, by server and log
         self._refreshing: set[tuple[Statement, Copy]] = set()  # on Cloud, these wait for the current parts
         self._waiters: list[tuple[object, Copy | None]] = []  # None stands for all copies
@@ -124,10 +126,12 @@ class Lag:
 
     async def starting(self, statement: Statement) -> None:
         """Let replicas catch up if the statement must see fresh data, or repeats one that the program waits on."""
+        poll = self.policy.due_poll(statement) if self.policy.has_begun else None
+        if poll and (poll.is_in_vain or poll.last.counts_part_checks):
+            await self._replicas.resolve_uncertain_parts()
         if not self.policy.is_visible:
             await self.catch_up([statement.replica])
             return
-        poll = self.policy.due_poll(statement)
         if poll and poll.is_in_vain:
             await self.catch_up()
         elif poll:
@@ -147,6 +151,8 @@ class Lag:
         """Before the first fault, a copy catches up only if the program would otherwise notice its lag."""
         statement.reads.add(name)
         statement.read_on |= {copy[0]}
+        if any(table.parts_to_check.uncertain for table in self._replicated(copy)):
+            statement.uncertain_reads.add(name)
         if (statement, copy) in self._refreshing:
             self._note_refresh(statement, copy)
         if not self.policy.is_visible and (reaches_program or self.policy.staleness is Staleness.NONE):
@@ -212,6 +218,7 @@ class Lag:
     async def mutate_partly(self, statement: Statement, number: int) -> None:
         """Let each replica apply the statement's waiting mutation to some parts. See `PartialMutation.choose`."""
         for path in [path for path, waiting in self._unassigned.items() if statement in waiting]:
+            await self.downtime.end()
             await self._replicas.heal()
             copies = [(server, path) for server in self._replicas.names]
             partial = PartialMutation([table for copy in copies for table in self._replicated(copy)])
@@ -239,6 +246,7 @@ class Lag:
     async def unblock(self, statement: Statement) -> None:
         """Let all copies execute their queues until a statement ends that may be waiting for any of them."""
         statement.released.update(*self._missing.values())
+        await self.downtime.end()
         await self._start_mutations(None)
         self._open(statement, None)
 
@@ -246,6 +254,8 @@ class Lag:
         has_written = statement in self._writers or any(each.is_unconfirmed for each in statement.attempts)
         if has_written and not statement.refusal:
             self.policy.note_progress()
+        if statement.refusal:  # as while a sequential quorum is pending
+            await self.downtime.end()
         if not statement.error:
             awaited = {copy for waiter, copy in self._waiters if waiter is statement and copy}
             await asyncio.gather(*(self._finish_wait(statement, each) for each in sorted(awaited)))
@@ -255,7 +265,7 @@ class Lag:
         """The copy has the statement's own effect, and all others unless its queue has entries that were held."""
         if (statement, copy) in self._refreshing:
             self._note_refresh(statement, copy)
-        if all(
+        if not self.downtime.blocks(*copy) and all(
             self._needs(statement, copy, each.entry)
             or (each.entry.type in INSERT_TYPES and each.entry.source_replica == table.znodes.name)
             for table in self._replicated(copy)
@@ -275,6 +285,7 @@ class Lag:
         await asyncio.gather(*(self.catch_up_copy(copy) for copy in list(self._missing) if copy[0] in names))
 
     async def end(self) -> None:
+        await self.downtime.end()
         await self.execute_late_ddl(self._replicas.names)
         await self._start_mutations(None)
         self._open(self, None)
@@ -327,6 +338,8 @@ class Lag:
             await self._start_mutations(copy[1])
         with self._opened(copy), suppress(TimeoutError, ClickHouseError):
             async with asyncio.timeout(_CATCH_UP_SECONDS):
+                if self.downtime.blocks(*copy):
+                    await self.downtime.end()
                 await self._replicas.heal()
                 host = self._replicas.host(copy[0])
                 for table in host.server.stored_tables():

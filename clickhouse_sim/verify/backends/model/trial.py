@@ -129,9 +129,12 @@ class Trial:
     async def starting(self, statement: Statement, parsed: Parsed) -> None:
         if statement.kind & Kind.WRITE:
             self._listener.on_write(statement)
+        if self.conditions.resolves_parts:
+            await self.replicas.resolve_uncertain_parts()
         await self.faults.before(statement)
         is_ddl = parsed.on_cluster or statement.is_logged_ddl
         if is_ddl:  # a log of DDL is executed in order
+            await self.lag.downtime.end()
             await self.lag.execute_late_ddl(self.replicas.names)
         await self.lag.starting(statement)
         if is_ddl:
@@ -174,6 +177,8 @@ class Trial:
             self._describing(statement, server, command)
         if isinstance(command, Question):
             return
+        if _is_further_command(statement, server):
+            await self.passed(statement, server, Point.BETWEEN_COMMITS, "", "")
         statement.last_command = command
         if isinstance(command, SyncDatabaseReplica):
             await self.lag.execute_late_ddl([server])
@@ -191,6 +196,11 @@ class Trial:
         await self._writing(statement, server, command, effects)
         statement.reads.update(effects.subquery_reads)
         statement.has_subquery |= bool(effects.subquery_reads)
+
+    async def passed(self, statement: Statement, server: str, point: Point, table: str, zookeeper_path: str) -> None:
+        """Report a fault point within a change of stored rows."""
+        statement.points[point, zookeeper_path] += 1
+        await self.faults.passed(statement, server, point, table, zookeeper_path)
 
     def _describing(self, statement: Statement, server: str, command: DescribeTable | ShowCreateTable) -> None:
         with suppress(ClickHouseError):  # only a table with parts has a queue
@@ -225,6 +235,7 @@ class Trial:
         self, statement: Statement, server: str, system_table: str, columns: Sequence[str] = ()
     ) -> None:
         statement.inspects |= {system_table} & REPLICATION_TABLES
+        statement.counts_part_checks |= system_table == "replicas" and "parts_to_check" in columns
         if system_table.endswith("_log"):
             statement.read_logs += (system_table,)
         counts_rows = system_table == "parts" or (system_table == "tables" and "total_rows" in columns)
@@ -241,11 +252,18 @@ class Trial:
     async def awaiting(self, statement: Statement, awaited: Copy) -> None:
         """`awaited` has the path of a replica in place of that of its table."""
         self._watch(statement)
+        copy = self._running_copy(awaited[1])
+        if copy is None or self.lag.downtime.blocks(*copy):
+            await self.lag.downtime.end()
+            copy = self._running_copy(awaited[1])
+        await self.lag.awaiting(statement, copy or awaited)
+
+    def _running_copy(self, replica_path: str) -> Copy | None:
         for name, host in self.replicas.running.items():
             for table in host.server.stored_tables():
-                if isinstance(table, TableState) and table.znodes.root == awaited[1]:
-                    return await self.lag.awaiting(statement, (name, table.znodes.table.root))
-        return await self.lag.awaiting(statement, awaited)
+                if isinstance(table, TableState) and table.znodes.root == replica_path:
+                    return name, table.znodes.table.root
+        return None
 
     async def ended(self, statement: Statement, error: ClickHouseError | None) -> None:
         if watch := self._watches.pop(statement, None):
@@ -367,13 +385,23 @@ class Trial:
             size = quorum_size(first.options.insert_quorum) or (len(others) + 1) // 2 + 1
             if previous is Point.AFTER_COMMIT:
                 size -= 1  # the inserting replica counts, unless the block is a duplicate of a part that it may lack
-            for name in [*others, server][:size]:
+            running = [name for name in (*others, server) if name not in self.replicas.kept_down]
+            if previous is Point.AFTER_COMMIT and len(running) <= size:
+                await self.lag.downtime.end()
+                running = [*others, server]
+            for name in running[:size]:
                 await self.lag.awaiting(statement, (name, zookeeper_path))
 
     def _before(self, replica: str, table: str) -> list[str]:
         """Return the other replicas. The one that the load balancer would choose next comes last."""
         names = self.lag.replicas_of(replica, table)
         return [names[names.index(replica) - distance] for distance in range(1, len(names))]
+
+
+def _is_further_command(statement: Statement, server: str) -> bool:
+    """Return True before the second or a later command of an ALTER, each of which has its own commit."""
+    is_own = server == statement.replica and not (statement.facts.is_on_cluster or statement.is_logged_ddl)
+    return is_own and statement.kind is Kind.CHANGE and bool(statement.commands)
 
 
 def _record_command(statement: Statement, server: str, command: Command) -> None:

@@ -136,7 +136,7 @@ class ServerBackend:
             trial.unfollowed = Cause("not-settled", why, "See the server's log.")
         if exit.status == 0:
             self._authority.drop_unused()
-        seen = replace(seen, advice=self._authority.advice())
+        seen = replace(seen, is_proxied=True, advice=self._authority.advice())
         if trial.history.last_refusal() in WRONG_ACCOUNT:
             seen = replace(seen, advice="Let the program log in with CLICKHOUSE_USER and CLICKHOUSE_PASSWORD.")
         seen = replace(seen, problem=trial.problem, unfollowed=trial.unfollowed)

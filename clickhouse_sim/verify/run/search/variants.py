@@ -15,6 +15,7 @@ from clickhouse_sim.verify.history.schedule import Conditions
 from clickhouse_sim.verify.run.search.knowledge import Lesson, Outcome, Patience, Search
 from clickhouse_sim.verify.run.search.triggers import (
     clock,
+    commits,
     daemons,
     lag,
     late_requests,
@@ -133,9 +134,18 @@ VARIANTS = (
     Variant("more-lag", "With all writes missing on other replicas", lag.more_lag, DAEMON, _instead),
     Variant("half-done-mutation", "With a mutation in only some parts", lag.half_done_mutation, WAITS),
     Variant("no-lag", "Without lag", lag.no_lag, DAEMON, lag.after_no_lag, explains=True),
+    Variant(
+        "resolved-part",
+        "Without a part whose commit is unknown",
+        commits.resolved_part,
+        DAEMON,
+        commits.after_resolved_part,
+        explains=True,
+    ),
     Variant(LAG, "With ON CLUSTER on the program's server", lag.initiator_executes, "no-lag", _if_not_right),
     Variant("isolated-reader", "With a server for one connection alone", lag.isolated_reader, LAG),
     Variant("one-late-write", "With one write missing on other replicas", lag.one_late_write, LAG),
+    Variant("same-server", "Without a failover after a fault in a commit", commits.same_server, LAG),
     Variant("failover", "With a failover while a request still runs", late_requests.failover, LAG),
     Variant("earlier-end", "With a late request that ends before its retry", late_requests.earlier_end, LAG),
     Variant("late-read", "With a late INSERT … SELECT that also reads late", late_requests.late_read, LAG),
