@@ -232,7 +232,7 @@ class Dispatcher:
                 with closing(
                     run.inserted_blocks(each, schema, servers, self.data, self.cancellation, memory)
                 ) as blocks:
-                    options = replace(each.options, query_id=query_id) if each.options.async_insert else each.options
+                    options = replace(each.options, query_id=query_id)
                     rows = as_one_statement(each, servers, *queued_only_if_small(options, blocks))
                     yield PendingInsert(replica, each.database, each.table, *rows)
 

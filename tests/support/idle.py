@@ -29,6 +29,7 @@ from replica.server.service.catalog import Catalog
 from replica.server.system_tables import scan_system_table
 from replica.server.system_tables.asked import Asked
 from replica.storage.runtime.environment import Environment
+from replica.storage.telemetry.query_log import QueryLog
 from replica.storage.telemetry.zookeeper_log import ZooKeeperLog
 from tests.support.cluster import Cluster, definition, rows
 
@@ -110,6 +111,7 @@ async def idle_replica(
         Pools(cluster.settings),
         f"uuid-of-{name}",
         Catalog(environment.disk).add,
+        QueryLog(environment.clock),
     )
     table = ReplicatedTable(share, definition(uuid="u", settings=settings or {}), {"shard": "01", "replica": name})
     keeper = asyncio.create_task(sessions.run())

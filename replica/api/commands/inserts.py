@@ -75,7 +75,7 @@ class InsertOptions:
     distributed_depth: int = 0  # how many Distributed tables have passed the rows on
     # Joins the blocks of a foreground insert through a Distributed table into one INSERT. An empty block ends it.
     statement_id: str = ""
-    query_id: str = field(default="", compare=False)  # shown for an asynchronous insert
+    query_id: str = field(default="", compare=False)  # for KILL QUERY, and shown for an asynchronous insert
     async_insert_select_as_async_insert: bool = field(default=False, kw_only=True)
     # The token is in the statement's text. Asynchronous inserts share a batch only if their texts are equal.
     is_token_in_text: bool = False

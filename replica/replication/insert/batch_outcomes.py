@@ -47,7 +47,8 @@ def _share(part: PartOutcome, rows: int, ids: Sequence[str], *, repeated: bool) 
     names = ", ".join(dict.fromkeys(filter(None, known.values())))
     share = replace(part, rows=rows, block_id=",".join(ids), known_ids=known, duplicate_of=names, removed_rows=0)
     if part.status not in (InsertStatus.STORED, InsertStatus.DUPLICATE):
-        return replace(share, status=InsertStatus.UNKNOWN, error_code=0) if known else share
+        is_hidden = known and part.status is not InsertStatus.UNKNOWN  # its rows may be in an earlier part
+        return replace(share, status=InsertStatus.UNKNOWN, error_code=0) if is_hidden else share
     if known:
         return replace(share, status=InsertStatus.DUPLICATE, part_name=names, removed_rows=rows, error="")
     if repeated:

@@ -25,11 +25,12 @@ from coordinator.api import (
     RequestTooLarge,
     SessionLost,
 )
-from replica.api.commands import InsertStatus, PartOutcome
+from replica.api.commands import InsertOptions, InsertStatus, PartOutcome
 from replica.api.errors import (
     ClickHouseError,
     QueryWasCancelled,
     TableIsReadOnly,
+    TimeoutExceeded,
     UnexpectedZooKeeperError,
     UnknownStatusOfInsert,
 )
@@ -39,7 +40,7 @@ from replica.protocol.log_entry import EntryType, LogEntry
 from replica.protocol.part_name import PartName
 from replica.replication.insert.piece import Piece
 from replica.replication.insert.piece_commit import Known, PieceCommit
-from replica.replication.insert.retries import KeeperRetries
+from replica.replication.insert.retries import KeeperRetries, QueryLimits
 from replica.replication.keeper.block_number import BlockNumberLock, Conflict
 from replica.replication.keeper.session import ServerSession
 from replica.replication.quorum.insert_quorum import InsertQuorum, QuorumTerms, is_failed
@@ -49,6 +50,10 @@ from replica.storage.telemetry.part_log import error_code
 
 # Index of the first quorum operation in the commit's multi. The ids follow the quorum operations.
 _FIRST_OF_QUORUM = 2
+
+_UNCHECKED = "the session was lost during the commit and the result could not be checked"
+
+_Problem = ClickHouseError | CoordinationError
 
 
 class _TryAgain(CoordinationError):
@@ -64,7 +69,7 @@ class PartCommit(PieceCommit):
         piece: Piece,
         temporary: TemporaryPart,
         quorum: InsertQuorum | None = None,
-        retries: int | None = None,
+        options: InsertOptions | None = None,
     ) -> None:
         super().__init__(state, piece, temporary)
         self._state = state
@@ -72,7 +77,9 @@ class PartCommit(PieceCommit):
         # ClickHouse refreshes this cache in the background, usually too late for the block's other partitions.
         self._listed_ids = state.listed_ids if state.trusts_listed_ids else frozenset()
         self._terms: QuorumTerms | None = None
-        self._retries = KeeperRetries(state.server.settings, retries)
+        options = options or InsertOptions()
+        self._limits = QueryLimits(state.server, options)
+        self._retries = KeeperRetries(state.server.settings, options.insert_keeper_max_retries, self._limits.check)
         # A part from detached/ may be the only copy, so it never gets a temporary name, which startup would delete.
         self._folder_again = temporary.folder if piece.detached_folder else ""
 
@@ -88,10 +95,11 @@ class PartCommit(PieceCommit):
                 if outcome is not None:
                     return outcome
             except (TableIsReadOnly, SessionLost, _TryAgain) as problem:
-                self.error_code = error_code(problem)
                 # Only an operator can restore missing znodes (StorageReplicatedMergeTree.cpp, `write`).
-                if not (self._state.has_znodes and await self._retries.wait()):
-                    return await self._not_stored(str(problem))
+                final = await self._back_off(problem) if self._state.has_znodes else problem
+                if final is not None:
+                    self.error_code = error_code(final)
+                    return await self._not_stored(str(final))
             except RequestTooLarge as problem:
                 self.error_code = error_code(problem)
                 return await self._not_stored(
@@ -100,6 +108,13 @@ class PartCommit(PieceCommit):
             except (ClickHouseError, CoordinationError, OSError) as problem:
                 self.error_code = error_code(problem)
                 return await self._not_stored(str(problem))
+
+    async def _back_off(self, problem: _Problem) -> _Problem | None:
+        """Wait before a retry. Return the error to report instead: `problem` if none is left, or the query's end."""
+        try:
+            return None if await self._retries.wait() else problem
+        except (QueryWasCancelled, TimeoutExceeded) as ended:
+            return ended
 
     async def _attempt(self) -> PartOutcome | None:
         """Make one attempt. Return the outcome, or None to retry at once with a rewritten part."""
@@ -127,9 +142,7 @@ class PartCommit(PieceCommit):
             await self._state.reach(Point.AFTER_COMMIT)
         except CoordinatorOutage as outage:
             await session.close()
-            if outage.error:
-                return replace(self._unknown(part), error=outage.error.message, error_code=outage.error.code)
-            return self._unknown(part)
+            return self._uncertain(part, outage.error or UnknownStatusOfInsert(_UNCHECKED))
         except MultiFailed as failure:
             self._temporary = await state.store.withdraw(part, piece.image, self._folder_again)
             return await self._refused(session, taken, failure, len(quorum))
@@ -182,6 +195,12 @@ class PartCommit(PieceCommit):
         if self._quorum is not None and failure.index == _FIRST_OF_QUORUM and isinstance(failure.error, NodeExists):
             await lock.release()
             raise await self._quorum.refused_by_previous(session) from failure
+        if _FIRST_OF_QUORUM < failure.index < first_id:
+            await lock.release()
+            raise UnexpectedZooKeeperError(
+                f"The commit of block number {lock.number} was refused, because this replica has been inactive since "
+                "the quorum insert began. This attempt wrote nothing: insert again"
+            ) from failure
         if failure.index == 1 and isinstance(failure.error, NoNode):
             raise QueryWasCancelled(
                 f"Insert into partition {self.piece.partition_id} was cancelled by a DROP or REPLACE of it"
@@ -211,8 +230,8 @@ class PartCommit(PieceCommit):
                         break
             except SessionLost:
                 pass
-            if not await self._retries.wait():
-                return self._unknown(part)
+            if problem := await self._back_off(UnknownStatusOfInsert(_UNCHECKED)):
+                return self._uncertain(part, problem)
         if part.state is not PartState.PRE_ACTIVE:
             return await self._stored(part, lock)  # recovery of a lost replica already confirmed the commit
         if self._quorum is not None and self._state.store.pre_active(part.name) is not part:
@@ -284,37 +303,41 @@ class PartCommit(PieceCommit):
             self._state.recent_ids.saw(path)
         unknown = await self._wait_for_quorum([str(part.name)])
         if unknown := unknown or await self._wait_for_duplicates():
-            return self._outcome(InsertStatus.UNKNOWN, part_name=str(part.name), error=unknown)
+            return _as_unknown(self._outcome(InsertStatus.STORED, part_name=str(part.name)), unknown)
         return self._outcome(InsertStatus.STORED, part_name=str(part.name), warning=lock.warning)
 
     async def _duplicate(self) -> PartOutcome:
         outcome = await super()._duplicate()
         if unknown := await self._wait_for_duplicates():
-            return replace(outcome, status=InsertStatus.UNKNOWN, error=unknown)
+            return _as_unknown(outcome, unknown)
         return outcome
 
-    async def _wait_for_duplicates(self) -> str:
-        """Wait until the original parts have this insert's quorum. Return "", or why the status is unknown."""
+    async def _wait_for_duplicates(self) -> ClickHouseError | None:
+        """Wait until the original parts have this insert's quorum. Return why the status is unknown, if it is."""
         return await self._wait_for_quorum(self._duplicate_names(), repeated=True)
 
-    async def _wait_for_quorum(self, names: Sequence[str], *, repeated: bool = False) -> str:
-        """Wait until every part has its quorum. Return "", or why the status is unknown."""
+    async def _wait_for_quorum(self, names: Sequence[str], *, repeated: bool = False) -> ClickHouseError | None:
+        """Wait until every part has its quorum. Return why the status is unknown, if it is."""
         if self._quorum is not None and self._terms is not None:
             try:
                 for name in filter(None, map(PartName.try_parse, names)):
                     await self._state.reach(Point.BEFORE_QUORUM)
-                    await self._quorum.wait(self._terms, name, repeated=repeated)
-            except UnknownStatusOfInsert as unknown:
-                return str(unknown)
-        return ""
+                    await self._quorum.wait(self._terms, name, self._limits.check, repeated=repeated)
+            except (UnknownStatusOfInsert, QueryWasCancelled, TimeoutExceeded) as unknown:
+                return unknown
+        return None
 
-    def _unknown(self, part: StoredPart) -> PartOutcome:
+    def _uncertain(self, part: StoredPart, problem: _Problem) -> PartOutcome:
         if self._state.store.pre_active(part.name) is part:  # see `_stored`
             self._state.show_uncertain_part(part)
-        return self._outcome(
-            InsertStatus.UNKNOWN,
-            part_name=str(part.name),
-            error="the session was lost during the commit and the result could not be checked. The part is "
-            "visible on this replica, and is detached in 300 seconds unless it was committed; insert the same "
-            "block again",
+        outcome = _as_unknown(self._outcome(InsertStatus.STORED, part_name=str(part.name)), problem)
+        return replace(
+            outcome,
+            error=f"{problem}. The part is visible on this replica, and is detached in 300 seconds unless it was "
+            "committed; insert the same block again",
         )
+
+
+def _as_unknown(outcome: PartOutcome, problem: _Problem) -> PartOutcome:
+    code = 0 if isinstance(problem, UnknownStatusOfInsert) else error_code(problem)
+    return replace(outcome, status=InsertStatus.UNKNOWN, error=str(problem), error_code=code)

@@ -232,13 +232,17 @@ async def push_to_views(
             computations += info.computations
         if view.error or _may_be_missing(view.parts):
             ends.add(dependent.views)
-            view = replace(view, is_ignored=ignores_errors)
+            view = replace(view, is_ignored=ignores_errors and not _has_ended_query(view))
         views += (view, *behind)
     return replace(outcome, views=tuple(views), data_hash_computations=computations, shards=shards)
 
 
 def _may_be_missing(parts: Sequence[PartOutcome]) -> bool:
     return any(part.status in _MAY_BE_MISSING for part in parts)
+
+
+def _has_ended_query(view: ViewOutcome) -> bool:
+    return any(part.error_code in (QueryWasCancelled.code, TimeoutExceeded.code) for part in view.parts)
 
 
 def _failed(view: ViewOutcome, problem: ClickHouseError, options: InsertOptions) -> ViewOutcome:
@@ -328,8 +332,7 @@ async def _store(
         error = f"the block could not be written: {problem}"
         return tuple(_not_stored(piece, error, error_code(problem)) for piece in pieces)
     outcomes: list[PartOutcome] = []
-    retries = options.insert_keeper_max_retries
-    commits = [commit_of(table, piece, temporary, quorum, retries) for piece, temporary in written]
+    commits = [commit_of(table, piece, temporary, quorum, options) for piece, temporary in written]
     for (piece, temporary), commit in zip(written, commits, strict=True):
         if _may_be_missing(outcomes):
             await table.store.discard(temporary)
@@ -378,7 +381,7 @@ def record_in_part_log(table: StoredTable, commit: PieceCommit, outcome: PartOut
         InsertStatus.STORED: (0, ""),
         InsertStatus.DUPLICATE: (InsertWasDeduplicated.code, f"Its rows are already in part {outcome.part_name}"),
         InsertStatus.NOT_STORED: (commit.error_code, outcome.error),
-        InsertStatus.UNKNOWN: (UnknownStatusOfInsert.code, outcome.error),
+        InsertStatus.UNKNOWN: (outcome.error_code or UnknownStatusOfInsert.code, outcome.error),
     }[outcome.status]
     table.part_log.add(
         PartEventType.NEW_PART,

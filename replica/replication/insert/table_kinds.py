@@ -32,12 +32,12 @@ def commit_of(
     piece: Piece,
     temporary: TemporaryPart,
     quorum: InsertQuorum | None = None,
-    retries: int | None = None,
+    options: InsertOptions | None = None,
 ) -> PieceCommit:
     """Return the commit of a written piece for this kind of table."""
     match table:
         case TableState():
-            return PartCommit(table, piece, temporary, quorum, retries)
+            return PartCommit(table, piece, temporary, quorum, options)
         case PlainState():
             return LocalCommit(table, piece, temporary)
     raise LogicalError(f"Cannot insert into {table.full_name}")

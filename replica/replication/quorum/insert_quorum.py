@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from coordinator.api import (
@@ -31,6 +31,7 @@ from replica.api.errors import (
     UnsatisfiedQuorumForPreviousWrite,
     error_class,
 )
+from replica.api.fault_points import Point
 from replica.protocol.part_name import PartName
 from replica.protocol.znodes import TableZnodes
 from replica.replication.keeper.session import ServerSession
@@ -49,7 +50,7 @@ DROPPED = b"dropped"
 
 @dataclass(frozen=True, slots=True)
 class QuorumTerms:
-    """What an attempt under one session relies on: the replica stays as active as it was when it was looked at.
+    """What the commits of one block rely on: the replica stays active from the moment when they were read.
 
     `is_active` can come back with the version that it had, but `host` is rewritten together with it.
     """
@@ -89,12 +90,12 @@ class InsertQuorum:
             await self.terms(self._state.writable_session())
 
     async def terms(self, session: ServerSession) -> QuorumTerms:
-        """The terms under a session, looked up once.
+        """Return the terms, which are read once for a block. A commit in a later session is therefore refused.
 
         Raises TooFewLiveReplicas, UnsatisfiedQuorumForPreviousWrite while another part waits for its sequential
         quorum, TableIsReadOnly when this replica itself is not active, and SessionLost.
         """
-        if self._terms is None or self._terms.session is not session:
+        if self._terms is None:
             self._terms = await self._look(session)
         return self._terms
 
@@ -175,7 +176,9 @@ class InsertQuorum:
 
     # --- the wait ------------------------------------------------------------------------------------------------
 
-    async def wait(self, terms: QuorumTerms, part: PartName, *, repeated: bool = False) -> None:
+    async def wait(
+        self, terms: QuorumTerms, part: PartName, check: Callable[[], None], *, repeated: bool = False
+    ) -> None:
         """Until the part, of this insert or of the one that it repeats, has its quorum.
 
         As in ClickHouse, the insert waits only for a status of the kind that it would have written. So a `repeated`
@@ -183,9 +186,10 @@ class InsertQuorum:
         its quorum fails because no replica has it.
         Raises UnknownStatusOfInsert after `insert_quorum_timeout` without a change, when too many replicas have died
         for it, when the session ends, and when the quorum has failed: then the rows are in no replica that counts.
+        `check` is called every second, and may raise.
         """
         try:
-            await self._wait_for_status(terms, part)
+            await self._wait_for_status(terms, part, check, repeated=repeated)
             (failure,) = await terms.session.get_many([failed_path(self._table, part)])
             if failure is not None and (not repeated or failure[0] == DROPPED):
                 raise self._unknown(f"part {part} has failed its quorum")
@@ -195,7 +199,9 @@ class InsertQuorum:
         except CoordinationError as problem:
             raise self._unknown(f"the table's znodes are being removed: {problem}") from problem
 
-    async def _wait_for_status(self, terms: QuorumTerms, part: PartName) -> None:
+    async def _wait_for_status(
+        self, terms: QuorumTerms, part: PartName, check: Callable[[], None], *, repeated: bool
+    ) -> None:
         while True:
             watch = Watch()
             try:
@@ -205,13 +211,17 @@ class InsertQuorum:
             status = QuorumStatus.parse(value)
             if status.part != part:
                 return
-            if not await self._changes(watch, terms, status):
+            if repeated:
+                await self._state.reach(Point.BEFORE_ORIGINAL_QUORUM)
+            if not await self._changes(watch, terms, status, check):
                 raise self._unknown(
                     f"Timeout while waiting for quorum: only {', '.join(sorted(status.replicas))} of "
                     f"{status.required} replicas have part {part} after {self._timeout_seconds:g} s"
                 )
 
-    async def _changes(self, watch: Watch, terms: QuorumTerms, status: QuorumStatus) -> bool:
+    async def _changes(
+        self, watch: Watch, terms: QuorumTerms, status: QuorumStatus, check: Callable[[], None]
+    ) -> bool:
         """Wait for the change of a status; False after the timeout."""
         patience = _Patience(self._timeout_seconds)
         while patience.left > 0:
@@ -219,6 +229,7 @@ class InsertQuorum:
                 async with asyncio.timeout(min(patience.left, _LOOK_AROUND_SECONDS)):
                     outcome = await watch.wait()
             except TimeoutError:
+                check()
                 await self._look_around(terms, patience, status)
                 continue
             if outcome is WatchOutcome.LOST:

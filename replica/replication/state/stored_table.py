@@ -37,6 +37,7 @@ from replica.storage.runtime.environment import Environment, OtherTables
 from replica.storage.runtime.randomness import new_uuid
 from replica.storage.telemetry.part_log import PartEventType, PartLog, TableOfEvents, TablePartLog
 from replica.storage.telemetry.profile_events import CurrentMetrics, ProfileEvents
+from replica.storage.telemetry.query_log import QueryLog
 from replica.storage.telemetry.running_operations import RunningOperations
 
 _WIDE_LIMITS = {"min_bytes_for_wide_part": 10 << 20, "min_rows_for_wide_part": 0}
@@ -52,6 +53,7 @@ class ServerShare:
     pools: Pools
     server_uuid: str
     save_definition: Callable[[CreateTable], Awaitable[None]]
+    queries: QueryLog
     ddl_lock: asyncio.Lock = field(default_factory=asyncio.Lock)  # held while the catalog changes
     part_log: PartLog = field(default_factory=PartLog)
     events: ProfileEvents = field(default_factory=ProfileEvents)

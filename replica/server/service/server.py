@@ -147,6 +147,7 @@ class Server:
             Pools(self._config.settings),
             server_uuid,
             catalog.add,
+            components.queries,
             snapshots=components.reads.snapshots,
             preserves_rows=self._config.preserves_rows,
             failed=self.views.failed,

@@ -93,11 +93,15 @@ class QueryLog:
 
     def kill(self, query_id: str) -> OwnQuery | None:
         """Mark a query as cancelled. Return it if the caller must interrupt it."""
-        self.collect()
-        if (entry := self._running.get(query_id)) is None:
+        if (entry := self.find(query_id)) is None:
             return None
         entry.is_cancelled = True
         return entry.own
+
+    def find(self, query_id: str) -> Entry | None:
+        """Return the running query with this id."""
+        self.collect()
+        return self._running.get(query_id)
 
     def running(self) -> list[Entry]:
         """Return the running queries as of now."""

@@ -4,13 +4,21 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import replace
+from typing import Any
 
 import pytest
 
-from replica.api.commands import InsertStatus
-from replica.api.errors import ClickHouseError, PartIsTemporarilyLocked
+from replica.api.commands import Action, BlockOutcome, InsertStatus, ReportQuery
+from replica.api.commands.clients import QUERY_START
+from replica.api.errors import (
+    ClickHouseError,
+    PartIsTemporarilyLocked,
+    QueryWasCancelled,
+    TimeoutExceeded,
+    UnexpectedZooKeeperError,
+)
 from tests.replica.replication.insert.test_unknown_status import STEPS, Fault, insert
-from tests.support.cluster import IMPATIENT, SESSION_SECONDS, Cluster, rows
+from tests.support.cluster import IMPATIENT, SESSION_SECONDS, Cluster, eventually, rows
 
 NO_MERGES = {"max_bytes_to_merge_at_max_space_in_pool": "1"}
 
@@ -24,7 +32,8 @@ async def leave_uncertain_part(cluster: Cluster, kind: str = "request lost") -> 
     await r1.insert(rows(1, 3, 0))
     await cluster.settled()
     outcome = await insert(r1, Fault(cluster, STEPS["commit"], kind))
-    assert outcome is not None and outcome.status is InsertStatus.UNKNOWN
+    assert outcome is not None
+    assert outcome.status is InsertStatus.UNKNOWN
     assert await r1.count() == 4, "it is visible before the next session"
     await cluster.settled()
 
@@ -84,3 +93,67 @@ async def test_what_removes_it_early(cluster: Cluster, statement: str, replica: 
     assert await copies(cluster) == expected
     assert await cluster.lost_parts() == 0
     assert (await cluster.row("r1"))["parts_to_check"] == 0
+
+
+async def start_insert_in_outage(cluster: Cluster, step: str, **options: Any) -> asyncio.Task[BlockOutcome]:
+    """Start an insert of row 2 on r1, whose coordinator is unreachable from that step on."""
+    r1 = await cluster.start("r1")
+    await cluster.create_table()
+    fault = Fault(cluster, STEPS[step], "session expired")
+    cluster.loses = lambda label: fault.loses(label) or fault.happened
+    inserting = asyncio.create_task(r1.insert(rows(2), **options))
+    await eventually(lambda: fault.happened)
+    return inserting
+
+
+@pytest.mark.parametrize("async_insert", [False, True])
+@pytest.mark.parametrize(
+    ("step", "status", "count"), [("take a number", InsertStatus.NOT_STORED, 0), ("commit", InsertStatus.UNKNOWN, 1)]
+)
+async def test_max_execution_time_ends_the_retries(cluster, step, status, count, async_insert):
+    limit = (("max_execution_time", "2"),)
+    async with asyncio.timeout(30):
+        outcome = await (await start_insert_in_outage(cluster, step, view_settings=limit, async_insert=async_insert))
+    assert outcome.status is status
+    assert isinstance(outcome.failure(), TimeoutExceeded)
+    assert await cluster.replicas["r1"].count() == count
+
+
+async def test_the_overflow_mode_break_does_not(cluster):
+    limit = (("max_execution_time", "2"), ("timeout_overflow_mode", "break"))
+    inserting = await start_insert_in_outage(cluster, "commit", view_settings=limit)
+    await asyncio.sleep(30)
+    cluster.loses = lambda label: False
+    assert (await inserting).status is InsertStatus.STORED
+
+
+async def test_kill_query_ends_the_retries(cluster):
+    inserting = await start_insert_in_outage(cluster, "commit", query_id="q")
+    queries = cluster.state("r1").server.queries
+    queries.report(ReportQuery(QUERY_START, "q", "", "", "", "", {}, {}))
+    queries.kill("q")
+    assert isinstance((await inserting).failure(), QueryWasCancelled)
+    assert await cluster.replicas["r1"].count() == 1
+
+
+async def test_max_execution_time_ends_the_wait_for_a_quorum(cluster):
+    r1 = await cluster.start("r1")
+    await cluster.start("r2")
+    await cluster.create_table()
+    await cluster.stop_action("r2", Action.FETCHES)
+    async with asyncio.timeout(4):
+        outcome = await r1.insert(rows(2), insert_quorum="2", view_settings=(("max_execution_time", "2"),))
+    assert outcome.status is InsertStatus.UNKNOWN
+    assert isinstance(outcome.failure(), TimeoutExceeded)
+
+
+async def test_a_quorum_insert_is_not_committed_in_a_later_session(cluster):
+    r1 = await cluster.start("r1")
+    await cluster.start("r2")
+    await cluster.create_table()
+    cluster.loses = Fault(cluster, "Multi Create,Delete,Create,Check", "request lost").loses
+    outcome = await r1.insert(rows(2), insert_quorum="2")
+    assert outcome.status is InsertStatus.NOT_STORED
+    assert isinstance(outcome.failure(), UnexpectedZooKeeperError)
+    assert await r1.count() == 0
+    assert (await r1.insert(rows(2), insert_quorum="2")).status is InsertStatus.STORED

@@ -7,13 +7,12 @@ from collections.abc import Sequence
 
 import pytest
 
-from coordinator.api import Create, Operation, Result, SessionLost
+from coordinator.api import Operation, Result, SessionLost
 from replica.api.commands import (
     Action,
     BlockOutcome,
     DropPart,
     DropPartition,
-    InsertOptions,
     InsertStatus,
     OptimizeTable,
     SwitchAction,
@@ -22,7 +21,6 @@ from replica.api.errors import NotImplementedInModel, UnsatisfiedQuorumForPrevio
 from replica.protocol.part_name import PartName
 from replica.replication.quorum.confirm import confirm_fetched, confirm_own_parts
 from replica.replication.quorum.failure import give_up_quorum
-from replica.replication.quorum.insert_quorum import asked_quorum
 from replica.replication.quorum.status import LastParts, QuorumStatus
 from replica.storage.parts.file_names import FETCH_PREFIX
 from replica.storage.parts.part_files import verified_part
@@ -211,19 +209,3 @@ async def test_a_drop_ends_the_parallel_quorums_in_its_range_and_leaves_the_othe
         await asyncio.sleep(0.02)
     assert await session.exists(STATUS) is None
     assert await session.children(PARALLEL) == [str(other)]
-
-
-async def test_the_terms_of_an_insert_are_those_of_its_session(cluster: Cluster) -> None:
-    """Under a new session the replica is active in another way, and its commit checks that."""
-    r1, _ = await started(cluster, "r1", "r2")
-    quorum = asked_quorum(r1.table().state, InsertOptions(insert_quorum="2"))
-    assert quorum is not None
-    first = await quorum.terms(r1.table().state.writable_session())
-    cluster.service.expire(first.session.session_id)
-    sessions = r1.table().state.server.sessions
-    await eventually(lambda: sessions.current not in (None, first.session) and not r1.table().state.is_readonly)
-    second = await quorum.terms(r1.table().state.writable_session())
-    assert second.session is r1.table().state.writable_session()
-    assert second.host_version > first.host_version
-    (create, *_) = quorum.operations(second, PART)
-    assert isinstance(create, Create)
