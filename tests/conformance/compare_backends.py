@@ -152,8 +152,8 @@ def compared(name, model, real):
     for cell in sorted(model.keys() | real.keys()):
         if needs_one_backend(cell, model):
             counts["cells not available"] += 1
-        elif cell in different and model.get(cell) == "safer-model":  # it has declared that it cannot decide
-            counts["cells that only the servers decide"] += 1
+        elif cell in different and real.get(cell) == "needs-model":  # the proxy has declared that it cannot decide
+            counts["cells that only the model decides"] += 1
         elif cell in different and is_before_quorum(cell, model) and real.get(cell) == "exactly once":
             counts["cells that only the model runs before the quorum"] += 1
         elif cell in different:

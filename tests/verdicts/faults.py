@@ -32,6 +32,8 @@ class Effect(StrEnum):
     PART = "part of the effect"
     FULL = "the effect"
     MERGED = "the effect and a merge of its source"
+    UNCERTAIN = "an uncommitted part that its replica shows"
+    FAILED_QUORUM = "a part whose quorum fails"
     AFTER_RETRY = "the effect after its retry"
     AFTER_NEXT = "the effect after the next statement of its form"
 
@@ -89,7 +91,9 @@ def faults_of(statement: Statement, is_partitioned: bool, can_be_killed: bool) -
     unfinished = [Effect.NONE, Effect.PART] if statement.is_insert and is_partitioned else [Effect.NONE]
     anywhere = [*unfinished, Effect.FULL]
     later = [Effect.AFTER_RETRY, Effect.AFTER_NEXT] if statement.is_write and not on_cluster else []
-    at_timeout = list(anywhere)
+    in_commit = [Effect.UNCERTAIN] if statement.is_insert else []
+    has_quorum = "insert_quorum" in statement.settings
+    at_timeout = anywhere + in_commit
     if on_cluster:
         at_timeout.append(Effect.PART)
     if is_asynchronous:
@@ -98,7 +102,7 @@ def faults_of(statement: Statement, is_partitioned: bool, can_be_killed: bool) -
     at_keeper_error = unfinished if statement.is_insert else anywhere
 
     seen = {
-        (Sees.CLOSED, 0): anywhere + later,
+        (Sees.CLOSED, 0): anywhere + later + ([Effect.FAILED_QUORUM] if has_quorum else []),
         (Sees.CUT, 0): [Effect.FULL] if statement.sql.startswith("SELECT") else [],
         (Sees.PROXY, 502): anywhere,
         (Sees.PROXY, 503): anywhere,
@@ -112,6 +116,8 @@ def faults_of(statement: Statement, is_partitioned: bool, can_be_killed: bool) -
         60: [Effect.NONE] if statement.is_insert else [],  # UNKNOWN_TABLE, on a replica that is being added
         202: [Effect.NONE],  # TOO_MANY_SIMULTANEOUS_QUERIES
         252: [Effect.NONE] if statement.is_insert else [],  # TOO_MANY_PARTS
+        244: [Effect.NONE] if has_quorum else [],  # UNEXPECTED_ZOOKEEPER_ERROR
+        285: [Effect.NONE] if has_quorum else [],  # TOO_FEW_LIVE_REPLICAS
         473: [Effect.NONE],  # DEADLOCK_AVOIDED
     }
     while_running = {
@@ -119,8 +125,8 @@ def faults_of(statement: Statement, is_partitioned: bool, can_be_killed: bool) -
         241: unfinished,  # MEMORY_LIMIT_EXCEEDED
         242: unfinished if statement.is_write else [],  # TABLE_IS_READ_ONLY
         243: unfinished if statement.is_insert else [],  # NOT_ENOUGH_SPACE
-        319: anywhere if statement.is_insert else [],  # UNKNOWN_STATUS_OF_INSERT
-        394: anywhere,  # QUERY_WAS_CANCELLED
+        319: anywhere + in_commit if statement.is_insert else [],  # UNKNOWN_STATUS_OF_INSERT
+        394: anywhere + in_commit,  # QUERY_WAS_CANCELLED
         999: at_keeper_error if statement.is_write else [],  # KEEPER_EXCEPTION
     }
     seen |= {(Sees.ERROR, code): effects for code, effects in (at_admission | while_running).items()}

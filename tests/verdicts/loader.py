@@ -44,6 +44,8 @@ PARTS = {
     "checkpoint": (*["none"] * 5, "after", "after", "before", "lock"),  # when a step is recorded, or only a lock
     "timeout": (*["no"] * 5, "yes"),
     "wait": ("none", "sync", "sync-all", "quorum2", "quorum3"),  # before a read; sync-all is ON CLUSTER
+    "confirm": ("no", "twice"),  # a quorum insert must succeed twice after an error
+    "checks": ("ignored", "awaited"),  # before a read, those of parts whose commit is unknown
     "copy": ("ordered", "unordered"),
     "truncate": ("after", "around", "cluster"),  # cluster is also before and after
     "delete": ("lightweight", "awaited", "background"),
@@ -63,6 +65,7 @@ TIMEOUT_SECONDS = 1.0
 ATTEMPTS = {"persist": 50, "exit": 1, "exit-after-3": 3, "drop-after-3": 3, "ignore": 1}
 LISTED_CODES = (159, 242, 252, 319, 999)
 BAD_INPUT_CODES = (6, 27, 53, 62, 117)
+PART_CHECKS = "SELECT sum(parts_to_check) FROM system.replicas"
 DELETES = {
     "lightweight": "DELETE FROM events WHERE id <= 16",
     "awaited": "ALTER TABLE events DELETE WHERE id <= 16 SETTINGS mutations_sync = 2",
@@ -173,7 +176,18 @@ class Program:
             sql = "INSERT INTO events SELECT * FROM stage"
             if self.parts["copy"] == "ordered":
                 sql += " ORDER BY ALL"
-            self.unit("statement", lambda: self.send(sql, self.insert_settings("stage", "stage")))
+            self.unit("statement", lambda: self.copy(sql))
+
+    def copy(self, sql):
+        try:
+            for _ in range(self.successes_needed("stage")):
+                self.send(sql, self.insert_settings("stage", "stage"))
+        except Failed as error:
+            self.errors.setdefault("stage", error)
+            raise
+
+    def successes_needed(self, batch):
+        return 2 if self.parts["confirm"] == "twice" and batch in self.errors else 1
 
     def insert_new_rows(self, number):
         self.sync("events")
@@ -201,7 +215,8 @@ class Program:
                     elif special == "no-deduplication":
                         settings["deduplicate_insert"] = "disable"
                     values = ", ".join(f"({each}, '{name}')" for each in piece)
-                    self.send(f"INSERT INTO {table} VALUES {values}", settings)
+                    for _ in range(self.successes_needed(number)):
+                        self.send(f"INSERT INTO {table} VALUES {values}", settings)
             except Failed as error:
                 self.errors.setdefault(number, error)
                 if special != "unchecked":
@@ -215,6 +230,7 @@ class Program:
         if resend == "reordered":
             ids = ids[::-1]
         elif resend == "missing":
+            self.await_checks(self.send)
             self.send(f"SYSTEM SYNC REPLICA {table}")
             stored = numbers_in(self.send(f"SELECT id FROM {table}"))
             ids = [each for each in ids if each not in stored]
@@ -240,7 +256,12 @@ class Program:
             }[self.parts["token"]]
         return settings
 
+    def await_checks(self, send):
+        while self.parts["checks"] == "awaited" and any(numbers_in(send(PART_CHECKS))):
+            pass
+
     def sync(self, table):
+        self.await_checks(self.execute)
         if self.parts["wait"].startswith("sync"):
             on_cluster = "ON CLUSTER default " if self.parts["wait"] == "sync-all" else ""
             self.execute(f"SYSTEM SYNC REPLICA {on_cluster}{table}")

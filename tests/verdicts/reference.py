@@ -1,8 +1,8 @@
 """The reference model's judgement: run a loader with every fault at every statement, and compare its rows.
 
 The model imports nothing from the product. It assumes the deployment that `chsim verify` documents: one fault in a
-run or an error after a lost response, a load balancer that moves to the next replica after a fault, and a restart
-after an exit with an error.
+run or an error after a lost response, a load balancer that moves to the next replica after a fault unless that would
+hide an uncommitted part, and a restart after an exit with an error.
 """
 
 from __future__ import annotations
@@ -148,6 +148,9 @@ class Run:
         if fault.effect in (Effect.PART, Effect.FULL, Effect.MERGED):
             partly = fault.effect is Effect.PART
             result = self.tables.execute(statement.sql, statement.settings, self._replica, partly, waits=False)
+        elif fault.effect in (Effect.UNCERTAIN, Effect.FAILED_QUORUM):
+            has_ids = fault.effect is Effect.FAILED_QUORUM
+            self.tables.insert_in_vain(statement.sql, statement.settings, self._replica, has_ids)
         elif fault.effect is not Effect.NONE:
             self._held = statement, self._replica
         if fault.effect is Effect.MERGED:
@@ -155,7 +158,8 @@ class Run:
         if self._lag is not None:
             self.tables.catch_up(but_last=self._lag)
         self._failures += 1
-        self._replica = (self._replica + 1) % len(REPLICAS)
+        if fault.effect is not Effect.UNCERTAIN:
+            self._replica = (self._replica + 1) % len(REPLICAS)
         return response_to(fault, result)
 
     def _release(self) -> None:

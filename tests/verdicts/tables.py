@@ -22,8 +22,11 @@ class Refused(Exception):
 
 @dataclass(slots=True)
 class _Entry:
+    """A part that `is_doomed` is on its own replica at most, and is gone in the end."""
+
     change: Callable[[list[Row]], list[Row]]
     executed_by: set[int]
+    is_doomed: bool = False
 
 
 @dataclass(slots=True)
@@ -40,8 +43,19 @@ class _Table:
         return rows
 
     def sync(self, replicas: Iterable[int], but_last: int = 0) -> None:
-        for entry in self.log[: max(len(self.log) - but_last, 0)]:
+        log = [entry for entry in self.log if not entry.is_doomed]
+        for entry in log[: max(len(log) - but_last, 0)]:
             entry.executed_by.update(replicas)
+
+    def check_parts(self, replica: int) -> int:
+        """Remove the replica's uncommitted parts, and return how many there were."""
+        uncertain = [entry for entry in self.log if entry.is_doomed and replica in entry.executed_by]
+        for entry in uncertain:
+            entry.executed_by.clear()
+        return len(uncertain)
+
+    def fail_quorums(self) -> None:
+        self.block_ids = {block_id: entry for block_id, entry in self.block_ids.items() if not entry.is_doomed}
 
     def replace(self, rows: list[Row], replicas: Iterable[int]) -> None:
         """Dropping a range also removes its block ids (clearBlocksInPartition). A mutation keeps them."""
@@ -85,9 +99,12 @@ class Tables:
                 return "".join(f"{key}\n" for key, _ in self._read(name, replica))
             case ["SELECT", "max(id)", "FROM", name]:
                 return f"{max((key for key, _ in self._read(name, replica)), default=0)}\n"
+            case ["SELECT", "sum(parts_to_check)", *_]:
+                return f"{sum(table.check_parts(replica) for table in tables.values())}\n"
             case ["SYSTEM", "SYNC", "REPLICA", name]:
                 for each in REPLICAS if on_cluster and not partly else [replica]:
                     self._names[each][name].sync([each])
+                    self._names[each][name].fail_quorums()
             case ["TRUNCATE", "TABLE", name]:
                 tables[name].replace([], [replica])
             case ["ALTER", "TABLE", name, "REPLACE", "PARTITION", "tuple()", "FROM", source]:
@@ -113,6 +130,22 @@ class Tables:
                 raise NotImplementedError(sql)
         return ""
 
+    def insert_in_vain(self, sql: str, settings: Settings, replica: int, has_ids: bool) -> None:
+        """Write the first part of an insert, which will not last.
+
+        With its ids, it is on a replica that stays down until its quorum has failed. Without, it was never
+        committed, and its replica shows it for the rest of the run.
+        """
+        table = self._names[replica][sql.split()[2]]
+        known, length = dict(table.block_ids), len(table.log)
+        self.execute(sql, settings, replica, partly=True, waits=False)
+        for entry in table.log[length:]:
+            entry.is_doomed = True
+            if has_ids:
+                entry.executed_by.clear()
+            else:
+                table.block_ids = known
+
     def merge(self, name: str, replica: int) -> None:
         """Every loader fills a table with several parts, and every replica needs all of them for the merge."""
         table = self._names[replica][name]
@@ -128,6 +161,8 @@ class Tables:
         """Return the sorted rows once all queues are empty, as with FINAL."""
         self._finish_exchanges()
         self.catch_up()
+        for table in self._tables.values():
+            table.log = [entry for entry in table.log if not entry.is_doomed]
         rows = {name: table.rows(0) for name, table in self._names[0].items()}
         return {
             name: sorted(dict(each).items() if self._kind == "replacing" else each) for name, each in rows.items()
@@ -135,7 +170,7 @@ class Tables:
 
     def _read(self, name: str, replica: int) -> list[Row]:
         table = self._names[replica][name]
-        self.was_read_stale |= any(replica not in entry.executed_by for entry in table.log)
+        self.was_read_stale |= any(not (replica in entry.executed_by or entry.is_doomed) for entry in table.log)
         return table.rows(replica)
 
     def _insert(
@@ -164,6 +199,9 @@ class Tables:
                 table.block_ids[block_id] = _Entry(lambda stored, part=part: stored + part, {replica})
                 table.log.append(table.block_ids[block_id])
                 table.parts += 1
+            if table.block_ids[block_id].is_doomed:  # ClickHouse takes the end of that quorum for success
+                table.fail_quorums()
+                continue
             holders = table.block_ids[block_id].executed_by
             # The quorum is reached where it helps least: not on the replica that the program uses next.
             for step in (2, 1, 0):

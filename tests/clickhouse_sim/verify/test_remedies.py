@@ -117,6 +117,11 @@ SIZES = "sizes = iter((2, 4, 4))\nattempts(lambda: once(values('events', range(1
 EVENTS = "CREATE TABLE IF NOT EXISTS events {} ENGINE = ReplicatedMergeTree('/events', '{{replica}}') ORDER BY id"
 NUMBERED = "SELECT number + 1 AS id, 'n' || toString(id) AS name FROM numbers(4) ORDER BY ALL"
 CANCEL = "INSERT INTO events SELECT id, name, -1 FROM events GROUP BY id, name HAVING sum(sign) > 0"
+PART_CHECKS = "SELECT sum(parts_to_check) FROM clusterAllReplicas(default, system.replicas)"
+CONFIRMED = f"""
+try: once({ALL}, insert_quorum=2)
+except OSError: attempts(lambda: [once({ALL}, insert_quorum=2) for _ in range(2)])
+"""
 CREATES_FILLED = f'attempts(lambda: once("{EVENTS.format("")} AS {NUMBERED}"), limit=3)'
 
 
@@ -571,7 +576,55 @@ CASES = [
         "ReplacingMergeTree",
         fixed_schema=STAGING.replace("MergeTree", "ReplacingMergeTree"),
     ),
-    Case("single-copy", "--faults lost-disk", f"run({ALL})", "insert_quorum = 2", f"run({ALL}, insert_quorum=2)"),
+    Case(
+        "single-copy",
+        "--faults lost-disk",
+        f"run({ALL})",
+        "insert_quorum = 2",
+        CONFIRMED,
+        fixed_options="--faults lost-disk,kill-before-quorum",
+    ),
+    Case("failed-quorum", "--faults kill-before-quorum", f"run({ALL}, insert_quorum=2)", "twice in a row", CONFIRMED),
+    Case(
+        "half-moved",
+        "--faults keeper-error-between-commits",
+        f"{TWO_PARTS}run('ALTER TABLE stage MOVE PARTITION tuple() TO TABLE events')",
+        "copy it with REPLACE PARTITION",
+        f"{TWO_PARTS}run({REPLACE!r}); run('ALTER TABLE stage DROP PARTITION tuple()')",
+        fixed_options="--faults keeper-error,keeper-error-after,keeper-error-late,kill-after-statement",
+    ),
+    Case(
+        "stranded-part",
+        "--faults kill-before-commit --statement 3",
+        f"run({ALL}, insert_quorum=3); run({DETACH!r}, alter_sync=2); run({ATTACH!r})",
+        "Keep them in another table",
+        f"{TWO_PARTS}run({REPLACE!r}); run('ALTER TABLE stage DROP PARTITION tuple()')",
+        fixed_options="--faults kill-before-commit,kill-after-statement",
+    ),
+    Case(
+        "uncertain-part",
+        "--faults timeout-exceeded-in-commit",
+        f"{TWO_PARTS}run({REPLACE!r})",
+        "TRUNCATE it and fill it again",
+        "attempts(lambda: (once('TRUNCATE stage'), once(values('stage', (1, 2, 3, 4)))))\n"
+        f"run('SYSTEM SYNC REPLICA ON CLUSTER default stage'); run({REPLACE!r})",
+        explanation="Statement 5 (ALTER TABLE events REPLACE",
+    ),
+    Case(
+        "uncertain-part",
+        "--faults cancelled-in-commit",
+        f"attempts(lambda: once('SELECT count() FROM events') != '0' or once({ALL}))",
+        "parts_to_check = 0",
+        f"def load():\n  while once({PART_CHECKS!r}) != '0': pass\n"
+        f"  once('SELECT count() FROM events') != '0' or once({ALL})\nattempts(load)",
+    ),
+    Case(
+        "still-running",
+        "--faults keeper-error-late",
+        APPENDS.format("1", "append", "once(\"KILL QUERY ON CLUSTER default WHERE query_id = 'append' SYNC\")"),
+        "make it safe to repeat",
+        APPENDS.format("name = 'n'", "", "0"),
+    ),
     Case(
         "unconfirmed-insert",
         "--faults kill-before-async-flush",

@@ -170,15 +170,6 @@ attempts(lambda: (once("SYSTEM SYNC REPLICA events"), once("ALTER TABLE events A
     assert finding(result) == ("lost", "stale-detach")
 
 
-def test_a_copy_beside_an_uncertain_part_does_not_pass_unless_the_table_is_filled_again(verify):
-    options = "--faults session-lost-before-commit --position 1 --routing sticky"
-    result = verify(options, PIPELINE + "put('stage', 1); run(COPY)", STAGING)
-    assert finding(result) == ("inconclusive", "safer-model")
-    assert "TRUNCATE default.stage and fill it again" in failures(result)[0]["cause"]["remedy"]
-    fixed = "attempts(lambda: (once('TRUNCATE stage'), once(values('stage', [1])))); run(COPY)"
-    assert finding(verify(options, PIPELINE + fixed, STAGING)) == PASSED
-
-
 @pytest.mark.parametrize("step", ["COPY", "'EXCHANGE TABLES stage AND events ON CLUSTER default'"])
 def test_duplicates_are_traced_to_the_staging_table(verify, step):
     program = "attempts(lambda: once(values('stage', [1]), insert_deduplication_token=uuid.uuid4()))\n"

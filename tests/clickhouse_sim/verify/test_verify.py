@@ -111,7 +111,7 @@ def test_every_default_fault_fires_and_a_plain_retry_survives_it(verify, client)
         ("read-only --timeout 0.5", "os.fork() or time.sleep(600)", "inconclusive", "timeout"),
         ("read-only --timeout 0.1", "time.sleep(600)", "inconclusive", "timeout"),
         ("read-only", "retry([{'loaded_at': int(time.time())}])", "inconclusive", "not-repeatable"),
-        ("session-lost-before-commit --replicas 1", CHECKS_FIRST, "inconclusive", "safer-model"),
+        ("session-lost-before-commit --replicas 1", CHECKS_FIRST, "lost", "uncertain-part"),
     ],
     ids=lambda value: value[:20],
 )

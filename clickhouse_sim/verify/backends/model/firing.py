@@ -115,7 +115,7 @@ class Faults(Firing):
             await super()._hit(injection, statement, attempt, table, server=server, is_error=is_error)
 
     async def _fire(self, fault: Fault, server: str, table: str) -> None:
-        if fault.stays_down and not self._replicas.topology.configured.is_cloud:  # there, all replicas have the part
+        if fault.stays_down:
             self._lag.downtime.begin(self._replicas.host(server), table)
         if fault.effect is Effect.LOSE_POWER:
             await self._lag.sends.lose_unsynced(server)

@@ -37,6 +37,7 @@ from clickhouse_sim.verify.plan.places import Places
 from clickhouse_sim.verify.report import COORDINATOR, PROGRAM, Cause
 from coordinator.api import CoordinationError
 from replica.api.commands import (
+    AlterTable,
     Command,
     DeduplicateInsert,
     DeduplicateInsertSelect,
@@ -44,6 +45,7 @@ from replica.api.commands import (
     FlushDistributed,
     InsertOptions,
     Mutate,
+    PartitionCommand,
     Question,
     ReloadDictionaries,
     ShowCreateTable,
@@ -61,6 +63,7 @@ from replica.replication.state.replicated import TableState
 from replica.storage.runtime.fault_points import Sharding
 
 _COORDINATOR_STEPS = {Point.BLOCK_NUMBER_ALLOCATED: "allocate a block number", Point.AFTER_COMMIT: "commit a part"}
+_Commit = AlterTable | Mutate | PartitionCommand
 
 
 class Trial:
@@ -177,7 +180,7 @@ class Trial:
             self._describing(statement, server, command)
         if isinstance(command, Question):
             return
-        if _is_further_command(statement, server):
+        if _is_further_command(statement, server, command):
             await self.passed(statement, server, Point.BETWEEN_COMMITS, "", "")
         statement.last_command = command
         if isinstance(command, SyncDatabaseReplica):
@@ -398,10 +401,11 @@ class Trial:
         return [names[names.index(replica) - distance] for distance in range(1, len(names))]
 
 
-def _is_further_command(statement: Statement, server: str) -> bool:
+def _is_further_command(statement: Statement, server: str, command: Command) -> bool:
     """Return True before the second or a later command of an ALTER, each of which has its own commit."""
     is_own = server == statement.replica and not (statement.facts.is_on_cluster or statement.is_logged_ddl)
-    return is_own and statement.kind is Kind.CHANGE and bool(statement.commands)
+    is_second = isinstance(command, _Commit) and any(isinstance(earlier, _Commit) for earlier in statement.commands)
+    return is_own and is_second and statement.kind is Kind.CHANGE
 
 
 def _record_command(statement: Statement, server: str, command: Command) -> None:

@@ -144,9 +144,7 @@ def test_an_insert_into_two_partitions_is_a_gap_unless_other_faults_are_selected
 
 def test_a_copy_that_relies_on_its_token_is_a_gap(verify, reference):
     program = f"{HTTP}put('stage', 1); put('stage', 2); run({COPY}, insert_deduplication_token='load')"
-    result = verify(
-        f"{reference.both} --routing sticky --statement 1 --delay 0.1 --accept safer-model", program, STAGING
-    )
+    result = verify(f"{reference.both} --routing sticky --statement 1 --delay 0.1", program, STAGING)
     assert finding(result) == ("inconclusive", "needs-model")
     assert "Insert 3 copies a table" in result.stdout
 
