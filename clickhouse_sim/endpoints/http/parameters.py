@@ -40,7 +40,12 @@ class Parameters:
         self._request = request
         self._files: dict[str, bytes] = {}
         self._values = {"query_id": request.headers.get("X-ClickHouse-Query-Id", "")}
-        self._values.update(parse_qsl(request.raw_path.partition("?")[2], True, errors="surrogateescape"))
+        given = parse_qsl(request.rel_url.raw_query_string, True, errors="surrogateescape")
+        self._values.update(given)
+        # Of a repeated name, the last value counts for a setting and the first for anything else.
+        self._values.update(
+            pair for pair in reversed(given) if pair[0] in _NOT_SETTINGS or pair[0].startswith(_PREFIX)
+        )
 
     def text(self, name: str) -> str:
         value = self._values.get(name, "")

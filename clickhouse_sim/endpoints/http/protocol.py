@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import socket
-import threading
 from collections.abc import Iterable
 from typing import Any, cast
 
-from aiohttp import web, web_protocol
-from aiohttp.http_exceptions import LineTooLong
-from aiohttp.http_parser import HttpRequestParserPy
+from aiohttp import web
+from aiohttp.helpers import DEFAULT_CHUNK_SIZE
+from aiohttp.http_exceptions import InvalidURLError, LineTooLong
+from aiohttp.http_parser import HeadersParser, HttpRequestParserPy, RawRequestMessage
 
 from clickhouse_sim.endpoints.http.errors import error_response
 from replica.api.errors import BadArguments, ClickHouseError
@@ -22,11 +23,35 @@ _RESPONSE_START = b"HTTP/1."
 _MAX_URI_BYTES = 2**20  # http_max_uri_size
 _MAX_HEADER_BYTES = 2**18  # http_max_field_name_size and http_max_field_value_size
 _DISCARD_SECONDS = 3600.0
-_PARSER_LOCK = threading.Lock()
+_MALFORMED_URL = re.compile(rb"[^ -~]|%(?![0-9A-Fa-f]{2})")
+
+
+class _Parser(HttpRequestParserPy):
+    """Is as strict with a URL as ClickHouse, and as lenient with headers: the first of repeated ones counts."""
+
+    def __init__(self, protocol: web.RequestHandler, max_queued: int) -> None:
+        super().__init__(
+            protocol,
+            asyncio.get_running_loop(),
+            DEFAULT_CHUNK_SIZE,
+            max_line_size=_MAX_URI_BYTES,
+            max_field_size=_MAX_HEADER_BYTES,
+            payload_exception=web.RequestPayloadError,
+            auto_decompress=False,
+            max_msg_queue_size=max_queued,
+        )
+        self._headers_parser = HeadersParser(max_field_size=_MAX_HEADER_BYTES, lax=True)
+
+    def parse_message(self, lines: list[bytes]) -> RawRequestMessage:
+        if _MALFORMED_URL.search(lines[0]):
+            raise InvalidURLError("")
+        if not any(line[:5].lower() == b"host:" for line in lines):
+            lines = [lines[0], b"Host: localhost", *lines[1:]]
+        return super().parse_message(lines)
 
 
 class HttpProtocol(web.RequestHandler):
-    """Accepts any bytes in a URL, and never repeats a URL or header, which may hold a password.
+    """Never repeats a URL or header, which may hold a password.
 
     `input_ended` is set once the client has closed the connection or only its sending side. Both look the same until
     the server sends something, so complete requests still get their responses.
@@ -35,25 +60,15 @@ class HttpProtocol(web.RequestHandler):
     def __init__(self, server: web.Server, keep_alive_seconds: int = KEEP_ALIVE_SECONDS) -> None:
         self.input_ended = asyncio.Event()
         self._requests_left = _MAX_REQUESTS
-        # The C parser rejects the unescaped UTF-8 that curl sends, and aiohttp has no option to choose a parser. The
-        # change is undone because this process may be a user's test, with servers of its own.
-        module: Any = web_protocol
-        with _PARSER_LOCK:
-            usual, module.HttpRequestParser = module.HttpRequestParser, HttpRequestParserPy
-            try:
-                super().__init__(
-                    server,
-                    loop=asyncio.get_running_loop(),
-                    access_log=None,  # type: ignore[arg-type]  # documented, but not annotated
-                    auto_decompress=False,
-                    keepalive_timeout=keep_alive_seconds,
-                    max_line_size=_MAX_URI_BYTES,
-                    max_field_size=_MAX_HEADER_BYTES,
-                    # Many clients read an error only after sending the whole body. Closing earlier would reset them.
-                    lingering_time=_DISCARD_SECONDS,
-                )
-            finally:
-                module.HttpRequestParser = usual
+        super().__init__(
+            server,
+            loop=asyncio.get_running_loop(),
+            access_log=None,  # type: ignore[arg-type]  # documented, but not annotated
+            keepalive_timeout=keep_alive_seconds,
+            # Many clients read an error only after sending the whole body. Closing earlier would reset them.
+            lingering_time=_DISCARD_SECONDS,
+        )
+        self._parser = _Parser(self, self._max_msg_queue_size)
 
     def data_received(self, data: bytes) -> None:
         try:
@@ -150,7 +165,9 @@ def _malformed(problem: BaseException | None) -> ClickHouseError:
         return BadArguments(
             f"A URL may have {_MAX_URI_BYTES:,} bytes and a header {_MAX_HEADER_BYTES:,}: send the query in the body"
         )
+    if isinstance(problem, InvalidURLError):
+        return BadArguments("Malformed HTTP request URI: percent-encode % and every byte outside printable ASCII")
     return BadArguments(
-        f"The request is not valid HTTP ({type(problem).__name__}). Percent-encode spaces and control characters in "
-        "the URL, check the headers, and connect without TLS"
+        f"The request is not valid HTTP ({type(problem).__name__}). Percent-encode spaces in the URL, check the "
+        "headers, and connect without TLS"
     )

@@ -8,7 +8,7 @@ import struct
 
 import clickhouse_connect
 import pytest
-from aiohttp import web, web_protocol
+from aiohttp import web
 
 from clickhouse_sim.endpoints.compressed_blocks import compress_blocks, decompress_blocks
 from clickhouse_sim.endpoints.http.protocol import HttpProtocol
@@ -129,9 +129,15 @@ def test_clickhouse_connect_negotiates_a_revision(cluster):
 @pytest.mark.parametrize(
     ("line", "headers", "status", "end"),
     [
-        ("GET /?query=SELECT+'é'", "", 200, "\r\né\n"),
-        ("GET /?query=SELECT+hex('\udcff')", "", 200, "FF\n"),
-        ("GET /é\udcff", "", 404, "/replicas_status.\n"),
+        ("GET /?query=SELECT+'é'", "", 400, "(BAD_ARGUMENTS)\n"),
+        ("GET /?query=SELECT+'100%'", "", 400, "(BAD_ARGUMENTS)\n"),
+        ("GET /?query=SELECT+'a#b'", "", 400, "(SYNTAX_ERROR)\n"),
+        ("GET /?query=SELECT+1#b", "", 200, "\r\n1\n"),
+        ("GET /?query=SELECT+hex('%FF')", "", 200, "FF\n"),
+        ("GET /é\udcff", "", 400, "(BAD_ARGUMENTS)\n"),
+        ("GET /?query=SELECT+{a:String}&query=2&param_a=1&param_a=2", "", 200, "\r\n1\n"),
+        ("GET /?query=SELECT+getSetting('max_threads')&max_threads=3&max_threads=4", "", 200, "\r\n4\n"),
+        ("GET /?query=SELECT+1", "User-Agent: a\r\nUser-Agent: b\r\n", 200, "\r\n1\n"),
         ("GET /?query=SELECT+database()&database=default", "X-ClickHouse-Database: system\r\n", 200, "system\n"),
         ("GET /?query=SELECT+1+AS+a&default_format=CSV", "X-ClickHouse-Format: JSONEachRow\r\n", 200, '{"a":1}\n'),
         ("GET /?query=SELECT+queryID()&query_id=url", "X-ClickHouse-Query-Id: header\r\n", 200, "\r\nurl\n"),
@@ -141,13 +147,17 @@ def test_clickhouse_connect_negotiates_a_revision(cluster):
         ("POST /?query=SELECT+1", "Content-Length: 0\r\n", 200, "\r\n1\n"),
         ("POST /?query=SELECT+1", "Transfer-Encoding: chunked\r\n\r\n0\r\n", 200, "\r\n1\n"),
     ],
-    ids=range(11),
+    ids=range(17),
 )
 def test_requests_are_read_as_in_clickhouse(cluster, line, headers, status, end):
-    usual = web_protocol.HttpRequestParser
     got, response = exchange(cluster, line, headers)
     assert (got, response[-len(end) :]) == (status, end)
-    assert web_protocol.HttpRequestParser is usual
+
+
+def test_the_host_header_is_optional(cluster):
+    with socket.create_connection((cluster.host, cluster.port), 60) as connection:
+        connection.sendall(b"GET /?query=SELECT+1 HTTP/1.1\r\n\r\n")
+        assert b" 200 " in connection.recv(100)
 
 
 @pytest.mark.parametrize(
