@@ -1,4 +1,4 @@
-"""Faults between two disk operations of a non-replicated table."""
+"""Faults right after a disk operation."""
 
 from __future__ import annotations
 
@@ -6,16 +6,29 @@ from collections import Counter
 
 from clickhouse_sim.simulation.faults.at_a_moment import CRASH, FULL_DISK, AtAMoment
 from clickhouse_sim.simulation.faults.kinds import Scene
+from clickhouse_sim.simulation.model.standard_table import FOLDER
 from replica.protocol.part_name import PartName
-from replica.storage.parts.file_names import DETACHED
+from replica.storage.parts.file_names import DETACHED, FETCH_PREFIX
 
 # At once, or before the next operations of the same statement are over.
 _AFTER = tuple(step / 10_000 for step in range(30))
 _AT_ONCE = (0.0,)
 
 
+class CrashBeforeRegistration(AtAMoment):
+    """Crashes a replica when a merged part that it fetched has its name and no znode yet, for one in three."""
+
+    def __init__(self, scene: Scene) -> None:
+        super().__init__(scene, CRASH, "crash before a fetched part is registered", 3, _AT_ONCE)
+
+    def moved(self, name: str, source: str, target: str) -> None:
+        part = PartName.try_parse(target.removeprefix(f"{FOLDER}/"))
+        if part is not None and part.level and FETCH_PREFIX in source:
+            self.comes(name)
+
+
 class AtDiskOperations:
-    """Crashes the server or fills its disk right after a part is renamed or a log record is appended."""
+    """Crashes the server of a non-replicated table or fills its disk, after a rename of a part or a log append."""
 
     def __init__(self, scene: Scene, name: str, folder: str) -> None:
         self._name = name

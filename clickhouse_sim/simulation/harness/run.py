@@ -7,7 +7,7 @@ A runner adds its workload, model and final check. A new task, timer or request 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Coroutine, Iterable
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
 from contextlib import suppress
 from typing import Any, Protocol, TypeVar
 
@@ -17,7 +17,8 @@ from clickhouse_sim.simulation.model.errors import DidNotConverge
 from clickhouse_sim.simulation.world.tape import Tape
 from coordinator.api import Session
 from replica.api.errors import TableIsReadOnly, UnknownTable
-from replica.protocol.znodes import TableZnodes
+from replica.protocol.part_name import PartName
+from replica.replication.state.replicated import TableState
 from replica.storage.runtime.environment import Chance
 
 CONVERGENCE_SECONDS = 900
@@ -79,15 +80,31 @@ async def wait_for_clients(clients: Iterable[asyncio.Task[None]], seconds: int, 
 async def force_starts(cluster: SimulatedCluster, session: Session) -> None:
     """Apply `let_start_by_force` to each of the cluster's replicated tables on each running replica."""
     for name in cluster.world.running:
-        for table_name, table in cluster.tables.items():
+        for table_name in cluster.tables:
             with suppress(UnknownTable, TableIsReadOnly):
-                state = cluster.server(name).replicated_table(*table_name).state
-                await let_start_by_force(session, table, name, state.readonly_reason)
+                await let_start_by_force(session, cluster.server(name).replicated_table(*table_name).state)
 
 
-async def let_start_by_force(session: Session, table: TableZnodes, name: str, why_readonly: str) -> None:
-    """Set `force_restore_data`, as an operator would, if a replica refuses to start because of its parts."""
-    if "doesn't look like the set of parts" in why_readonly:
-        flag = table.replica(name).force_restore_data
-        if await session.exists(flag) is None:
-            await session.create(flag)
+async def let_start_by_force(session: Session, state: TableState) -> None:
+    """Set `force_restore_data`, as an operator would, if a replica refuses to start because of its parts.
+
+    A replica that ClickHouse would start gets no help, so the run does not converge.
+    """
+    if "doesn't look like the set of parts" not in state.readonly_reason:
+        return
+    registered = set(await session.children(state.znodes.parts))
+    rows = {part.name: part.rows for part in state.store.parts()}
+    ratio = state.structure.settings.replicated_max_ratio_of_wrong_parts
+    flag = state.znodes.force_restore_data
+    if _suspicious_rows(rows, registered) > ratio * sum(rows.values()) and await session.exists(flag) is None:
+        await session.create(flag)
+
+
+def _suspicious_rows(rows: Mapping[PartName, int], registered: set[str]) -> int:
+    """Count the rows of the parts that have a block which no registered part on disk has."""
+
+    def blocks(part: PartName) -> set[tuple[str, int]]:
+        return {(part.partition_id, number) for number in range(part.min_block, part.max_block + 1)}
+
+    known = {block for part in rows if str(part) in registered for block in blocks(part)}
+    return sum(count for part, count in rows.items() if not blocks(part) <= known)

@@ -90,7 +90,7 @@ class ShardedCluster(SimulatedCluster):
 
     async def _force_starts(self, session: Session) -> None:
         for name, state in self._replicated_tables():
-            await let_start_by_force(session, state.znodes.table, name, state.readonly_reason)
+            await let_start_by_force(session, state)
 
     def _replicated_tables(self) -> list[tuple[str, TableState]]:
         """Return each loaded replicated table with the name of its server."""

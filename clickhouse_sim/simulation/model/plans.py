@@ -16,6 +16,7 @@ class Plan:
     With `quorums` nearly all inserts wait for quorums of all kinds, and writers may be lost before these are reached;
     with `no_quorums` none does, so one replica that is down blocks no insert. With `two_stops` an operator may stop
     two actions of a replica at once, with `late_blocks` blocks arrive while a replica selects a merge over them.
+    With `crashes_at_merged_parts` a replica may crash between the rename and registration of a fetched merge.
     """
 
     clients: int = 2
@@ -34,6 +35,7 @@ class Plan:
     no_quorums: bool = False
     two_stops: bool = False
     late_blocks: bool = False
+    crashes_at_merged_parts: bool = False
     views: bool = False
     view_changes: int = 0
     always: tuple[str, ...] = ("lost commit request or reply",)
@@ -83,6 +85,7 @@ LEFT_BEHIND = replace(
     longest_down_seconds=250,
     always=("crash after isolation",),
     no_quorums=True,
+    crashes_at_merged_parts=True,
 )
 
 # Sessions end all the time, with much to do.
@@ -229,6 +232,7 @@ class MutationPlan:
     table_settings: Mapping[str, str] = field(default_factory=lambda: MappingProxyType(_QUICK_CLEANUP))
     merging: MergingMode | None = None  # if set, the table has this engine and a TTL
     table_statements: int = 0
+    faults_statements: bool = False  # the commits of partition commands are late or lost
 
 
 MUTATING = (
@@ -248,6 +252,7 @@ MUTATING = (
         always=("crash after isolation",),
         table_settings={**_QUICK_CLEANUP, "min_replicated_logs_to_keep": "3", "max_replicated_logs_to_keep": "5"},
     ),
+    MutationPlan(statements=20, pause_seconds=2, faults=4, faults_statements=True),
 )
 ENGINES = tuple(
     MutationPlan(blocks_per_client=5, mutations=3, faults=8, merging=mode, table_settings={**_QUICK_CLEANUP, **ttl})
@@ -267,7 +272,7 @@ MUTATING_PLAIN = MutationPlan(
 # ALTERs end early in plans with long outages: a later one would repair a replica that has missed some.
 ALTERING = tuple(
     replace(each, mutations=4, alters=5 if each.longest_down_seconds > 60 else 12)
-    for each in (*MUTATING, MUTATING_PLAIN)
+    for each in (*MUTATING[:5], MUTATING_PLAIN)
 )
 
 

@@ -2,7 +2,7 @@
 
 Each exception covers only the situation that its test reproduces on ClickHouse 26.11. Those tests are in
 tests/conformance/clickhouse_26/. A run counts the defects that it meets, and its workload then works around them, so
-the checks after quiescence have no exceptions.
+the checks after quiescence need no exception, except for the ids of lost parts (`ids_have_their_rows.py`).
 """
 
 from __future__ import annotations
@@ -23,7 +23,12 @@ STALE_ID = DEFECTS.add("the cache of ids dropped an asynchronous insert")  # sta
 FAILED_ORIGINAL = DEFECTS.add("a duplicate succeeded although its original failed its quorum")  # test_defects.py
 KEPT_ID = DEFECTS.add("the id of an asynchronous insert outlived its failed quorum")  # test_defects.py
 MERGED_LAST_PART = DEFECTS.add("a sequential read missed a merged quorum part")  # sequential-read-after-a-merge.sql
+EARLIER_PART = DEFECTS.add("a sequential read missed a part before the last one")  # test_races.py
+LATE_LAST_PART = DEFECTS.add("a sequential read was limited by a part that committed late")  # test_races.py
+VANISHED_ID = DEFECTS.add("an insert was dropped for an id that was removed meanwhile")  # test_races.py
 ORPHANED_STATUS = DEFECTS.add("a dropped part blocked sequential quorums")  # drop-a-pending-sequential-quorum.sql
+LATE_COPY = DEFECTS.add("a late commit registered copies that their replica had removed")  # test_faults.py
+HALF_MOVED = DEFECTS.add("a failed MOVE PARTITION emptied the source on one replica")  # test_defects.py
 
 
 class Defects:
@@ -86,8 +91,8 @@ class Defects:
 
     def _defect_of(self, options: InsertOptions, part: PartOutcome) -> str | None:
         for block_id, original in part.known_ids.items():
-            if options.async_insert and not original and block_id in self._removed_ids:
-                return STALE_ID
+            if not original and block_id in self._removed_ids:
+                return STALE_ID if options.async_insert else VANISHED_ID
             if (block_id, original) in self._failed_ids:
                 return FAILED_ORIGINAL
         return None
@@ -97,6 +102,11 @@ class Defects:
         for last_parts in self.last_parts[since:]:
             for last in last_parts.by_partition.values():
                 yield from (part for part in parts if part.contains(last) and part.max_block > last.max_block)
+
+    def last_blocks(self, partition_id: str, since: int = 0) -> list[int]:
+        """Return the block number of the partition's last quorum part in each of `last_parts[since:]`."""
+        parts = (each.by_partition.get(partition_id) for each in self.last_parts[since:])
+        return [part.max_block for part in parts if part is not None]
 
     def has_orphaned_status(self, holders: PartHolders) -> bool:
         """Return whether `quorum/status` names a part that was dropped, and that no replica has any more."""

@@ -29,6 +29,7 @@ from clickhouse_sim.simulation.properties.log_is_kept import LogIsKept
 from clickhouse_sim.simulation.properties.merges_pass_no_lock import MergesPassNoLock
 from clickhouse_sim.simulation.properties.no_redundant_requests import NoRedundantRequests
 from clickhouse_sim.simulation.properties.part_holders import PartHolders
+from clickhouse_sim.simulation.properties.partition_defects import PartitionDefects
 from clickhouse_sim.simulation.properties.quorum_has_holders import QuorumHasHolders
 from clickhouse_sim.simulation.properties.registered_is_expected import RegisteredIsExpected
 from clickhouse_sim.simulation.properties.registered_keeps_its_files import RegisteredKeepsItsFiles
@@ -79,11 +80,13 @@ class StepInvariants:
         self._quorums = AcknowledgedQuorum(
             holders, lambda name, part: self._is_safe(name, f"{self._folder}/{part}"), self._disks_are_lost
         )
-        self._files = RegisteredKeepsItsFiles(self._folder, self._is_safe)
+        self.partition_defects = partitions = PartitionDefects(self.defects.met)
+        self._files = RegisteredKeepsItsFiles(self._folder, self._is_safe, lambda: partitions.late_copies)
         self._failed = FailedIsNotActive()
         self._asked = NoRedundantRequests(table)
         self._followers: Sequence[Follower] = (
             self.defects,
+            partitions,
             LocksAreEphemeral(),
             CommitIsAtomic(table),
             LegalLog(),
@@ -111,6 +114,7 @@ class StepInvariants:
         """Fits `LocalService.on_transaction`."""
         seen = TableTransaction.of(self._table, transaction)
         if not seen.changes:
+            self.partition_defects.follow_other_tables(transaction)
             return
         try:
             for follower in self._followers:

@@ -6,7 +6,7 @@ their quorum are exceptions: they move to `detached/` first.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 
 from clickhouse_sim.simulation.model.places import TableTransaction
 from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
@@ -19,18 +19,26 @@ NAME = INVARIANTS.add("a registered part has its files")
 
 class RegisteredKeepsItsFiles:
     """`folder` has the table's parts on every disk. `is_safe(replica, path)` returns whether the part matches its
-    checksums and would survive a loss of power. It returns True for a replica that is down."""
+    checksums and would survive a loss of power. It returns True for a replica that is down. `late_copies` returns the
+    replicas and parts of the current transaction that are exempt; see `PartitionDefects`."""
 
-    def __init__(self, folder: str, is_safe: Callable[[str, str], bool]) -> None:
+    def __init__(
+        self,
+        folder: str,
+        is_safe: Callable[[str, str], bool],
+        late_copies: Callable[[], Collection[tuple[str, str]]] = tuple,
+    ) -> None:
+        self._late_copies = late_copies
         self._folder = folder
         self._is_safe = is_safe
         self._parts: dict[str, set[str]] = {}
 
     def follow(self, transaction: TableTransaction) -> None:
         new: dict[tuple[str, str], None] = {}
+        late = self._late_copies()
         for change in transaction.changes:
             match change:
-                case ["replicas", replica, "parts", name], NodeCreated():
+                case ["replicas", replica, "parts", name], NodeCreated() if (replica, name) not in late:
                     new[replica, name] = None
                     self._parts.setdefault(replica, set()).add(name)
                 case ["replicas", replica, "parts", name], NodeDeleted():

@@ -11,6 +11,7 @@ from clickhouse_sim.simulation.faults.at_disk_operations import AtDiskOperations
 from clickhouse_sim.simulation.faults.destruction import Destruction
 from clickhouse_sim.simulation.faults.injection import Faults
 from clickhouse_sim.simulation.faults.kinds import Scene
+from clickhouse_sim.simulation.faults.statement_commits import StatementFaults
 from clickhouse_sim.simulation.harness.client import LONGEST_WAY_SECONDS
 from clickhouse_sim.simulation.harness.cluster import SimulatedCluster, past
 from clickhouse_sim.simulation.harness.configurations import POOLS
@@ -47,12 +48,13 @@ from clickhouse_sim.simulation.world.marks import Mark
 from clickhouse_sim.simulation.world.tape import Tape
 from coordinator.api import Session
 from coordinator.core.processor import Transaction
-from replica.api.commands import Engine
+from replica.api.commands import Command, Engine
 from replica.api.errors import ChecksumDoesntMatch, ClickHouseError, CorruptedData
 from replica.server.service.server import DEFAULT_DATABASE
 from replica.storage.parts.file_names import table_folder
 
 _LONGEST_WORK_SECONDS = 3600
+_STATEMENT_FAULT_SECONDS = 200  # each such fault costs an operation timeout, so they go on after the others
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,7 +113,10 @@ class _Run:
         )
         self._faults = Faults(self._scene, plan.longest_down_seconds, plan.always, quorums=plan.quorums)
         self._disk_faults: AtDiskOperations | None = None
-        self._workload = MutationWorkload(plan, cluster.client("mutations"), tape, names, model, self._feed.active)
+        self._statement_faults = StatementFaults(self._scene) if plan.faults_statements else None
+        self._workload = MutationWorkload(
+            plan, cluster.client("mutations"), tape, names, model, self._feed.active, self._before_statement
+        )
         self._alters = AlterWorkload(cluster.client("alters"), tape, names, self._columns_on, model.sometimes)
         self._versions = MetadataVersions(self._version_on, self._alters.model.sent, model.sometimes)
         self._stale = StaleVersionWorkload(cluster, cluster.client("versions"), tape, self._versions)
@@ -124,7 +129,9 @@ class _Run:
             killing = group.create_task(self._workload.kill_failing())
             working = group.create_task(self._work())
             await self._faults.inject(self._plan.faults, self._plan.pause_seconds)
-            heal(self._faults, self._disk_faults)
+            if self._statement_faults is not None:
+                await asyncio.wait([working], timeout=_STATEMENT_FAULT_SECONDS)
+            heal(self._faults, self._disk_faults, self._statement_faults)
             session = await self._cluster.observer()
             await self._wait_for_clients(working, session)
             await self._converge(session)
@@ -140,6 +147,10 @@ class _Run:
 
     def _reached(self) -> dict[str, int]:
         return {**self._model.sometimes, **self._followed.defects.met}
+
+    def _before_statement(self, name: str, command: Command) -> None:
+        if self._statement_faults is not None:
+            self._statement_faults.before(name, command)
 
     def _is_safe(self, name: str, path: str) -> bool:
         renamed = path.replace(FOLDER, table_folder(DEFAULT_DATABASE, RENAMED), 1)

@@ -253,7 +253,7 @@ class _Run:
         image, reference = self._world.images[SERVER], self._followed.parts
         for _ in range(LONGEST_CONVERGENCE_SECONDS):
             await asyncio.sleep(1)
-            if not (left := left_over(image, FOLDER, reference)):
+            if not (left := left_over(image, FOLDER, reference, self._followed.stranded)):
                 return
         raise PropertyBroken(
             NOTHING_LEFT, f"files were not cleaned up within {LONGEST_CONVERGENCE_SECONDS} s: {left[:5]}"

@@ -6,6 +6,7 @@ import asyncio
 from dataclasses import replace
 from functools import partial
 
+from clickhouse_sim.simulation.faults.at_disk_operations import CrashBeforeRegistration
 from clickhouse_sim.simulation.faults.between_table_and_view import CrashBetween
 from clickhouse_sim.simulation.faults.destruction import Destruction
 from clickhouse_sim.simulation.faults.injection import Faults
@@ -75,6 +76,7 @@ class _Run:
         self._sometimes = Sometimes(TABLE)
         self._ledgers = [DeduplicationLedger(TABLE, self._settings, kind) for kind in HashKind]
         self._crashes: CrashBetween | None = None
+        self._unregistered: CrashBeforeRegistration | None = None
         self._late_block: LateBlock | None = None
 
     def _is_safe(self, name: str, path: str) -> bool:
@@ -125,6 +127,7 @@ class _Run:
         destroys = self._destruction if self._plan.destruction else None
         scene = Scene(self._world, self._tape, REPLICAS, self._cluster.start, self._cluster.client_behavior, destroys)
         self._crashes = CrashBetween(scene, TABLE) if self._plan.views else None
+        self._unregistered = CrashBeforeRegistration(scene) if self._plan.crashes_at_merged_parts else None
         self._late_block = LateBlock(scene, TABLE) if self._plan.late_blocks else None
         faults = Faults(scene, self._plan.longest_down_seconds, self._plan.always, quorums=self._plan.quorums)
         if self._recording is not None:
@@ -158,6 +161,8 @@ class _Run:
     def _moved(self, name: str, source: str, target: str) -> None:
         self._followed.moved(name, source, target)
         self._destruction.moved(name, target)
+        if self._unregistered is not None:
+            self._unregistered.moved(name, source, target)
 
     def _hear_late_block(self, exchange: Exchange) -> None:
         if self._late_block is not None:
@@ -175,7 +180,7 @@ class _Run:
             watching = group.create_task(self._watch_queues())
             await faults.inject(self._plan.faults, self._plan.pause_seconds)
             watching.cancel()
-            heal(faults, self._crashes)
+            heal(faults, self._crashes, self._unregistered)
             healed.set()
             helping = group.create_task(self._apply_remedies())
             bound = _LONGEST_WORK_SECONDS + self._plan.pause_seconds * self._plan.blocks_per_client

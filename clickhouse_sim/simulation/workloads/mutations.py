@@ -43,6 +43,7 @@ class MutationWorkload:
     replicas: Sequence[str]
     model: RowModel
     active_parts: Callable[[], list[PartName]]
+    before: Callable[[str, Command], None]  # called with the replica and each statement
 
     async def mutate(self) -> None:
         """Send mutations without waiting for earlier ones, some at the same moment."""
@@ -70,7 +71,13 @@ class MutationWorkload:
             await self._pause()
             scripts = self._scripts(self.chance.choose("partition", PARTITIONS))
             for command in scripts[self.chance.choose("statement", range(len(scripts)))]:
-                await self._try(command)
+                if not await self._try(command) and isinstance(command, MovePartition):
+                    await self._finish_move(command)
+
+    async def _finish_move(self, move: MovePartition) -> None:
+        """Drop the partition, since the replicas otherwise differ for good if only the first commit was applied."""
+        while not await self._try(DropPartition(*_TABLE, move.partition)):
+            await self._pause()
 
     def _scripts(self, partition: str) -> list[list[Command]]:
         """Return the sequences to choose from. Any statement fits that keeps the values of the model's columns."""
@@ -89,12 +96,15 @@ class MutationWorkload:
             return [*scripts, [drop]]
         for replaces in (False, True):
             scripts.append([ReplacePartition(*_TABLE, DEFAULT_DATABASE, SOURCE_TABLE, partition, replace=replaces)])
-        scripts.append([MovePartition(*_TABLE, DEFAULT_DATABASE, SOURCE_TABLE, partition)])
+        moves = 6 if self.plan.faults_statements else 1
+        scripts += [[MovePartition(*_TABLE, DEFAULT_DATABASE, SOURCE_TABLE, partition)]] * moves
         return [*scripts, [drop, ForgetPartition(*_TABLE, partition)]]
 
     async def _try(self, command: Command) -> bool:
+        replica = self.chance.choose("replica of a statement", self.replicas)
+        self.before(replica, command)
         try:
-            await self.client.execute(self.chance.choose("replica of a statement", self.replicas), command)
+            await self.client.execute(replica, command)
         except ClickHouseError as error:
             if isinstance(command, AttachPartition):
                 check_attach_failure(error)

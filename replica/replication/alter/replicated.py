@@ -106,14 +106,14 @@ async def _attempt(state: TableState, session: ServerSession, plan: AlterPlan) -
             ) from None
         except SessionLost as lost:
             raise KeeperException(
-                f"Unknown status of the ALTER of {state.full_name}: {lost}. Before repeating it, run SYSTEM SYNC "
-                "REPLICA and look at SHOW CREATE TABLE"
+                f"Unknown status of the ALTER of {state.full_name}: {lost}. It can take effect until that session "
+                "expires. Before repeating it, run SYSTEM SYNC REPLICA and look at SHOW CREATE TABLE"
             ) from lost
     return Assigned(version, Logged.made(entry, results[2]), mutation_id(results[-1]) if plan.mutation else "")
 
 
 async def wait_for_alter(state: TableState, assigned: Assigned, command: AlterTable) -> None:
-    """Wait as `alter_sync` says. Raises Unfinished and TimeoutExceeded; the ALTER continues then."""
+    """Wait as `alter_sync` says. Raises Unfinished, KeeperException and TimeoutExceeded; the ALTER continues then."""
     try:
         if command.alter_sync:
             await _wait_for_earlier_alters(state, assigned.version)
@@ -123,7 +123,7 @@ async def wait_for_alter(state: TableState, assigned: Assigned, command: AlterTa
         if command.wait_for_peers and command.alter_sync:
             await _wait_for_peers(state, assigned.version)
     except CoordinationError as problem:
-        raise Unfinished(
+        raise KeeperException(
             f"The ALTER is in the log and will be executed, but waiting for it failed: {problem}"
         ) from None
 

@@ -21,7 +21,7 @@ from replica.replication.keeper.entry_znode import read_entry
 from replica.replication.keeper.session import ServerSession
 from replica.replication.operations.fetch_again import fetch_again
 from replica.replication.state.replicated import TableState
-from replica.storage.parts.part_store import PartState, StoredPart
+from replica.storage.parts.part_store import StoredPart
 from replica.storage.runtime.environment import Disk
 
 FORCE_FILE = "flags/force_restore_data"
@@ -71,9 +71,7 @@ async def fetch_missing_parts(state: TableState, session: ServerSession) -> None
     """
     registered = await _registered(state, session)
     missing = [
-        name
-        for name in registered
-        if state.store.active_containing(name) is None and state.store.pre_active(name) is None
+        name for name in registered if state.store.active_containing(name) is None and state.store.get(name) is None
     ]
     for name in PartSet(missing):
         await fetch_again(state, session, name, None)
@@ -108,11 +106,13 @@ def _unexpected(state: TableState, registered: Collection[PartName]) -> list[Sto
 
 
 def _check_sanity(state: TableState, registered: list[PartName], unexpected: Iterable[StoredPart]) -> None:
-    """Raises TooManyUnexpectedDataParts when detaching these parts would take too much out of the table."""
-    active = state.store.active_parts()
-    here = [name for name in registered if state.store.get(name) is not None]
-    suspicious = [part for part in unexpected if part.state is PartState.ACTIVE and not _is_made_of(part.name, here)]
-    rows, all_rows = sum(part.rows for part in suspicious), sum(part.rows for part in active)
+    """Raise TooManyUnexpectedDataParts if these parts have too many rows that no registered part on disk has.
+
+    The total counts every part on disk, also the outdated ones (`checkPartsImpl`).
+    """
+    here = PartSet(name for name in registered if state.store.get(name) is not None)
+    suspicious = [part for part in unexpected if not _is_within(part.name, here)]
+    rows, all_rows = sum(part.rows for part in suspicious), sum(part.rows for part in state.store.parts())
     ratio = state.structure.settings.replicated_max_ratio_of_wrong_parts
     if rows <= ratio * all_rows:
         return
@@ -127,7 +127,8 @@ def _check_sanity(state: TableState, registered: list[PartName], unexpected: Ite
     )
 
 
-def _is_made_of(name: PartName, parts: Iterable[PartName]) -> bool:
-    """Whether every block of the part is in one of these smaller parts (`areAllBlockNumbersCovered`)."""
-    smaller = PartSet(part for part in parts if name.contains(part))
-    return sum(part.blocks_count for part in smaller) == name.blocks_count
+def _is_within(name: PartName, parts: PartSet) -> bool:
+    """Whether one of the parts covers this one, or smaller ones have all its blocks (`areAllBlockNumbersCovered`)."""
+    if parts.containing(name) is not None:
+        return True
+    return sum(part.blocks_count for part in parts.covered_by(name)) == name.blocks_count

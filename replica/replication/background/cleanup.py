@@ -66,7 +66,24 @@ async def remove_old_parts(state: TableState, session: ServerSession) -> int:
     for part in old:
         await _unregister(state, session, part)
         await state.delete(part)
+    await _remove_half_moved_parts(state, session)
     return len(old)
+
+
+async def _remove_half_moved_parts(state: TableState, session: ServerSession) -> None:
+    """Remove the source parts of a MOVE PARTITION that ended between its commits: no entry will drop them."""
+    queue = state.queue
+    left = [
+        part
+        for part in state.store.parts()
+        if part.dropped
+        and queue.is_going_to_be_dropped(part.name) is None
+        and not any(intent.contains(part.name) for intent in queue.drop_replace_intents)
+    ]
+    for part in left:
+        await _unregister(state, session, part)
+    for part in left:
+        await state.delete_dropped(part.name)
 
 
 async def _unregister(state: TableState, session: ServerSession, part: StoredPart) -> None:

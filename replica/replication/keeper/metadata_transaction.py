@@ -81,9 +81,13 @@ async def commit_metadata(changes: Changes) -> None:
 async def commit_with_table(
     session: ServerSession, operations: Sequence[Operation], changes: Changes | None = None
 ) -> list[Result]:
-    """As `multi_checked`, for the multi with which a statement takes effect on a replicated table."""
+    """Send the multi with which a statement takes effect on a replicated table.
+
+    As in ClickHouse, only that of a Replicated database is checked against a newer session. Any other can still be
+    applied after SessionLost, until the coordinator expires the session.
+    """
     if (transaction := _CURRENT.get()) is None or transaction.is_committed:
-        return await session.multi_checked(operations)
+        return await session.multi(operations)
     if session is not transaction.session:
         raise SessionLost("the session ended during the statement")
     results = await transaction.commit(changes or {}, operations)

@@ -12,9 +12,10 @@ from functools import partial
 
 from coordinator.api import NoNode
 from replica.api.commands import SyncMode
-from replica.api.errors import BadArguments, TimeoutExceeded
+from replica.api.errors import Aborted, BadArguments, TimeoutExceeded
 from replica.protocol.log_entry import MERGE_TYPES, EntryType
 from replica.protocol.part_name import PartName
+from replica.replication.keeper.session import ServerSession
 from replica.replication.scheduling.queue import ReplicationQueue
 from replica.replication.state.replicated import TableState
 
@@ -30,9 +31,10 @@ async def sync_replica(
     """Wait as the mode specifies, for at most `timeout` or else `receive_timeout`.
 
     Raises TableIsReadOnly, BadArguments for an unknown source replica, TimeoutExceeded with what is still waited
-    for, and what the pull raises.
+    for, Aborted if the session ends during the wait, and what the pull raises.
     """
-    await state.writable_session().sync(state.znodes.table.log)
+    session = state.writable_session()
+    await session.sync(state.znodes.table.log)
     ignored = await _other_replicas(state, source_replicas) if source_replicas else frozenset()
     is_shared = mode is SyncMode.LIGHTWEIGHT and state.server.configured.is_cloud
     await state.puller().pull()
@@ -46,7 +48,9 @@ async def sync_replica(
     try:
         async with asyncio.timeout(seconds):
             while names := remaining():
-                await state.wait_for_progress(partial(_have_left, queue, names))
+                await state.wait_for_progress(partial(_is_over, session, queue, names))
+                if not session.alive:
+                    raise Aborted(f"SYNC REPLICA {state.full_name}: the session ended during the wait. Repeat it")
     except TimeoutError:
         names = remaining()
         shown = ", ".join(names[:_NAMED_IN_ERRORS]) + (", …" if len(names) > _NAMED_IN_ERRORS else "")
@@ -81,11 +85,14 @@ async def _with_finished_merges(state: TableState, names: list[str]) -> Callable
     return lambda: [name for name in dict.fromkeys(names) if name in queue]
 
 
-def _have_left(queue: ReplicationQueue, names: list[str]) -> bool:
-    """Return whether all these entries have left the queue. Shortens `names`, so that each is checked about once."""
+def _is_over(session: ServerSession, queue: ReplicationQueue, names: list[str]) -> bool:
+    """Return whether the session has ended or all these entries have left the queue.
+
+    Shortens `names`, so that each is checked about once.
+    """
     while names and names[-1] not in queue:
         names.pop()
-    return not names
+    return not (names and session.alive)
 
 
 def everything(queue: ReplicationQueue) -> Callable[[], list[str]]:

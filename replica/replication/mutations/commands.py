@@ -92,8 +92,8 @@ def parse_commands(commands: str) -> tuple[MutationCommand, ...]:
 def unknown_status(table: str, commands: str, cause: str) -> str:
     """Return the message for a mutation whose reply was lost."""
     return (
-        f"Unknown status of the mutation of {table}: {cause}. Repeating it may apply it twice. Once the replica is "
-        f"writable, look in system.mutations for the command {abbreviated(commands)}"
+        f"Unknown status of the mutation of {table}: {cause}. Repeating it may apply it twice. Once that session "
+        f"has expired, look in system.mutations for the command {abbreviated(commands)}"
     )
 
 

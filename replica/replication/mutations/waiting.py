@@ -9,7 +9,7 @@ import asyncio
 from contextlib import suppress
 
 from coordinator.api import NoNode, SessionLost, Watch
-from replica.api.errors import TableIsReadOnly, TimeoutExceeded, Unfinished
+from replica.api.errors import KeeperException, TimeoutExceeded, Unfinished
 from replica.protocol.znodes import ReplicaZnodes
 from replica.replication.keeper.session import ServerSession
 from replica.replication.mutations.loading import load_mutations
@@ -24,19 +24,20 @@ _CONTINUES = "It continues in the background, so do not repeat it; see system.mu
 async def wait_for_mutation(table: StoredTable, mutation_id: str, sync: int) -> None:
     """Wait for no replica (0), this one (1), all (2) or all active ones (3). It is in system.mutations afterwards.
 
-    Raises Unfinished if the mutation fails or is killed or a replica is inactive, and TimeoutExceeded.
+    Raises Unfinished if the mutation fails or is killed or a replica is inactive, KeeperException if the session
+    ends, and TimeoutExceeded.
     """
     try:
         async with asyncio.timeout(_LONGEST_WAIT_SECONDS):
             if isinstance(table, TableState):
-                await load_mutations(table, table.writable_session())
+                await load_mutations(table, table.waiting_session())
             if sync:
                 await _wait_locally(table, mutation_id)
             if sync > 1 and isinstance(table, TableState):
                 await _wait_for_others(table, mutation_id, skip_inactive=sync == 3)
-    except (SessionLost, TableIsReadOnly):
+    except SessionLost:
         if sync:
-            raise Unfinished(f"This replica became read-only during mutation {mutation_id}. {_CONTINUES}") from None
+            raise KeeperException(f"The session ended during mutation {mutation_id}. {_CONTINUES}") from None
     except TimeoutError:
         raise TimeoutExceeded(
             f"Mutation {mutation_id} is not finished after {_LONGEST_WAIT_SECONDS:g} s. {_CONTINUES}"
@@ -44,6 +45,7 @@ async def wait_for_mutation(table: StoredTable, mutation_id: str, sync: int) -> 
 
 
 async def _wait_locally(table: StoredTable, mutation_id: str) -> None:
+    session = table.waiting_session() if isinstance(table, TableState) else None
     await table.reach_wait()
     mutation = table.mutations.get(mutation_id)
     while mutation is None or not mutation.is_done:
@@ -55,12 +57,14 @@ async def _wait_locally(table: StoredTable, mutation_id: str) -> None:
                     f"Exception happened during execution of mutation '{other.id}' with part '{failure.part}' "
                     f"reason: '{failure.reason}'. It is retried until it succeeds or KILL MUTATION removes it"
                 )
-        table.check_alterable()
+        table.requests.check()
         await table.mutations.wait(_POLL_SECONDS)
+        if session is not None and not session.alive:
+            raise SessionLost("the session ended")
 
 
 async def _wait_for_others(state: TableState, mutation_id: str, *, skip_inactive: bool) -> None:
-    session, table = state.writable_session(), state.znodes.table
+    session, table = state.waiting_session(), state.znodes.table
     others = [name for name in await session.children(table.replicas) if name != state.znodes.name]
     for name in others:
         await state.reach_wait(table.replica(name))

@@ -70,14 +70,15 @@ async def _in_detached(state: TableState, entry: LogEntry) -> str | None:
 
 async def _taken(state: TableState, folder: str) -> TemporaryPart | None:
     """Claim the detached part. Return None, and leave it, if it is corrupted."""
-    path, files = await state.store.detached.begin_attaching(folder)
+    path = await state.store.detached.claim(folder)
     try:
+        files = await state.store.detached.claimed_files(path)
         job = partial(verified_part, files, state.environment.codec)
         return TemporaryPart(path, await state.environment.workers.run("verify part to attach", job))
     except ClickHouseError as problem:
         log.warning("%s: %s in detached/ is broken: %s", state.full_name, folder, problem)
         await state.store.detached.take_in(path, f"broken_{folder}")
         return None
-    except asyncio.CancelledError:
+    except (asyncio.CancelledError, OSError):
         await to_the_end(state.store.detached.take_in(path, folder))
         raise

@@ -8,11 +8,9 @@ from __future__ import annotations
 from dataclasses import replace
 from functools import partial
 
-from coordinator.api import CoordinationError
 from replica.api.commands import AttachPartition, InsertStatus
 from replica.api.errors import (
     BadDataPartName,
-    ClickHouseError,
     IncompatibleColumns,
     PartIsTemporarilyLocked,
     UnknownStatusOfInsert,
@@ -45,17 +43,36 @@ from replica.storage.runtime.cancellation import to_the_end
 async def attach_partition(table: StoredTable, command: AttachPartition) -> None:
     """Attach one part after another, in order of their names; one whose content is known already stays detached.
 
-    A part that is being attached completes even if the statement is cancelled.
+    All are first renamed to `attaching_…`, where a crash strands them, as in ClickHouse. A part that is being
+    attached completes even if the statement is cancelled.
 
     Raises BadDataPartName for a part that is not there, IncompatibleColumns, CorruptedData or ChecksumDoesntMatch
     for one that does not fit, and the table's `commit_failure` or UnknownStatusOfInsert when one cannot be committed:
     what was attached before stays attached, what was not stays in `detached/`.
     """
     table.check_alterable()
-    for position, name in enumerate(await _parts_to_attach(table, command)):
-        if position:
-            await table.reach(Point.BETWEEN_COMMITS)
-        await to_the_end(_attach(table, name))
+    claimed: dict[PartName, str] = {}
+    try:
+        await to_the_end(_claim(table, await _parts_to_attach(table, command), claimed))
+        for name, folder in list(claimed.items())[1:]:  # nothing is attached unless all fit
+            await _checked_image(table, name, folder)
+        for position, name in enumerate(list(claimed)):
+            if position:
+                await table.reach(Point.BETWEEN_COMMITS)
+            image = await _checked_image(table, name, claimed[name])
+            await to_the_end(_attach(table, name, TemporaryPart(claimed.pop(name), image)))
+    finally:
+        await to_the_end(_put_back(table, claimed))
+
+
+async def _claim(table: StoredTable, names: list[PartName], claimed: dict[PartName, str]) -> None:
+    for name in names:
+        claimed[name] = await table.store.detached.claim(str(name))
+
+
+async def _put_back(table: StoredTable, claimed: dict[PartName, str]) -> None:
+    for name, folder in claimed.items():
+        await table.store.detached.take_in(folder, str(name))
 
 
 async def _parts_to_attach(table: StoredTable, command: AttachPartition) -> list[PartName]:
@@ -82,22 +99,21 @@ async def _parts_to_attach(table: StoredTable, command: AttachPartition) -> list
     return list(widest)
 
 
-async def _attach(table: StoredTable, name: PartName) -> None:
-    detached, environment, started = table.store.detached, table.environment, table.now()
-    folder, files = await detached.begin_attaching(str(name))
-    try:
-        job = partial(verified_part, files, environment.codec)
-        image = await environment.workers.run("verify part to attach", job)
-        await _check_columns(table, name, image)
-        await _refuse_moving_part(table, name, image)
-    except (ClickHouseError, CoordinationError, OSError):
-        await detached.take_in(folder, str(name))
-        raise
+async def _checked_image(table: StoredTable, name: PartName, folder: str) -> PartImage:
+    job = partial(verified_part, await table.store.detached.claimed_files(folder), table.environment.codec)
+    image = await table.environment.workers.run("verify part to attach", job)
+    await _check_columns(table, name, image)
+    await _refuse_moving_part(table, name, image)
+    return image
+
+
+async def _attach(table: StoredTable, name: PartName, temporary: TemporaryPart) -> None:
+    image, started = temporary.image, table.now()
     known = table.attached_part_id(name.partition_id, content_hash(dict(image.files.files)[CHECKSUMS_FILE]))
     piece = Piece.of_part(name.partition_id, image, known, detached_folder=str(name))
     if table.structure.merging.mode and name.level:
         piece = replace(piece, level=1)  # its rows are already merged
-    commit = commit_of(table, piece, TemporaryPart(folder, image))
+    commit = commit_of(table, piece, temporary)
     outcome = await table.requests.run_to_its_end(commit.run())
     record_in_part_log(table, commit, outcome, started)
     if outcome.status is InsertStatus.UNKNOWN:

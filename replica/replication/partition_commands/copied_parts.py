@@ -20,6 +20,7 @@ from coordinator.api import (
     Set,
 )
 from replica.api.errors import ClickHouseError, TooManyParts
+from replica.api.fault_points import Point
 from replica.protocol.log_entry import EntryType, LogEntry, ReplacedPart, ReplaceRange
 from replica.protocol.part_name import PartName
 from replica.replication.keeper.block_number import LAST_BLOCK_NUMBER, BlockNumberLock, last_lock_path, release_all
@@ -86,11 +87,15 @@ def _logging(state: TableState, entry: LogEntry, alter_partition_version: int) -
 
 @dataclass(slots=True)
 class CopiedParts:
-    """Copies on their way into `state`: each with its lock, its name, and the id that is to keep a second one out."""
+    """Copies on their way into `state`: each with its lock, its name, and the id that is to keep a second one out.
+
+    The source's parts in the range `moved` stop being active at the moment when the copies become so.
+    """
 
     state: TableState
     session: ServerSession
     source: StoredTable
+    moved: PartName | None = None
     parts: list[tuple[TemporaryPart, PartName]] = field(default_factory=list)
     _replaced: list[ReplacedPart] = field(default_factory=list)
     _locks: list[BlockNumberLock] = field(default_factory=list)
@@ -154,7 +159,7 @@ class CopiedParts:
             results = await commit_with_table(self.session, operations)
         except SessionLost:
             for part in published:
-                state.uncertain_parts.add(part.name, only_copy=False)
+                state.unsettled_parts.add(part.name)
             raise
         except (ClickHouseError, CoordinationError) as problem:
             await withdraw_all(state, parts)
@@ -166,6 +171,9 @@ class CopiedParts:
         self._locks.clear()
         activate_all(state, published, entry.drop_range)
         self._record_in_part_log(published)
+        if self.moved is not None:
+            await self.source.reach(Point.BETWEEN_COMMITS)  # as after a lost reply, which leaves the source intact
+            self.source.store.drop(self.moved)
         return Logged.made(entry, results[-1])
 
     def _registrations(self, published: Sequence[StoredPart]) -> list[Operation]:

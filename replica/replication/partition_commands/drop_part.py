@@ -60,7 +60,7 @@ async def log_drop_part(state: TableState, name: PartName, detach: bool) -> Logg
     is_atomic = can_delete_with(session, ids, logging)
     forget = [*map(Delete, ids)] if is_atomic else []
     try:
-        results = await session.multi_checked([*forget, *logging])
+        results = await session.multi([*forget, *logging])
     except MultiFailed as failure:
         if isinstance(failure.error, BadVersion | NoNode):
             return None
@@ -77,6 +77,8 @@ def check_droppable(state: TableState, name: PartName) -> None:
     if part is None or part.state is not PartState.ACTIVE:
         raise NoSuchDataPart(f"Part {name} is not an active part of {state.full_name} here, so it cannot be dropped")
     covering = state.queue.virtual_parts.containing(name)
+    if covering is None and name in state.parts_to_check.uncertain:
+        raise PartIsTemporarilyLocked(f"The status of the insert of part {name} is unknown until the part is checked")
     if covering is None or covering.is_fake_drop_range:
         raise PartIsTemporarilyLocked(f"Part {name} is already scheduled to be dropped")
     if covering != name:

@@ -12,7 +12,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 
 from coordinator.api import NoNode, Result, SessionLost, Watch
-from replica.api.errors import BadArguments, TimeoutExceeded, Unfinished
+from replica.api.errors import BadArguments, KeeperException, TimeoutExceeded, Unfinished
 from replica.protocol.log_entry import LogEntry
 from replica.protocol.znodes import ReplicaZnodes, TableZnodes, sequence_number
 from replica.replication.keeper.session import ServerSession
@@ -47,21 +47,35 @@ async def wait_until_done(
 ) -> None:
     """Wait until no replica (0), this one (1), all (2) or all active ones (3) have executed the entries.
 
-    Raises Unfinished, with the names, when replicas are inactive for `inactive_timeout` seconds, and TimeoutExceeded;
-    what is in the log happens nevertheless. None means the server's timeout, and a negative one means no limit.
+    Raises Unfinished, with the names, when replicas are inactive for `inactive_timeout` seconds, TimeoutExceeded,
+    and KeeperException or SessionLost if the session ends; the entries are executed nevertheless. None means the
+    server's timeout, and a negative one means no limit.
     """
-    table = state.znodes.table
-    names = [state.znodes.name] if alter_sync else []
+    if not (alter_sync and entries):
+        return
+    session, table = state.waiting_session(), state.znodes.table
+    names = [state.znodes.name]
     if alter_sync > 1:
-        session = await state.server.sessions.live()
         names += [name for name in await session.children(table.replicas) if name != state.znodes.name]
     patience = state.server.settings.replication_wait_for_inactive_replica_timeout
     if inactive_timeout is not None:
         patience = math.inf if inactive_timeout < 0 else inactive_timeout
     optional = names[1:] if alter_sync == 3 else []
-    done = await asyncio.gather(
-        *(_all_done(state, table.replica(name), entries, 0 if name in optional else patience) for name in names)
-    )
+    waits = [
+        asyncio.create_task(
+            _all_done(state, session, table.replica(name), entries, 0 if name in optional else patience)
+        )
+        for name in names
+    ]
+    try:
+        done = await asyncio.gather(*waits)
+    except SessionLost as lost:
+        raise KeeperException(
+            f"The entry is in the log and will be executed, but the session ended while waiting for it: {lost}"
+        ) from lost
+    finally:
+        for wait in waits:
+            wait.cancel()
     inactive = [name for name, is_done in zip(names, done, strict=True) if not is_done and name not in optional]
     if inactive:
         raise Unfinished(
@@ -92,15 +106,17 @@ async def lagging_replicas(session: ServerSession, table: TableZnodes, entry: Lo
     return lagging
 
 
-async def _all_done(state: TableState, replica: ReplicaZnodes, entries: Sequence[Logged], patience: float) -> bool:
+async def _all_done(
+    state: TableState, session: ServerSession, replica: ReplicaZnodes, entries: Sequence[Logged], patience: float
+) -> bool:
     await state.reach_wait(replica)
     pending = list(entries)
     while pending:
-        if not await _done(state, replica, pending.pop(0), patience):
+        if not await _done(session, replica, pending.pop(0), patience):
             return False
         if pending:  # otherwise each executed entry would cost a read of the whole queue
-            with suppress(NoNode, SessionLost):
-                pending = await _not_executed(await state.server.sessions.live(), replica, pending)
+            with suppress(NoNode):
+                pending = await _not_executed(session, replica, pending)
     return True
 
 
@@ -112,12 +128,11 @@ async def _not_executed(session: ServerSession, replica: ReplicaZnodes, entries:
     return [entry for entry in entries if pointer <= entry.number or entry.text.encode() in queued]
 
 
-async def _done(state: TableState, replica: ReplicaZnodes, entry: Logged, patience: float) -> bool:
+async def _done(session: ServerSession, replica: ReplicaZnodes, entry: Logged, patience: float) -> bool:
     """Wait until the replica has carried the entry out; False when it is inactive for too long."""
     clock = asyncio.get_running_loop().time
     give_up, inactive_since = clock() + _LONGEST_WAIT_SECONDS, None
     while clock() < give_up:
-        session = await state.server.sessions.live()
         try:
             change = await _next_change(session, replica, entry)
             if change is None:
@@ -128,8 +143,6 @@ async def _done(state: TableState, replica: ReplicaZnodes, entry: Logged, patien
                 inactive_since = clock()
         except NoNode:
             return True  # it was dropped meanwhile
-        except SessionLost:
-            continue
         if inactive_since is not None and clock() >= inactive_since + patience:
             return False
         await _wait(change)

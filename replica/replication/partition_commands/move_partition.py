@@ -1,5 +1,8 @@
 """MOVE PARTITION TO TABLE: copies into the other table, then a drop here. ClickHouse does it in two commits as well.
 
+This replica stops showing the source parts at the first commit. If the second one fails, its cleanup deletes them
+while the other replicas keep theirs, until the partition is dropped. That is ClickHouse's defect.
+
 ClickHouse: StorageReplicatedMergeTree.cpp, `movePartitionToTable`.
 """
 
@@ -31,10 +34,10 @@ from replica.replication.state.replicated import TableState
 
 
 async def move_partition(state: TableState, command: MovePartition) -> None:
-    """Move the parts that are active here; what is inserted into the partition meanwhile is refused.
+    """Move the parts that are active here. An insert into the partition that is still running is refused.
 
     Raises as `replace_partition`, CannotAssignAlter also when another statement changes whole partitions of this
-    table at the same time, and KeeperException when the parts are in both because the second commit failed.
+    table at the same time, and KeeperException when the second commit fails.
     """
     check_alter_sync(command.alter_sync)
     partition_id = await one_partition(state, command.partition, command.partition_id)
@@ -56,7 +59,7 @@ async def move_partition(state: TableState, command: MovePartition) -> None:
         await ending.enter_async_context(drop_replace_intent(state, drop_range))
         await _announce(state, session, alter_stat.version)
         await clear_range(state, session, drop_range)
-        arrived = await _bring_in(state, destination, session, partition_id)
+        arrived = await _bring_in(state, destination, session, drop_range)
         await state.reach(Point.BETWEEN_COMMITS)
         await wait_until_done(destination, [arrived], command.alter_sync, command.inactive_timeout)
         dropped = await _drop(state, session, drop_range, delimiter)
@@ -76,13 +79,15 @@ async def _announce(state: TableState, session: ServerSession, version: int) -> 
         raise failure.error from failure
 
 
-async def _bring_in(source: TableState, destination: TableState, session: ServerSession, partition_id: str) -> Logged:
+async def _bring_in(source: TableState, destination: TableState, session: ServerSession, moved: PartName) -> Logged:
+    partition_id = moved.partition_id
     for _ in range(TRIES):
         destination.writable_session()
         _, alter_stat = await session.get(destination.znodes.table.alter_partition_version)
-        copied = CopiedParts(destination, session, source)
+        copied = CopiedParts(destination, session, source, moved)
         try:
-            await copied.copy(active_parts(source, partition_id), once=False)
+            parts = [part for part in active_parts(source, partition_id) if moved.contains(part.name)]
+            await copied.copy(parts, once=False)
             entry = await copied.commit(nothing_to_drop(partition_id), None, alter_stat.version)
         finally:
             await copied.give_up()
@@ -103,10 +108,10 @@ async def _drop(
     )
     create = Create(f"{log}/log-", entry.to_text().encode(), sequential=True)
     try:
-        results = await session.multi_checked([create, Set(log, b""), Delete(delimiter.path)])
+        results = await session.multi([create, Set(log, b""), Delete(delimiter.path)])
     except CoordinationError as problem:
         raise KeeperException(
-            f"The parts are in the destination table but may also still be in {state.full_name}: check it and drop "
-            f"partition {drop_range.partition_id} there ({problem})"
+            f"The parts are in the destination table but other replicas may still have them in {state.full_name}: "
+            f"drop partition {drop_range.partition_id} there, and do not repeat the move ({problem})"
         ) from problem
     return Logged.made(entry, results[0])

@@ -111,10 +111,6 @@ class ReplicationQueue:
     def virtual_parts(self) -> ReadablePartSet:
         return self._virtual_parts
 
-    def still_to_make(self, parts: Iterable[PartName]) -> list[PartName]:
-        """Those of the parts that are neither made nor, as far as this queue knows, dropped."""
-        return [part for part in parts if self.current_parts.containing(part) is None and self.will_be(part)]
-
     def will_be(self, part: PartName) -> bool:
         """Whether the part, or one that it goes into, is there once every entry is done."""
         covering = self._virtual_parts.containing(part)

@@ -54,7 +54,6 @@ from replica.storage.runtime.environment import PartFiles
 log = logging.getLogger(__name__)
 
 _RETRY_SECONDS = 1.0
-_OPTIMIZE_SECONDS = 600
 
 
 class ReplicatedTable(TableWithParts[TableState]):
@@ -163,13 +162,9 @@ class ReplicatedTable(TableWithParts[TableState]):
     async def _optimize(self, asked: Optimize, command: OptimizeTable) -> list[dict[str, str]]:
         with self._as_keeper_exception("OPTIMIZE"):
             assigned = await self.state.optimizer().optimize(asked)
-            await self.state.puller().pull()  # what the queue does not know from here on was dropped
-        if command.alter_sync:
-            await self._wait_for([each.new_part for each in assigned if each.new_part is not None])
-        if command.alter_sync > 1:
-            with self._as_keeper_exception("OPTIMIZE"):
-                entries = [Logged(*each.log_entry) for each in assigned if each.log_entry]
-                await wait_until_done(self.state, entries, command.alter_sync, command.inactive_timeout)
+            await self.state.puller().pull()
+            entries = [Logged(*each.log_entry) for each in assigned if each.log_entry]
+            await wait_until_done(self.state, entries, command.alter_sync, command.inactive_timeout)
         return [each.to_row() for each in assigned]
 
     async def sync(self, mode: SyncMode, timeout: float = 0, source_replicas: tuple[str, ...] = ()) -> None:
@@ -213,18 +208,6 @@ class ReplicatedTable(TableWithParts[TableState]):
             yield
         except CoordinationError as problem:
             raise KeeperException(f"{what} of {self.state.full_name} did not finish: {problem}") from problem
-
-    async def _wait_for(self, parts: list[PartName]) -> None:
-        queue = self.state.queue
-        await self.state.reach_wait()
-        try:
-            async with asyncio.timeout(_OPTIMIZE_SECONDS):
-                await self.state.wait_for_progress(lambda: not queue.still_to_make(parts))
-        except TimeoutError:
-            waiting = ", ".join(map(str, queue.still_to_make(parts)))
-            raise TimeoutExceeded(
-                f"The merges are in the log, but {waiting} is not done after {_OPTIMIZE_SECONDS} s"
-            ) from None
 
     async def scan(
         self, columns: list[str] | None, *, sequential_consistency: bool = False, enough_rows: int | None = None

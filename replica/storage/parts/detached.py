@@ -83,26 +83,17 @@ class DetachedParts:
     async def take_in(self, folder: str, name: str) -> None:
         """Move a folder here, under the name or the next free one after it."""
         await make_durable_folder(self._disk, self._folder)
-        taken = set(await self._disk.list(self._folder))
-        target = next(
-            candidate
-            for number in itertools.count()
-            if (candidate := name + (f"_try{number}" if number else "")) not in taken
-        )
-        await self._disk.rename(folder, self._path(target), fsync=True)
+        await self._disk.rename(folder, await self._free_path(name), fsync=True)
 
-    async def begin_attaching(self, folder: str) -> tuple[str, PartFiles]:
-        """Claim a part and return its path and files. Raises BadDataPartName when it is not there."""
-        path = self._path(f"{ATTACHING_PREFIX}{folder}")
-        try:
-            await self._disk.rename(self._path(folder), path)
-        except FileNotFoundError:
-            raise _not_found(folder) from None
-        try:
-            return path, await load_part(self._disk, path)
-        except OSError:
-            await self.take_in(path, folder)
-            raise
+    async def claim(self, folder: str) -> str:
+        """Rename a part to `attaching_…` and return its path. Raises BadDataPartName when it is not there.
+
+        After a crash it keeps that name, and no ATTACH finds it (MergeTreeData.cpp, `PartsTemporaryRename`).
+        """
+        return await self._rename(folder, ATTACHING_PREFIX)
+
+    async def claimed_files(self, path: str) -> PartFiles:
+        return await load_part(self._disk, path)
 
     async def set_aside(self, folder: str, reason: str) -> None:
         """Give one of them a reason why it is not to be attached."""
@@ -110,24 +101,21 @@ class DetachedParts:
 
     async def remove(self, folder: str) -> None:
         """Delete a detached part durably. Raises BadDataPartName when it is not there."""
-        path = self._path(f"{DELETING_PREFIX}{folder}")
-        try:
-            await self._disk.rename(self._path(folder), path, fsync=True)
-        except FileNotFoundError:
-            raise _not_found(folder) from None
+        path = await self._rename(folder, DELETING_PREFIX, fsync=True)
         await self._disk.remove(path)
 
-    async def end_what_a_crash_interrupted(self) -> None:
-        """At a start: what was being attached is detached as before, what was being deleted goes.
+    async def _rename(self, folder: str, prefix: str, *, fsync: bool = False) -> str:
+        source = self._path(folder)
+        try:
+            await self._disk.rename(source, path := await self._free_path(prefix + folder), fsync=fsync)
+        except FileNotFoundError:
+            raise _not_found(folder) from None
+        return path
 
-        (ClickHouse leaves both where they are, and no statement takes them any more: MergeTreeData.cpp, the TODO in
-        `~PartsTemporaryRename`, and its issue 111433.)
-        """
-        for folder in [each.folder for each in await self.names()]:
-            if folder.startswith(ATTACHING_PREFIX):
-                await self.take_in(self._path(folder), folder.removeprefix(ATTACHING_PREFIX))
-            elif folder.startswith(DELETING_PREFIX):
-                await self._disk.remove(self._path(folder))
+    async def _free_path(self, name: str) -> str:
+        taken = set(await self._disk.list(self._folder))
+        candidates = (name + (f"_try{number}" if number else "") for number in itertools.count())
+        return self._path(next(each for each in candidates if each not in taken))
 
     def _path(self, folder: str) -> str:
         if not folder or "/" in folder or folder in (".", ".."):

@@ -23,6 +23,7 @@ class DetachedIsKept:
         self._reference = reference
         self._statements = statements
         self._kept: dict[str, Keys] = {}
+        self.stranded: set[str] = set()  # by a crash during ATTACH or DROP DETACHED, as in ClickHouse
 
     def moved(self, source: str, target: str) -> None:
         """Paths below `detached/` come and go."""
@@ -56,6 +57,7 @@ class DetachedIsKept:
             if missing and not (name.startswith(DELETING_PREFIX) or self._statements.may_drop_detached()):
                 raise PropertyBroken(NAME, f"detached/{name} with keys {sorted(missing)} was lost in a crash")
         self._kept = now
+        self.stranded = {name for name in now if name.startswith((ATTACHING_PREFIX, DELETING_PREFIX))}
 
     def _keys_of_whole(self, name: str) -> Keys:
         """A removal may have got half way."""

@@ -60,6 +60,11 @@ class TableInvariants:
         """Return how often each state was reached, including 0."""
         return {name: self._seen[name] for name in sometimes.NAMES}
 
+    @property
+    def stranded(self) -> set[str]:
+        """Return the temporary names in `detached/` that the latest start found."""
+        return self._detached.stranded
+
     # --- events ----------------------------------------------------------------------------------------------
 
     def moved(self, source: str, target: str) -> None:

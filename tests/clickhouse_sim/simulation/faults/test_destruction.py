@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from clickhouse_sim.simulation.harness.run import let_start_by_force
-from clickhouse_sim.simulation.model.standard_table import FOLDER, TABLE, keys_in
+from clickhouse_sim.simulation.model.standard_table import FOLDER, keys_in
 from clickhouse_sim.simulation.world.gate import context_of
 from replica.api.commands import OptimizeTable
 from replica.protocol.part_name import PartName
@@ -70,7 +70,7 @@ async def test_the_operator_forces_a_start_when_the_only_part_was_not_committed(
     await cluster.start("r1")
     await asyncio.sleep(60)
     assert cluster.state("r1").is_readonly
-    await let_start_by_force(await cluster.observer(), TABLE, "r1", cluster.state("r1").readonly_reason)
+    await let_start_by_force(await cluster.observer(), cluster.state("r1"))
     await cluster.writable("r1")
     await cluster.insert("r1", 1)
     assert await cluster.keys("r1") == keys_of(1)

@@ -54,4 +54,4 @@ def test_the_operator_also_forces_view_targets_to_start(monkeypatch: pytest.Monk
     force = AsyncMock(wraps=run.let_start_by_force)
     monkeypatch.setattr(run, "let_start_by_force", force)
     simulate(1, replace(PLANS["views"], blocks_per_client=1, faults=0))
-    assert len({call.args[1].root for call in force.call_args_list}) > 1
+    assert len({call.args[1].znodes.table.root for call in force.call_args_list}) > 1

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
+from contextlib import nullcontext
 from pathlib import Path
 
 import pytest
 
 from coordinator.api import Create
-from replica.api.errors import ReplicaIsAlreadyActive
+from replica.api.errors import ReplicaIsAlreadyActive, TooManyUnexpectedDataParts
 from replica.protocol.log_entry import LogEntry
 from replica.protocol.part_name import PartName
 from replica.replication.background import restart
@@ -230,3 +231,15 @@ async def test_a_server_that_starts_takes_care_of_its_parts(cluster: Cluster) ->
     await eventually(lambda: len(r1.table().state.store.active_parts()) == 1)
     assert await r1.count() == 1
     assert await session.exists(f"{ROOT}/lost_part_count") is not None
+
+
+@pytest.mark.parametrize(("has_sources", "starts"), [(True, True), (False, False)])
+async def test_outdated_parts_count_towards_the_ratio_of_wrong_parts(
+    r1: IdleReplica, has_sources: bool, starts: bool
+) -> None:
+    """A crash came between the rename of a fetched merged part and its registration."""
+    if has_sources:
+        await publish(r1, "0_0_1_1", registered=True)
+    await publish(r1, "0_0_2_2")
+    with nullcontext() if starts else pytest.raises(TooManyUnexpectedDataParts):
+        await check_up_parts(r1.state, r1.session)

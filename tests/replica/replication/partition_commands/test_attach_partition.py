@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
+
 import pytest
 
+from clickhouse_sim.simulation.world.gate import context_of
+from clickhouse_sim.simulation.world.network import PART_COMMIT
 from replica.api.commands import (
     Action,
     AttachPartition,
@@ -118,14 +122,14 @@ async def test_a_part_that_cannot_be_committed_lies_in_detached_again(
     await have_parts(cluster, 3)
 
 
-async def test_rotten_parts_are_not_attached(cluster: Cluster) -> None:
+async def test_nothing_is_attached_if_one_part_is_corrupted(cluster: Cluster) -> None:
     r1 = await filled(cluster, "r1")
     await r1.server.execute(DETACH)
     (cluster.folder / "r1/data/default/t/detached/0_1_1_0/count.txt").write_text("7")
     with pytest.raises(Exception, match=r"count\.txt"):
         await r1.server.execute(ATTACH)
-    assert len(await r1.active_parts()) == 1
-    assert await detached(r1) == ["0_1_1_0", "0_2_2_0"]
+    assert await r1.active_parts() == []
+    assert await detached(r1) == ["0_0_0_0", "0_1_1_0", "0_2_2_0"]
 
 
 async def test_a_part_that_another_covers_is_set_aside(cluster: Cluster) -> None:
@@ -166,18 +170,17 @@ async def test_names_in_the_table_and_what_can_be_removed(cluster: Cluster) -> N
         await r1.server.execute(AttachPartition("default", "t", part="something"))
 
 
-async def test_a_start_of_a_replica_ends_what_a_crash_has_interrupted_in_detached(cluster: Cluster) -> None:
+async def test_a_crash_during_attach_strands_the_remaining_parts(cluster: Cluster) -> None:
     r1 = await filled(cluster, "r1")
     await r1.server.execute(DETACH)
-    folder = cluster.folder / "r1/data/default/t/detached"
-    (folder / "0_0_0_0").rename(folder / "attaching_0_0_0_0")
-    (folder / "0_1_1_0").rename(folder / "deleting_0_1_1_0")
-    await cluster.stop("r1")
-    r1 = await cluster.start("r1")
-    assert await detached(r1) == ["0_0_0_0", "0_2_2_0"]
+    cluster.world.network.lose_next_reply("r1", PART_COMMIT, lambda: cluster.world.crash("r1"))
+    attaching = asyncio.create_task(r1.server.execute(ATTACH), context=context_of(cluster.world.life("r1").gate))
+    await asyncio.wait([attaching], timeout=2)
+    await cluster.start("r1")
     await cluster.settled()
-    await r1.server.execute(ATTACH)
-    assert sorted((await r1.server.scan("default", "t"))["k"].to_pylist()) == [0, 4]
+    await cluster.execute("r1", ATTACH)
+    assert await cluster.keys("r1") == [0]
+    assert cluster.detached("r1") == ["attaching_0_1_1_0", "attaching_0_2_2_0"]
 
 
 def test_names_of_folders() -> None:

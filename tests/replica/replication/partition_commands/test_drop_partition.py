@@ -97,7 +97,7 @@ async def test_the_multi_frees_the_number_and_raises_both_versions(cluster: Clus
     _, before = await session.get(TABLE.log)
     await r1.server.execute(EVEN)
     (commit,) = [each for each in seen if any(getattr(op, "path", "") == f"{TABLE.log}/log-" for op in each)]
-    kinds = [(type(op), op.path) for op in commit[:-1]]
+    kinds = [(type(op), op.path) for op in commit]
     assert kinds == [
         (Create, f"{TABLE.log}/log-"),
         (Delete, f"{TABLE.partition('0')}/block-0000000003"),

@@ -208,27 +208,17 @@ async def test_a_merge_of_what_is_dropped_is_in_vain(t: Plain, monkeypatch: pyte
 # --- what a crash or a cancellation interrupts in detached/ -----------------------------------------------------
 
 
-async def test_a_start_ends_what_a_crash_has_interrupted_in_detached(t: Plain) -> None:
+async def test_what_a_crash_has_stranded_in_detached_stays_and_blocks_nothing(t: Plain) -> None:
     await t.insert(1, 2)
-    await t.insert(3)
     await t.execute(replace(ALL, detach=True))
     folder = t.folder.parent / "detached"
-    (folder / "1_1_1_0").rename(folder / "attaching_1_1_1_0")
-    (folder / "0_2_2_0").rename(folder / "deleting_0_2_2_0")
-    (folder / "deleting_0_2_2_0" / "columns.txt").remove()
-    await t.restart()
-    assert await detached(t) == ["1_1_1_0", "1_3_3_0"]
-    await t.execute(AttachPartition("default", "t"))
-    assert await t.keys() == [1, 3]
-
-
-async def test_a_part_that_was_detached_again_meanwhile_keeps_its_name(t: Plain) -> None:
-    await t.insert(1)
-    await t.execute(replace(ODD, detach=True))
-    folder = t.folder.parent / "detached"
     (folder / "1_1_1_0").copy(folder / "attaching_1_1_1_0")
+    (folder / "0_2_2_0").copy(folder / "deleting_0_2_2_0")
     await t.restart()
-    assert await detached(t) == ["1_1_1_0", "1_1_1_0_try1"]
+    await t.execute(DropDetached("default", "t", "0", allow_drop_detached=True))
+    await t.execute(AttachPartition("default", "t"))
+    assert await t.keys() == [1]
+    assert await detached(t) == ["attaching_1_1_1_0", "deleting_0_2_2_0"]
 
 
 @pytest.mark.parametrize(

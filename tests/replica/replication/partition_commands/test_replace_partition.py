@@ -119,7 +119,7 @@ async def test_the_multi_has_the_entry_last(cluster: Cluster) -> None:
     await r1.server.execute(REPLACE)
     (commit,) = [each for each in seen if any(getattr(op, "path", "") == f"{TABLE.log}/log-" for op in each)]
     parts = TABLE.replica("r1").parts
-    assert [(type(op), op.path) for op in commit[:-1]] == [
+    assert [(type(op), op.path) for op in commit] == [
         (Create, f"{parts}/0_3_3_0"),
         (Delete, f"{TABLE.partition('0')}/block-0000000003"),
         (Create, f"{parts}/0_4_4_0"),
