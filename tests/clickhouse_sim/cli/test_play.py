@@ -43,6 +43,7 @@ def test_a_lesson_holds_and_has_a_small_recording_with_notes(number, name, tmp_p
         ("full-pool", "background_pool_size = 1", "background_pool_size = 2"),
         ("catch-up", "alice asks r1: OPTIMIZE TABLE events FINAL -> done\nr1 has the parts all_0_2_1", ""),
         ("window", "window = 2", "window = 3"),
+        ("lost-quorum", "alice is answered -> unknown", "alice is answered -> unknown\nr1 starts"),
     ],
 )
 def test_a_lesson_fails_without_its_premise(name, premise, changed):

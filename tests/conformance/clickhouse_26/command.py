@@ -12,6 +12,7 @@ from click.core import ParameterSource
 from benchmarks.processes import NotMeasured
 from tests.conformance.clickhouse_26.faults import command as faults
 from tests.conformance.clickhouse_26.faults.clusters import SIDES
+from tests.conformance.clickhouse_26.faults.defects import DEFECTS
 from tests.conformance.clickhouse_26.generator import generated
 from tests.conformance.clickhouse_26.script import Script
 from tests.conformance.clickhouse_26.shrinking import shrunk
@@ -55,12 +56,19 @@ def _part(_context, _parameter, value):
     callback=_pattern,
     help="Instead of scripts, run the cells OPERATION/POINT/FAULT/RETRY that match a regular expression, or all.",
 )
-@click.option("--sample", type=click.IntRange(1), help="With --faults: so many random cells.")
+@click.option("--sample", type=click.IntRange(1), help="With --faults: so many random cells, or cases of a search.")
 @click.option("--seed", type=click.IntRange(0), default=0, help="With --faults: the seed of the sample.")
 @click.option("--part", metavar="I/N", default="1/1", callback=_part, help="With --faults: every N-th cell from I.")
 @click.option("--side", "sides", type=click.Choice(SIDES), multiple=True, help="With --faults: only this system.")
 @click.option("--later", is_flag=True, help="With --faults: read unresolved tables again after 330 s.")
 @click.option("--record", is_flag=True, help="With --faults: add ClickHouse's outcomes to the recording.")
+@click.option(
+    "--search",
+    metavar="SECONDS",
+    type=click.IntRange(1),
+    help="With --faults: instead of cells, look for defects with two faults in a row, from --seed on.",
+)
+@click.option("--defect", type=click.Choice(list(DEFECTS)), help="With --faults: reproduce a defect of ClickHouse.")
 def main(files, first, seeds, jobs, shrink, verbose, pattern, **fault_options):
     """Compare the model with ClickHouse 26.11 on the scripts in FILES, on generated ones, or under faults.
 
@@ -75,7 +83,7 @@ def main(files, first, seeds, jobs, shrink, verbose, pattern, **fault_options):
         if pattern is None:
             differing = _run_scripts(files, first, seeds, jobs, shrink, verbose)
         else:
-            differing = _run_cells(pattern, jobs, **fault_options)
+            differing = _run_faults(pattern, jobs, **fault_options)
     except NotMeasured as problem:
         raise click.ClickException(str(problem)) from None
     sys.exit(bool(differing))
@@ -88,7 +96,20 @@ def _refuse(names, reason):
             raise click.UsageError(f"{parameter.get_error_hint(context)} {reason}.")
 
 
-def _run_cells(pattern, jobs, sample, seed, part, sides, later, record):
+def _run_faults(pattern, jobs, sides, search, defect, **options):
+    if defect:
+        _refuse(["search", *options], "does not go with --defect")
+        for side in sides or SIDES[:1]:
+            faults.reproduce(defect, side)
+        return 0
+    if search:
+        _refuse(["part", "later", "record"], "does not go with --search")
+        seed, sample = options["seed"], options["sample"]
+        return sum(faults.search(side, pattern, seed, sample, search, jobs) for side in sides or SIDES[:1])
+    return _run_cells(pattern, jobs, sides, **options)
+
+
+def _run_cells(pattern, jobs, sides, sample, seed, part, later, record):
     if record and "model" in sides:
         raise click.UsageError("--record records ClickHouse, not the model.")
     recording = faults.read_recording()

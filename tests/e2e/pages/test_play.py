@@ -162,8 +162,8 @@ def test_the_command_lists_the_lessons_and_stops_at_ctrl_c(page):
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, cwd=ROOT) as process:
         try:
             page.goto(process.stdout.readline().strip())
-            assert page.locator("#lessons li").count() == 7
-            page.locator("#lessons button").last.click()
+            assert page.locator("#lessons li").count() == len(LESSONS)
+            page.locator("#lessons button").nth(list(LESSONS).index("window")).click()
             page.get_by_role("button", name="duplicated rows at step").click()
             assert "DUPLICATED" in page.inner_text("#narration")
             page.click("#show-menu")

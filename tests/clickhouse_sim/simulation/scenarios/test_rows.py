@@ -53,6 +53,11 @@ def test_rows_that_come_through_a_distributed_table_get_no_all_clear():
     assert run.frames[-1].picture.row_check.text.startswith("Rows are not checked")
 
 
+def test_the_lost_quorum_insert_shows_as_a_lost_row():
+    (alarm,) = alarms(lesson("lost-quorum"))
+    assert "LOST: the row (1, 'login')" in alarm
+
+
 def test_a_duplicate_shows_at_its_commit_and_stays():
     run = lesson("window")
     commit = step_with(run, "r1 commits all_3_3_0")

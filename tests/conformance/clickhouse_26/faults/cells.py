@@ -33,7 +33,7 @@ class Cell:
     operation: str
     point: str
     fault: Fault
-    retry: str  # "same": on r1, after its recovery. "other": on r2 at once, while r1 may still be down.
+    retry: str  # "same": on r1, after its recovery. "other": on r2, while a kill or an outage lasts.
 
     @classmethod
     def parse(cls, name):
@@ -114,25 +114,25 @@ class Run:
         self._cluster, self._operation = cluster, operation
         self._r1, self._proxy = cluster.r1, cluster.r1.proxy
         self._target = cluster.r1 if operation.replica == "r1" else cluster.r2
-        self._database = next(_DATABASES)
-        self._path = f"/faults/{self._database}/"
-        cluster.create(self._database, operation.schema.replace("{database}", self._database))
+        self.database = next(_DATABASES)
+        self.path = f"/faults/{self.database}/"
+        cluster.create(self.database, operation.schema.replace("{database}", self.database))
         for statement in operation.setup:
             if not statement.startswith("INSERT"):
                 self._settle()
-            self._r1.query(statement, database=self._database, async_insert=0)
+            self._r1.query(statement, database=self.database, async_insert=0)
         self._settle()
 
     def rows(self):
-        return self._cluster.rows(self._database, self._operation.tables, _COLUMNS)
+        return self._cluster.rows(self.database, self._operation.tables, _COLUMNS)
 
     def drop(self):
-        self._cluster.drop(self._database)
+        self._cluster.drop(self.database)
 
     def without_faults(self):
         """Run the statement, and return the rows and the points that it passed."""
         self._proxy.writes.clear()
-        self._send(self._target)
+        self.send(self._target)
         self._settle()
         counts, points = collections.Counter(), []
         for write in filter(self._is_point, list(self._proxy.writes)):
@@ -146,20 +146,20 @@ class Run:
             error, fired = self._first_attempt(cell, threads)
             at_once = {}
             if self._target.is_running:
-                at_once[self._target.name] = self._target.rows(self._database, self._operation.tables, _COLUMNS)
+                at_once[self._target.name] = self._target.rows(self.database, self._operation.tables, _COLUMNS)
             self._proxy.release_writes()
-            if cell.fault is Fault.LATE_REQUEST:
-                holds_within(_PATIENCE_SECONDS, self._r1.is_writable, self._database)
+            if not cell.fault.kills and not cell.fault.starts_outage:  # or r1's return would race with what follows
+                holds_within(_PATIENCE_SECONDS, self._r1.is_writable, self.database)
                 self._proxy.deliver_late()
             recovered = None
             if cell.retry == "same":
-                self._recover()
+                self.recover()
                 recovered = self.rows()
-            retry = threads.submit(self._send, self._r1 if cell.retry == "same" else self._cluster.r2)
+            retry = threads.submit(self.send, self._r1 if cell.retry == "same" else self._cluster.r2)
             if not wait([retry], _PATIENCE_SECONDS).done:
                 self._proxy.expire_sessions()
             retry_error = retry.result()
-        stuck = self._recover()
+        stuck = self.recover()
         return Outcome(error, at_once, recovered, retry_error, self.rows(), stuck=tuple(stuck), fired=fired)
 
     def with_later_rows(self, outcome):
@@ -170,14 +170,14 @@ class Run:
         operation, proxy = self._operation, self._proxy
         # Otherwise r1 might execute its queue in the next session before the rows are read.
         after_the_fault = (lambda: None) if operation.reconnects else proxy.hold_writes
-        self._r1.arm(cell.point, cell.fault, under=self._path, heal_after=None, then=after_the_fault)
-        attempt = threads.submit(self._send, self._target, query_id=self._database)
+        self._r1.arm(cell.point, cell.fault, under=self.path, heal_after=None, then=after_the_fault)
+        attempt = threads.submit(self.send, self._target, query_id=self.database)
         while not attempt.done() and not proxy.fired.wait(0.05):
             pass
         fired = proxy.fired.wait(_WRITE_SECONDS)
         self._r1.disarm()
         if operation.is_cancelled:
-            self._r1.ask(f"KILL QUERY WHERE query_id = '{self._database}' ASYNC")
+            self._r1.ask(f"KILL QUERY WHERE query_id = '{self.database}' ASYNC")
         if not wait([attempt], _HOLD_SECONDS).done:
             proxy.release_writes()
         patience = _INTERRUPT_SECONDS if operation.is_interrupted else _PATIENCE_SECONDS
@@ -187,23 +187,23 @@ class Run:
                 self._r1.start()
         return attempt.result(), fired
 
-    def _send(self, replica, **parameters):
+    def send(self, replica, **parameters):
         settings = {"async_insert": 0, **self._operation.settings, **parameters}
-        return replica.ask(self._operation.statement, database=self._database, **settings).error
+        return replica.ask(self._operation.statement, database=self.database, **settings).error
 
-    def _recover(self):
-        return self._cluster.recover(self._database, self._operation.tables)
+    def recover(self):
+        return self._cluster.recover(self.database, self._operation.tables)
 
     def _settle(self):
         """Wait for r1's last write. SYSTEM SYNC REPLICA can return before the last entry is removed."""
-        queues = ", ".join(f"'{self._path}{table}/replicas/r1/queue'" for table in self._operation.tables)
+        queues = ", ".join(f"'{self.path}{table}/replicas/r1/queue'" for table in self._operation.tables)
         entries = f"SELECT count() FROM system.zookeeper WHERE path IN ({queues})"
-        if self._recover() or not holds_within(_INTERRUPT_SECONDS, lambda: self._r1.query(entries) == "0"):
-            raise NotMeasured(f"the replicas of {self._database} do not catch up without a fault")
+        if self.recover() or not holds_within(_INTERRUPT_SECONDS, lambda: self._r1.query(entries) == "0"):
+            raise NotMeasured(f"the replicas of {self.database} do not catch up without a fault")
 
     def _is_point(self, write):
         """The queue's writes for a new part are the points of `fetch`, where they cannot race with the answer."""
-        if not write.table_path.startswith(self._path):
+        if not write.table_path.startswith(self.path):
             return False
         if write.kind == "times":
             return self._target is not self._r1

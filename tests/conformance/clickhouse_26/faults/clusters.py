@@ -47,16 +47,19 @@ class Replica:
         self.url = f"http://{LOOPBACK}:{server.http_port}"
         self.is_running = False
         self._server = server
+        self._process_lock = threading.Lock()  # a fault kills from the proxy's thread
         self._healer = None
 
     def start(self):
-        self._server.start()
-        self.is_running = True
+        with self._process_lock:
+            self._server.start()
+            self.is_running = True
 
     def kill(self):
         """Send SIGKILL. The session lives until `proxy.expire_sessions`."""
-        self.is_running = False
-        self._server.kill()
+        with self._process_lock:
+            self.is_running = False
+            self._server.kill()
 
     def arm(self, point, fault, *, under="/", heal_after=4.0, then=lambda: None):
         """Fault the write at `point`, of a table whose path begins with `under`, and call `then`.

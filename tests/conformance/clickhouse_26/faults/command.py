@@ -1,5 +1,6 @@
-"""`scripts/differential --faults`: compare cells with the recording of ClickHouse, or record them."""
+"""`scripts/differential --faults`: compare or record cells, reproduce a defect, or search for more."""
 
+import itertools
 import json
 import random
 import re
@@ -8,9 +9,11 @@ from dataclasses import asdict
 
 import click
 
+from tests.conformance.clickhouse_26.faults import pairs
+from tests.conformance.clickhouse_26.faults.defects import DEFECTS, Script
 from tests.conformance.clickhouse_26.faults.operations import OPERATIONS
 from tests.conformance.clickhouse_26.faults.recording import PATH, Recording, differing_fields
-from tests.conformance.clickhouse_26.faults.runner import baselines, run_cells
+from tests.conformance.clickhouse_26.faults.runner import baselines, run_cells, temporary_cluster
 
 
 def selected(cells, pattern="", sample=None, seed=0, part=(1, 1)):
@@ -75,6 +78,39 @@ def record(recording, cells, **options):
     finally:
         recording.write()
     click.echo(f"Recorded {len(cells)} cells in {PATH}")
+
+
+def reproduce(defect, side):
+    click.echo(f"-- {defect} on {side}")
+    with temporary_cluster(side, replicas=3) as cluster:
+        DEFECTS[defect](Script(cluster, "defect", click.echo))
+
+
+def search(side, pattern, first_seed, count, seconds, jobs):
+    """Print each case with a symptom, and return the number of those that no single fault of the operation shows."""
+    recording = Recording.read()
+    operations = [name for name in recording.baselines if re.search(pattern, name) and pairs.is_searched(name)]
+    if not operations:
+        raise click.UsageError(
+            f"No operation matches {pattern}. With --search, it selects among: {', '.join(OPERATIONS)}."
+        )
+    seeds = itertools.islice(itertools.count(first_seed), count)
+    results, new = [], []
+
+    def report(case, result):
+        results.append(result)
+        if result.symptoms:
+            is_new = not result.symptoms <= pairs.known_symptoms(recording, case.operation)
+            if is_new:
+                new.append(case)
+            click.echo(f"{case}\n  {'NEW' if is_new else 'as after one fault'}: {result}")
+
+    cases = (pairs.Case.generated(seed, operations, recording) for seed in seeds)
+    pairs.run_cases(side, cases, recording, report, seconds, jobs)
+    both = sum(result.faults == 2 for result in results)
+    found = sum(bool(result.symptoms) for result in results)
+    click.echo(f"{side}: {len(results)} cases, both faults fired in {both}, {found} with a symptom, {len(new)} new")
+    return len(new)
 
 
 def read_recording():
