@@ -155,6 +155,8 @@ class Run:
             if cell.retry == "same":
                 self.recover()
                 recovered = self.rows()
+            elif self._operation.uses_queue:  # or r2's queue would race with the retry
+                self._cluster.r2.sync(self.database, self._operation.tables)
             retry = threads.submit(self.send, self._r1 if cell.retry == "same" else self._cluster.r2)
             if not wait([retry], _PATIENCE_SECONDS).done:
                 self._proxy.expire_sessions()

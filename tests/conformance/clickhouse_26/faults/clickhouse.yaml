@@ -404,12 +404,14 @@ insert0:
     recovered: {r1: {t: [new]}, r2: {t: []}}
     retry_error: 0
     final: {r1: {t: [new, new]}, r2: {t: [new]}}
+    later: {r1: {t: [new]}, r2: {t: [new]}}
   - cells: [commit/drop-request/other, commit/late-request/other, commit/outage-before/other]
     error: 319
     at_once: {r1: {t: [new]}}
     recovered: null
     retry_error: 0
     final: {r1: {t: [new, new]}, r2: {t: [new]}}
+    later: {r1: {t: [new]}, r2: {t: [new]}}
   - cells: [commit/drop-reply/same, commit/outage-after/same]
     error: 319
     at_once: {r1: {t: [new]}}
@@ -469,12 +471,14 @@ token0:
     recovered: {r1: {t: [new, old]}, r2: {t: [old]}}
     retry_error: 0
     final: {r1: {t: [new, new, old]}, r2: {t: [new, old]}}
+    later: {r1: {t: [new, old]}, r2: {t: [new, old]}}
   - cells: [commit/drop-request/other, commit/late-request/other, commit/outage-before/other]
     error: 319
     at_once: {r1: {t: [new, old]}}
     recovered: null
     retry_error: 0
     final: {r1: {t: [new, new, old]}, r2: {t: [new, old]}}
+    later: {r1: {t: [new, old]}, r2: {t: [new, old]}}
   - cells: [commit/drop-reply/same, commit/outage-after/same]
     error: 319
     at_once: {r1: {t: [new, old]}}
@@ -534,12 +538,14 @@ async0:
     recovered: {r1: {t: [new, old]}, r2: {t: [old]}}
     retry_error: 0
     final: {r1: {t: [new, new, old]}, r2: {t: [new, old]}}
+    later: {r1: {t: [new, old]}, r2: {t: [new, old]}}
   - cells: [commit/drop-request/other, commit/late-request/other, commit/outage-before/other]
     error: 319
     at_once: {r1: {t: [new, old]}}
     recovered: null
     retry_error: 0
     final: {r1: {t: [new, new, old]}, r2: {t: [new, old]}}
+    later: {r1: {t: [new, old]}, r2: {t: [new, old]}}
   - cells: [commit/drop-reply/same, commit/outage-after/same]
     error: 319
     at_once: {r1: {t: [new, old]}}
@@ -599,12 +605,14 @@ partitions0:
     recovered: {r1: {t: [new, old, older]}, r2: {t: [old, older]}}
     retry_error: 0
     final: {r1: {t: [new, new, old, older, two]}, r2: {t: [new, old, older, two]}}
+    later: {r1: {t: [new, old, older, two]}, r2: {t: [new, old, older, two]}}
   - cells: [commit/drop-request/other, commit/late-request/other, commit/outage-before/other]
     error: 319
     at_once: {r1: {t: [new, old, older]}}
     recovered: null
     retry_error: 0
     final: {r1: {t: [new, new, old, older, two]}, r2: {t: [new, old, older, two]}}
+    later: {r1: {t: [new, old, older, two]}, r2: {t: [new, old, older, two]}}
   - cells: [commit/drop-reply/same, commit/outage-after/same]
     error: 319
     at_once: {r1: {t: [new, old, older]}}
@@ -642,12 +650,14 @@ partitions0:
     recovered: {r1: {t: [new, old, older, two]}, r2: {t: [new, old, older]}}
     retry_error: 0
     final: {r1: {t: [new, old, older, two, two]}, r2: {t: [new, old, older, two]}}
+    later: {r1: {t: [new, old, older, two]}, r2: {t: [new, old, older, two]}}
   - cells: [commit2/drop-request/other, commit2/late-request/other, commit2/outage-before/other]
     error: 319
     at_once: {r1: {t: [new, old, older, two]}}
     recovered: null
     retry_error: 0
     final: {r1: {t: [new, old, older, two, two]}, r2: {t: [new, old, older, two]}}
+    later: {r1: {t: [new, old, older, two]}, r2: {t: [new, old, older, two]}}
   - cells: [commit2/drop-reply/same, commit2/outage-after/same]
     error: 319
     at_once: {r1: {t: [new, old, older, two]}}
@@ -707,12 +717,14 @@ view0:
     recovered: {r1: {t: [new, old], u: [old]}, r2: {t: [old], u: [old]}}
     retry_error: 0
     final: {r1: {t: [new, new, old], u: [new, old]}, r2: {t: [new, old], u: [new, old]}}
+    later: {r1: {t: [new, old], u: [new, old]}, r2: {t: [new, old], u: [new, old]}}
   - cells: [commit/drop-request/other, commit/late-request/other, commit/outage-before/other]
     error: 319
     at_once: {r1: {t: [new, old], u: [old]}}
     recovered: null
     retry_error: 0
     final: {r1: {t: [new, new, old], u: [new, old]}, r2: {t: [new, old], u: [new, old]}}
+    later: {r1: {t: [new, old], u: [new, old]}, r2: {t: [new, old], u: [new, old]}}
   - cells: [commit/drop-reply/same, commit/outage-after/same]
     error: 319
     at_once: {r1: {t: [new, old], u: [old]}}
@@ -751,12 +763,14 @@ view0:
     recovered: {r1: {t: [new, old], u: [new, old]}, r2: {t: [new, old], u: [old]}}
     retry_error: 0
     final: {r1: {t: [new, old], u: [new, new, old]}, r2: {t: [new, old], u: [new, old]}}
+    later: {r1: {t: [new, old], u: [new, old]}, r2: {t: [new, old], u: [new, old]}}
   - cells: [u.commit/drop-request/other, u.commit/late-request/other, u.commit/outage-before/other]
     error: 319
     at_once: {r1: {t: [new, old], u: [new, old]}}
     recovered: null
     retry_error: 0
     final: {r1: {t: [new, old], u: [new, new, old]}, r2: {t: [new, old], u: [new, old]}}
+    later: {r1: {t: [new, old], u: [new, old]}, r2: {t: [new, old], u: [new, old]}}
   - cells: [u.commit/drop-reply/same, u.commit/outage-after/same]
     error: 319
     at_once: {r1: {t: [new, old], u: [new, old]}}
@@ -793,18 +807,12 @@ quorum0:
     recovered: {r1: {t: [old]}, r2: {t: [old]}}
     retry_error: 0
     final: {r1: {t: [new, old]}, r2: {t: [new, old]}}
-  - cells: [lock/drop-request/other, lock/late-request/other]
+  - cells: [lock/late-request/other]
     error: 999
     at_once: {r1: {t: [old]}}
     recovered: null
     retry_error: 0
     final: {r1: {t: [new, old]}, r2: {t: [new, old]}}
-  - cells: [lock/drop-reply/other]
-    error: 999
-    at_once: {r1: {t: [old]}}
-    recovered: null
-    retry_error: 285
-    final: {r1: {t: [old]}, r2: {t: [old]}}
   - cells: [lock/kill-before/same, lock/kill-after/same, commit/kill-before/same]
     error: closed
     at_once: {}
@@ -829,23 +837,12 @@ quorum0:
     recovered: {r1: {t: [new, old]}, r2: {t: [old]}}
     retry_error: 0
     final: {r1: {t: [new, new, old]}, r2: {t: [new, old]}}
-  - cells: [commit/drop-request/other]
-    error: 319
-    at_once: {r1: {t: [new, old]}}
-    recovered: null
-    retry_error: 285
-    final: {r1: {t: [new, old]}, r2: {t: [old]}}
+    later: {r1: {t: [new, old]}, r2: {t: [new, old]}}
   - cells: [commit/drop-reply/same, commit/outage-after/same]
     error: 319
     at_once: {r1: {t: [new, old]}}
     recovered: {r1: {t: [new, old]}, r2: {t: [new, old]}}
     retry_error: 0
-    final: {r1: {t: [new, old]}, r2: {t: [new, old]}}
-  - cells: [commit/drop-reply/other]
-    error: 319
-    at_once: {r1: {t: [new, old]}}
-    recovered: null
-    retry_error: 285
     final: {r1: {t: [new, old]}, r2: {t: [new, old]}}
   - cells: [commit/late-request/other]
     error: 319
@@ -853,6 +850,7 @@ quorum0:
     recovered: null
     retry_error: 0
     final: {r1: {t: [new, new, old]}, r2: {t: [new, old]}}
+    later: {r1: {t: [new, old]}, r2: {t: [new, old]}}
   - cells: [commit/kill-after/same]
     error: closed
     at_once: {}
@@ -871,6 +869,7 @@ quorum0:
     recovered: null
     retry_error: 319
     final: {r1: {t: [new, new, old]}, r2: {t: [new, old]}}
+    later: {r1: {t: [new, old]}, r2: {t: [new, old]}}
   - cells: [commit/outage-after/other]
     error: 319
     at_once: {r1: {t: [new, old]}}
@@ -917,12 +916,14 @@ select0:
     recovered: {r1: {t: [new, old], u: [new]}, r2: {t: [old], u: [new]}}
     retry_error: 0
     final: {r1: {t: [new, new, old], u: [new]}, r2: {t: [new, old], u: [new]}}
+    later: {r1: {t: [new, old], u: [new]}, r2: {t: [new, old], u: [new]}}
   - cells: [commit/drop-request/other, commit/late-request/other, commit/outage-before/other]
     error: 319
     at_once: {r1: {t: [new, old], u: [new]}}
     recovered: null
     retry_error: 0
     final: {r1: {t: [new, new, old], u: [new]}, r2: {t: [new, old], u: [new]}}
+    later: {r1: {t: [new, old], u: [new]}, r2: {t: [new, old], u: [new]}}
   - cells: [commit/drop-reply/same, commit/outage-after/same]
     error: 319
     at_once: {r1: {t: [new, old], u: [new]}}
@@ -1007,12 +1008,14 @@ deadline:
     recovered: {r1: {t: [new, old]}, r2: {t: [old]}}
     retry_error: 0
     final: {r1: {t: [new, new, old]}, r2: {t: [new, old]}}
+    later: {r1: {t: [new, old]}, r2: {t: [new, old]}}
   - cells: [commit/outage-before/other]
     error: 159
     at_once: {r1: {t: [new, old]}}
     recovered: null
     retry_error: 0
     final: {r1: {t: [new, new, old]}, r2: {t: [new, old]}}
+    later: {r1: {t: [new, old]}, r2: {t: [new, old]}}
   - cells: [commit/outage-after/same]
     error: 159
     at_once: {r1: {t: [new, old]}}
@@ -1052,12 +1055,14 @@ cancel:
     recovered: {r1: {t: [new, old]}, r2: {t: [old]}}
     retry_error: 0
     final: {r1: {t: [new, new, old]}, r2: {t: [new, old]}}
+    later: {r1: {t: [new, old]}, r2: {t: [new, old]}}
   - cells: [commit/outage-before/other]
     error: 394
     at_once: {r1: {t: [new, old]}}
     recovered: null
     retry_error: 0
     final: {r1: {t: [new, new, old]}, r2: {t: [new, old]}}
+    later: {r1: {t: [new, old]}, r2: {t: [new, old]}}
   - cells: [commit/outage-after/same]
     error: 394
     at_once: {r1: {t: [new, old]}}
@@ -1151,12 +1156,6 @@ add-column:
     recovered: {r1: {t: [old]}, r2: {t: [old]}}
     retry_error: 0
     final: {r1: {t: [old 0]}, r2: {t: [old 0]}}
-  - cells: [entry/drop-request/other, entry/outage-before/other]
-    error: 999
-    at_once: {r1: {t: [old]}}
-    recovered: null
-    retry_error: 0
-    final: {r1: {t: [old 0]}, r2: {t: [old 0]}}
   - cells: [entry/drop-reply/same, entry/late-request/same, entry/outage-after/same, pull/drop-request/same, pull/drop-reply/same,
       pull/late-request/same, pull/outage-before/same, pull/outage-after/same, apply/drop-request/same, apply/drop-reply/same,
       apply/late-request/same, apply/outage-before/same, apply/outage-after/same]
@@ -1165,29 +1164,10 @@ add-column:
     recovered: {r1: {t: [old 0]}, r2: {t: [old 0]}}
     retry_error: 15
     final: {r1: {t: [old 0]}, r2: {t: [old 0]}}
-  - cells: [entry/drop-reply/other, entry/outage-after/other, apply/drop-request/other, apply/drop-reply/other,
-      apply/late-request/other, apply/outage-before/other, apply/outage-after/other]
-    error: 999
-    at_once: {r1: {t: [old]}}
-    recovered: null
-    retry_error: 15
-    final: {r1: {t: [old 0]}, r2: {t: [old 0]}}
-  - cells: [entry/late-request/other]
-    error: 999
-    at_once: {r1: {t: [old]}}
-    recovered: null
-    retry_error: 517
-    final: {r1: {t: [old 0]}, r2: {t: [old 0]}}
   - cells: [entry/kill-before/same]
     error: closed
     at_once: {}
     recovered: {r1: {t: [old]}, r2: {t: [old]}}
-    retry_error: 0
-    final: {r1: {t: [old 0]}, r2: {t: [old 0]}}
-  - cells: [entry/kill-before/other]
-    error: closed
-    at_once: {}
-    recovered: null
     retry_error: 0
     final: {r1: {t: [old 0]}, r2: {t: [old 0]}}
   - cells: [entry/kill-after/same, pull/kill-before/same, pull/kill-after/same, apply/kill-before/same, done/kill-before/same,
@@ -1197,31 +1177,13 @@ add-column:
     recovered: {r1: {t: [old 0]}, r2: {t: [old 0]}}
     retry_error: 15
     final: {r1: {t: [old 0]}, r2: {t: [old 0]}}
-  - cells: [entry/kill-after/other]
-    error: closed
-    at_once: {}
-    recovered: null
-    retry_error: 517
-    final: {r1: {t: [old 0]}, r2: {t: [old 0]}}
-  - cells: [apply/kill-before/other]
-    error: closed
-    at_once: {}
-    recovered: null
-    retry_error: 15
-    final: {r1: {t: [old 0]}, r2: {t: [old 0]}}
   - cells: [apply/kill-after/same]
     error: closed
     at_once: {}
     recovered: {r1: {t: [old]}, r2: {t: [old 0]}}
     retry_error: 242
     final: {r1: {t: [old]}, r2: {t: [old 0]}}
-    stuck: [r1]
-  - cells: [apply/kill-after/other]
-    error: closed
-    at_once: {}
-    recovered: null
-    retry_error: 15
-    final: {r1: {t: [old]}, r2: {t: [old 0]}}
+    later: {r1: {t: [old]}, r2: {t: [old 0]}}
     stuck: [r1]
   - cells: [done/drop-request/same, done/drop-reply/same, done/late-request/same, done/outage-before/same, done/outage-after/same]
     error: 999
@@ -1505,13 +1467,16 @@ replace:
     retry_error: 0
     final: {r1: {t: [new], u: [new]}, r2: {t: [new], u: [new]}}
   - cells: [pull/drop-request/same, pull/drop-reply/same, pull/late-request/same, pull/outage-before/same, pull/outage-after/same,
-      unregister/drop-request/same, unregister/drop-reply/same, unregister/late-request/same]
+      unregister/drop-request/same, unregister/drop-reply/same, unregister/late-request/same, unregister/outage-before/same,
+      unregister/outage-after/same, done/drop-request/same, done/drop-reply/same, done/late-request/same, done/outage-before/same,
+      done/outage-after/same]
     error: 999
     at_once: {r1: {t: [new], u: [new]}}
     recovered: {r1: {t: [new], u: [new]}, r2: {t: [new], u: [new]}}
     retry_error: 0
     final: {r1: {t: [new], u: [new]}, r2: {t: [new], u: [new]}}
-  - cells: [unregister/drop-request/other, unregister/drop-reply/other]
+  - cells: [unregister/drop-request/other, unregister/drop-reply/other, unregister/late-request/other, unregister/outage-before/other,
+      unregister/outage-after/other]
     error: 999
     at_once: {r1: {t: [new], u: [new]}}
     recovered: null
@@ -1526,6 +1491,16 @@ move:
     after: {t: [new, old], u: []}
     repeated: {t: [new, old], u: []}
   outcomes:
+  - cells: [u.lock/drop-request/same, u.lock/drop-reply/same, u.lock/late-request/same, u.lock/outage-before/same,
+      u.lock/outage-after/same, u.version/drop-request/same, u.version/drop-reply/same, u.version/late-request/same,
+      u.version/outage-before/same, u.version/outage-after/same, lock/drop-request/same, lock/drop-reply/same, lock/late-request/same,
+      lock/outage-before/same, lock/outage-after/same, u.ids/drop-request/same, u.ids/drop-reply/same, u.ids/late-request/same,
+      u.ids/outage-before/same, u.ids/outage-after/same, commit/drop-request/same, commit/outage-before/same]
+    error: 999
+    at_once: {r1: {t: [old], u: [new]}}
+    recovered: {r1: {t: [old], u: [new]}, r2: {t: [old], u: [new]}}
+    retry_error: 0
+    final: {r1: {t: [new, old], u: []}, r2: {t: [new, old], u: []}}
   - cells: [u.lock/kill-before/same, u.lock/kill-after/same, u.version/kill-before/same, u.version/kill-after/same,
       lock/kill-before/same, lock/kill-after/same, u.ids/kill-before/same, u.ids/kill-after/same, commit/kill-before/same]
     error: closed
@@ -1533,13 +1508,12 @@ move:
     recovered: {r1: {t: [old], u: [new]}, r2: {t: [old], u: [new]}}
     retry_error: 0
     final: {r1: {t: [new, old], u: []}, r2: {t: [new, old], u: []}}
-  - cells: [u.lock/kill-before/other, u.lock/kill-after/other, lock/kill-before/other, lock/kill-after/other, u.ids/kill-before/other,
-      u.ids/kill-after/other, commit/kill-before/other, u.unregister/kill-before/other, u.unregister/kill-after/other]
-    error: closed
-    at_once: {}
-    recovered: null
+  - cells: [commit/drop-reply/same, commit/late-request/same, commit/outage-after/same]
+    error: 999
+    at_once: {r1: {t: [old], u: [new]}}
+    recovered: {r1: {t: [new, old], u: [new]}, r2: {t: [new, old], u: [new]}}
     retry_error: 0
-    final: {r1: {t: [new, old], u: []}, r2: {t: [new, old], u: []}}
+    final: {r1: {t: [new, new, old], u: []}, r2: {t: [new, new, old], u: []}}
   - cells: [commit/kill-after/same, pull/kill-before/same, pull/kill-after/same, done/kill-before/same, done/kill-after/same,
       u.entry/kill-before/same]
     error: closed
@@ -1547,17 +1521,35 @@ move:
     recovered: {r1: {t: [new, old], u: [new]}, r2: {t: [new, old], u: [new]}}
     retry_error: 0
     final: {r1: {t: [new, new, old], u: []}, r2: {t: [new, new, old], u: []}}
-  - cells: [commit/kill-after/other, u.entry/kill-before/other, u.entry/kill-after/other]
-    error: closed
-    at_once: {}
-    recovered: null
+  - cells: [pull/drop-request/same, pull/drop-reply/same, pull/late-request/same, pull/outage-before/same, pull/outage-after/same,
+      done/drop-request/same, done/drop-reply/same, done/late-request/same, done/outage-before/same, done/outage-after/same,
+      u.entry/drop-request/same, u.entry/outage-before/same]
+    error: 999
+    at_once: {r1: {t: [new, old], u: []}}
+    recovered: {r1: {t: [new, old], u: []}, r2: {t: [new, old], u: [new]}}
     retry_error: 0
-    final: {r1: {t: [new, new, old], u: []}, r2: {t: [new, new, old], u: []}}
+    final: {r1: {t: [new, old], u: []}, r2: {t: [new, old], u: []}}
+  - cells: [u.entry/drop-reply/same, u.entry/late-request/same, u.entry/outage-after/same, u.pull/drop-request/same,
+      u.pull/drop-reply/same, u.pull/late-request/same, u.pull/outage-before/same, u.pull/outage-after/same, u.unregister/drop-request/same,
+      u.unregister/drop-reply/same, u.unregister/late-request/same, u.unregister/outage-before/same, u.unregister/outage-after/same,
+      u.done/drop-request/same, u.done/drop-reply/same, u.done/late-request/same, u.done/outage-before/same, u.done/outage-after/same]
+    error: 999
+    at_once: {r1: {t: [new, old], u: []}}
+    recovered: {r1: {t: [new, old], u: []}, r2: {t: [new, old], u: []}}
+    retry_error: 0
+    final: {r1: {t: [new, old], u: []}, r2: {t: [new, old], u: []}}
   - cells: [u.entry/kill-after/same, u.pull/kill-before/same, u.pull/kill-after/same, u.unregister/kill-before/same,
       u.unregister/kill-after/same, u.done/kill-before/same, u.done/kill-after/same, u.unlock/kill-before/same,
       u.unlock/kill-after/same]
     error: closed
     at_once: {}
+    recovered: {r1: {t: [new, old], u: []}, r2: {t: [new, old], u: []}}
+    retry_error: 0
+    final: {r1: {t: [new, old], u: []}, r2: {t: [new, old], u: []}}
+  - cells: [u.unlock/drop-request/same, u.unlock/drop-reply/same, u.unlock/late-request/same, u.unlock/outage-before/same,
+      u.unlock/outage-after/same]
+    error: 0
+    at_once: {r1: {t: [new, old], u: []}}
     recovered: {r1: {t: [new, old], u: []}, r2: {t: [new, old], u: []}}
     retry_error: 0
     final: {r1: {t: [new, old], u: []}, r2: {t: [new, old], u: []}}
@@ -1570,6 +1562,23 @@ attach-from:
     after: {t: [new, old], u: [new]}
     repeated: {t: [new, old], u: [new]}
   outcomes:
+  - cells: [lock/drop-request/same, lock/drop-reply/same, lock/late-request/same, lock/outage-before/same, lock/outage-after/same,
+      lock2/drop-request/same, lock2/drop-reply/same, lock2/late-request/same, lock2/outage-before/same, lock2/outage-after/same,
+      commit/drop-request/same, commit/outage-before/same]
+    error: 999
+    at_once: {r1: {t: [old], u: [new]}}
+    recovered: {r1: {t: [old], u: [new]}, r2: {t: [old], u: [new]}}
+    retry_error: 0
+    final: {r1: {t: [new, old], u: [new]}, r2: {t: [new, old], u: [new]}}
+  - cells: [lock/drop-request/other, lock/drop-reply/other, lock/late-request/other, lock/outage-before/other, lock/outage-after/other,
+      lock2/drop-request/other, lock2/drop-reply/other, lock2/late-request/other, lock2/outage-before/other, lock2/outage-after/other,
+      commit/drop-request/other, commit/drop-reply/other, commit/late-request/other, commit/outage-before/other,
+      commit/outage-after/other]
+    error: 999
+    at_once: {r1: {t: [old], u: [new]}}
+    recovered: null
+    retry_error: 0
+    final: {r1: {t: [new, old], u: [new]}, r2: {t: [new, old], u: [new]}}
   - cells: [lock/kill-before/same, lock/kill-after/same, lock2/kill-before/same, lock2/kill-after/same, commit/kill-before/same]
     error: closed
     at_once: {}
@@ -1583,9 +1592,22 @@ attach-from:
     recovered: null
     retry_error: 0
     final: {r1: {t: [new, old], u: [new]}, r2: {t: [new, old], u: [new]}}
+  - cells: [commit/drop-reply/same, commit/late-request/same, commit/outage-after/same]
+    error: 999
+    at_once: {r1: {t: [old], u: [new]}}
+    recovered: {r1: {t: [new, old], u: [new]}, r2: {t: [new, old], u: [new]}}
+    retry_error: 0
+    final: {r1: {t: [new, old], u: [new]}, r2: {t: [new, old], u: [new]}}
   - cells: [commit/kill-after/same, pull/kill-before/same, pull/kill-after/same, done/kill-before/same, done/kill-after/same]
     error: closed
     at_once: {}
+    recovered: {r1: {t: [new, old], u: [new]}, r2: {t: [new, old], u: [new]}}
+    retry_error: 0
+    final: {r1: {t: [new, old], u: [new]}, r2: {t: [new, old], u: [new]}}
+  - cells: [pull/drop-request/same, pull/drop-reply/same, pull/late-request/same, pull/outage-before/same, pull/outage-after/same,
+      done/drop-request/same, done/drop-reply/same, done/late-request/same, done/outage-before/same, done/outage-after/same]
+    error: 999
+    at_once: {r1: {t: [new, old], u: [new]}}
     recovered: {r1: {t: [new, old], u: [new]}, r2: {t: [new, old], u: [new]}}
     retry_error: 0
     final: {r1: {t: [new, old], u: [new]}, r2: {t: [new, old], u: [new]}}
@@ -1598,6 +1620,21 @@ attach:
     after: {t: [new]}
     repeated: {t: [new]}
   outcomes:
+  - cells: [lock/drop-request/same, lock/drop-reply/same, lock/late-request/same, lock/outage-before/same, lock/outage-after/same,
+      commit/drop-request/same, commit/drop-reply/same, commit/late-request/same, commit/outage-before/same, commit/outage-after/same]
+    error: 0
+    at_once: {r1: {t: [new]}}
+    recovered: {r1: {t: [new]}, r2: {t: [new]}}
+    retry_error: 0
+    final: {r1: {t: [new]}, r2: {t: [new]}}
+  - cells: [lock/drop-request/other, lock/drop-reply/other, lock/late-request/other, lock/outage-before/other, lock/outage-after/other,
+      commit/drop-request/other, commit/drop-reply/other, commit/late-request/other, commit/outage-before/other,
+      commit/outage-after/other]
+    error: 0
+    at_once: {r1: {t: [new]}}
+    recovered: null
+    retry_error: 0
+    final: {r1: {t: [new]}, r2: {t: [new]}}
   - cells: [lock/kill-before/same, lock/kill-after/same, commit/kill-before/same]
     error: closed
     at_once: {}
@@ -1625,6 +1662,26 @@ attach-two:
     after: {t: [new, two]}
     repeated: {t: [new, two]}
   outcomes:
+  - cells: [lock/drop-request/same, lock/drop-reply/same, lock/late-request/same, lock/outage-before/same, lock/outage-after/same,
+      commit/drop-request/same, commit/drop-reply/same, commit/late-request/same, commit/outage-before/same, commit/outage-after/same,
+      lock2/drop-request/same, lock2/drop-reply/same, lock2/late-request/same, lock2/outage-before/same, lock2/outage-after/same,
+      commit2/drop-request/same, commit2/drop-reply/same, commit2/late-request/same, commit2/outage-before/same,
+      commit2/outage-after/same]
+    error: 0
+    at_once: {r1: {t: [new, two]}}
+    recovered: {r1: {t: [new, two]}, r2: {t: [new, two]}}
+    retry_error: 0
+    final: {r1: {t: [new, two]}, r2: {t: [new, two]}}
+  - cells: [lock/drop-request/other, lock/drop-reply/other, lock/late-request/other, lock/outage-before/other, lock/outage-after/other,
+      commit/drop-request/other, commit/drop-reply/other, commit/late-request/other, commit/outage-before/other,
+      commit/outage-after/other, lock2/drop-request/other, lock2/drop-reply/other, lock2/late-request/other, lock2/outage-before/other,
+      lock2/outage-after/other, commit2/drop-request/other, commit2/drop-reply/other, commit2/late-request/other,
+      commit2/outage-before/other, commit2/outage-after/other]
+    error: 0
+    at_once: {r1: {t: [new, two]}}
+    recovered: null
+    retry_error: 0
+    final: {r1: {t: [new, two]}, r2: {t: [new, two]}}
   - cells: [lock/kill-before/same, lock/kill-after/same, commit/kill-before/same]
     error: closed
     at_once: {}
@@ -1659,6 +1716,23 @@ merge:
     after: {t: [new, old]}
     repeated: {t: [new, old]}
   outcomes:
+  - cells: [entry/drop-request/same, entry/drop-reply/same, entry/late-request/same, entry/outage-before/same, entry/outage-after/same,
+      pull/drop-request/same, pull/drop-reply/same, pull/late-request/same, pull/outage-before/same, pull/outage-after/same,
+      part/drop-request/same, part/drop-reply/same, part/late-request/same, part/outage-before/same, part/outage-after/same,
+      done/drop-request/same, done/drop-reply/same, done/late-request/same, done/outage-before/same, done/outage-after/same]
+    error: 999
+    at_once: {r1: {t: [new, old]}}
+    recovered: {r1: {t: [new, old]}, r2: {t: [new, old]}}
+    retry_error: 0
+    final: {r1: {t: [new, old]}, r2: {t: [new, old]}}
+  - cells: [entry/drop-request/other, entry/drop-reply/other, entry/late-request/other, entry/outage-before/other,
+      entry/outage-after/other, part/drop-request/other, part/drop-reply/other, part/late-request/other, part/outage-before/other,
+      part/outage-after/other]
+    error: 999
+    at_once: {r1: {t: [new, old]}}
+    recovered: null
+    retry_error: 0
+    final: {r1: {t: [new, old]}, r2: {t: [new, old]}}
   - cells: [entry/kill-before/same, entry/kill-after/same, pull/kill-before/same, pull/kill-after/same, part/kill-before/same,
       part/kill-after/same, done/kill-before/same, done/kill-after/same]
     error: closed
@@ -1681,14 +1755,19 @@ fetch:
     after: {t: [new]}
     repeated: {t: [new]}
   outcomes:
-  - cells: [pull/kill-before/same, pull/kill-after/same, part/kill-before/same, part/kill-after/same, done/kill-before/same,
-      done/kill-after/same, times/kill-before/same, times/kill-after/same]
+  - cells: [pull/drop-request/same, pull/drop-reply/same, pull/late-request/same, pull/kill-before/same, pull/kill-after/same,
+      pull/outage-before/same, pull/outage-after/same, part/drop-request/same, part/drop-reply/same, part/late-request/same,
+      part/kill-before/same, part/kill-after/same, part/outage-before/same, part/outage-after/same, done/drop-request/same,
+      done/drop-reply/same, done/late-request/same, done/kill-before/same, done/kill-after/same, done/outage-before/same,
+      done/outage-after/same, times/drop-request/same, times/drop-reply/same, times/late-request/same, times/kill-before/same,
+      times/kill-after/same, times/outage-before/same, times/outage-after/same]
     error: 0
     at_once: {r2: {t: [new]}}
     recovered: {r1: {t: [new]}, r2: {t: [new]}}
     retry_error: 0
     final: {r1: {t: [new]}, r2: {t: [new]}}
-  - cells: [part/kill-before/other, part/kill-after/other]
+  - cells: [part/drop-request/other, part/drop-reply/other, part/late-request/other, part/kill-before/other, part/kill-after/other,
+      part/outage-before/other, part/outage-after/other]
     error: 0
     at_once: {r2: {t: [new]}}
     recovered: null
@@ -1705,16 +1784,29 @@ quorum-fetch:
     after: {t: [new]}
     repeated: {t: [new]}
   outcomes:
-  - cells: [pull/kill-before/same, pull/kill-after/same, part/kill-before/same, part/kill-after/same, quorum/kill-before/same,
-      quorum/kill-after/same, done/kill-before/same, done/kill-after/same, times/kill-before/same, times/kill-after/same]
+  - cells: [pull/drop-request/same, pull/drop-reply/same, pull/late-request/same, pull/kill-before/same, pull/kill-after/same,
+      pull/outage-before/same, pull/outage-after/same, part/drop-request/same, part/drop-reply/same, part/late-request/same,
+      part/kill-before/same, part/kill-after/same, part/outage-before/same, part/outage-after/same, quorum/drop-request/same,
+      quorum/drop-reply/same, quorum/late-request/same, quorum/kill-before/same, quorum/kill-after/same, quorum/outage-before/same,
+      quorum/outage-after/same, done/drop-request/same, done/drop-reply/same, done/late-request/same, done/kill-before/same,
+      done/kill-after/same, done/outage-before/same, done/outage-after/same, times/drop-request/same, times/drop-reply/same,
+      times/late-request/same, times/kill-before/same, times/kill-after/same, times/outage-before/same, times/outage-after/same]
     error: 0
     at_once: {r2: {t: [new]}}
     recovered: {r1: {t: [new]}, r2: {t: [new]}}
     retry_error: 0
     final: {r1: {t: [new]}, r2: {t: [new]}}
-  - cells: [part/kill-before/other, part/kill-after/other, quorum/kill-before/other, quorum/kill-after/other]
+  - cells: [part/drop-request/other, part/drop-reply/other, part/late-request/other, part/kill-before/other, part/kill-after/other,
+      part/outage-before/other, part/outage-after/other, quorum/drop-request/other, quorum/late-request/other, quorum/kill-before/other,
+      quorum/kill-after/other, quorum/outage-before/other, quorum/outage-after/other]
     error: 0
     at_once: {r2: {t: [new]}}
     recovered: null
     retry_error: 0
+    final: {r1: {t: [new]}, r2: {t: [new]}}
+  - cells: [quorum/drop-reply/other]
+    error: 0
+    at_once: {r2: {t: [new]}}
+    recovered: null
+    retry_error: 285
     final: {r1: {t: [new]}, r2: {t: [new]}}

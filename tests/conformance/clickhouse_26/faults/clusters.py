@@ -118,12 +118,14 @@ class Replica:
         condition = f"database = '{database}' AND (is_readonly OR is_session_expired)"
         return self.ask(f"SELECT count() FROM system.replicas WHERE {condition}").text == "0"
 
+    def sync(self, database, tables):
+        """Return whether the replica has executed its queues within a few seconds."""
+        answers = (self.ask(f"SYSTEM SYNC REPLICA {table}", database=database, receive_timeout=5) for table in tables)
+        return not any(answer.error for answer in answers)
+
     def has_caught_up(self, database, tables):
-        for table in tables:
-            if self.ask(f"SYSTEM SYNC REPLICA {table}", database=database, receive_timeout=5).error:
-                return False
         unfinished = f"SELECT count() FROM system.mutations WHERE database = '{database}' AND NOT is_done"
-        return self.ask(unfinished).text == "0"
+        return self.sync(database, tables) and self.ask(unfinished).text == "0"
 
 
 class Cluster:
