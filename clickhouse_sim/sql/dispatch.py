@@ -14,6 +14,7 @@ from clickhouse_sim.sql import run
 from clickhouse_sim.sql.alter import check_modify_query
 from clickhouse_sim.sql.answer import Answer
 from clickhouse_sim.sql.cancellation import Cancellation
+from clickhouse_sim.sql.check_grant import CheckGrant, check_grant
 from clickhouse_sim.sql.cloud import sync_sources
 from clickhouse_sim.sql.cluster_names import check_cluster, use_cluster
 from clickhouse_sim.sql.columns import select_columns, with_pretty_types
@@ -206,7 +207,7 @@ class Dispatcher:
 
     def _answer(
         self,
-        step: ShowTables | ExistsTable | DescribeQuery | DescribeTable | ShowCreateTable | CheckTable,
+        step: ShowTables | ExistsTable | CheckGrant | DescribeQuery | DescribeTable | ShowCreateTable | CheckTable,
         parsed: Parsed,
     ) -> Answer:
         with self._local() as replica:
@@ -216,6 +217,8 @@ class Dispatcher:
                     return run.show_tables(step.database, replica)
                 case CheckTable():
                     return run_check(step, replica, parsed.context)
+                case CheckGrant():
+                    return check_grant(step, replica)
                 case ExistsTable():
                     return run.exists(step, replica)
                 case DescribeQuery():

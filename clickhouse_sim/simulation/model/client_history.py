@@ -10,6 +10,7 @@ import pyarrow as pa
 
 from replica.api.commands import BlockOutcome, InsertStatus
 from replica.dedup.tokens import SourceToken
+from replica.protocol.part_name import PartName
 
 ROWS_PER_BLOCK = 4
 
@@ -34,14 +35,14 @@ class Way(StrEnum):
 class InsertHistory:
     """Which blocks were tried, in which way and under which tokens, and which acknowledged with which status.
 
-    `sequential` were acknowledged under a sequential quorum. `false_acknowledgements` are the responses that
-    defects of ClickHouse have caused.
+    `sequential` were acknowledged under a sequential quorum, as these parts. `false_acknowledgements` are the
+    responses that defects of ClickHouse have caused.
     """
 
     tried: dict[int, list[SourceToken]] = field(default_factory=dict)
     ways: dict[int, Way] = field(default_factory=dict)
     acknowledged: dict[int, InsertStatus] = field(default_factory=dict)
-    sequential: list[int] = field(default_factory=list)
+    sequential: dict[int, list[PartName]] = field(default_factory=dict)
     false_acknowledgements: Sequence[BlockOutcome] = ()
     rewritten_parts: int = 0
     unreachable_quorums: int = 0

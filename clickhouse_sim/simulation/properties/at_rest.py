@@ -81,13 +81,13 @@ class PropertiesAtRest:
         """In a run without DROPs, every block is stored."""
         gone = self.destruction.keys
         for ledger in self.ledgers:
-            check_forgotten(ledger, blocks, gone)
+            check_forgotten(ledger)
         for name, server in servers.items():
             self.missing_rows = await check_every_acknowledged_block_once(
                 name, server, self.history, blocks, forgotten, gone
             )
             await check_loss_is_reported(session, TABLE, self.missing_rows, gone)
-            await check_ids_have_their_rows(session, TABLE, name, server, blocks)
+            await check_ids_have_their_rows(session, TABLE, name, server, blocks, gone)
             if self.views is not None:
                 await check_derived_once(name, server, self.views, self.seen)
                 await check_views(name, server, self.views, self.seen)

@@ -27,8 +27,8 @@ EARLIER_PART = DEFECTS.add("a sequential read missed a part before the last one"
 LATE_LAST_PART = DEFECTS.add("a sequential read was limited by a part that committed late")  # test_races.py
 VANISHED_ID = DEFECTS.add("an insert was dropped for an id that was removed meanwhile")  # test_races.py
 ORPHANED_STATUS = DEFECTS.add("a dropped part blocked sequential quorums")  # drop-a-pending-sequential-quorum.sql
-LATE_COPY = DEFECTS.add("a late commit registered copies that their replica had removed")  # test_faults.py
-HALF_MOVED = DEFECTS.add("a failed MOVE PARTITION emptied the source on one replica")  # test_defects.py
+LATE_COPY = DEFECTS.add("a late commit registered copies that their replica had removed")  # test_partition_defects.py
+HALF_MOVED = DEFECTS.add("a failed MOVE PARTITION emptied the source on one replica")  # test_partition_defects.py
 
 
 class Defects:

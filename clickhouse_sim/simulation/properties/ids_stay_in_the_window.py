@@ -2,19 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence, Set
+from collections.abc import Iterable
 
-from clickhouse_sim.simulation.properties.block_ids import BlockIds
 from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from clickhouse_sim.simulation.properties.deduplication_ledger import DeduplicationLedger
 
 NAME = INVARIANTS.add("ids are evicted exactly by the window")
 
 
-def check_forgotten(ledger: DeduplicationLedger, blocks: Sequence[BlockIds], gone: Set[int]) -> None:
-    """Every deduplication id stayed as long as the window held it, but those of blocks that are gone."""
-    excused = {known for each in blocks if gone >= set(each.keys) for known in each.ids}
-    if too_early := [name for name, _ in ledger.too_early if (ledger.kind, name) not in excused]:
+def check_forgotten(ledger: DeduplicationLedger) -> None:
+    """Every deduplication id stayed as long as the window held it."""
+    if too_early := [name for name, _ in ledger.too_early]:
         raise PropertyBroken(NAME, f"ids in {ledger.kind} were evicted inside their window: {too_early[:5]}")
 
 

@@ -17,6 +17,7 @@ from clickhouse_sim.simulation.model.client_history import ROWS_PER_BLOCK, Inser
 from replica.api.commands import BlockOutcome, InsertOptions, InsertStatus
 from replica.api.errors import ClickHouseError, TooFewLiveReplicas
 from replica.dedup.tokens import SourceToken
+from replica.protocol.part_name import PartName
 from replica.storage.runtime.environment import Chance
 
 NO_QUORUM = (InsertOptions(),)
@@ -100,8 +101,6 @@ class _Inserting:
             status = await self._until_known(way, some, token, quorum)
             self.history.acknowledged |= dict.fromkeys([each for each in some if each in left], status)
             left = [number for number in left if number not in some]
-        if not quorum.insert_quorum_parallel:
-            self.history.sequential += numbers
         if self.chance.choose("retry after success", (False, False, False, True)):
             await self._until_known(way, numbers, token, quorum)
         if (
@@ -154,6 +153,9 @@ class _Inserting:
             try:
                 outcome = await self._try(way, numbers, tokens, quorum)
                 status = self.history.status_of(outcome)
+                if status in _KNOWN and not quorum.insert_quorum_parallel:
+                    names = [PartName.parse(name) for part in outcome.parts for name in part.part_name.split(", ")]
+                    self.history.sequential.setdefault(numbers[0], names)
                 self.history.rewritten_parts += sum(part.rewrites > 0 for part in outcome.parts)
             except TooFewLiveReplicas:
                 self.history.unreachable_quorums += 1
@@ -171,6 +173,8 @@ class _Inserting:
             return await self.client.insert_together(replica, "t", tokens, block_of(*numbers))
         (token,) = tokens
         options = replace(quorum, insert_deduplication_token=token.by_user)
+        if way is Way.BY_DATA and numbers[0] % 2:
+            options = replace(options, view_settings=(("max_execution_time", "2"),))
         if way is Way.BY_TOKEN and numbers[0] % 2:
             options = replace(options, view_settings=(("materialized_views_ignore_errors", "1"),))
         return await self.client.insert(replica, "t", options, block_of(*numbers), token.source_number)

@@ -22,12 +22,12 @@ async def read_now_and_again(
     for _ in range(times):
         await pause(chance, 5, "pause before a read")
         replica = chance.choose("replica to read", cluster.replicas)
-        read = SequentialRead(history, defects)
+        read = SequentialRead(cluster.world, replica, history, defects)
         try:
             keys = await client.settled_keys(replica, "t")
         except ClickHouseError:
             continue
-        read.check(cluster.world, replica, set(keys))
+        read.check(set(keys))
 
 
 async def sync_now_and_again(cluster: SimulatedCluster, chance: Chance, times: int) -> None:

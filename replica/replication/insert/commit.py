@@ -126,7 +126,7 @@ class PartCommit(PieceCommit):
             return await self._without(known)
         taken = await state.block_numbers.allocate(session, piece.partition_id, self._paths(piece.hashes))
         if isinstance(taken, Conflict):
-            return await self._resolve(session)
+            return await self._resolve(session, taken.path)
         state.server.metrics.allocated(taken.number)
         await self._state.reach(Point.BLOCK_NUMBER_ALLOCATED)
         try:
@@ -191,7 +191,7 @@ class PartCommit(PieceCommit):
         hashes, first_id = self.piece.hashes, _FIRST_OF_QUORUM + quorum_operations
         if first_id <= failure.index < first_id + len(hashes) and isinstance(failure.error, NodeExists):
             await lock.release()
-            return await self._resolve(session)
+            return await self._resolve(session, self._paths(hashes)[failure.index - first_id])
         if self._quorum is not None and failure.index == _FIRST_OF_QUORUM and isinstance(failure.error, NodeExists):
             await lock.release()
             raise await self._quorum.refused_by_previous(session) from failure
@@ -282,14 +282,15 @@ class PartCommit(PieceCommit):
             await self._state.list_ids(session)
         return known
 
-    async def _resolve(self, session: ServerSession) -> PartOutcome | None:
-        """Handle an id that already exists. A multi reports only its first conflict, so check the other ids too.
+    async def _resolve(self, session: ServerSession, path: str) -> PartOutcome | None:
+        """Handle the id at `path`, which exists. A multi reports only its first conflict, so check the others too.
 
-        An id that has since been removed is no duplicate: a failed quorum may have removed both the id and its rows.
+        As in ClickHouse, an id that is removed before it is read still counts, although its rows may be gone.
         """
-        if known := await self._look(session):
-            return await self._without(known)
-        raise _TryAgain("a conflicting deduplication id was removed before it could be read")
+        hashes = self.piece.hashes
+        conflicting = hashes[self._paths(hashes).index(path)]
+        known = await self._look(session, is_duplicate=True)
+        return await self._without({conflicting: Known("")} | known)
 
     # --- outcomes --------------------------------------------------------------------------------------------
 

@@ -205,8 +205,8 @@ async def push_to_views(
     """Push a block to its table's materialized views, and return `outcome` with their outcomes added.
 
     Each target deduplicates by its own ids, even if the block was a duplicate upstream, so a retry completes the
-    views that a failure skipped. If a table may not have the block, the views that read from it are skipped. A failed
-    view does not affect its siblings. With `materialized_views_ignore_errors`, it does not fail the insert either.
+    views that a failure skipped. The first failure skips all later views. With `materialized_views_ignore_errors`,
+    a failed view skips only those that read from its target, and does not fail the insert.
     """
     views, shards = list(outcome.views), outcome.shards
     produced, ignores_errors = Produced(stored), options.ignores_view_errors
@@ -216,6 +216,9 @@ async def push_to_views(
         behind: list[ViewOutcome] = []
         if dependent.views[:-1] in ends:
             error = "skipped because the upstream table may not have the rows"
+            view = ViewOutcome(dependent.views, dependent.state.full_name, error=error)
+        elif ends and not ignores_errors:
+            error = "skipped because an earlier view failed"
             view = ViewOutcome(dependent.views, dependent.state.full_name, error=error)
         elif isinstance(dependent.state, Sharded):
             view, onward = await _push_to_shards(dependent.state, dependent, produced, outcome.source_number, options)

@@ -5,9 +5,7 @@ ClickHouse: StorageReplicatedMergeTree.cpp, `getClearBlocksInPartitionOps`.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-
-from coordinator.api import BadVersion, Delete, MultiFailed, NoNode, Operation, Set
+from coordinator.api import BadVersion, Delete, MultiFailed, NoNode, Set
 from replica.dedup.hashes import HashKind
 from replica.protocol.part_name import PartName
 from replica.protocol.znodes import TableZnodes
@@ -35,27 +33,23 @@ async def ids_inside(
     return found
 
 
-async def remove_ids_inside(
-    session: ServerSession, table: TableZnodes, blocks: PartName, guards: Sequence[Operation] = ()
-) -> None:
-    """Remove any number of ids that point into the range, in batches that each start with `guards`.
+async def remove_ids_inside(session: ServerSession, table: TableZnodes, blocks: PartName) -> None:
+    """Remove any number of ids that point into the range, in batches.
 
     Several replicas may do this at once, and a client may insert a block again as soon as its id is gone. Each batch
     therefore increments the version of the id directory, so that a replica with an outdated listing cannot remove the
-    new id. Raises MultiFailed if a guard fails, and CoordinationError.
+    new id. Raises CoordinationError.
     """
     directory = table.deduplication_directory(HashKind.UNIFIED)
     while True:
         _, stat = await session.get(directory)
         paths = await ids_inside(session, table, blocks)
         try:
-            for version, batch in enumerate(
-                delete_batches(session, paths, [*guards, Set(directory, b"")]), stat.version
-            ):
-                await session.multi_checked([*guards, Set(directory, b"", version), *map(Delete, batch)])
+            for version, batch in enumerate(delete_batches(session, paths, [Set(directory, b"")]), stat.version):
+                await session.multi_checked([Set(directory, b"", version), *map(Delete, batch)])
             return
         except MultiFailed as failure:
-            if failure.index < len(guards) or not isinstance(failure.error, BadVersion | NoNode):
+            if not isinstance(failure.error, BadVersion | NoNode):
                 raise
 
 

@@ -58,6 +58,7 @@ log = logging.getLogger(__name__)
 _FACTOR = 1.2
 _OPTIMIZE_TRIES = 10
 _FIRST_CANDIDATES = 8
+_SKIPPED = "Skipped because another partition was not merged"
 
 
 class Assignment(Enum):
@@ -181,13 +182,15 @@ class MergeAssigner:
         await self._session.sync(self._state.znodes.table.log)  # include inserts just acknowledged on other replicas
         await self._puller.pull()
         assigned: list[Assigned] = []
-        for partition, choose in choices(self._state, asked):
-            # ClickHouse skips the remaining partitions after a failure, so it waits in vain only once.
-            may_wait = all(earlier.new_part or earlier.reason == ALREADY_MERGED for earlier in assigned)
-            assigned.append(await self._assign_one(partition, choose, asked, may_wait))
-        return assigned
+        # ClickHouse stops at the first partition without a merge. Its order is a hash table's, usually descending.
+        for partition, choose in reversed(choices(self._state, asked)):
+            if all(each.new_part for each in assigned):
+                assigned.append(await self._assign_one(partition, choose, asked))
+            else:
+                assigned.append(Assigned(partition, None, _SKIPPED))
+        return assigned[::-1]
 
-    async def _assign_one(self, partition_id: str, choose: Choice, asked: Optimize, may_wait: bool) -> Assigned:
+    async def _assign_one(self, partition_id: str, choose: Choice, asked: Optimize) -> Assigned:
         """If nothing can be selected, wait for the queue and select again (`StorageReplicatedMergeTree::optimize`).
 
         The queue may bring a part between two others, or finish a merge that holds some of the sources.
@@ -199,7 +202,7 @@ class MergeAssigner:
             if outcome == ALREADY_MERGED:
                 break
             is_queue_busy = had_entries or len(self._state.queue) > 0
-            if assignment is Assignment.NOTHING and is_queue_busy and may_wait and tries_left:
+            if assignment is Assignment.NOTHING and is_queue_busy and tries_left:
                 await self._wait_for_queue(asked)
             elif assignment is not Assignment.RETRY:
                 break

@@ -1,8 +1,8 @@
 """A part that no replica has, nor will ever have: an empty one of its name takes its place, and the loss is counted.
 
 Without it the queue would wait for the part for ever, and with the queue every merge over it. ClickHouse:
-StorageReplicatedMergeTree.cpp, `createEmptyPartInsteadOfLost`, which leaves the deduplication ids; here they go, so
-that who still has the rows can insert them again.
+StorageReplicatedMergeTree.cpp, `createEmptyPartInsteadOfLost`. The part's deduplication ids stay, so a repeated
+insert of its rows is dropped.
 """
 
 from __future__ import annotations
@@ -15,7 +15,6 @@ from coordinator.api import (
     CheckNotExists,
     CoordinationError,
     Create,
-    Delete,
     MultiFailed,
     NodeExists,
     Operation,
@@ -25,8 +24,6 @@ from coordinator.api import (
 from replica.api.errors import ClickHouseError, NoReplicaHasPart
 from replica.protocol.part_name import PartName
 from replica.protocol.znodes import TableZnodes
-from replica.replication.keeper.batches import can_delete_with
-from replica.replication.keeper.dedup_ids import ids_inside, remove_ids_inside
 from replica.replication.keeper.session import ServerSession
 from replica.replication.operations.commit_part import nobody_has
 from replica.replication.quorum.insert_quorum import failed_path
@@ -45,8 +42,8 @@ async def replace_by_empty_part(state: TableState, session: ServerSession, pulle
     """Register an empty part in place of one that is lost for ever; False if it turns out not to be needed.
 
     The caller has looked for the part at every replica. In one multi: no replica registers it meanwhile, nothing is
-    dropped or merged meanwhile, no replica joins, the loss is counted, and the deduplication ids whose rows were in
-    the part go. Raises Aborted while the log may not be copied, CoordinationError and OSError.
+    dropped or merged meanwhile, no replica joins, and the loss is counted. Raises Aborted while the log may not be
+    copied, CoordinationError and OSError.
     """
     schema = state.structure.schema.stored
     image = build_part(schema.arrow_schema.empty_table(), schema, state.environment.codec)
@@ -92,25 +89,16 @@ async def _register(
             return False
         _, replicas_stat = await session.get(table.replicas)
         count, count_stat = await session.get(table.lost_part_count)
-        nowhere = nobody_has(state, await _replicas(session, table), name)
-        unchanged: list[Operation] = [
+        operations: list[Operation] = [
+            *nobody_has(state, await _replicas(session, table), name),
+            Create(state.znodes.part(str(name)), header.to_bytes()),
             CheckNotExists(failed_path(table, name)),
             Check(table.log, log_version),
             Check(table.replicas, replicas_stat.version),
-        ]
-        operations: list[Operation] = [
-            *nowhere,
-            Create(state.znodes.part(str(name)), header.to_bytes()),
-            *unchanged,
             Set(table.lost_part_count, str(int(count or b"0") + 1).encode(), count_stat.version),
         ]
-        ids = await ids_inside(session, table, name)
         try:
-            if not can_delete_with(session, ids, operations):
-                # The ids go first: after a crash the part is still missing, so its check resumes the work.
-                await remove_ids_inside(session, table, name, guards=[*nowhere, *unchanged])
-                ids = []
-            await session.multi_checked([*operations, *map(Delete, ids)])
+            await session.multi_checked(operations)
             return True
         except MultiFailed as failure:
             if isinstance(failure.error, NodeExists):

@@ -64,12 +64,8 @@ class LastParts:
     by_partition: Mapping[str, PartName] = field(default_factory=lambda: MappingProxyType({}))
 
     def after(self, part: PartName) -> LastParts:
-        """The last parts once this one has reached its quorum; it may have been overtaken before its commit."""
-        return self if self.is_past(part) else LastParts({**self.by_partition, part.partition_id: part})
-
-    def is_past(self, part: PartName) -> bool:
-        """Whether the last part of its partition has a greater number."""
-        return part.min_block < self.by_partition.get(part.partition_id, part).min_block
+        """The last parts once this one has reached its quorum, even if it replaces one with a greater number."""
+        return LastParts({**self.by_partition, part.partition_id: part})
 
     def without(self, drop_range: PartName) -> LastParts:
         """The last parts once this range is dropped."""

@@ -56,7 +56,7 @@ def test_an_id_outside_of_the_window_may_go(ids: Ids) -> None:
     ids.make("a", "b", "c", "d")
     assert ids.ledger.outside() == ["a", "b"]
     ids.remove("a", "b")
-    check_forgotten(ids.ledger, [], set())
+    check_forgotten(ids.ledger)
     assert ids.ledger.outside() == []
     assert ids.ledger.forgotten == {"a": 1, "b": 1}
 
@@ -66,7 +66,7 @@ def test_an_id_inside_of_the_window_may_not_go(ids: Ids) -> None:
     ids.remove("b")
     assert ids.ledger.too_early == [("b", part_of("b"))]
     with pytest.raises(PropertyBroken, match="b"):
-        check_forgotten(ids.ledger, [], set())
+        check_forgotten(ids.ledger)
 
 
 def test_only_what_the_window_did_not_hold_has_left_it(ids: Ids) -> None:
@@ -86,7 +86,7 @@ def test_an_id_that_is_made_again_was_forgotten(ids: Ids) -> None:
     ids.make("a", "b", "c")
     ids.remove("a")
     ids.make("a")
-    check_forgotten(ids.ledger, [], set())
+    check_forgotten(ids.ledger)
     assert ids.ledger.forgotten == {"a": 1}
     assert ids.ledger.made_again == 1
     ids.make("d")
@@ -112,7 +112,7 @@ def test_ids_of_a_table_that_is_lost_are_not_forgotten(ids: Ids) -> None:
     ids.remove("a", "b")
     ids.ledger.reset()
     ids.make("a")
-    check_forgotten(ids.ledger, [], set())
+    check_forgotten(ids.ledger)
     assert not ids.ledger.forgotten
 
 

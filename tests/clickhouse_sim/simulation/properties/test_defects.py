@@ -3,7 +3,13 @@
 import pytest
 
 from clickhouse_sim.simulation.model.places import TableTransaction
-from clickhouse_sim.simulation.properties.defects import FAILED_ORIGINAL, MERGED_LAST_PART, STALE_ID, Defects
+from clickhouse_sim.simulation.properties.defects import (
+    FAILED_ORIGINAL,
+    MERGED_LAST_PART,
+    STALE_ID,
+    VANISHED_ID,
+    Defects,
+)
 from clickhouse_sim.simulation.properties.part_holders import PartHolders
 from clickhouse_sim.simulation.reports.verdict import Ending, judge
 from clickhouse_sim.simulation.runners.registry import ALL_PLANS
@@ -46,7 +52,7 @@ def after(*transactions):
     ("history", "is_async", "original", "defect"),
     [
         ([SYNCHRONOUS, [NodeDeleted(ID)]], True, "", STALE_ID),
-        ([SYNCHRONOUS, [NodeDeleted(ID)]], False, "", None),  # a synchronous insert does not use the cache
+        ([SYNCHRONOUS, [NodeDeleted(ID)]], False, "", VANISHED_ID),
         ([SYNCHRONOUS], True, "", None),  # the id was never removed
         ([SYNCHRONOUS, [FAILURE, NodeDeleted(ID)]], False, "p_1_1_0", FAILED_ORIGINAL),
         ([SYNCHRONOUS, [FAILURE]], False, "p_1_1_0", None),  # ClickHouse would have removed this id

@@ -202,9 +202,7 @@ async def test_a_lost_part_becomes_an_empty_one_in_one_multi(r1: IdleReplica) ->
     await other(r1)
     await put_in_log(r1, fetch_of("0_1_1_0"))
     hashes = f"{ROOT}/deduplication_hashes"
-    for block_id, part in (("0_in", b"0_1_1_0"), ("0_out", b"0_2_2_0"), ("1_in", b"1_1_1_0")):
-        await r1.session.create(f"{hashes}/{block_id}", part)
-    await r1.session.create(f"{ROOT}/blocks/0_old", b"0_1_1_0")
+    await r1.session.create(f"{hashes}/0_in", b"0_1_1_0")
     await r1.session.set(f"{ROOT}/lost_part_count", b"4")
     versions = {path: (await r1.session.get(path))[1].version for path in (f"{ROOT}/log", f"{ROOT}/replicas")}
     sent = r1.recorded_multis()
@@ -218,11 +216,9 @@ async def test_a_lost_part_becomes_an_empty_one_in_one_multi(r1: IdleReplica) ->
         CheckNotExists(f"{ROOT}/quorum/failed_parts/0_1_1_0"),
         *(Check(path, version) for path, version in versions.items()),
         Set(f"{ROOT}/lost_part_count", b"5", 1),
-        Delete(f"{ROOT}/blocks/0_old"),
-        Delete(f"{hashes}/0_in"),
     ]
     assert await lost_parts(r1) == b"5"
-    assert await r1.session.children(hashes) == ["0_out", "1_in"]
+    assert await r1.session.children(hashes) == ["0_in"], "its id stays"
 
 
 @pytest.mark.parametrize("what", ["nothing wants it", "it is going to be dropped", "somebody registers it"])

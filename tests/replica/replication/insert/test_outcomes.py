@@ -76,12 +76,12 @@ async def test_duplicate(inserting: Inserting) -> None:
     assert await inserting.locks() == []
 
 
-async def test_an_id_that_is_gone_when_it_is_read_makes_no_duplicate(inserting: Inserting) -> None:
+async def test_an_id_that_is_gone_when_it_is_read_makes_a_duplicate(inserting: Inserting) -> None:
     first = await inserting.insert(2)
     session, path = inserting.replica.session, f"{ROOT}/deduplication_hashes/{first.block_id}"
     inserting.replica.before("get_many", lambda: session.delete(path))
     outcome = await inserting.insert(2)
-    assert (outcome.status, outcome.part_name) == (InsertStatus.STORED, "0_1_1_0")
+    assert (outcome.status, outcome.part_name) == (InsertStatus.DUPLICATE, "")
 
 
 def while_committing(inserting: Inserting, effect: Callable[[], Any]) -> None:

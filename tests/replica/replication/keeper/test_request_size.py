@@ -24,7 +24,6 @@ from replica.dedup.hashes import HashKind
 from replica.dedup.tokens import SourceToken
 from replica.protocol.part_name import PartName
 from replica.replication.keeper.dedup_ids import remove_ids_inside
-from tests.support.cluster import eventually
 
 LIMIT = 2048
 KEYS = list(range(0, 80, 2))  # all in partition 0
@@ -84,19 +83,6 @@ async def test_drop_part_with_many_ids(cluster, crash):
         await dropping
         assert id_count(cluster) == 0
     cluster.world.service.max_request_bytes = LIMIT
-    await assert_can_insert_again(cluster, "r1")
-
-
-@pytest.mark.parametrize("crash", [False, True])
-async def test_lost_part_with_many_ids(cluster, crash):
-    await start(cluster, "r1")
-    await insert_batch(cluster)
-    cluster.world.service.max_request_bytes = 1024
-    cluster.corrupt("r1", "0_0_0_0")
-    cluster.state("r1").check_part(PartName.parse("0_0_0_0"))
-    if crash:
-        await kill_after_first_batch(cluster, "r1")
-    await eventually(cluster.lost_parts)
     await assert_can_insert_again(cluster, "r1")
 
 

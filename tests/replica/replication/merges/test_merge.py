@@ -236,7 +236,7 @@ async def test_a_partition_that_is_named_is_merged_whole(cluster: Cluster) -> No
     assert (await optimize(r1, partition="0"))[0]["new_part"] == "0_0_2_1"
 
 
-async def test_final_answers_for_every_partition(cluster: Cluster) -> None:
+async def test_final_stops_at_a_partition_that_it_cannot_merge(cluster: Cluster) -> None:
     await cluster.start("r1")
     await cluster.create_table(settings=QUIET)
     r1 = cluster.replicas["r1"]
@@ -246,7 +246,8 @@ async def test_final_answers_for_every_partition(cluster: Cluster) -> None:
     await session.create(f"{ROOT}/block_numbers/1/block-", b"", ephemeral=True, sequential=True)
     await r1.insert(rows(5))
     answers = await optimize(r1, final=True)
-    assert [(each["partition_id"], each["new_part"]) for each in answers] == [("0", "0_0_0_1"), ("1", "")]
+    assert [(each["partition_id"], each["new_part"]) for each in answers] == [("0", ""), ("1", "")]
+    assert answers[0]["reason"].startswith("Skipped")
     assert answers[1]["reason"].startswith("Block number 2 is still being inserted")
 
 

@@ -86,11 +86,11 @@ def test_a_replica_that_lacks_the_last_part_refuses_to_be_read() -> None:
         settled(names("201803_0_0_0", "201803_3_3_0"), None, LastParts.parse(LAST_PART.encode()))
 
 
-def test_a_part_that_was_overtaken_is_not_read_while_it_waits_and_hides_nothing_afterwards() -> None:
+def test_a_part_that_was_overtaken_is_read_while_it_waits_and_hides_the_later_one_afterwards() -> None:
     early, late = active = names("p_4_4_0", "p_5_5_0")
     last = LastParts().after(late)
-    assert settled(active, early, last) == [late]
-    assert settled(active, None, last.after(early)) == active
+    assert settled(active, early, last) == active
+    assert settled(active, None, last.after(early)) == [early]
 
 
 def test_the_setting() -> None:
