@@ -17,10 +17,14 @@ from clickhouse_cityhash import cityhash
 
 _HASHED_BYTES = 2048
 # system.parts lists a PreActive part only if the query uses _state.
+# system.parts has no path for a part whose commit is pending. Such a part is in its table's first directory.
 _FIND_PART = """
-SELECT path, part_type, toString(uuid) FROM system.parts
-WHERE name = {part:String} AND _state IN ('PreActive', 'Active', 'Outdated') AND (database, table) IN
-(SELECT database, table FROM system.replicas WHERE endsWith({endpoint:String}, replica_path))
+WITH owner AS (SELECT database, table FROM system.replicas WHERE endsWith({endpoint:String}, replica_path))
+SELECT
+    if(path = '', (SELECT any(data_paths[1]) FROM system.tables WHERE (database, name) IN owner) || name, path),
+    part_type, toString(uuid)
+FROM system.parts
+WHERE name = {part:String} AND _state IN ('PreActive', 'Active', 'Outdated') AND (database, table) IN owner
 FORMAT JSONCompactEachRow"""
 _OPENER = build_opener(ProxyHandler({}))
 
@@ -42,9 +46,9 @@ class _Fetch(BaseHTTPRequestHandler):
         request = dict(parse_qsl(urlsplit(self.path).query))
         query = urlencode({"query": _FIND_PART, "param_part": request["part"], "param_endpoint": request["endpoint"]})
         with _OPENER.open(f"http://127.0.0.1:{self.server.http_port}/?{query}") as response:
-            found = response.readline()
-        if found:
-            status, body = 200, _encode_part(*json.loads(found))
+            found = json.loads(response.readline() or "null")
+        if found and Path(found[0]).is_dir():
+            status, body = 200, _encode_part(*found)
         else:
             status = 500
             body = f"Code: 232. DB::Exception: No part {request['part']} in table. (NO_SUCH_DATA_PART)".encode()
