@@ -89,7 +89,7 @@ class ShardedCluster(SimulatedCluster):
             await session.close()
 
     async def _force_starts(self, session: Session) -> None:
-        for name, state in self._replicated_tables():
+        for _, state in self._replicated_tables():
             await let_start_by_force(session, state)
 
     def _replicated_tables(self) -> list[tuple[str, TableState]]:

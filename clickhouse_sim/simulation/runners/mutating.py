@@ -108,6 +108,7 @@ class _Run:
         world.trace.on_mark = self._see
         destruction = Destruction(world, TABLE)
         model.destroyed_keys, model.is_destroyed = destruction.keys, destruction.has_destroyed
+        model.lost_by_defect = lambda block: any(part.contains(block) for part in followed.partition_defects.lost)
         self._scene = Scene(
             world, tape, names, cluster.start, cluster.client_behavior, destruction if plan.destruction else None
         )

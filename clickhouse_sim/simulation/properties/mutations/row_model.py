@@ -6,7 +6,7 @@ The model shares no code with the replicas' assignment and evaluation of mutatio
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Set
+from collections.abc import Callable, Collection, Iterable, Set
 from dataclasses import dataclass, field
 from itertools import compress
 from math import inf
@@ -70,6 +70,7 @@ class RowModel:
         self.recorded: dict[str, Recorded] = {}
         self.destroyed_keys: Set[int] = frozenset()
         self.is_destroyed: Callable[[PartName], bool] = lambda block: False
+        self.lost_by_defect: Callable[[PartName], bool] = lambda block: False
         self.sometimes = dict.fromkeys((PART_MUTATED, PART_MASKED, KILLED, CLEANED_UP, UNKNOWN_STATUS), 0)
         self.acknowledged: Counter[str] = Counter()
         self._sources: dict[PartName, list[PartName]] = {}
@@ -127,7 +128,7 @@ class RowModel:
             if self.is_destroyed(block.part)
             for key in {row.k for row in block.rows} - {row.k for row in block.rows_at(inf)}
         }
-        self._compare(APPLIES_ONCE, f"part {part} on {replica}", rows, expected, deleted)
+        self._compare(APPLIES_ONCE, f"part {part} on {replica}", rows, expected, deleted | self._lost_keys([part]))
 
     def check_mask(self, replica: str, part: PartName, stored: int, masked: int) -> None:
         """A merge or APPLY DELETED MASK leaves no masked row, and a lightweight DELETE removes none."""
@@ -140,7 +141,9 @@ class RowModel:
         statements = [] if is_merged else self._statements_between(source, part)
         if masked and (is_merged or (statements and statements[-1].sql.startswith(APPLY_MASK))):
             raise PropertyBroken(MASKS, f"part {part} on {replica} still has {masked} masked rows")
-        is_lost = not stored and any(self.is_destroyed(block.part) for block in self.parts[part])
+        is_lost = not stored and any(
+            self.is_destroyed(block.part) or self.lost_by_defect(block.part) for block in self.parts[part]
+        )
         keeps_count = not is_merged and all(each.keeps_count for each in statements)
         if keeps_count and stored not in (counts := self._counts.get(source, {stored})) and not is_lost:
             raise PropertyBroken(MASKS, f"part {part} on {replica} has {stored} rows, but {source} had {max(counts)}")
@@ -153,10 +156,14 @@ class RowModel:
             and part.partition_id in mutation.statement.partitions
         ]
 
-    def check_table(self, replica: str, parts: Iterable[PartName], rows: list[Row]) -> None:
+    def check_table(self, replica: str, parts: Collection[PartName], rows: list[Row]) -> None:
         """After quiescence: the replica shows the blocks of these parts, with all their mutations."""
         expected = [row for part in parts for block in self.parts[part] for row in block.rows_at(inf)]
-        self._compare(AS_MODELLED, replica, rows, expected)
+        self._compare(AS_MODELLED, replica, rows, expected, self._lost_keys(parts))
+
+    def _lost_keys(self, parts: Iterable[PartName]) -> set[int]:
+        blocks = (block for part in parts for block in self.parts[part] if self.lost_by_defect(block.part))
+        return {row.k for block in blocks for row in block.rows}
 
     def check_recorded(self) -> None:
         counts = Counter(each.statement.sql for each in self.recorded.values())
