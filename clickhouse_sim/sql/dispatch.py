@@ -37,7 +37,7 @@ from clickhouse_sim.sql.implied import (
 from clickhouse_sim.sql.initiator_constants import with_initiator_constants
 from clickhouse_sim.sql.insert import ClientBlocks, InsertSelect, InsertStatement, parse_insert
 from clickhouse_sim.sql.insert_target import queued_only_if_small, schema_of
-from clickhouse_sim.sql.kill_query import KillQueries
+from clickhouse_sim.sql.kill_query import KillQueries, check_noop
 from clickhouse_sim.sql.mutations import KillMutations, check_lightweight_update
 from clickhouse_sim.sql.on_cluster import cluster_members, run_on_cluster
 from clickhouse_sim.sql.optimize import Optimization
@@ -305,7 +305,10 @@ class Dispatcher:
             if member.address or not parsed.on_cluster:
                 with self._servers.connect(member) as replica:
                     answers.append(step.run(replica))
-        return Answer(step.columns, tuple(row for each in answers for row in each.rows))
+        rows = tuple(row for each in answers for row in each.rows)
+        if not (rows or step.test or step.of_moves or parsed.on_cluster):
+            check_noop("mutation", parsed.context)
+        return Answer(step.columns, rows)
 
     def _is_queued(self, parsed: Parsed) -> bool:
         """`chsim sql` lists what KILL has found, which the queue cannot return, unless a stopped server needs it."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass
 
+from clickhouse_sim.sql.check_grant import CheckGrant
 from clickhouse_sim.sql.context import Context, name_at
 from clickhouse_sim.sql.query.system_views import (
     CLUSTERS,
@@ -27,6 +28,7 @@ _ABOUT_ONE_OBJECT = re.compile(
     r"((?:DESCRIBE|EXISTS|SHOW CREATE) (?:(?:TEMPORARY )?TABLE|VIEW|DICTIONARY|DATABASE)|SHOW SETTING) (.*)", re.S
 )
 _PROCESSES = "SHOW PROCESSLIST"
+_CHECK_GRANT = "CHECK GRANT "
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,7 +53,9 @@ class DescribeQuery:
     select: str
 
 
-Question = Query | ShowTables | ShowCreateTable | ExistsTable | DescribeTable | DescribeQuery | CheckTable
+Question = (
+    Query | ShowTables | ShowCreateTable | ExistsTable | CheckGrant | DescribeTable | DescribeQuery | CheckTable
+)
 
 
 def object_query_tree(sql: str) -> Node:
@@ -62,8 +66,8 @@ def object_query_tree(sql: str) -> Node:
     canonical = formatted(sql)
     if canonical.startswith(_PROCESSES):
         return parse(f"SELECT * FROM system.processes ORDER BY elapsed DESC{canonical.removeprefix(_PROCESSES)}")
-    if canonical.startswith("CHECK GRANT "):  # grants are not enforced, so every user has every privilege
-        return parse("SELECT toUInt8(1) AS result")
+    if canonical.startswith(_CHECK_GRANT):
+        return {"type": "CheckGrantQuery", "text": canonical.removeprefix(_CHECK_GRANT)}
     found = _ABOUT_ONE_OBJECT.fullmatch(canonical)
     if found is None:
         keywords = re.split(r"[^A-Z ]", canonical)[0].strip()

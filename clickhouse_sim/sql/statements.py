@@ -7,13 +7,14 @@ from collections.abc import Container, Sequence
 from dataclasses import dataclass, field, replace
 
 from clickhouse_sim.sql.alter import parse_alter, parse_index_statement, parse_truncate
+from clickhouse_sim.sql.check_grant import CheckGrant
 from clickhouse_sim.sql.cloud import apply_cloud_rules
 from clickhouse_sim.sql.context import Context, name_at
 from clickhouse_sim.sql.ddl.create import DerivedCreate, parse_create
 from clickhouse_sim.sql.ddl.credentials import remove_call_credentials, remove_credentials
 from clickhouse_sim.sql.ddl.declared import executable_part, replace_table_functions
 from clickhouse_sim.sql.ddl.drop import parse_drop
-from clickhouse_sim.sql.ddl.entities import entity_tree, parse_entity
+from clickhouse_sim.sql.ddl.entities import entity_tree, parse_entity, rights_of
 from clickhouse_sim.sql.ddl.functions import expand_functions, functions_after, parse_function
 from clickhouse_sim.sql.insert import InsertStatement, parse_insert
 from clickhouse_sim.sql.kill_query import KillQueries, parse_kill_query
@@ -172,6 +173,8 @@ def _steps(tree: Node, context: Context, data: str | None) -> Sequence[Statement
             return [parse_function(tree)]
         case "EntityQuery":
             return [parse_entity(tree, context.database, context.user)]
+        case "CheckGrantQuery":
+            return [CheckGrant(context.user, rights_of(f"GRANT {tree['text']} TO nobody", context.database))]
         case "RenameQuery":
             return [parse_rename(tree, context)]
         case "CheckTableQuery":

@@ -121,7 +121,7 @@ def test_a_replica_prints_what_the_client_would(folder, monkeypatch, sql, is_sen
 
 def test_what_the_output_leaves_out_is_reported(folder):
     chsim = Chsim(folder)
-    assert "WITH TOTALS is left out" in chsim.run("sql", "SELECT id FROM t GROUP BY id WITH TOTALS").stderr
+    assert "WITH TOTALS is not supported" in chsim.run("sql", "SELECT id FROM t GROUP BY id WITH TOTALS").stderr
     done = chsim.run("sql", "SELECT number FROM numbers(1001)", "--format", "pretty")
     assert done.stdout.splitlines()[-2].strip("│ ") == "999"
     assert "the first 1,000 of 1,001 rows" in done.stderr

@@ -98,6 +98,13 @@ def parse_entity(tree: Node, database: str, user: str) -> EntityCommand:
     return AlterEntities(kind, names, clauses, bool(mode), new_name)
 
 
+def rights_of(statement: str, database: str) -> tuple[Right, ...]:
+    """Return the rights in the canonical text of a GRANT or REVOKE. Raises NotImplementedInModel."""
+    found = _GRANT.fullmatch(statement)
+    assert found is not None
+    return _grant(found, database, "").rights
+
+
 def _names(text: str | None) -> tuple[str, ...]:
     def plain(name: str) -> str:
         return "".join(unescape(each[0][1:-1]) if each[0][0] in "'`" else each[0] for each in tokens(name))

@@ -60,7 +60,6 @@ from replica.protocol.time_zone import SERVER_ZONE
 from replica.schema import parse_type
 from replica.schema.types.moments import uses_server_zone
 
-_LOG_ENGINES = ("Log", "TinyLog", "StripeLog")
 _VALIDATION_SETTINGS = (
     "allow_suspicious_",
     "allow_experimental_",
@@ -97,8 +96,6 @@ def parse_storing_table(tree: Node, context: Context) -> TableDefinition:
         replicate_engine(storage["engine"])
     elif _engine(tree).startswith("Shared"):
         raise UnknownStorage(f"Table engine {_engine(tree)} exists only on ClickHouse Cloud: use --deployment cloud")
-    if _engine(tree) in _LOG_ENGINES:
-        _store_as_merge_tree(storage)
     if is_declared(storage):
         _keep_only_columns(tree)
     if _engine(tree) in SPECIAL_ENGINES or is_declared(storage):
@@ -167,14 +164,6 @@ def _remove_merge_tree_elements(elements: Node) -> None:
     elements.update(indices={}, projections={})
     for column in children(elements, "columns"):
         column.pop("ttl", None)
-
-
-def _store_as_merge_tree(storage: Node) -> None:
-    """Migration tools keep their versions in a Log table. An unsorted MergeTree also just appends rows."""
-    if storage.keys() & {*KEYS, "ttl_table"}:
-        raise BadArguments(f"Engine {storage['engine']['name']} has no keys or TTL: remove them, or use MergeTree")
-    storage["engine"]["name"] = "MergeTree"
-    storage["order_by"] = parse("CREATE TABLE t ORDER BY tuple()")["storage"]["order_by"]
 
 
 def apply_column_settings(columns: Iterable[Node], context: Context) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Callable, Generator, Sequence
 from contextlib import AbstractContextManager
@@ -17,6 +18,7 @@ from clickhouse_sim.sql.query.constant_results import remembered
 from clickhouse_sim.sql.query.sources import Source
 from clickhouse_sim.sql.query.staging import TOTALS_MARK, staged
 from clickhouse_sim.sql.result_values import answer_text
+from replica.api.errors import NotImplementedInModel
 from replica.definition.sql_engine.port import Connection, Output
 from replica.definition.sql_engine.syntax import Node, copied, parse
 
@@ -57,10 +59,12 @@ class QueryResult:
     def answer_text(self) -> bytes:
         """Return the rows for `decode_answer`."""
         with self.staged() as (connection, sql):
-            text = answer_text(connection, sql)
-        if sql.endswith(TOTALS_MARK):
-            self.context.warn("The row of WITH TOTALS is left out. To see it, add FORMAT PrettyCompact.")
-        return text
+            if sql.endswith(TOTALS_MARK) and _has_totals(connection, sql):
+                raise NotImplementedInModel(
+                    "WITH TOTALS is not supported in a result that has only rows: add FORMAT PrettyCompact, TSV or "
+                    "JSON, or use WITH ROLLUP"
+                )
+            return answer_text(connection, sql)
 
     def remembered(self, form: str, run: Callable[[], Generator[T]]) -> Generator[T]:
         """Yield the items that `run` makes of the query. See `constant_results` for a query that is given as text."""
@@ -83,6 +87,11 @@ class QueryResult:
             yield next(outputs)
             for output in outputs:
                 yield replace(output, data=output.data[header_size(output.data) :]) if output.data else output
+
+
+def _has_totals(connection: Connection, sql: str) -> bool:
+    """Those of a subquery do not always reach the result."""
+    return "totals" in json.loads(connection.query(sql, "JSONCompactStrings").text)
 
 
 def is_streamable(sql: str, context: Context) -> bool:

@@ -149,7 +149,9 @@ def settings_select(context: Context) -> str:
             replaced.append(
                 f"nullIf(transform({name}, {_array(limits)}, {_array(limits.values())}, ''), '') AS {column}"
             )
-    return f"SELECT * REPLACE ({', '.join(replaced)}) FROM system.settings"
+    # The engine is an embedded build, in which mutations are synchronous by default.
+    of_server = "SELECT * REPLACE (if(name = 'mutations_sync', '0', default) AS default) FROM system.settings"
+    return f"SELECT * REPLACE ({', '.join(replaced)}) FROM ({of_server})"
 
 
 def _array(texts: Iterable[str]) -> str:

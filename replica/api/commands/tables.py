@@ -77,7 +77,8 @@ class CreateTable:
     Expressions are ClickHouse text; an empty `partition_by` means no partitions, an empty `primary_key` the
     sorting key. `zookeeper_path` and `replica_name` still hold their macros (`{shard}`, `{replica}`,
     `{database}`, `{table}`, `{uuid}`), which each server fills in for itself. `merging_columns` are the column
-    names among the engine's arguments. Each of the `projections` is `name (SELECT …)`.
+    names among the engine's arguments. Each of the `projections` is `name (SELECT …)`. A Log, TinyLog or
+    StripeLog table is an unsorted MergeTree with that name in `log_engine`.
 
     The server maintains the last two fields. `metadata_version` counts ALTERs. `column_ids` has (name, id) for each
     name that RENAME or DROP COLUMN has touched; the id of any other column is its name.
@@ -105,6 +106,7 @@ class CreateTable:
     comment: str = ""
     or_replace: bool = False
     must_exist: bool = False
+    log_engine: str = ""
     metadata_version: int = 0
     column_ids: tuple[tuple[str, str], ...] = ()
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from replica.api.commands import AlterSettings, CreateTable
-from replica.api.errors import BadArguments, ReadonlySetting
+from replica.api.errors import BadArguments, NotImplementedInModel, ReadonlySetting
 from replica.definition.metadata.settings import SETTINGS, MergeTreeSettings, is_table_setting, nearest
 from replica.definition.metadata.stored_settings import READONLY, clickhouse_defaults
 
@@ -20,6 +20,8 @@ def altered(definition: CreateTable, command: AlterSettings) -> CreateTable:
     Raises UnknownSetting, BadArguments for a value that does not fit and for the reset of a name that is no setting,
     and ReadonlySetting for a change of a setting that is fixed at creation.
     """
+    if definition.log_engine:
+        raise NotImplementedInModel(f"Storage {definition.log_engine} has no settings to alter")
     before = MergeTreeSettings.from_text(definition.settings)
     # ClickHouse writes index_granularity at CREATE, so later settings follow it.
     settings = {**definition.settings, "index_granularity": str(before.index_granularity), **command.modified}

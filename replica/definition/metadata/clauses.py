@@ -100,7 +100,7 @@ def engine_full(definition: Definition) -> str:
     """Return the engine with its arguments and the clauses that follow it; empty for a view."""
     match definition:
         case CreateTable():
-            return _merge_tree(definition)
+            return definition.log_engine or _merge_tree(definition)
         case CreateSpecialTable():
             return "" if definition.engine == "Dictionary" else definition.clauses
         case CreateMemoryTable():

@@ -30,7 +30,9 @@ def mirrored_clauses(table: CreateTable) -> dict[str, str]:
     """
     settings = {name: text for name, text in table.settings.items() if _KEPT.match(name)} | _SETTINGS
     constraints = tuple(replace(each, kind="ASSUME") for each in table.constraints)
-    copy = replace(table, columns=(), constraints=constraints, engine=Engine.MERGE_TREE, ttl="", settings=settings)
+    copy = replace(
+        table, columns=(), constraints=constraints, engine=Engine.MERGE_TREE, ttl="", settings=settings, log_engine=""
+    )
     enabled = [each for each in _PERSISTED if table.settings.get(f"enable{each}_column", "0") not in ("0", "false")]
     return {
         "mirror_elements": elements_text(copy)[1:-1],

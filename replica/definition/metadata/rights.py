@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
 from functools import cache
 
 from replica.api.commands.entities import ROLE, Right
@@ -86,6 +87,35 @@ def reduced(rights: Iterable[Right]) -> tuple[Right, ...]:
         )
         rows += [Right(name, path, *flags) for leaves, *flags in changes for name in _grouped(leaves)]
     return (*rows, *(Right(ROLE, path, option) for path, option in sorted(roles.items())))
+
+
+def allows(grantees: Sequence[Sequence[Right]], asked: Right) -> bool:
+    """Return whether these users and roles together hold a privilege everywhere in its path."""
+    inside = {each.path for rights in grantees for each in rights if _contains(asked.path, each.path)}
+    return all(
+        _applicable(replace(asked, path=path)) <= {leaf for rights in grantees for leaf in _held(rights, path)}
+        for path in {asked.path, *inside}
+    )
+
+
+def _held(rights: Iterable[Right], path: Path) -> frozenset[str]:
+    held: frozenset[str] = frozenset()
+    for right in sorted(rights, key=lambda each: len(each.path)):
+        if right.privilege == ROLE or not _contains(right.path, path):
+            continue
+        if not right.is_revoked:
+            held |= _applicable(right)
+        elif not right.with_option:
+            held -= _applicable(right)
+    return held
+
+
+def _contains(outer: Path, inner: Path) -> bool:
+    """A name that ends with `*` stands for all that begin like it."""
+    return len(outer) <= len(inner) and all(
+        name == step or (step.endswith("*") and name.startswith(step[:-1]))
+        for step, name in zip(outer, inner, strict=False)
+    )
 
 
 def _at(tree: dict[Path, frozenset[str]], path: Path) -> frozenset[str]:

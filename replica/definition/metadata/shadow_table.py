@@ -68,7 +68,7 @@ def run_on_shadow(definition: _T, statement: str, settings: Mapping[str, str]) -
     result, commands = run((create + comment_clause(local.comment), *statements), tuple(settings.items()))
     kept = ["database", "table", "uuid", "if_not_exists", "or_replace", "must_exist"]
     if isinstance(definition, CreateTable):
-        kept += ["engine", "zookeeper_path", "replica_name", "settings"]
+        kept += ["engine", "zookeeper_path", "replica_name", "settings", "log_engine"]
     return cast("_T", replace(result, **{name: getattr(definition, name) for name in kept})), commands
 
 
@@ -109,7 +109,7 @@ def _local(definition: TableDefinition) -> TableDefinition:
         for name, text in definition.settings.items()
         if name in KEY_SETTINGS or not (name in SETTINGS or name in UNCHECKED)
     }
-    return replace(definition, engine=Engine.MERGE_TREE, settings={ALLOW_DIMENSIONS: "1", **settings})
+    return replace(definition, engine=Engine.MERGE_TREE, log_engine="", settings={ALLOW_DIMENSIONS: "1", **settings})
 
 
 def _refuse_lookups(nodes: list[Node]) -> None:

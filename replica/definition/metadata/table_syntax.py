@@ -22,6 +22,7 @@ DEFAULT_ZOOKEEPER_PATH = "/clickhouse/tables/{uuid}/{shard}"
 DEFAULT_REPLICA_NAME = "{replica}"
 
 KEYS = ("partition_by", "primary_key", "order_by", "sample_by")
+_LOG_ENGINES = ("Log", "TinyLog", "StripeLog")
 _FAMILY = re.compile(rf"(Replicated)?({'|'.join(MergingMode)})MergeTree")
 
 
@@ -40,6 +41,22 @@ def table_definition(tree: Node, database: str, table: str) -> TableDefinition:
         _check_bare(storage, elements)
         return CreateMemoryTable(
             database, table, columns_of(tree), name == "Null", constraints, comment=comment_of(tree)
+        )
+    if name in _LOG_ENGINES:
+        _check_bare(storage, elements)
+        if any(each.ttl for each in columns_of(tree)):
+            raise BadArguments(f"Engine {name} has no TTL: remove it, or use MergeTree")
+        return CreateTable(
+            database,
+            table,
+            columns_of(tree),
+            zookeeper_path="",
+            replica_name="",
+            order_by="tuple()",
+            engine=Engine.MERGE_TREE,
+            constraints=constraints,
+            comment=comment_of(tree),
+            log_engine=name,
         )
     family = _FAMILY.fullmatch(name)
     if family is None:

@@ -54,6 +54,7 @@ def write_configuration(folder: Path, limits: Limits, time_zone: str = "UTC") ->
         "fsync_metadata": 0,
         "output_format_parallel_formatting": 0,  # its threads take a third of a small query's time
         "implicit_select": 0,
+        "mutations_sync": 0,
         "allow_introspection_functions": 0,
         "constraints": {name: {"readonly": ""} for name in FILE_SETTINGS},
     }

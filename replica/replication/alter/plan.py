@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from typing import TypeVar
 
 from replica.api.commands import AlterTable, CreateTable, TableDefinition
-from replica.api.errors import BadArguments
+from replica.api.errors import BadArguments, NotImplementedInModel
 from replica.definition.metadata.alter_actions import (
     changes_definition,
     changes_settings,
@@ -45,6 +45,8 @@ class AlterPlan:
 def plan_alter(old: CreateTable, structure: TableStructure, command: AlterTable) -> AlterPlan:
     """Raises ClickHouse's error for an invalid statement."""
     actions, schema = actions_of(command), structure.schema
+    if old.log_engine and (refused := [each["command_type"] for each in actions if not is_local(each)]):
+        raise NotImplementedInModel(f"Alter of type '{refused[0]}' is not supported by storage {old.log_engine}")
     new = replace(canonical(old, structure), settings=old.settings)
     for action in filter(changes_settings, actions):
         new = altered(new, settings_change(action, old.database, old.table))

@@ -219,7 +219,12 @@ class PlainMerges:
             files = [await state.store.files(part.name) for part in sources]
             ttl_time = state.ttl_time(asked.merge_type, int(state.now()))
             task = MergeTask(
-                tuple(part.name for part in sources), asked.deduplicate, asked.deduplicate_by, asked.cleanup, ttl_time
+                tuple(part.name for part in sources),
+                asked.deduplicate,
+                asked.deduplicate_by,
+                asked.cleanup,
+                ttl_time,
+                state.is_wide(sources),
             )
             job = partial(merged_image, state.structure, state.environment.codec, task, files)
             workers = state.environment.merge_workers or state.environment.workers

@@ -18,9 +18,9 @@ from replica.replication.mutations.commands import MutationCommand, parse_comman
 from replica.replication.mutations.rows import RowMutator
 from replica.replication.state.mutations import Failure, Mutation
 from replica.replication.state.stored_table import ServerShare, StoredTable
-from replica.storage.parts.current_rows import read_with_mask
-from replica.storage.parts.expiry import changes_expiry, part_with_ttl
-from replica.storage.parts.part_files import COLUMNS_FILE, COUNT_FILE, UUID_FILE, PartImage, build_part, part_schema
+from replica.storage.parts.current_rows import absent_columns, read_with_mask, stored_without
+from replica.storage.parts.expiry import changes_expiry, ended_rules, part_with_ttl
+from replica.storage.parts.part_files import COLUMNS_FILE, COUNT_FILE, UUID_FILE, PartImage, build_part
 from replica.storage.parts.row_mask import schema_of
 from replica.storage.parts.ttl_file import TTL_FILE, stored_ttl
 from replica.storage.runtime.environment import OtherTables
@@ -83,17 +83,17 @@ async def _rewrite(
     environment = table.environment
     commands, others = await read_commands(table.server, [each.entry.commands for each in mutations])
     files = await table.store.files(source)
-    structure = table.structure
+    structure, part = table.structure, table.store.get(source)
+    is_wide = part is not None and table.is_wide([part])
     mutator = RowMutator(structure.schema, source, environment.query_engine, others)
 
     is_affected = False
 
     def job() -> PartImage:
         nonlocal is_affected
-        schema, written = structure.schema, part_schema(files)
+        schema = structure.schema
         rows = read_with_mask(files, schema, environment.codec)
-        held = set(map(written.column_id, written.names))
-        absent = {name for name in rows.column_names if schema.column_id(name) not in held}
+        absent = absent_columns(files, schema)
         recalculates = False
         for command in commands:
             partitions = command.partition_ids(structure.partition_key)
@@ -110,10 +110,9 @@ async def _rewrite(
                 )
         if recalculates:
             ttl_time = None if structure.settings.materialize_ttl_recalculate_only else time
-            return part_with_ttl(rows, structure, environment.codec, ttl_time)
-        schema = schema_of(rows, structure.schema)
-        kept = tuple(each for each in schema.stored.columns if each.name not in absent)
-        schema = replace(schema, columns=kept or schema.stored.columns)
+            ended = ended_rules(structure, [files], ttl_time, is_wide=is_wide)
+            return part_with_ttl(rows, structure, environment.codec, ttl_time, ended)
+        schema = stored_without(schema_of(rows, structure.schema), absent)
         return build_part(
             rows.select(schema.names), schema, environment.codec, stored_ttl(files) if rows.num_rows else ()
         )

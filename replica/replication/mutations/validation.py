@@ -93,6 +93,10 @@ def check_commands(definition: TableDefinition, statement: Mutate, commands: Seq
             raise BadArguments(f"{command.text} is not a mutation command")
         if ROW_EXISTS in dict(command.assignments):
             _check_lightweight_delete(definition)
+        if isinstance(definition, CreateTable) and definition.log_engine:
+            raise NotImplementedInModel(
+                f"Table engine {definition.log_engine} doesn't support mutations: use MergeTree"
+            )
         if missing := (command.identifiers & _MISSING_VIRTUAL_COLUMNS) - {each.name for each in definition.columns}:
             raise NotImplementedInModel(
                 f"Virtual column {min(missing)} is not supported: use _part, _partition_id or _part_offset"
@@ -126,7 +130,7 @@ def _check_backlog(table: StoredTable, settings: Mapping[str, str]) -> None:
 
 
 def _check_lightweight_delete(definition: TableDefinition) -> None:
-    if not isinstance(definition, CreateTable):
+    if not isinstance(definition, CreateTable) or definition.log_engine:
         raise BadArguments(f"DELETE FROM is not supported for table {definition.table}: use ALTER TABLE … DELETE")
     if definition.projections and definition.settings.get("lightweight_mutation_projection_mode", "throw") == "throw":
         raise SupportIsDisabled(

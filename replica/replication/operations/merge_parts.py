@@ -121,7 +121,12 @@ async def _merge(state: TableState, session: ServerSession, queued: QueuedEntry,
             files = [await state.store.files(part.name) for part in sources]
             ttl_time = state.ttl_time(entry.merge_type, entry.create_time)
             task = MergeTask(
-                entry.source_parts, entry.deduplicate, entry.deduplicate_by_columns, entry.cleanup, ttl_time
+                entry.source_parts,
+                entry.deduplicate,
+                entry.deduplicate_by_columns,
+                entry.cleanup,
+                ttl_time,
+                state.is_wide(sources),
             )
             job = partial(merged_image, state.structure, state.environment.codec, task, files)
             workers = state.environment.merge_workers or state.environment.workers

@@ -152,7 +152,7 @@ async def _check_columns(table: StoredTable, name: PartName, image: PartImage) -
         keys = (*structure.primary_key.expressions, *structure.partition_key.key.expressions)
         return all(column in part_schema(image.files) for key in keys for column in key.columns)
 
-    is_subset = bool(schema.version) and set(part_schema(image.files).layout) < set(schema.layout)
+    is_subset = set(part_schema(image.files).layout) < set(schema.layout)
     if image.metadata_version < schema.version or is_subset:
         fits = await environment.workers.run("verify part to attach", converts)
     else:

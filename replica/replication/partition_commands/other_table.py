@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from replica.api.errors import BadArguments, UnknownTable
+from replica.api.errors import BadArguments, NotImplementedInModel, UnknownTable
 from replica.definition.expression.spelling import plain_spelling
 from replica.protocol.quoting import did_you_mean
 from replica.replication.state.adoption import check_same_columns
@@ -22,6 +22,8 @@ def other_table(state: StoredTable, database: str, name: str) -> StoredTable:
         raise UnknownTable(
             f"Table {database}.{name} does not exist or is not a MergeTree table.{did_you_mean(name, known)}"
         )
+    if other.definition.log_engine:
+        raise NotImplementedInModel(f"Table engine {other.definition.log_engine} doesn't support partitioning")
     return other
 
 

@@ -38,6 +38,8 @@ async def carry_out_plain(state: PlainState, command: PartitionCommand) -> None:
     Raises NotImplementedInModel for what the model has for replicated tables only, otherwise the ClickHouseError that
     says what is wrong with the command, and OSError: what has gone by then is gone, the rest counts on.
     """
+    if state.definition.log_engine and not _is_truncate(command):
+        raise NotImplementedInModel(f"Table engine {state.definition.log_engine} doesn't support partitioning")
     match command:
         case DropPartition():
             await _drop_partition(state, command)
@@ -58,6 +60,10 @@ async def carry_out_plain(state: PlainState, command: PartitionCommand) -> None:
             await to_the_end(replace_local_partition(state, command))
         case MovePartition():
             await to_the_end(move_local_partition(state, command))
+
+
+def _is_truncate(command: PartitionCommand) -> bool:
+    return isinstance(command, DropPartition) and not (command.partition or command.partition_id or command.detach)
 
 
 async def _drop_partition(state: PlainState, command: DropPartition) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from replica.api.errors import IncompatibleColumns
 from replica.replication.state.stored_table import StoredTable
-from replica.storage.parts.current_rows import read_with_mask
+from replica.storage.parts.current_rows import absent_columns, read_with_mask
 from replica.storage.parts.expiry import part_with_ttl
 from replica.storage.parts.file_names import CLONE_PREFIX
 from replica.storage.parts.part_files import PartImage
@@ -32,7 +32,8 @@ async def adopted_copy(table: StoredTable, source: StoredTable, part: StoredPart
 
     def rewritten() -> PartImage:
         rows = read_with_mask(files, theirs, codec)
-        return part_with_ttl(rows.select(schema_of(rows, ours).stored.names), structure, codec).with_uuid(part.uuid)
+        rows = rows.select(schema_of(rows, ours).stored.names)
+        return part_with_ttl(rows, structure, codec, absent=absent_columns(files, theirs)).with_uuid(part.uuid)
 
     with source.reading(part.name):
         files = await source.store.files(part.name)

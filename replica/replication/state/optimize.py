@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from replica.api.commands import MergingMode, OptimizeTable
-from replica.api.errors import CannotAssignOptimize, SupportIsDisabled
+from replica.api.errors import CannotAssignOptimize, NotImplementedInModel, SupportIsDisabled
 from replica.definition.metadata.partition_id import check_partition_id
 from replica.protocol.log_entry import MergeType
 from replica.protocol.part_name import PartName
@@ -29,6 +29,15 @@ class Optimize:
 
 async def asked_by(command: OptimizeTable, table: StoredTable) -> Optimize:
     """What the command asks of a table. Raises what is wrong with it."""
+    definition = table.definition
+    if definition.log_engine:
+        raise NotImplementedInModel(f"Method optimize is not supported by storage {definition.log_engine}")
+    mode = definition.settings.get("deduplicate_merge_projection_mode", "throw")
+    if command.deduplicate and definition.projections and mode in ("throw", "ignore"):
+        raise SupportIsDisabled(
+            f"OPTIMIZE DEDUPLICATE is not allowed for table {table.full_name}, which has projections: set "
+            "deduplicate_merge_projection_mode to 'drop' or 'rebuild'"
+        )
     if command.deduplicate_by:
         table.structure.check_deduplicate_by(command.deduplicate_by)
     if command.cleanup:

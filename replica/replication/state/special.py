@@ -8,7 +8,6 @@ from dataclasses import dataclass
 import pyarrow as pa
 
 from replica.api.commands import CreateSpecialTable, InsertOptions, Mutate, PartOutcome
-from replica.api.commands.inserts import accepted
 from replica.api.errors import NotImplementedInModel, OnlyDeclared
 from replica.definition.metadata.table_structure import compile_schema
 from replica.replication.state.memory import MemoryTable
@@ -50,10 +49,7 @@ class SpecialTable(MemoryTable):
     async def append(
         self, rows: pa.Table, schema: TableSchema, options: InsertOptions | None = None
     ) -> tuple[PartOutcome, ...]:
-        """Discard what a materialized view sends to a queue."""
-        if not self.definition.is_queue:
-            raise self.unsupported("INSERT")
-        return accepted(rows.num_rows)
+        raise self.unsupported("INSERT")
 
     async def clear(self) -> None:
         raise self.unsupported("TRUNCATE")
@@ -66,7 +62,7 @@ class SpecialTable(MemoryTable):
         if self.definition.is_queue:
             return OnlyDeclared(
                 f"{statement} is not supported for {self.full_name}: a {engine} table is only declared, and never "
-                "connects to its broker. Use the target table of its materialized view"
+                "connects to its broker. Use the target of a view that reads it, and drop any view that writes to it"
             )
         if self.definition.is_declared:
             return OnlyDeclared(

@@ -153,8 +153,8 @@ class Writes:
         last = self._views.written(name, options)[-1]
         self._views.check_write(last)
         table = self._views.distributed.get(last) or self._views.storage(last)
-        # Refuse before any table is written, also if a view leads here. A queue discards what views send.
-        if isinstance(table, SpecialTable) and table.definition.is_declared and not table.definition.is_queue:
+        # Refuse before any table is written, also if a view leads here.
+        if isinstance(table, SpecialTable) and table.definition.is_declared:
             raise table.unsupported("INSERT")
         return table
 

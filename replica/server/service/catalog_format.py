@@ -48,7 +48,10 @@ _KINDS: dict[str, tuple[type[Entry], tuple[str, ...]]] = {
     ),
     "CreateDeclaredDatabase": (CreateDeclaredDatabase, (*_DATABASE, "clauses")),
     "CreateDatabase": (CreateDatabase, _DATABASE),
-    "CreateTable": (CreateTable, (*_COMMON, *_STORAGE, *_CLAUSES, "columns", "metadata_version", "column_ids")),
+    "CreateTable": (
+        CreateTable,
+        (*_COMMON, *_STORAGE, *_CLAUSES, "columns", "log_engine", "metadata_version", "column_ids"),
+    ),
     "CreateSpecialTable": (
         CreateSpecialTable,
         (*_COMMON, "columns", "constraints", "engine", "clauses", "arguments", "joined"),

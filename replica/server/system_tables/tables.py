@@ -6,7 +6,15 @@ from collections.abc import Sequence
 from functools import cache
 from operator import itemgetter
 
-from replica.api.commands import ColumnDefinition, CreatePlainView, CreateView, Definition, Dependent, Engine
+from replica.api.commands import (
+    ColumnDefinition,
+    CreatePlainView,
+    CreateTable,
+    CreateView,
+    Definition,
+    Dependent,
+    Engine,
+)
 from replica.definition.metadata.clauses import engine_full, engine_name
 from replica.definition.metadata.create_statement import canonical, create_table_query
 from replica.definition.metadata.create_view import create_dependent_query
@@ -105,7 +113,7 @@ def _common(definition: Definition, query: str) -> Row:
         "database": definition.database,
         "name": definition.table,
         "uuid": definition.uuid,
-        "engine": engine_name(definition),
+        "engine": (isinstance(definition, CreateTable) and definition.log_engine) or engine_name(definition),
         "metadata_path": _metadata_path(definition),
         "create_table_query": query,
         "engine_full": engine_full(definition),

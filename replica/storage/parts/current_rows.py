@@ -5,7 +5,8 @@ Rows that a lightweight DELETE has masked are left out, unless `_row_exists` is 
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
+from dataclasses import replace
 
 import pyarrow as pa
 
@@ -52,6 +53,20 @@ def batches_as_current(
         read = [name for name in read if name in names or (name == ROW_EXISTS and name not in schema)] or read[:1]
     for rows in read_batches(part, codec, read, max_rows):
         yield _as_current(rows, written, schema, names, settings)
+
+
+def absent_columns(part: PartFiles, schema: TableSchema) -> set[str]:
+    """Return the table's stored columns that the part lacks. They follow their defaults, also later ones."""
+    written = part_schema(part)
+    held = set(map(written.column_id, written.names))
+    return {name for name in schema.stored.names if schema.column_id(name) not in held}
+
+
+def stored_without(schema: TableSchema, absent: Collection[str]) -> TableSchema:
+    """Return the schema of a part that lacks these columns, unless it would have none."""
+    stored = schema.stored
+    kept = tuple(each for each in stored.columns if each.name not in absent)
+    return replace(stored, columns=kept) if absent and kept else stored
 
 
 def is_masked(part: PartFiles, schema: TableSchema) -> bool:

@@ -5,6 +5,8 @@ The time is always an argument: the SQL engine's own TTL would use the wall cloc
 
 from __future__ import annotations
 
+from collections.abc import Collection, Sequence
+
 import numpy as np
 import pyarrow as pa
 
@@ -16,26 +18,58 @@ from replica.definition.sql_engine.engine import connect
 from replica.definition.sql_engine.rows import column_list, create_table, insert_rows, select_rows
 from replica.protocol.quoting import backquote
 from replica.schema import Column, TableSchema, parse_type
+from replica.storage.parts.current_rows import stored_without
 from replica.storage.parts.part_files import PartImage, build_part
 from replica.storage.parts.row_mask import existing, schema_of
-from replica.storage.parts.ttl_file import TtlRange
-from replica.storage.runtime.environment import PartCodec
+from replica.storage.parts.ttl_file import TtlRange, stored_ttl
+from replica.storage.runtime.environment import PartCodec, PartFiles
 
 _POSITION, _RUN = "__position", "__run"
 
 
-def part_with_ttl(rows: pa.Table, structure: TableStructure, codec: PartCodec, time: int | None = None) -> PartImage:
-    """Build a part with its `ttl.txt` from sorted rows. With `time`, first remove what has expired by then."""
+def part_with_ttl(
+    rows: pa.Table,
+    structure: TableStructure,
+    codec: PartCodec,
+    time: int | None = None,
+    ended: Collection[TtlRule] = (),
+    absent: Collection[str] = (),
+) -> PartImage:
+    """Build a part with its `ttl.txt` from sorted rows, without the columns `absent`.
+
+    With `time`, first remove what has expired by then. The rules `ended` apply to every row; see `ended_rules`.
+    """
     for rule in structure.ttl_rules:
         if time is not None:
-            rows = _apply(rule, rows, structure, time)
+            rows = _apply(rule, rows, structure, time, is_ended=rule in ended)
     ranges = []
     for rule in structure.ttl_rules:
         times = rule.times(rows)
         pending = times[times != 0 if time is None else times > time]
         if pending.size:
             ranges.append(TtlRange(rule.kind, rule.name, int(pending.min()), int(pending.max())))
-    return build_part(rows, schema_of(rows, structure.schema), codec, tuple(ranges))
+    schema = stored_without(schema_of(rows, structure.schema), absent)
+    return build_part(rows.select(schema.names), schema, codec, tuple(ranges))
+
+
+def ended_rules(
+    structure: TableStructure, sources: Sequence[PartFiles], time: int | None, *, is_wide: bool
+) -> list[TtlRule]:
+    """Return the rules whose latest recorded time has passed in every source (`isMaxTTLExpired`).
+
+    ClickHouse then drops all rows, or the column of a Wide part, without reading the times. That includes a time
+    of 0, which otherwise means never, and one that MODIFY TTL or an UPDATE has just moved into the future.
+    """
+    if time is None:
+        return []
+
+    def has_ended(rule: TtlRule, source: PartFiles) -> bool:
+        own = (each for each in stored_ttl(source) if each.kind is rule.kind)
+        return any(each.max <= time for each in own if rule.kind is TtlKind.ROWS or each.name == rule.name)
+
+    kinds = (TtlKind.ROWS, TtlKind.COLUMN) if is_wide else (TtlKind.ROWS,)
+    rules = (rule for rule in structure.ttl_rules if rule.kind in kinds)
+    return [rule for rule in rules if all(has_ended(rule, source) for source in sources)]
 
 
 def changes_expiry(structure: TableStructure, before: pa.Table, after: pa.Table) -> bool:
@@ -47,9 +81,11 @@ def changes_expiry(structure: TableStructure, before: pa.Table, after: pa.Table)
     )
 
 
-def _apply(rule: TtlRule, rows: pa.Table, structure: TableStructure, time: int) -> pa.Table:
+def _apply(
+    rule: TtlRule, rows: pa.Table, structure: TableStructure, time: int, *, is_ended: bool = False
+) -> pa.Table:
     times = rule.times(rows)
-    expired = (times != 0) & (times <= time)
+    expired = is_ended | ((times != 0) & (times <= time))
     if not expired.any():
         return rows
     if rule.kind is TtlKind.COLUMN:

@@ -1,7 +1,12 @@
 """SQL functions, and the users, roles, grants and workloads that are only stored."""
 
+from contextlib import nullcontext
+from unittest.mock import Mock
+
 import pytest
 
+from clickhouse_sim.sql.check_grant import CheckGrant, check_grant
+from clickhouse_sim.sql.ddl.entities import rights_of
 from clickhouse_sim.sql.statements import parse_statements
 from replica.api.commands import from_json, to_json
 from replica.api.errors import ClickHouseError, NotImplementedInModel
@@ -141,3 +146,30 @@ async def test_what_would_change_results_is_refused_by_name(cluster, sql, name):
     await cluster.start("r1")
     with pytest.raises(NotImplementedInModel, match=name):
         await cluster.sql(sql)
+
+
+@pytest.mark.parametrize(
+    ("user", "rights", "is_granted"),
+    [
+        ("default", "ALL ON *.*", True),
+        ("undeclared", "DROP TABLE ON d.t", True),
+        ("loader", "SELECT ON d.t, INSERT(k) ON d.t", True),
+        ("loader", "SELECT(k) ON d.secret", False),
+        ("loader", "SELECT ON d.*", False),
+        ("loader", "INSERT ON d.t", False),
+        ("loader", "ALTER UPDATE ON d.tmp_1", True),
+        ("loader", "TRUNCATE ON d.t", False),
+    ],
+)
+async def test_check_grant_confirms_only_what_was_granted(cluster, user, rights, is_granted):
+    await cluster.start("r1")
+    await cluster.sql(
+        "CREATE USER loader; CREATE ROLE reader, team, unused; GRANT reader TO team; GRANT team, unused TO loader;"
+        "GRANT SELECT ON d.* TO reader; REVOKE SELECT ON d.secret FROM reader; GRANT TRUNCATE ON *.* TO unused;"
+        "GRANT INSERT(k) ON d.t, ALTER ON d.tmp* TO loader; SET DEFAULT ROLE team TO loader"
+    )
+    statement = CheckGrant(user, rights_of(f"GRANT {rights} TO nobody", "default"))
+    declared = {name: await cluster.server("r1").scan("system", name) for name in ("declarations", "role_grants")}
+    with nullcontext() if is_granted else pytest.raises(NotImplementedInModel, match="CHECK GRANT"):
+        assert check_grant(statement, Mock(scan=lambda _, name: declared[name])).rows == ((1,),)
+    assert await cluster.sql(f"CHECK GRANT {rights}") == [(1,)]

@@ -241,6 +241,14 @@ async def test_totals_of_a_view_are_not_taken_for_rows(sql):
     assert await sql("SELECT * FROM v FORMAT TSVWithNames") == "k\tn\n1\t1\n2\t1\n\n0\t2\n"
 
 
+async def test_totals_are_never_left_out_of_rows(cluster):
+    await cluster.start("r1")
+    grouped = "SELECT number % 2 AS k FROM numbers(4) GROUP BY k WITH TOTALS"
+    with pytest.raises(ClickHouseError, match="WITH TOTALS is not supported"):
+        await cluster.sql(grouped)
+    assert await cluster.sql(f"SELECT 1 IN ({grouped})") == [(1,)]
+
+
 async def test_an_expression_outside_a_query_cannot_read_stale_rows(sql):
     await sql("SELECT * FROM t")
     await sql("INSERT INTO t VALUES (3, 'c')")

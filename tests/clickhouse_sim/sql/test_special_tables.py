@@ -122,6 +122,10 @@ async def test_a_kafka_table_is_declared_without_its_password(cluster):
         await cluster.sql("INSERT INTO radio VALUES ('x')")
     with pytest.raises(ClickHouseError, match="a Kafka table is only declared"):
         await cluster.sql("SELECT * FROM radio")
+    await cluster.sql("CREATE MATERIALIZED VIEW outgoing TO radio AS SELECT label FROM berth")
+    with pytest.raises(ClickHouseError, match="a Kafka table is only declared"):
+        await cluster.sql("INSERT INTO berth VALUES (2, 'b')")
+    assert await scan(cluster, "berth") == [(1, "a")]
 
 
 async def test_a_dictionary_is_a_snapshot_until_its_lifetime_ends_or_it_is_reloaded(cluster):

@@ -1,7 +1,7 @@
 """What a schema declares but a verification never runs, and the uses of it that must be refused.
 
-Servers refuse most uses by themselves. Two things work outside a verification, and are refused only here: a
-refreshable view, whose rows would depend on the clock, and a view that writes to a queue, whose rows are discarded.
+Servers refuse most uses by themselves. A refreshable view works outside a verification, and is refused only here,
+because its rows would depend on the clock.
 """
 
 from __future__ import annotations
@@ -23,13 +23,7 @@ def check_read(views: Views, name: Name) -> None:
 
 
 def check_write(views: Views, name: Name) -> None:
-    """Raise OnlyDeclared if the rows would leave ClickHouse, or a refresh would replace them."""
-    table = views.find(name)
-    if isinstance(table, CreateSpecialTable) and table.is_queue:
-        raise OnlyDeclared(
-            f"INSERT is not supported for {'.'.join(name)}: a {table.engine} table is only declared, so verify "
-            "cannot compare the rows that are sent to it"
-        )
+    """Raise OnlyDeclared if a refresh would replace the rows."""
     for view in refreshable(views):
         if not view.refresh.append and name in _filled_by(view, views):
             raise _never_refreshed(name, view)

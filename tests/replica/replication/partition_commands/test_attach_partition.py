@@ -173,7 +173,8 @@ async def test_names_in_the_table_and_what_can_be_removed(cluster: Cluster) -> N
 async def test_a_crash_during_attach_strands_the_remaining_parts(cluster: Cluster) -> None:
     r1 = await filled(cluster, "r1")
     await r1.server.execute(DETACH)
-    cluster.world.network.lose_next_reply("r1", PART_COMMIT, lambda: cluster.world.crash("r1"))
+    world = cluster.world
+    world.network.lose_next_reply("r1", PART_COMMIT, lambda: world.crash("r1", lose_unsynced=False))
     attaching = asyncio.create_task(r1.server.execute(ATTACH), context=context_of(cluster.world.life("r1").gate))
     await asyncio.wait([attaching], timeout=2)
     await cluster.start("r1")

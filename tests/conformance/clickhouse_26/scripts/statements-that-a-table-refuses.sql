@@ -1,0 +1,23 @@
+-- A Log table has no mutations, merges or partitions. A table with a projection has no OPTIMIZE DEDUPLICATE.
+CREATE TABLE DB.l (k UInt8, v UInt8) ENGINE = Log;
+INSERT INTO DB.l SETTINGS async_insert = 0 VALUES (1, 1);
+CREATE TABLE DB.copy AS DB.l;
+SELECT engine, engine_full FROM system.tables WHERE database = 'DB' ORDER BY name;
+ALTER TABLE DB.l DELETE WHERE 1;
+ALTER TABLE DB.l UPDATE v = 2 WHERE 1;
+DELETE FROM DB.l WHERE 1;
+OPTIMIZE TABLE DB.l;
+ALTER TABLE DB.l ADD COLUMN c UInt8;
+ALTER TABLE DB.l CLEAR COLUMN v;
+ALTER TABLE DB.l MODIFY SETTING old_parts_lifetime = 1;
+ALTER TABLE DB.l DROP PARTITION tuple();
+ALTER TABLE DB.l COMMENT COLUMN v 'a comment';
+SELECT * FROM DB.l;
+CREATE TABLE DB.t (k UInt8, v UInt8, PROJECTION p (SELECT count())) ENGINE = MergeTree ORDER BY tuple();
+ALTER TABLE DB.t ATTACH PARTITION tuple() FROM DB.l;
+TRUNCATE TABLE DB.l;
+SELECT count() FROM DB.l;
+OPTIMIZE TABLE DB.t DEDUPLICATE;
+ALTER TABLE DB.t MODIFY SETTING deduplicate_merge_projection_mode = 'rebuild';
+OPTIMIZE TABLE DB.t DEDUPLICATE;
+SELECT getSetting('mutations_sync'), value FROM system.settings WHERE name = 'mutations_sync';
