@@ -34,6 +34,7 @@ DUPLICATE = NAMES.add("an insert was deduplicated")
 WENT_TOGETHER = NAMES.add("asynchronous inserts were batched")
 REQUEST_LOST = NAMES.add("a commit request was lost")
 REPLY_LOST = NAMES.add("a commit was applied and its reply lost")
+UNCERTAIN = NAMES.add("an insert left an uncertain part")
 CANCELLED = NAMES.add("an insert lost its block number lock")
 GAP = NAMES.add("a block number was released unused")
 ZOMBIE = NAMES.add("an old session's late multi was rejected")
@@ -60,6 +61,7 @@ _COMMIT = (ask.Create, ask.Delete)
 # Of a quorum: longer than any insert of the workload waits for it.
 _LATE_MS = 5000
 _FEW = "too few others are left"
+_SHOWN = "The part is visible"
 
 
 class Sometimes:
@@ -143,6 +145,7 @@ class Sometimes:
                 first = self._stored.setdefault(part.part_name, part.block_id)
                 self._counts[WENT_TOGETHER] += part.block_id != first
             self._counts[QUORUM_HOPELESS] += part.status is InsertStatus.UNKNOWN and _FEW in part.error
+            self._counts[UNCERTAIN] += part.status is InsertStatus.UNKNOWN and _SHOWN in part.error
 
     # --- faults --------------------------------------------------------------------------------------------------
 

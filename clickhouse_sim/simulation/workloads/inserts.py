@@ -173,8 +173,9 @@ class _Inserting:
             return await self.client.insert_together(replica, "t", tokens, block_of(*numbers))
         (token,) = tokens
         options = replace(quorum, insert_deduplication_token=token.by_user)
-        if way is Way.BY_DATA and numbers[0] % 2:
-            options = replace(options, view_settings=(("max_execution_time", "2"),))
+        if way is Way.BY_DATA:  # these give up early, and so leave uncertain parts
+            limit = (("max_execution_time", "2"),)
+            options = replace(options, view_settings=limit, insert_keeper_max_retries=None if numbers[0] % 2 else 0)
         if way is Way.BY_TOKEN and numbers[0] % 2:
             options = replace(options, view_settings=(("materialized_views_ignore_errors", "1"),))
         return await self.client.insert(replica, "t", options, block_of(*numbers), token.source_number)

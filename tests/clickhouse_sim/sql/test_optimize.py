@@ -116,7 +116,7 @@ async def test_final_fails_if_one_of_several_partitions_cannot_merge(cluster: Cl
     with pytest.raises(CannotAssignOptimize, match="2_0_0_0 and 2_2_2_0"):
         await cluster.sql(optimize(1))
     await cluster.sql(optimize(0))
-    assert await cluster.sql(counts) == [(1,), (2,)]
+    assert await cluster.sql(counts) == [(2,), (2,)], "the other partition is skipped"
     await session.delete(lock)
     await cluster.sql(optimize(1))
     assert await cluster.sql(counts) == [(1,), (1,)]

@@ -13,6 +13,7 @@ from unittest.mock import patch
 
 import pytest
 
+from benchmarks.processes import NotMeasured
 from tests.conformance.clickhouse_26.faults import proxy
 from tests.conformance.clickhouse_26.faults.clusters import SIDES, holds_within, started
 from tests.support.clickhouse_26 import require_reference
@@ -111,3 +112,23 @@ def test_the_id_of_a_lost_part_drops_the_repeated_insert(replicas, folder):
     assert holds_within(60, lambda: r1(lost) == "1")
     r1(INSERT.format(1))
     assert r1(READ) == ""
+
+
+def test_only_clickhouse_fails_the_quorum_of_a_merged_part(replicas, folder):
+    """A difference that docs/reference/differences.md lists: the retry then duplicates the row."""
+    r1, r2, r3 = replicas
+    for replica in (r2, r3):
+        replica("SYSTEM STOP FETCHES t")
+    with pytest.raises(NotMeasured, match="error 319"):
+        r1("INSERT INTO t SETTINGS async_insert = 0, insert_quorum = 2, insert_quorum_timeout = 200 VALUES (1)")
+    r1("OPTIMIZE TABLE t FINAL")
+    r1("DETACH TABLE t")
+    for replica in (r2, r3):
+        replica("SYSTEM START FETCHES t")
+    root = r2("SELECT zookeeper_path FROM system.replicas WHERE database = currentDatabase()")
+    failed = f"SELECT count() FROM system.zookeeper WHERE path = '{root}/quorum/failed_parts'"
+    has_failed = holds_within(15, lambda: r2(failed) == "1")
+    r2(INSERT.format(1))
+    r1("ATTACH TABLE t")
+    r1("SYSTEM SYNC REPLICA t")
+    assert (has_failed, r1(READ)) == ((True, "1\n1") if folder.name == "ClickHouse" else (False, "1"))

@@ -42,7 +42,7 @@ async def test_sources_of_a_broken_registered_part_are_not_copies(cluster: Clust
     assert await cluster.lost_parts() == int(broken)
     assert sum(name.startswith("covered-by-broken") for name in cluster.detached("r2")) == (2 if broken else 0)
     await cluster.insert("r2", 1, 2)
-    assert await cluster.keys("r2") == keys_of(1, 2)
+    assert set(await cluster.keys("r2")) == set(keys_of(1, 2)) - gone, "the ids of a lost part stay"
 
 
 @pytest.mark.parametrize("file", ["checksums.txt", "columns.txt", "count.txt", "data.arrow"])

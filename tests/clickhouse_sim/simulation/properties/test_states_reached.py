@@ -196,6 +196,7 @@ REACHES: dict[str, History] = {
     states.QUORUM_LATE: [STORED_FOR_QUORUM, changed(gone(PARALLEL), at_ms=5001)],
     states.QUORUM_FAILED: [STORED_FOR_QUORUM, QUORUM_FAILED],
     states.QUORUM_HOPELESS: [not_known("only r1 of 2 replicas have the part, and too few others are left")],
+    states.UNCERTAIN: [not_known("Query was cancelled. The part is visible on this replica")],
     states.QUORUM_PENDING: [STORED_FOR_QUORUM, *conflict(ErrorCode.NODE_EXISTS, MAKES_ID)],
     states.QUORUM_KEPT: conflict(ErrorCode.BAD_VERSION, GIVES_UP, ask.Check("/t/replicas/r1/is_active", 1)),
     states.BACK_AFTER_FAILURE: [STORED_FOR_QUORUM, QUORUM_FAILED, changed(made(ID, "p_3_3_0"))],
@@ -205,6 +206,7 @@ REACHES: dict[str, History] = {
 AT_THE_END = {states.FORGOTTEN, states.QUORUM_UNREACHABLE}
 
 NEAR: dict[str, Sequence[History]] = {
+    states.UNCERTAIN: [[not_known("Timeout while waiting for quorum")]],
     states.ALLOCATION_CONFLICT: [
         [asked(ask.CheckNotExists(ID, -1)), applied()],
         conflict(ErrorCode.NODE_EXISTS, ask.CheckNotExists("/t/replicas/r1/host", -1)),
