@@ -15,7 +15,7 @@ from clickhouse_sim.simulation.harness.cluster import SimulatedCluster
 from clickhouse_sim.simulation.harness.recording import Recording
 from clickhouse_sim.simulation.model.errors import DidNotConverge
 from clickhouse_sim.simulation.world.tape import Tape
-from coordinator.api import Session
+from coordinator.api import MultiFailed, Session, Set
 from replica.api.errors import TableIsReadOnly, UnknownTable
 from replica.protocol.part_name import PartName
 from replica.replication.state.replicated import TableState
@@ -88,8 +88,11 @@ async def force_starts(cluster: SimulatedCluster, session: Session) -> None:
 async def let_start_by_force(session: Session, state: TableState) -> None:
     """Set `force_restore_data`, as an operator would, if a replica refuses to start because of its parts.
 
-    A replica that ClickHouse would start gets no help, so the run does not converge.
+    A replica that ClickHouse would start gets no help, so the run does not converge. One that crashed in the middle
+    of an ALTER gets its znodes set back, so that it executes the entry again.
     """
+    if "different from local table structure" in state.readonly_reason:
+        await _undo_half_alter(session, state)
     if "doesn't look like the set of parts" not in state.readonly_reason:
         return
     registered = set(await session.children(state.znodes.parts))
@@ -98,6 +101,20 @@ async def let_start_by_force(session: Session, state: TableState) -> None:
     flag = state.znodes.force_restore_data
     if _suspicious_rows(rows, registered) > ratio * sum(rows.values()) and await session.exists(flag) is None:
         await session.create(flag)
+
+
+async def _undo_half_alter(session: Session, state: TableState) -> None:
+    znodes, structure, own = state.znodes, state.structure, state.definition.metadata_version
+    version, stat = await session.get(znodes.metadata_version)
+    if int(version) > own:
+        with suppress(MultiFailed):
+            await session.multi(
+                [
+                    Set(znodes.columns, structure.columns_text.encode()),
+                    Set(znodes.metadata, structure.metadata_text.encode()),
+                    Set(znodes.metadata_version, b"%d" % own, stat.version),
+                ]
+            )
 
 
 def _suspicious_rows(rows: Mapping[PartName, int], registered: set[str]) -> int:

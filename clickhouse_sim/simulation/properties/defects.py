@@ -28,6 +28,7 @@ LATE_LAST_PART = DEFECTS.add("a sequential read was limited by a part that commi
 VANISHED_ID = DEFECTS.add("an insert was dropped for an id that was removed meanwhile")  # test_races.py
 ORPHANED_STATUS = DEFECTS.add("a dropped part blocked sequential quorums")  # drop-a-pending-sequential-quorum.sql
 LATE_COPY = DEFECTS.add("a late commit registered copies that their replica had removed")  # test_partition_defects.py
+HALF_ALTERED = DEFECTS.add("a crash during an ALTER left a replica read-only")  # faults/test_defects.py
 HALF_MOVED = DEFECTS.add("a failed MOVE PARTITION emptied the source on one replica")  # test_partition_defects.py
 
 

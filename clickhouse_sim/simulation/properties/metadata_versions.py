@@ -8,6 +8,7 @@ from collections.abc import Callable, Collection
 
 from clickhouse_sim.simulation.model.places import TableTransaction, entry_of
 from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
+from clickhouse_sim.simulation.properties.defects import HALF_ALTERED
 from coordinator.core.tree import DataSet, NodeCreated
 
 STALE_ASSIGNS_NOTHING = INVARIANTS.add("a replica with a stale metadata_version assigns no ALTER")
@@ -46,9 +47,12 @@ class MetadataVersions:
                         self._assigned(entry.source_replica, markers[-1])
 
     def _written(self, replica: str, version: int, *, is_alone: bool) -> None:
-        if (own := self._version_on(replica)) is not None and version > own:
+        """An ALTER writes the columns too, and does so before it changes the local definition."""
+        if is_alone and (own := self._version_on(replica)) is not None and version > max(own, self.highest[replica]):
             raise PropertyBroken(VERSION_IS_HELD, f"{replica} has version {own}, but its znode was set to {version}")
-        if version < self.highest[replica]:
+        if version < self.highest[replica] and not is_alone:  # the operator's workaround
+            self._sometimes[HALF_ALTERED] = self._sometimes.get(HALF_ALTERED, 0) + 1
+        elif version < self.highest[replica]:
             self.stale[replica] = version
             return
         self.highest[replica] = version

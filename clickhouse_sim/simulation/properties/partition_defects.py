@@ -17,8 +17,8 @@ class PartitionDefects:
 
     `late_copies` has the replica and name of each part that the latest transaction registered with a REPLACE_RANGE
     entry of an earlier session. That replica may have removed its files. So may one that has made only the first
-    commit of MOVE PARTITION. `lost` has the parts of these two kinds that were then replaced by an empty part, because
-    nothing else had their rows.
+    commit of MOVE PARTITION. `lost` has the parts of these two kinds that were then replaced by an empty part,
+    because nothing else had their rows.
     """
 
     def __init__(self, met: Counter[str]) -> None:

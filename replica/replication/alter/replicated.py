@@ -32,7 +32,6 @@ from replica.replication.state.replicated import TableState
 
 _PEER_SECONDS = 3.0
 _STRUCTURE_SECONDS = 30.0
-_POLL_SECONDS = 0.01
 
 
 @dataclass(frozen=True, slots=True)
@@ -121,7 +120,7 @@ async def wait_for_alter(state: TableState, assigned: Assigned, command: AlterTa
         if assigned.mutation:
             await wait_for_mutation(state, assigned.mutation, command.alter_sync)
         if command.wait_for_peers and command.alter_sync:
-            await _wait_for_peers(state, assigned.version)
+            await _wait_for_peers(state, assigned.entry)
     except CoordinationError as problem:
         raise KeeperException(
             f"The ALTER is in the log and will be executed, but waiting for it failed: {problem}"
@@ -154,13 +153,8 @@ async def _wait_for_earlier_alters(state: TableState, version: int) -> None:
                     raise Unfinished(f"The ALTER is in the log, behind an earlier one. {problem.message}") from None
 
 
-async def _wait_for_peers(state: TableState, version: int) -> None:
-    with suppress(TimeoutError, CoordinationError):
+async def _wait_for_peers(state: TableState, entry: Logged) -> None:
+    """Give the active replicas a moment to execute the entry."""
+    with suppress(TimeoutError, CoordinationError, KeeperException):
         async with asyncio.timeout(_PEER_SECONDS):
-            session, table = await state.server.sessions.live(), state.znodes.table
-            for replica in map(table.replica, await session.children(table.replicas)):
-                await state.reach_wait(replica)
-                while await session.exists(replica.is_active):
-                    if int((await session.get(replica.metadata_version))[0]) >= version:
-                        break
-                    await asyncio.sleep(_POLL_SECONDS)
+            await wait_until_done(state, [entry], alter_sync=3)

@@ -1,7 +1,7 @@
 """ALTER_METADATA: take over a new version of the table's columns and metadata.
 
-ClickHouse: StorageReplicatedMergeTree.cpp, `executeMetadataAlter` and `cloneMetadataIfNeeded`. The catalog is written
-before the replica's znodes, so `metadata_version` never claims more than the replica has. Both steps can be repeated.
+ClickHouse: StorageReplicatedMergeTree.cpp, `executeMetadataAlter` and `cloneMetadataIfNeeded`. The replica's znodes
+are written before its catalog. Both steps can be repeated, but after a crash between them the table does not start.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from __future__ import annotations
 from functools import partial
 
 from coordinator.api import Check, NoNode, Set
-from replica.api.errors import CannotParseText, ReplicaStatusChanged
+from replica.api.errors import CannotParseText, IncompatibleColumns, MetadataMismatch, ReplicaStatusChanged
 from replica.definition.metadata.shared_metadata import SharedMetadata
 from replica.protocol.log_entry import EntryType, LogEntry
 from replica.protocol.znodes import ReplicaZnodes, sequence_number
@@ -17,6 +17,7 @@ from replica.replication.keeper.column_ids import read_column_ids
 from replica.replication.keeper.entry_znode import read_entry
 from replica.replication.keeper.session import ServerSession
 from replica.replication.state.replicated import TableState
+from replica.storage.runtime.cancellation import to_the_end
 
 
 async def alter_metadata(state: TableState, session: ServerSession, entry: LogEntry) -> None:
@@ -93,15 +94,50 @@ async def load_metadata_version(state: TableState, session: ServerSession) -> No
     state.wrong_metadata_version = None if version == own else version
 
 
+async def check_not_half_altered(state: TableState, session: ServerSession) -> None:
+    """At startup, raise IncompatibleColumns or MetadataMismatch if only the replica's znodes have an ALTER.
+
+    ClickHouse: ReplicatedMergeTreeAttachThread.cpp, `runImpl`. A table of a Replicated database repeats the entry
+    instead, because it cannot be created again on one replica.
+    """
+    if state.server.is_replicated_database(state.database):
+        return
+    znodes = state.znodes
+    version, metadata, columns = await session.get_many([znodes.metadata_version, znodes.metadata, znodes.columns])
+    if not (version and metadata and columns and version[0].isdigit()):
+        return
+    if int(version[0]) > state.definition.metadata_version:
+        try:
+            state.structure.check_same(metadata[0].decode(), columns[0].decode(), znodes.root)
+        except (IncompatibleColumns, MetadataMismatch) as problem:
+            raise type(problem)(
+                f"Table structure in ZooKeeper is different from local table structure, as after a crash during an "
+                f"ALTER. {problem.message}. Copy any rows that only this replica has, then drop the table here with "
+                "SYNC and create it again with the new definition"
+            ) from None
+
+
 async def _advance(state: TableState, session: ServerSession, shared: SharedMetadata) -> None:
     if shared.version < state.definition.metadata_version:
         return
+    if shared.version == state.definition.metadata_version:
+        await _write_znodes(state, session, shared)
+        return
+    ids = await read_column_ids(session, state.znodes.table, shared.version)
+    async with state.server.ddl_lock:
+        compiled = partial(shared.applied_to, state.definition, ids)
+        definition, structure = await state.environment.workers.run("compile table", compiled)
+        state.server.table_settings(definition)  # a conflict with the configuration must leave the znodes alone
+
+        async def change() -> None:
+            await _write_znodes(state, session, shared)
+            await state.redefine(definition, structure)
+
+        await to_the_end(change())
+
+
+async def _write_znodes(state: TableState, session: ServerSession, shared: SharedMetadata) -> None:
     znodes = state.znodes
-    if shared.version > state.definition.metadata_version:
-        ids = await read_column_ids(session, znodes.table, shared.version)
-        async with state.server.ddl_lock:
-            compiled = partial(shared.applied_to, state.definition, ids)
-            await state.redefine(*await state.environment.workers.run("compile table", compiled))
     await session.multi_checked(
         [
             Set(znodes.columns, shared.columns.encode()),

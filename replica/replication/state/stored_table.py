@@ -63,6 +63,7 @@ class ServerShare:
     preserves_rows: bool = False  # see ServerConfig
     failed: dict[tuple[str, str], FailedTable] = field(default_factory=dict)  # none of them is in `tables`
     configured: Configured = field(default_factory=Configured)
+    is_replicated_database: Callable[[str], bool] = lambda name: False
 
     def table_settings(self, definition: CreateTable) -> MergeTreeSettings:
         """Return a table's own settings over the configuration's. Raises as `MergeTreeSettings.from_text`."""

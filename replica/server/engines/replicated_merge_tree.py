@@ -39,6 +39,7 @@ from replica.replication.log.sync import sync_replica
 from replica.replication.membership.registration import add_later_znodes, create_or_join
 from replica.replication.membership.restoration import check_registered
 from replica.replication.membership.unregistration import drop_other_replica
+from replica.replication.operations.alter_metadata import check_not_half_altered
 from replica.replication.partition_commands.carry_out import carry_out
 from replica.replication.partition_commands.logged import Logged, wait_until_done
 from replica.replication.quorum.settled_parts import settled_parts
@@ -137,6 +138,7 @@ class ReplicatedTable(TableWithParts[TableState]):
             try:
                 await check_registered(state, session)
                 await add_later_znodes(session, state.znodes, self.definition.uuid)
+                await check_not_half_altered(state, session)
                 await check_up_parts(state, session, forced=forced)
                 return
             except (ClickHouseError, CoordinationError, OSError) as problem:

@@ -152,6 +152,7 @@ class Server:
             preserves_rows=self._config.preserves_rows,
             failed=self.views.failed,
             configured=self._config.topology().configured,
+            is_replicated_database=lambda name: name in self._registry.replicated_databases,
         )
         components.alters = Alters(share, self._registry)
         interserver_address = await environment.transfer.serve(self)

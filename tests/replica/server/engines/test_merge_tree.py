@@ -508,6 +508,6 @@ async def test_both_kinds_of_tables_live_side_by_side(t: Plain) -> None:
 
 def test_definitions_of_an_older_catalog_are_replicated() -> None:
     old = to_json(definition()).replace(', "engine": "ReplicatedMergeTree"', "")
-    assert "engine" not in old
+    assert '"engine"' not in old
     assert from_json(old).engine is Engine.REPLICATED_MERGE_TREE
     assert from_json(to_json(plain())) == plain()
