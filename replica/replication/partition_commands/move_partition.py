@@ -8,8 +8,6 @@ ClickHouse: StorageReplicatedMergeTree.cpp, `movePartitionToTable`.
 
 from __future__ import annotations
 
-from contextlib import AsyncExitStack
-
 from coordinator.api import BadVersion, CoordinationError, Create, Delete, MultiFailed, Set
 from replica.api.commands import MovePartition
 from replica.api.errors import BadArguments, CannotAssignAlter, KeeperException, NotImplementedInModel
@@ -52,19 +50,20 @@ async def move_partition(state: TableState, command: MovePartition) -> None:
     session = state.writable_session()
     check_copy_fits(destination, session, state, active_parts(state, partition_id))
     _, alter_stat = await session.get(state.znodes.table.alter_partition_version)
-    async with AsyncExitStack() as ending:
-        delimiter = await state.block_numbers.allocate_delimiter(session, partition_id)
-        ending.push_async_callback(delimiter.release)
-        drop_range = PartName.drop_range(partition_id, delimiter.number)
-        await ending.enter_async_context(drop_replace_intent(state, drop_range))
-        await _announce(state, session, alter_stat.version)
-        await clear_range(state, session, drop_range)
-        arrived = await _bring_in(state, destination, session, drop_range)
-        await state.reach(Point.BETWEEN_COMMITS)
-        await wait_until_done(destination, [arrived], command.alter_sync, command.inactive_timeout)
-        dropped = await _drop(state, session, drop_range, delimiter)
-        await pull_before_the_intent_ends(state)
-    await wait_until_done(state, [dropped], command.alter_sync, command.inactive_timeout)
+    delimiter = await state.block_numbers.allocate_delimiter(session, partition_id)
+    drop_range = PartName.drop_range(partition_id, delimiter.number)
+    try:
+        async with drop_replace_intent(state, drop_range):
+            await _announce(state, session, alter_stat.version)
+            await clear_range(state, session, drop_range)
+            arrived = await _bring_in(state, destination, session, drop_range)
+            await state.reach(Point.BETWEEN_COMMITS)
+            await wait_until_done(destination, [arrived], command.alter_sync, command.inactive_timeout)
+            dropped = await _drop(state, session, drop_range, delimiter)
+            await pull_before_the_intent_ends(state)
+        await wait_until_done(state, [dropped], command.alter_sync, command.inactive_timeout)
+    finally:
+        await delimiter.release()  # last, so that its failure does not fail the statement
 
 
 async def _announce(state: TableState, session: ServerSession, version: int) -> None:
