@@ -322,6 +322,15 @@ def _crash_at_commit(scene: Scene, name: str) -> End:
     return _strike_at_commit(scene, name, crash, lambda: scene.start_if_down(name))
 
 
+def _crash_in_alter(scene: Scene, name: str) -> End:
+    """The replica's znodes have the next ALTER, and its catalog does not."""
+
+    def crash() -> None:
+        _bring_down(scene, name, lose_unsynced=False)
+
+    return _strike_at_commit(scene, name, crash, lambda: scene.start_if_down(name), "SetData,SetData,SetData")
+
+
 def _cut_off_at_commit(scene: Scene, name: str) -> End:
     network = scene.world.network
     return _strike_at_commit(
@@ -329,11 +338,11 @@ def _cut_off_at_commit(scene: Scene, name: str) -> End:
     )
 
 
-def _strike_at_commit(scene: Scene, name: str, strike: Callable[[], None], end: End) -> End:
+def _strike_at_commit(scene: Scene, name: str, strike: Callable[[], None], end: End, multi: str = PART_COMMIT) -> End:
     """A fault that fires after the next commit is applied and before the replica gets the response."""
     lasting = [True]
     network = scene.world.network
-    network.lose_next_reply(name, PART_COMMIT, lambda: strike() if lasting else None)
+    network.lose_next_reply(name, multi, lambda: strike() if lasting else None)
 
     def heal() -> None:
         lasting.clear()
@@ -529,5 +538,6 @@ QUORUM_KINDS = (
 SESSION_KINDS = (
     FaultKind("isolation and lost pull", _leave_pull_unanswered, 60),
     FaultKind("operation timeout", _time_out_write, 60),
+    FaultKind("crash in an ALTER", _crash_in_alter, None),
 )
 """What ends sessions at a bad moment: only plans that name it have it."""

@@ -272,7 +272,7 @@ MUTATING_PLAIN = MutationPlan(
 # ALTERs end early in plans with long outages: a later one would repair a replica that has missed some.
 ALTERING = tuple(
     replace(each, mutations=4, alters=5 if each.longest_down_seconds > 60 else 12)
-    for each in (*MUTATING[:5], MUTATING_PLAIN)
+    for each in (*MUTATING[:5], MUTATING_PLAIN, MutationPlan(always=("crash in an ALTER",)))
 )
 
 
