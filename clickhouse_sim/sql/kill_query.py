@@ -37,8 +37,8 @@ class KillQueries:
                     for row in found:
                         replica.execute(KillQuery(str(row[0])))
                 rows += [(self._status(replica, str(row[0]), cancellation), *row) for row in found]
-        if not (rows or self.test or on_cluster) and context.is_on("kill_throw_if_noop", default=True):
-            raise error_class(785, "NOTHING_TO_KILL")("No query to kill. To allow that, set kill_throw_if_noop = 0")
+        if not (rows or self.test or on_cluster):
+            check_noop("query", context)
         return Answer(_COLUMNS, tuple(rows))
 
     def _status(self, replica: Replica, query_id: str, cancellation: Cancellation) -> str:
@@ -48,6 +48,12 @@ class KillQueries:
             cancellation.check()
             time.sleep(_POLL_SECONDS)
         return "finished"
+
+
+def check_noop(noun: str, context: Context) -> None:
+    """Call if KILL has found nothing. Raises NOTHING_TO_KILL unless the settings allow that."""
+    if context.is_on("kill_throw_if_noop", default=True):
+        raise error_class(785, "NOTHING_TO_KILL")(f"No {noun} to kill. To allow that, set kill_throw_if_noop = 0")
 
 
 def _cancelled(replica: Replica) -> list[str]:
