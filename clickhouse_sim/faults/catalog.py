@@ -180,6 +180,8 @@ class Fault:
     def needs_verify(self) -> bool:
         if self.lasts or self.waits_for_exit or self.ends_program or self.changes_result or self.hits_source:
             return True
+        if self.is_late and self.is_at_commit:
+            return True
         return self.is_long or self.effect in (Effect.LAG, Effect.DELAY_DDL, Effect.LOSE_POWER, Effect.MERGE_SOURCE)
 
     @property
@@ -523,6 +525,14 @@ FAULTS = {
             "KEEPER_EXCEPTION, and the statement takes effect just before the next write",
             Kind.CHANGE,
             errors.KeeperException,
+            is_late=True,
+        ),
+        Fault(
+            "keeper-error-late-between-commits",
+            Point.BETWEEN_COMMITS,
+            Effect.FAIL,
+            "KEEPER_EXCEPTION between two commits of a statement, and the second arrives just before the next write",
+            error=errors.KeeperException,
             is_late=True,
         ),
         _late("slow-request", "The request waits until the client leaves", ConnectionDropped, _CHANGES, Effect.DELAY),

@@ -122,7 +122,7 @@ class Firing(ABC):
 
     async def started(self, statement: Statement) -> None:
         """A request is held only now, so that the program can find it in system.processes and kill it."""
-        if (armed := self._armed.get(statement)) and armed.fault.is_held:
+        if (armed := self._armed.get(statement)) and armed.fault.is_held and not armed.fault.is_at_commit:
             await self._hit(armed, statement, None, "")
 
     def inserting(self, statement: Statement, attempt: Attempt) -> None:

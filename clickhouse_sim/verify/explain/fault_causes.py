@@ -69,7 +69,8 @@ def _after_late_request(seen: Observation, clean: Observation, late: Statement) 
         return start_over(seen)
     if any(isinstance(command, MovePartition) for command in late.commands):
         return copy_once(seen, late)
-    kill = f"Give the statement a query_id. After an error, first end it with KILL QUERY{on_cluster(seen)} … SYNC."
+    kill = f"Give the statement a query_id. After an error, first end it with KILL QUERY{on_cluster(seen)} … SYNC"
+    kill += "." if on_cluster(seen) else " and kill_throw_if_noop = 0."
     if isinstance(late.last_command, Mutate):
         return f"{kill} A recorded mutation outlives its query, so make it safe to repeat, and retry it unchecked."
     if late.uses_keeper and late.kind is Kind.CHANGE:

@@ -165,8 +165,8 @@ class Record:
             return fault.effect, self._idle_reads.get(cell.statement, cell.statement)
         if fault.ends_program and cell.statement in self._idle_reads:
             return fault, self._idle_reads[cell.statement]
-        if fault.leaves_uncertain_part and cell.position:
-            return self._key_of_uncertain_part(cell)
+        if fault.effect is Effect.LOSE_SESSION and cell.position:
+            return self._key_of_lost_session(cell)
         if fault.effect not in (Effect.FAIL, Effect.DELAY) or fault.is_in_result:
             return None
         situation, signal = self._situation(cell), self.signal(cell)
@@ -181,18 +181,23 @@ class Record:
     def _gives_up(self, cell: Injection) -> bool:
         return cell.fault.needs_retry and bool(cell.position) and not self._restarts and self.exits(cell)
 
-    def _key_of_uncertain_part(self, cell: Injection) -> Hashable | None:
-        """A part that nothing reads is as if it had never been written, so the insert just ends before it."""
-        if (reaction := self.reaction(cell, self.signal(cell))) is None:
+    def _key_of_lost_session(self, cell: Injection) -> Hashable | None:
+        """Unless something reads its uncertain part, the insert just ends before or after that part."""
+        reaction, attempt = self.reaction(cell, self.signal(cell)), self._clean.attempts[cell.position - 1]
+        is_applied = not cell.fault.leaves_uncertain_part
+        if reaction is None or (is_applied and (attempt.has_quorum or not cell.skip)):
             return None
         if any(step.order is None and step != EXIT for step in reaction):
             return None  # the recovery may read the part, and then depend on it
-        if self._reads_tables:
+        stored = cell.skip + is_applied
+        if self._reads_tables and not is_applied:
             skip, point = cell.skip, Point.BEFORE_COMMIT
-        elif cell.skip:
-            skip, point = cell.skip - 1, Point.BETWEEN_PARTITIONS
-        else:
+        elif stored == 0:
             skip, point = 0, _BEFORE
+        elif stored == attempt.times_at(Point.AFTER_COMMIT):
+            skip, point = 0, _AFTER
+        else:
+            skip, point = stored - 1, Point.BETWEEN_PARTITIONS
         return cell.place, skip, Situation(point), reaction, self._gives_up(cell)
 
     def _key_of_long_wait(self, cell: Injection) -> Hashable | None:

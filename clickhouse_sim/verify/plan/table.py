@@ -59,6 +59,7 @@ _ALSO_ALONE = (
 _AT_EVERY_BOUNDARY = (
     "kill-before-quorum",
     "session-lost-before-commit",
+    "session-lost-after-commit",
     "timeout-exceeded-in-commit",
     "kill-between-partitions",
     "kill-between-table-and-view",
