@@ -277,13 +277,13 @@ quorum:
     recovered: null
     retry_error: 319
     final: {r1: {t: [new, old]}, r2: {t: [new, old]}}
-  - cells: [commit/drop-reply/same]
+  - cells: [commit/drop-reply/same, commit/outage-after/same]
     error: 319
     at_once: {r1: {t: [new, old]}}
     recovered: {r1: {t: [new, old]}, r2: {t: [new, old]}}
     retry_error: 0
     final: {r1: {t: [new, old]}, r2: {t: [new, old]}}
-  - cells: [commit/drop-reply/other]
+  - cells: [commit/drop-reply/other, commit/outage-after/other]
     error: 319
     at_once: {r1: {t: [new, old]}}
     recovered: null
@@ -301,18 +301,6 @@ quorum:
     recovered: null
     retry_error: 0
     final: {r1: {t: [old]}, r2: {t: [old]}}
-  - cells: [commit/outage-after/same]
-    error: 242
-    at_once: {r1: {t: [old]}}
-    recovered: {r1: {t: [old]}, r2: {t: [old]}}
-    retry_error: 0
-    final: {r1: {t: [new, old]}, r2: {t: [new, old]}}
-  - cells: [commit/outage-after/other]
-    error: 242
-    at_once: {r1: {t: [old]}}
-    recovered: null
-    retry_error: 0
-    final: {r1: {t: [new, old]}, r2: {t: [new, old]}}
 select:
   statement: INSERT INTO t SELECT * FROM u
   settings: {}
@@ -807,7 +795,7 @@ quorum0:
     recovered: {r1: {t: [old]}, r2: {t: [old]}}
     retry_error: 0
     final: {r1: {t: [new, old]}, r2: {t: [new, old]}}
-  - cells: [lock/late-request/other]
+  - cells: [lock/drop-request/other, lock/drop-reply/other, lock/late-request/other]
     error: 999
     at_once: {r1: {t: [old]}}
     recovered: null
@@ -838,19 +826,25 @@ quorum0:
     retry_error: 0
     final: {r1: {t: [new, new, old]}, r2: {t: [new, old]}}
     later: {r1: {t: [new, old]}, r2: {t: [new, old]}}
-  - cells: [commit/drop-reply/same, commit/outage-after/same]
-    error: 319
-    at_once: {r1: {t: [new, old]}}
-    recovered: {r1: {t: [new, old]}, r2: {t: [new, old]}}
-    retry_error: 0
-    final: {r1: {t: [new, old]}, r2: {t: [new, old]}}
-  - cells: [commit/late-request/other]
+  - cells: [commit/drop-request/other, commit/late-request/other]
     error: 319
     at_once: {r1: {t: [new, old]}}
     recovered: null
     retry_error: 0
     final: {r1: {t: [new, new, old]}, r2: {t: [new, old]}}
     later: {r1: {t: [new, old]}, r2: {t: [new, old]}}
+  - cells: [commit/drop-reply/same, commit/outage-after/same]
+    error: 319
+    at_once: {r1: {t: [new, old]}}
+    recovered: {r1: {t: [new, old]}, r2: {t: [new, old]}}
+    retry_error: 0
+    final: {r1: {t: [new, old]}, r2: {t: [new, old]}}
+  - cells: [commit/drop-reply/other, commit/outage-after/other]
+    error: 319
+    at_once: {r1: {t: [new, old]}}
+    recovered: null
+    retry_error: 0
+    final: {r1: {t: [new, old]}, r2: {t: [new, old]}}
   - cells: [commit/kill-after/same]
     error: closed
     at_once: {}
@@ -870,12 +864,6 @@ quorum0:
     retry_error: 319
     final: {r1: {t: [new, new, old]}, r2: {t: [new, old]}}
     later: {r1: {t: [new, old]}, r2: {t: [new, old]}}
-  - cells: [commit/outage-after/other]
-    error: 319
-    at_once: {r1: {t: [new, old]}}
-    recovered: null
-    retry_error: 0
-    final: {r1: {t: [new, old]}, r2: {t: [new, old]}}
 select0:
   statement: INSERT INTO t SELECT * FROM u
   settings:
@@ -1156,6 +1144,12 @@ add-column:
     recovered: {r1: {t: [old]}, r2: {t: [old]}}
     retry_error: 0
     final: {r1: {t: [old 0]}, r2: {t: [old 0]}}
+  - cells: [entry/drop-request/other, entry/outage-before/other]
+    error: 999
+    at_once: {r1: {t: [old]}}
+    recovered: null
+    retry_error: 0
+    final: {r1: {t: [old 0]}, r2: {t: [old 0]}}
   - cells: [entry/drop-reply/same, entry/late-request/same, entry/outage-after/same, pull/drop-request/same, pull/drop-reply/same,
       pull/late-request/same, pull/outage-before/same, pull/outage-after/same, apply/drop-request/same, apply/drop-reply/same,
       apply/late-request/same, apply/outage-before/same, apply/outage-after/same]
@@ -1164,10 +1158,23 @@ add-column:
     recovered: {r1: {t: [old 0]}, r2: {t: [old 0]}}
     retry_error: 15
     final: {r1: {t: [old 0]}, r2: {t: [old 0]}}
+  - cells: [entry/drop-reply/other, entry/late-request/other, entry/outage-after/other, apply/drop-request/other,
+      apply/drop-reply/other, apply/late-request/other, apply/outage-before/other, apply/outage-after/other]
+    error: 999
+    at_once: {r1: {t: [old]}}
+    recovered: null
+    retry_error: 15
+    final: {r1: {t: [old 0]}, r2: {t: [old 0]}}
   - cells: [entry/kill-before/same]
     error: closed
     at_once: {}
     recovered: {r1: {t: [old]}, r2: {t: [old]}}
+    retry_error: 0
+    final: {r1: {t: [old 0]}, r2: {t: [old 0]}}
+  - cells: [entry/kill-before/other]
+    error: closed
+    at_once: {}
+    recovered: null
     retry_error: 0
     final: {r1: {t: [old 0]}, r2: {t: [old 0]}}
   - cells: [entry/kill-after/same, pull/kill-before/same, pull/kill-after/same, apply/kill-before/same, done/kill-before/same,
@@ -1177,11 +1184,25 @@ add-column:
     recovered: {r1: {t: [old 0]}, r2: {t: [old 0]}}
     retry_error: 15
     final: {r1: {t: [old 0]}, r2: {t: [old 0]}}
+  - cells: [entry/kill-after/other, apply/kill-before/other]
+    error: closed
+    at_once: {}
+    recovered: null
+    retry_error: 15
+    final: {r1: {t: [old 0]}, r2: {t: [old 0]}}
   - cells: [apply/kill-after/same]
     error: closed
     at_once: {}
     recovered: {r1: {t: [old]}, r2: {t: [old 0]}}
     retry_error: 242
+    final: {r1: {t: [old]}, r2: {t: [old 0]}}
+    later: {r1: {t: [old]}, r2: {t: [old 0]}}
+    stuck: [r1]
+  - cells: [apply/kill-after/other]
+    error: closed
+    at_once: {}
+    recovered: null
+    retry_error: 15
     final: {r1: {t: [old]}, r2: {t: [old 0]}}
     later: {r1: {t: [old]}, r2: {t: [old 0]}}
     stuck: [r1]
@@ -1240,6 +1261,12 @@ drop:
       done/kill-before/same, done/kill-after/same]
     error: closed
     at_once: {}
+    recovered: {r1: {t: []}, r2: {t: []}}
+    retry_error: 0
+    final: {r1: {t: []}, r2: {t: []}}
+  - cells: [pull/drop-request/same]
+    error: 341
+    at_once: {r1: {t: [old]}}
     recovered: {r1: {t: []}, r2: {t: []}}
     retry_error: 0
     final: {r1: {t: []}, r2: {t: []}}
@@ -1501,11 +1528,28 @@ move:
     recovered: {r1: {t: [old], u: [new]}, r2: {t: [old], u: [new]}}
     retry_error: 0
     final: {r1: {t: [new, old], u: []}, r2: {t: [new, old], u: []}}
+  - cells: [u.lock/drop-request/other, u.lock/drop-reply/other, u.lock/late-request/other, u.lock/outage-before/other,
+      u.lock/outage-after/other, lock/drop-request/other, lock/drop-reply/other, lock/late-request/other, lock/outage-before/other,
+      lock/outage-after/other, u.ids/drop-request/other, u.ids/drop-reply/other, u.ids/late-request/other, u.ids/outage-before/other,
+      u.ids/outage-after/other, commit/drop-request/other, commit/outage-before/other]
+    error: 999
+    at_once: {r1: {t: [old], u: [new]}}
+    recovered: null
+    retry_error: 0
+    final: {r1: {t: [new, old], u: []}, r2: {t: [new, old], u: []}}
   - cells: [u.lock/kill-before/same, u.lock/kill-after/same, u.version/kill-before/same, u.version/kill-after/same,
       lock/kill-before/same, lock/kill-after/same, u.ids/kill-before/same, u.ids/kill-after/same, commit/kill-before/same]
     error: closed
     at_once: {}
     recovered: {r1: {t: [old], u: [new]}, r2: {t: [old], u: [new]}}
+    retry_error: 0
+    final: {r1: {t: [new, old], u: []}, r2: {t: [new, old], u: []}}
+  - cells: [u.lock/kill-before/other, u.lock/kill-after/other, lock/kill-before/other, lock/kill-after/other, u.ids/kill-before/other,
+      u.ids/kill-after/other, commit/kill-before/other, u.entry/kill-after/other, u.unregister/kill-before/other,
+      u.unregister/kill-after/other]
+    error: closed
+    at_once: {}
+    recovered: null
     retry_error: 0
     final: {r1: {t: [new, old], u: []}, r2: {t: [new, old], u: []}}
   - cells: [commit/drop-reply/same, commit/late-request/same, commit/outage-after/same]
@@ -1514,11 +1558,23 @@ move:
     recovered: {r1: {t: [new, old], u: [new]}, r2: {t: [new, old], u: [new]}}
     retry_error: 0
     final: {r1: {t: [new, new, old], u: []}, r2: {t: [new, new, old], u: []}}
+  - cells: [commit/drop-reply/other, commit/late-request/other, commit/outage-after/other]
+    error: 999
+    at_once: {r1: {t: [old], u: [new]}}
+    recovered: null
+    retry_error: 0
+    final: {r1: {t: [new, new, old], u: []}, r2: {t: [new, new, old], u: []}}
   - cells: [commit/kill-after/same, pull/kill-before/same, pull/kill-after/same, done/kill-before/same, done/kill-after/same,
       u.entry/kill-before/same]
     error: closed
     at_once: {}
     recovered: {r1: {t: [new, old], u: [new]}, r2: {t: [new, old], u: [new]}}
+    retry_error: 0
+    final: {r1: {t: [new, new, old], u: []}, r2: {t: [new, new, old], u: []}}
+  - cells: [commit/kill-after/other, u.entry/kill-before/other]
+    error: closed
+    at_once: {}
+    recovered: null
     retry_error: 0
     final: {r1: {t: [new, new, old], u: []}, r2: {t: [new, new, old], u: []}}
   - cells: [pull/drop-request/same, pull/drop-reply/same, pull/late-request/same, pull/outage-before/same, pull/outage-after/same,
@@ -1529,6 +1585,12 @@ move:
     recovered: {r1: {t: [new, old], u: []}, r2: {t: [new, old], u: [new]}}
     retry_error: 0
     final: {r1: {t: [new, old], u: []}, r2: {t: [new, old], u: []}}
+  - cells: [u.entry/drop-request/other, u.entry/outage-before/other]
+    error: 999
+    at_once: {r1: {t: [new, old], u: []}}
+    recovered: null
+    retry_error: 0
+    final: {r1: {t: [new, new, old], u: []}, r2: {t: [new, new, old], u: []}}
   - cells: [u.entry/drop-reply/same, u.entry/late-request/same, u.entry/outage-after/same, u.pull/drop-request/same,
       u.pull/drop-reply/same, u.pull/late-request/same, u.pull/outage-before/same, u.pull/outage-after/same, u.unregister/drop-request/same,
       u.unregister/drop-reply/same, u.unregister/late-request/same, u.unregister/outage-before/same, u.unregister/outage-after/same,
@@ -1536,6 +1598,13 @@ move:
     error: 999
     at_once: {r1: {t: [new, old], u: []}}
     recovered: {r1: {t: [new, old], u: []}, r2: {t: [new, old], u: []}}
+    retry_error: 0
+    final: {r1: {t: [new, old], u: []}, r2: {t: [new, old], u: []}}
+  - cells: [u.entry/drop-reply/other, u.entry/late-request/other, u.entry/outage-after/other, u.unregister/drop-request/other,
+      u.unregister/drop-reply/other, u.unregister/late-request/other, u.unregister/outage-before/other, u.unregister/outage-after/other]
+    error: 999
+    at_once: {r1: {t: [new, old], u: []}}
+    recovered: null
     retry_error: 0
     final: {r1: {t: [new, old], u: []}, r2: {t: [new, old], u: []}}
   - cells: [u.entry/kill-after/same, u.pull/kill-before/same, u.pull/kill-after/same, u.unregister/kill-before/same,
@@ -1797,16 +1866,10 @@ quorum-fetch:
     retry_error: 0
     final: {r1: {t: [new]}, r2: {t: [new]}}
   - cells: [part/drop-request/other, part/drop-reply/other, part/late-request/other, part/kill-before/other, part/kill-after/other,
-      part/outage-before/other, part/outage-after/other, quorum/drop-request/other, quorum/late-request/other, quorum/kill-before/other,
-      quorum/kill-after/other, quorum/outage-before/other, quorum/outage-after/other]
+      part/outage-before/other, part/outage-after/other, quorum/drop-request/other, quorum/drop-reply/other, quorum/late-request/other,
+      quorum/kill-before/other, quorum/kill-after/other, quorum/outage-before/other, quorum/outage-after/other]
     error: 0
     at_once: {r2: {t: [new]}}
     recovered: null
     retry_error: 0
-    final: {r1: {t: [new]}, r2: {t: [new]}}
-  - cells: [quorum/drop-reply/other]
-    error: 0
-    at_once: {r2: {t: [new]}}
-    recovered: null
-    retry_error: 285
     final: {r1: {t: [new]}, r2: {t: [new]}}

@@ -115,6 +115,8 @@ class Replica:
         return rows
 
     def is_writable(self, database):
+        if not self.proxy.is_connected:  # it may not have noticed yet
+            return False
         condition = f"database = '{database}' AND (is_readonly OR is_session_expired)"
         return self.ask(f"SELECT count() FROM system.replicas WHERE {condition}").text == "0"
 

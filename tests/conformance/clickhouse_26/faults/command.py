@@ -5,13 +5,14 @@ import json
 import random
 import re
 import threading
-from dataclasses import asdict
+from dataclasses import asdict, replace
 
 import click
 
 from tests.conformance.clickhouse_26.faults import pairs
 from tests.conformance.clickhouse_26.faults.defects import DEFECTS, Script
 from tests.conformance.clickhouse_26.faults.operations import OPERATIONS
+from tests.conformance.clickhouse_26.faults.races import racing_errors
 from tests.conformance.clickhouse_26.faults.recording import PATH, Recording, differing_fields
 from tests.conformance.clickhouse_26.faults.runner import baselines, run_cells, temporary_cluster
 
@@ -27,7 +28,9 @@ def selected(cells, pattern="", sample=None, seed=0, part=(1, 1)):
 
 def difference(recording, side, cell, outcome):
     """Describe how an outcome differs from the nearest recorded one, or return None if it is recorded."""
-    if recording.allows(cell, outcome):
+    # A race is too rare to be recorded in each of its cells. The model is held to the recorded errors.
+    errors = racing_errors(cell, outcome.error) if side == "ClickHouse" else (outcome.error,)
+    if any(recording.allows(cell, replace(outcome, error=error)) for error in errors):
         return None
     if cell not in recording.outcomes:
         return f"{cell} is not recorded. Run: scripts/differential --faults '^{cell}$' --record"

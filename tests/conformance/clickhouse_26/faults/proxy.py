@@ -79,6 +79,10 @@ class Proxy:
         self.address = f"{LOOPBACK}:{self._listener.getsockname()[1]}"
         threading.Thread(target=self._accept, daemon=True).start()
 
+    @property
+    def is_connected(self):
+        return any(not link.is_cut for link in self._links)
+
     def arm(self, trap):
         self.fired.clear()
         self._trap = trap
