@@ -18,14 +18,14 @@ RACES = (
         r"(add-column|drop|drop-two|truncate|replace|move|attach-from|merge)"
         r"/(u\.)?(pull|apply|part|unregister|done)/.*",
         (999, 341),
-        "The statement waits for its log entry when the session ends. It gets 999 if its own request fails first, and "
-        "rarely 341, if it first sees that the table has become read-only.",
+        "The statement waits for its log entry when the session ends. It gets 999 if its own request fails first, "
+        "and rarely 341, if it first sees that the table has become read-only.",
     ),
 )
 
 
 def racing_errors(cell, error):
-    """Return the errors that ClickHouse may have returned in place of this one, including itself."""
+    """Return the errors that ClickHouse may return in place of this one, including itself."""
     for race in RACES:
         if error in race.errors and re.fullmatch(race.cells, str(cell)):
             return race.errors
