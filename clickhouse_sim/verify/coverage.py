@@ -26,6 +26,7 @@ GAPS = (
     "gave-up",
     "late-insert",
     "later-statements",
+    "merged-quorum-part",
     "needs-model",
     "not-fired",
     "not-settled",

@@ -37,7 +37,7 @@ class Case:
             or (parts["resend"] == "missing" and flow not in ("direct", *_STAGED)),
             "result": flow != "missing-ids",
             "wait": not reads,
-            "confirm": not (reads and parts["wait"].startswith("quorum")),
+            "quorum": not (reads and parts["wait"].startswith("quorum")),
             "checks": not (reads or parts["resend"] == "missing") or daemon == "polling",
             "copy": flow != "staging",
             "truncate": flow not in _STAGED,

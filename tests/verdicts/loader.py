@@ -44,7 +44,7 @@ PARTS = {
     "checkpoint": (*["none"] * 5, "after", "after", "before", "lock"),  # when a step is recorded, or only a lock
     "timeout": (*["no"] * 5, "yes"),
     "wait": ("none", "sync", "sync-all", "quorum2", "quorum3"),  # before a read; sync-all is ON CLUSTER
-    "confirm": ("no", "twice"),  # a quorum insert must succeed twice after an error
+    "quorum": ("parallel", "sequential"),
     "checks": ("ignored", "awaited"),  # before a read, those of parts whose commit is unknown
     "copy": ("ordered", "unordered"),
     "truncate": ("after", "around", "cluster"),  # cluster is also before and after
@@ -176,18 +176,7 @@ class Program:
             sql = "INSERT INTO events SELECT * FROM stage"
             if self.parts["copy"] == "ordered":
                 sql += " ORDER BY ALL"
-            self.unit("statement", lambda: self.copy(sql))
-
-    def copy(self, sql):
-        try:
-            for _ in range(self.successes_needed("stage")):
-                self.send(sql, self.insert_settings("stage", "stage"))
-        except Failed as error:
-            self.errors.setdefault("stage", error)
-            raise
-
-    def successes_needed(self, batch):
-        return 2 if self.parts["confirm"] == "twice" and batch in self.errors else 1
+            self.unit("statement", lambda: self.send(sql, self.insert_settings("stage", "stage")))
 
     def insert_new_rows(self, number):
         self.sync("events")
@@ -215,8 +204,7 @@ class Program:
                     elif special == "no-deduplication":
                         settings["deduplicate_insert"] = "disable"
                     values = ", ".join(f"({each}, '{name}')" for each in piece)
-                    for _ in range(self.successes_needed(number)):
-                        self.send(f"INSERT INTO {table} VALUES {values}", settings)
+                    self.send(f"INSERT INTO {table} VALUES {values}", settings)
             except Failed as error:
                 self.errors.setdefault(number, error)
                 if special != "unchecked":
@@ -246,6 +234,8 @@ class Program:
         }[self.parts["mode"]]
         if self.parts["wait"].startswith("quorum"):
             settings["insert_quorum"] = self.parts["wait"][-1]
+        if self.parts["quorum"] == "sequential":
+            settings |= {"insert_quorum_parallel": "0", "async_insert": "0"}
         if self.parts["token"] != "none":
             settings["insert_deduplication_token"] = {
                 "rows": rows,

@@ -54,8 +54,12 @@ class _Table:
             entry.executed_by.clear()
         return len(uncertain)
 
-    def fail_quorums(self) -> None:
-        self.block_ids = {block_id: entry for block_id, entry in self.block_ids.items() if not entry.is_doomed}
+    def fail_quorums(self) -> bool:
+        """Return True if there was one."""
+        failed = [block_id for block_id, entry in self.block_ids.items() if entry.is_doomed]
+        for block_id in failed:
+            del self.block_ids[block_id]
+        return bool(failed)
 
     def replace(self, rows: list[Row], replicas: Iterable[int]) -> None:
         """Dropping a range also removes its block ids (clearBlocksInPartition). A mutation keeps them."""
@@ -188,6 +192,8 @@ class Tables:
 
         The id of a copy also has the number of parts that it read.
         """
+        if settings.get("insert_quorum_parallel") == "0" and table.fail_quorums():
+            raise Refused("Code: 286. DB::Exception: Quorum for previous write has not been satisfied yet.")
         token = settings.get("insert_deduplication_token")
         deduplicates = settings.get("deduplicate_insert") != "disable" and (token or has_stable_order)
         parts: dict[int, list[Row]] = {}

@@ -34,13 +34,13 @@ SAFE, UNSAFE, UNFINISHED = "flow=direct", "flow=direct,token=attempt", "flow=dir
         ("checkpoint=after", "checkpoint=before", "its own death"),
         ("resend=reordered,token=rows", "token=none", "4 extra rows"),
         ("flow=staging,wait=sync-all,table=replacing", "wait=sync", "missing"),
-        ("flow=replace,wait=quorum3,confirm=twice,checks=awaited", "confirm=no", "whose quorum fails"),
+        ("flow=replace,wait=quorum3,quorum=sequential,checks=awaited", "quorum=parallel", "whose quorum fails"),
         (
-            "flow=replace,wait=quorum3,confirm=twice,checks=awaited",
+            "flow=replace,wait=quorum3,quorum=sequential,checks=awaited",
             "restart=yes",
             "its own death and the effect at statement 7",
         ),
-        ("flow=staging,wait=quorum3,confirm=twice,table=replacing", "wait=quorum2", "missing"),
+        ("flow=staging,wait=quorum3,quorum=sequential,table=replacing", "wait=quorum2", "missing"),
         ("flow=staging,wait=sync-all,checks=awaited,table=replacing", "table=plain", "a merge of its source"),
         ("flow=direct", "token=job", "100 times"),
         (
@@ -54,7 +54,7 @@ SAFE, UNSAFE, UNFINISHED = "flow=direct", "flow=direct,token=attempt", "flow=dir
         ("flow=exchange,scope=job,truncate=cluster", "truncate=around", "error 159 and part of the effect"),
         ("flow=replace,checks=awaited,wait=sync-all", "wait=none", "missing"),
         ("flow=replace,checks=awaited,wait=sync-all,resend=reordered,token=rows", "token=none", "extra"),
-        ("flow=missing-ids,wait=quorum3,confirm=twice,token=rows", "result=partial", "half of its result"),
+        ("flow=missing-ids,wait=quorum3,quorum=sequential,token=rows", "result=partial", "half of its result"),
         ("flow=missing-ids,wait=quorum3,token=rows,daemon=polling", "token=attempt", "extra"),
     ],
 )

@@ -94,7 +94,8 @@ class LateRequests:
         ahead = [held for held in self._abandoned().values() if held.is_in_ddl_queue]
         due = ahead if statement.enters_ddl_queue else []
         due += [held for sent, held in self._held.items() if held.is_queued and _flushes(statement, sent)]
-        due += [held for sent, held in self._abandoned().items() if held.is_entry and _follows_entry(statement, sent)]
+        if statement.kind & Kind.WRITE:  # an entry has its block numbers already, so it would not affect this one
+            due += [held for held in self._abandoned().values() if held.is_entry]
         for held in due:
             held.is_released = True
         if due:
@@ -152,19 +153,6 @@ class LateRequests:
 
     def end(self) -> None:
         self._is_over = True
-
-
-def _follows_entry(statement: Statement, late: Statement) -> bool:
-    """Return True if the late entry of a statement must arrive before this one is executed.
-
-    It has its block numbers already, so it would not affect a later write. And its own replica can use the
-    coordinator again only after the old session has ended.
-    """
-    if statement.kind & Kind.WRITE:
-        return True
-    return "SYNC_REPLICA" in statement.facts.actions and (
-        statement.replica == late.replica or statement.facts.is_on_cluster
-    )
 
 
 def _flushes(statement: Statement, insert: Statement) -> bool:

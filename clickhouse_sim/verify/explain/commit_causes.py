@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from clickhouse_sim.verify.explain.remedies import CONFIRMED_QUORUM, FOREGROUND, copy_once, sentences, subject
+from clickhouse_sim.verify.explain.remedies import FOREGROUND, copy_once, sentences, subject
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.statements import Hit, Statement
+from clickhouse_sim.verify.oracle.safer_model import SEQUENTIAL_QUORUM
 from clickhouse_sim.verify.report import Cause
 from replica.api.commands import AttachPartition, MovePartition
 from replica.api.fault_points import Point
@@ -25,7 +26,7 @@ def failed_quorum(seen: Observation) -> Cause | None:
                 "failed-quorum",
                 f"A replica was killed with the only copy of {hit.place}, and its quorum failed. ClickHouse still "
                 f"acknowledged the retry as a duplicate, which is a defect.",
-                sentences(f"{FOREGROUND}." if first.is_queued else "", CONFIRMED_QUORUM),
+                sentences(f"{FOREGROUND}." if first.is_queued else "", SEQUENTIAL_QUORUM),
             )
     return None
 

@@ -5,12 +5,13 @@ from __future__ import annotations
 from dataclasses import replace
 
 from clickhouse_sim.faults.catalog import Effect
-from clickhouse_sim.verify.explain.remedies import CONFIRMED_QUORUM, safe_retry, sentences
+from clickhouse_sim.verify.explain.remedies import safe_retry, sentences
 from clickhouse_sim.verify.explain.shard_causes import lost_from_queue
 from clickhouse_sim.verify.history.attempts import AFTER_A_PART, Attempt
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.statements import Hit
 from clickhouse_sim.verify.oracle.dropped_inserts import first_dropped_insert
+from clickhouse_sim.verify.oracle.safer_model import SEQUENTIAL_QUORUM
 from clickhouse_sim.verify.report import Cause
 from replica.api.commands import RowSource
 from replica.api.errors import QueryWithSameIdIsAlreadyRunning, SessionIsLocked, UnknownStatusOfInsert
@@ -98,7 +99,7 @@ def _single_copy(seen: Observation, hit: Hit, target: Attempt) -> Cause | None:
         steps.append("Add a replica.")
     if not target.paths:
         steps.append(f"Give {seen.tables.shown(target.table)} a replicated engine.")
-    steps += ["Insert with insert_quorum = 2.", CONFIRMED_QUORUM]
+    steps += ["Insert with insert_quorum = 2.", SEQUENTIAL_QUORUM]
     why = f"The rows of {hit.place} were acknowledged while only {target.replica} had them."
     return Cause("single-copy", why, sentences(*steps))
 

@@ -13,9 +13,6 @@ from clickhouse_sim.verify.oracle.deduplication import deduplication_steps, repl
 from replica.api.commands import AttachPartition, MovePartition, OptimizeTable, RowSource
 
 FOREGROUND = "Set distributed_foreground_insert = 1"
-CONFIRMED_QUORUM = (
-    "Set async_insert = 0. After an error or a restart, repeat the insert until it has succeeded twice in a row."
-)
 REPEATABLE_COPY = (
     "Copy with REPLACE PARTITION, or into a ReplacingMergeTree. No token stops a repeated INSERT … SELECT once its "
     "source has merged."

@@ -23,6 +23,7 @@ from clickhouse_sim.verify.report import Difference, StatementSummary, Step
 from clickhouse_sim.verify.reports.excerpt import one_line
 from replica.api.commands import (
     Command,
+    CreateTable,
     Definition,
     DropPart,
     DropPartition,
@@ -241,6 +242,15 @@ class Statement:
 
     def mutates(self, table: str) -> bool:
         return any(isinstance(each, Mutate) and f"{each.database}.{each.table}" == table for each in self.commands)
+
+    def empties(self, table: str) -> bool:
+        """Return True if it has dropped or replaced the table, or dropped partitions of it."""
+        return not self.error and any(
+            f"{command.database}.{command.table}" == table
+            for command in self.commands
+            if isinstance(command, DropPartition | DropTable)
+            or (isinstance(command, CreateTable) and command.or_replace)
+        )
 
     def deletes_from(self, table: str) -> bool:
         return self.mutates(table) and not self.facts.actions.isdisjoint({"Delete", "DELETE"})

@@ -16,7 +16,7 @@ from clickhouse_sim.verify.oracle.comparison import Keys, differences, has_copie
 from clickhouse_sim.verify.oracle.dropped_inserts import reliance_on_flush
 from clickhouse_sim.verify.oracle.proxy_limits import unshown_part
 from clickhouse_sim.verify.oracle.retries import was_stored_by_retry
-from clickhouse_sim.verify.oracle.safer_model import reliance_on_logs
+from clickhouse_sim.verify.oracle.safer_model import reliance_on_logs, reliance_on_unmerged_part
 from clickhouse_sim.verify.oracle.side_tables import SideWrites, is_start_log, side_writes
 from clickhouse_sim.verify.report import Cause, Difference
 from replica.api.commands import Mutate, PartitionCommand, RenameTable
@@ -137,7 +137,12 @@ def _judge_right_rows(seen: Observation, clean: Observation, keys: Keys) -> Judg
         return inconclusive(
             "unchecked-total", why, "Add a column that counts the rows, or make the total repeatable."
         )
-    reliances = [unshown_part(seen), reliance_on_flush(seen), reliance_on_logs(seen.history, "this run")]
+    reliances = [
+        unshown_part(seen),
+        reliance_on_unmerged_part(seen),
+        reliance_on_flush(seen),
+        reliance_on_logs(seen.history, "this run"),
+    ]
     reliances.append(reliance_on_logs(clean.history, "the run without faults"))
     relied = next(filter(None, reliances), None)
     return Judgement(Verdict.INCONCLUSIVE, relied, gap=relied.kind) if relied else PASSED

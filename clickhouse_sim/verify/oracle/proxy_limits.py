@@ -10,7 +10,7 @@ from clickhouse_sim.verify.history.statements import Statement
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.plan.table import ends_deduplicated_copy
 from clickhouse_sim.verify.report import Cause
-from replica.api.commands import AttachPartition, Command, CreateTable, DropPartition, DropTable, MovePartition
+from replica.api.commands import AttachPartition, MovePartition
 from replica.api.errors import QueryWasCancelled, TimeoutExceeded, UnknownStatusOfInsert
 from replica.api.fault_points import Point
 
@@ -75,15 +75,9 @@ def _deciding_read(seen: Observation, failed: Statement, table: str) -> Statemen
     """Return a copy of the table, or a read before the insert has succeeded, unless the table was emptied first."""
     is_retried = False
     for later in seen.history.statements[failed.number :]:
-        if not later.error and any(_empties(command, table) for command in later.commands):
+        if later.empties(table):
             return None
         if table in later.reads and not (later.is_read and is_retried):
             return later
         is_retried |= later.repeats(failed) and not later.error
     return None
-
-
-def _empties(command: Command, table: str) -> bool:
-    if isinstance(command, DropPartition | DropTable) or (isinstance(command, CreateTable) and command.or_replace):
-        return f"{command.database}.{command.table}" == table
-    return False

@@ -1,12 +1,39 @@
-"""Detect a run that passed only because the model writes its system logs at once."""
+"""Detect a run that passed only where this model is safer than ClickHouse (docs/reference/differences.md)."""
 
 from __future__ import annotations
 
 import math
 
 from clickhouse_sim.faults.catalog import Kind
+from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.statements import History, Statement
 from clickhouse_sim.verify.report import Cause
+
+SEQUENTIAL_QUORUM = "Set insert_quorum_parallel = 0 and async_insert = 0, and retry the insert until it succeeds."
+
+
+def reliance_on_unmerged_part(seen: Observation) -> Cause | None:
+    """Return a gap if rows were stored again after their parallel quorum had failed.
+
+    ClickHouse can merge such a part while its quorum is pending, and its rows then return with its replica.
+    """
+    for hit in seen.hits:
+        first = hit.attempt
+        if not (first and hit.injection.fault.stays_down and first.options.insert_quorum_parallel):
+            continue
+        contents = seen.tables.contents.get(seen.tables.shown(hit.table))
+        if contents and contents.unmerged and not contents.roles.totals and not contents.roles.sign:
+            continue  # its engine replaces copies
+        for later in seen.history.statements[hit.statement.number :]:
+            if later.empties(hit.table):
+                break
+            if later.repeats(hit.statement) and any(hit.table in dict(each.stored()) for each in later.attempts):
+                why = (
+                    f"The rows are right, but a defect of ClickHouse can duplicate them: if the killed replica has "
+                    f"merged the part of {hit.place} before its quorum failed, it brings those rows back."
+                )
+                return Cause("merged-quorum-part", why, SEQUENTIAL_QUORUM)
+    return None
 
 
 def reliance_on_logs(history: History, run: str) -> Cause | None:

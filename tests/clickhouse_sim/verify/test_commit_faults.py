@@ -11,6 +11,8 @@ pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("no_clock_tick")]
 PARTITIONED = STAGING.replace("ORDER BY id", "PARTITION BY id ORDER BY id")
 WITH_VIEW = STAGING + "CREATE MATERIALIZED VIEW v TO stage AS SELECT * FROM events"
 FAILED_QUORUM = ("lost", "failed-quorum")
+MERGED_PART = ("inconclusive", "merged-quorum-part")
+SEQUENTIAL = "insert_quorum_parallel=0"
 TWICE = """
 def confirmed(text, **settings):
     try: once(text, **settings)
@@ -40,23 +42,30 @@ def cells(result, fault):
         ("--restart", "once(values('events', [1]), insert_quorum=2)", FAILED_QUORUM),
         # The id of an asynchronous insert outlives its quorum.
         ("", TWICE + "confirmed(values('events', [1]), insert_quorum=2, async_insert=1)", FAILED_QUORUM),
-        ("--routing sticky", "put('events', 1, insert_quorum=2)", PASSED),
-        ("", "put('events', 1, insert_quorum=2, insert_quorum_parallel=0)", PASSED),
-        ("--replicas 2", TWICE + "for n in 1, 2, 3: confirmed(values('events', [n]), insert_quorum=2)", PASSED),
-        ("", TWICE + "for n in 1, 2, 3: confirmed(values('events', [n]), insert_quorum=3)", PASSED),
+        ("--routing sticky", "put('events', 1, insert_quorum=2)", MERGED_PART),
+        ("", TWICE + "confirmed(values('events', [1]), insert_quorum=2)", MERGED_PART),
+        ("--replicas 2", f"for n in 1, 2, 3: put('events', n, insert_quorum=2, {SEQUENTIAL})", PASSED),
+        ("", f"for n in 1, 2, 3: put('events', n, insert_quorum=3, {SEQUENTIAL})", PASSED),
+        ("", "attempts(lambda: (once('TRUNCATE events'), once(values('events', [1]), insert_quorum=2)))", PASSED),
     ],
-    ids=["two", "token", "job", "weaker", "restart", "async", "sticky", "sequential", "twice", "all"],
+    ids=["two", "token", "job", "weaker", "restart", "async", "sticky", "twice", "sequential", "all", "truncate"],
 )
 def test_a_retry_that_waits_for_a_failing_quorum_loses_its_rows(verify, options, program, expected):
     assert finding(verify(f"--faults kill-before-quorum {options}", PIPELINE + program, STAGING)) == expected
 
 
+def test_an_engine_that_replaces_copies_survives_a_parallel_quorum(verify):
+    program = PIPELINE + TWICE + "confirmed(values('events', [1]), insert_quorum=2)"
+    schema = STAGING.replace("MergeTree", "ReplacingMergeTree")
+    assert finding(verify("--faults kill-before-quorum", program, schema)) == PASSED
+
+
 @pytest.mark.parametrize("schema", [PARTITIONED, WITH_VIEW], ids=["partitions", "view"])
 def test_the_quorum_of_each_part_can_fail(verify, schema):
-    insert = "(values('events', [1, 2]), insert_quorum=2)"
-    result = verify("--schedule kill-before-quorum@insert:1+1", f"{PIPELINE}run{insert}", schema)
+    insert = PIPELINE + "put('events', 1, 2, insert_quorum=2, {})"
+    result = verify("--schedule kill-before-quorum@insert:1+1", insert.format(""), schema)
     assert finding(result) == FAILED_QUORUM
-    result = verify("--faults kill-before-quorum", f"{PIPELINE}{TWICE}confirmed{insert}", schema)
+    result = verify("--faults kill-before-quorum", insert.format(SEQUENTIAL), schema)
     assert (finding(result), cells(result, "kill-before-quorum")) == (PASSED, 2)
 
 
@@ -130,8 +139,8 @@ def test_a_late_entry_does_not_overtake_a_later_write(verify):
     assert finding(verify("--faults keeper-error-late", PIPELINE + program, STAGING)) == PASSED
 
 
-@pytest.mark.parametrize(("routing", "expected"), [("failover", ("duplicated", "still-running")), ("sticky", PASSED)])
-def test_a_check_after_error_999_can_miss_the_effect_on_another_replica(verify, routing, expected):
+@pytest.mark.parametrize("routing", ["failover", "sticky"])
+def test_a_check_after_error_999_can_miss_the_effect(verify, routing):
     program = """
 put("events", 1)
 def update():
@@ -140,4 +149,5 @@ def update():
         once("ALTER TABLE events UPDATE name = name || '!' WHERE 1", mutations_sync=2)
 attempts(update)
 """
-    assert finding(verify(f"--faults keeper-error-late --routing {routing}", PIPELINE + program, STAGING)) == expected
+    result = verify(f"--faults keeper-error-late --routing {routing}", PIPELINE + program, STAGING)
+    assert finding(result) == ("duplicated", "still-running")

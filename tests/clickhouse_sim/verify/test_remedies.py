@@ -118,10 +118,7 @@ EVENTS = "CREATE TABLE IF NOT EXISTS events {} ENGINE = ReplicatedMergeTree('/ev
 NUMBERED = "SELECT number + 1 AS id, 'n' || toString(id) AS name FROM numbers(4) ORDER BY ALL"
 CANCEL = "INSERT INTO events SELECT id, name, -1 FROM events GROUP BY id, name HAVING sum(sign) > 0"
 PART_CHECKS = "SELECT sum(parts_to_check) FROM clusterAllReplicas(default, system.replicas)"
-CONFIRMED = f"""
-try: once({ALL}, insert_quorum=2)
-except OSError: attempts(lambda: [once({ALL}, insert_quorum=2) for _ in range(2)])
-"""
+SEQUENTIAL = f"run({ALL}, insert_quorum=2, insert_quorum_parallel=0)"
 CREATES_FILLED = f'attempts(lambda: once("{EVENTS.format("")} AS {NUMBERED}"), limit=3)'
 
 
@@ -581,10 +578,16 @@ CASES = [
         "--faults lost-disk",
         f"run({ALL})",
         "insert_quorum = 2",
-        CONFIRMED,
+        SEQUENTIAL,
         fixed_options="--faults lost-disk,kill-before-quorum",
     ),
-    Case("failed-quorum", "--faults kill-before-quorum", f"run({ALL}, insert_quorum=2)", "twice in a row", CONFIRMED),
+    Case(
+        "failed-quorum",
+        "--faults kill-before-quorum",
+        f"run({ALL}, insert_quorum=2)",
+        "insert_quorum_parallel = 0",
+        SEQUENTIAL,
+    ),
     Case(
         "half-moved",
         "--faults keeper-error-between-commits",

@@ -34,7 +34,7 @@ class Case(NamedTuple):
 
 
 CASES = [
-    Case("quorum", "quorum_confirmed", "commit", "kill-after", [], "kill-before-quorum", "failed-quorum"),
+    Case("quorum", "sequential_quorum", "commit", "kill-after", [], "kill-before-quorum", "failed-quorum"),
     Case("moves", "replaces", "commit", "drop-reply", TWICE, "keeper-error-between-commits", "half-moved"),
     Case("stages", "replaces", "u.commit", "outage-before", TWICE, "timeout-exceeded-in-commit", "uncertain-part"),
     Case("attaches", "replaces", "commit2", "kill-before", [], "kill-before-commit", "stranded-part"),

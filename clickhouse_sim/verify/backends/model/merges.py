@@ -27,7 +27,10 @@ async def merge_parts(replicas: ReplicaSet, lag: Lag, names: Collection[str]) ->
         if any(map(table.blockers.is_stopped, (Action.MERGES, *STOP_REPLICATION))):
             continue
         database, name = table.definition.database, table.definition.table
-        command = OptimizeTable(database, name, final=True, skip_merged_partitions=True)
-        with suppress(TimeoutError, ClickHouseError):  # a table that cannot merge keeps its parts in production too
-            async with asyncio.timeout(BLOCKED_SECONDS):
-                await host.call(host.server.table(database, name).optimize(command))
+        for partition_id in list(table.store.active.partition_ids()):  # OPTIMIZE stops at the first that it skips
+            command = OptimizeTable(
+                database, name, partition_id=partition_id, final=True, skip_merged_partitions=True
+            )
+            with suppress(TimeoutError, ClickHouseError):  # what cannot merge keeps its parts in production too
+                async with asyncio.timeout(BLOCKED_SECONDS):
+                    await host.call(host.server.table(database, name).optimize(command))

@@ -34,12 +34,8 @@ def sql(text, **settings):
     except HTTPError as error:
         raise Failed(error.read().decode()) from None
     except OSError as error:
-        next_replica()
+        URLS.append(URLS.pop(0))
         raise Failed(repr(error)) from None
-
-
-def next_replica():
-    URLS.append(URLS.pop(0))
 
 
 def persist(action):
@@ -60,11 +56,8 @@ def quorum():
     together(INTO_T, insert_quorum=2)
 
 
-def quorum_confirmed():
-    try:
-        sql(INTO_T, insert_quorum=2)
-    except Failed:
-        together(INTO_T, INTO_T, insert_quorum=2)
+def sequential_quorum():
+    together(INTO_T, insert_quorum=2, insert_quorum_parallel=0)
 
 
 def moves():
@@ -117,7 +110,7 @@ def reads_back_after_the_check():
 
 
 def _update(condition):
-    """After an error, it ends the query, and looks on another replica whether the mutation was recorded."""
+    """After an error, it ends the query, and looks whether the mutation was recorded."""
 
     def update():
         sql("SYSTEM SYNC REPLICA t")
@@ -127,7 +120,6 @@ def _update(condition):
             sql(f"ALTER TABLE t UPDATE k = k || 'w' WHERE {condition}", query_id="update")
         except Failed:
             together("KILL QUERY WHERE query_id = 'update' SYNC", kill_throw_if_noop=0)
-            next_replica()
             raise
 
     together("INSERT INTO t VALUES (1, 'ne')")
