@@ -14,6 +14,7 @@ from clickhouse_sim.simulation.properties.mutations.row_model import RowModel
 from clickhouse_sim.simulation.properties.schema_model import check_attach_failure
 from clickhouse_sim.simulation.workloads.partitions import SOURCE_TABLE
 from replica.api.commands import (
+    Action,
     AttachPartition,
     Command,
     DropPart,
@@ -24,6 +25,7 @@ from replica.api.commands import (
     Mutate,
     OptimizeTable,
     ReplacePartition,
+    SwitchAction,
 )
 from replica.api.errors import ClickHouseError
 from replica.protocol.part_name import PartName
@@ -102,6 +104,8 @@ class MutationWorkload:
 
     async def _try(self, command: Command) -> bool:
         replica = self.chance.choose("replica of a statement", self.replicas)
+        if isinstance(command, ForgetPartition):  # it is refused until the next cleanup
+            await self.client.try_execute(replica, SwitchAction(Action.CLEANUP, False, *_TABLE))
         self.before(replica, command)
         try:
             await self.client.execute(replica, command)

@@ -36,6 +36,7 @@ async def clean_up(state: TableState, session: ServerSession) -> None:
     while True:
         await state.blockers.wait_until_going(Action.CLEANUP)
         state.cleanup_wanted.clear()
+        state.cleanups_until_empty = {key: left - 1 for key, left in state.cleanups_until_empty.items() if left > 1}
         settings = state.structure.settings
         if period.settings is not settings:
             period = CleanupPeriod(settings)

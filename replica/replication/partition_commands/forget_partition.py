@@ -47,6 +47,11 @@ async def _forget(state: TableState, session: ServerSession, partition_id: str) 
     for name in await session.children(table.replicas):
         if reason := await _why_not_empty(session, table.replica(name), partition_id, next_entry):
             raise CannotForgetPartition(f"Partition {partition_id} is not empty: {reason}")
+    if partition_id in state.cleanups_until_empty:
+        raise CannotForgetPartition(
+            f"Partition {partition_id} is not empty until the next cleanup after its parts were dropped. Wait up to "
+            f"max_cleanup_delay_period, or run SYSTEM START CLEANUP {state.full_name}, and repeat the statement"
+        )
     # Their names will be reused, and no replica has or awaits an old one.
     failed = [path for path, part in await failed_parts(session, table) if part.partition_id == partition_id]
     no_new_entry = CheckNotExists(table.log_entry(f"log-{next_entry:010d}"))

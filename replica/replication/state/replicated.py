@@ -77,6 +77,9 @@ class TableState(StoredTable):
         self.restored = asyncio.Event()
         self.unsettled_parts = UnsettledParts()
         self.parts_to_check = PartsToCheck()
+        # ClickHouse covers dropped parts with an empty outdated part, which keeps FORGET PARTITION from succeeding.
+        # One cleanup removes the dropped parts, and the next that part. This counts the cleanups left, by partition.
+        self.cleanups_until_empty: dict[str, int] = {}
         self.last_queue_update_exception = ""
         self.last_queue_update = 0.0
         self.queue_update_started = 0.0
@@ -119,6 +122,9 @@ class TableState(StoredTable):
         for name in sorted(filter(drop_range.contains, self.parts_to_check.uncertain)):
             if self.store.active_containing(name) is None:
                 self.parts_to_check.settle(name)
+        is_covered = drop_range.min_block == 0  # a range in the middle of a partition gets no empty part
+        if is_covered and any(part.dropped for part in self.store.parts_inside(drop_range)):
+            self.cleanups_until_empty[drop_range.partition_id] = 2
         await super().delete_dropped(drop_range)
 
     @contextmanager

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable
 
 import pytest
@@ -25,6 +26,12 @@ DROP = DropPartition("default", "t", partition="0", alter_sync=2)
 FORGET = ForgetPartition("default", "t", partition="0")
 
 
+async def clean_up(replica: Replica) -> None:
+    while replica.table().state.cleanups_until_empty:
+        await replica.server.execute(SwitchAction(Action.CLEANUP, False))
+        await asyncio.sleep(0.01)
+
+
 async def emptied(cluster: Cluster, *names: str) -> Replica:
     for name in names:
         await cluster.start(name)
@@ -35,6 +42,7 @@ async def emptied(cluster: Cluster, *names: str) -> Replica:
     await first.server.execute(DROP)
     for replica in cluster.replicas.values():
         await eventually(lambda replica=replica: not replica.table().state.store.parts())
+    await clean_up(first)
     return first
 
 
@@ -75,6 +83,19 @@ async def test_a_replica_that_has_still_to_drop_it_keeps_it_known(cluster: Clust
     await r2.server.execute(SwitchAction(Action.REPLICATION_QUEUES, False))
     await cluster.settled()
     await eventually(lambda: not r2.table().state.store.active_parts())
+    await clean_up(r1)
+    await r1.server.execute(FORGET)
+
+
+async def test_it_is_refused_until_the_second_cleanup_after_a_drop(cluster: Cluster) -> None:
+    r1 = await emptied(cluster, "r1")
+    await r1.insert(rows(4))
+    await r1.server.execute(DROP)  # starts the first one
+    await asyncio.sleep(0.5)
+    with pytest.raises(CannotForgetPartition, match="SYSTEM START CLEANUP"):
+        await r1.server.execute(FORGET)
+    await r1.server.execute(SwitchAction(Action.CLEANUP, False))
+    await eventually(lambda: not r1.table().state.cleanups_until_empty)
     await r1.server.execute(FORGET)
 
 

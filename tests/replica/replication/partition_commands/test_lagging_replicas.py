@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import random
 
 import pytest
@@ -182,6 +183,7 @@ async def test_daily_partitions_are_forgotten_but_the_one_that_is_inserted_into(
     assert await session.children(TABLE.deduplication_hashes) == []
     state = r1.table().state
     lock = await state.block_numbers.allocate(state.writable_session(), "7", ())
+    await asyncio.sleep(400)  # until the next cleanup
     refused = []
     for day in range(days):
         try:

@@ -323,3 +323,5 @@ def unused_partition(site):
     site.until(
         lambda: not site.sql("r1", "SELECT 1 FROM system.parts WHERE partition_id = '7'"), "its parts are gone"
     )
+    site.sql("r1", "SYSTEM START CLEANUP t")  # the model does not list the empty part that the next cleanup removes
+    site.settle()
