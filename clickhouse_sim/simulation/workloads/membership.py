@@ -15,6 +15,7 @@ from clickhouse_sim.simulation.harness.client import LONGEST_WAY_SECONDS, Simula
 from clickhouse_sim.simulation.harness.cluster import SimulatedCluster
 from coordinator.core.tree import Node
 from replica.api.commands import CreateTable, DropReplica, DropTable, RestartReplica
+from replica.api.errors import ClickHouseError, ReplicaAlreadyExists
 from replica.server.service.server import DEFAULT_DATABASE
 from replica.storage.runtime.environment import Chance
 
@@ -38,7 +39,17 @@ class Membership:
             with self.destruction.leaving(name):
                 await self.chance.choose("way to leave", (self._drop_table, self._lose_machine))(name)
             await self._pause(pause_seconds)
-            await self.client.execute_until_done(name, replace(self.definition_of(name), if_not_exists=True))
+            await self._create_table(name)
+
+    async def _create_table(self, name: str) -> None:
+        while True:
+            try:
+                await self.client.execute(name, replace(self.definition_of(name), if_not_exists=True))
+                return
+            except ClickHouseError as error:
+                await asyncio.sleep(LONGEST_WAY_SECONDS)
+                if isinstance(error, ReplicaAlreadyExists):  # an interrupted attempt has left its znodes
+                    await self._drop_replica(name)
 
     def _dispensable(self) -> list[str]:
         """Return the replicas that may leave: all but the last one that can be cloned."""
@@ -53,6 +64,9 @@ class Membership:
 
     async def _lose_machine(self, name: str) -> None:
         self.cluster.replace_machine(name)
+        await self._drop_replica(name)
+
+    async def _drop_replica(self, name: str) -> None:
         asked = self.chance.choose("replica that drops", [each for each in self.cluster.replicas if each != name])
         while self._is_registered(name):
             await self.client.try_execute(asked, DropReplica(DEFAULT_DATABASE, "t", name))

@@ -1,8 +1,8 @@
 """Register a table in the coordinator: the first replica creates it, and the others join.
 
 ClickHouse: StorageReplicatedMergeTree.cpp, `createTableIfNotExists`, `createReplica`,
-`createNewZooKeeperNodes`. Everything here may be repeated after a lost reply: a replica that finds its own
-untouched znodes adopts them.
+`createNewZooKeeperNodes`. Everything here may be repeated after a lost reply: a replica that finds untouched
+znodes with its own table UUID adopts them. A new CREATE statement draws another UUID, so it does not.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from coordinator.api import BadVersion, Create, MultiFailed, NodeExists, NoNode,
 from replica.api.errors import AllReplicasLost, ReplicaAlreadyExists
 from replica.definition.metadata.shared_metadata import SharedMetadata
 from replica.definition.metadata.table_structure import TableStructure
+from replica.protocol.quoting import string_literal
 from replica.protocol.znodes import (
     ReplicaContents,
     ReplicaZnodes,
@@ -38,7 +39,7 @@ async def create_or_join(
     """Create the table or join it. Return the schema with the table's metadata version and column ids.
 
     Raises IncompatibleColumns or MetadataMismatch when the path belongs to another kind of table,
-    ReplicaAlreadyExists when another server holds this replica's name, and CoordinationError.
+    ReplicaAlreadyExists when another table holds this replica's name, and CoordinationError.
     """
     table = znodes.table
     for _ in range(_TRIES):
@@ -116,25 +117,18 @@ async def _join(
 
 
 async def _adopt(session: ServerSession, znodes: ReplicaZnodes, contents: ReplicaContents) -> None:
-    """Adopt the znodes of an earlier attempt by this server, if they are unused."""
+    """Adopt the znodes of an earlier attempt by this server with this table UUID, if they are unused."""
     expected = contents.by_znode()
     found = await session.get_many([f"{znodes.root}/{name}" for name, _ in expected])
     for (name, value), answer in zip(expected, found, strict=True):
-        if answer is None or answer[1].num_children or not _is_pristine(name, answer[0].decode(), value):
+        pristine = ("0", "1") if name == "is_lost" else (value,)
+        if answer is None or answer[1].num_children or answer[0].decode() not in pristine:
             raise ReplicaAlreadyExists(
                 f"Replica {znodes.root} already exists (its {name} is in use). Each table needs its own path, and "
                 "each server a unique name, such as '{replica}'. "
-                "If this server lost its disk, first run on another replica: SYSTEM DROP "
-                f"REPLICA '{znodes.name}' FROM TABLE …"
+                "If an earlier CREATE on this server was interrupted, or the server lost its disk, first run: "
+                f"SYSTEM DROP REPLICA {string_literal(znodes.name)} FROM ZKPATH {string_literal(znodes.table.root)}"
             )
-
-
-def _is_pristine(name: str, found: str, expected: str) -> bool:
-    if name == "is_lost":
-        return found in ("0", "1")
-    if name == "creator_info":
-        return found.rpartition("|")[2] == expected.rpartition("|")[2]  # each try drew a table uuid of its own
-    return found == expected
 
 
 def _contents(

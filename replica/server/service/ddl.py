@@ -256,14 +256,20 @@ class Ddl:
         return definition, instance
 
     async def _store(self, definition: Definition, instance: Instance, old: Definition | None) -> None:
+        write = self._catalog.stage if isinstance(old, WithData) else self._catalog.add
+        try:
+            await write(definition)
+        except OSError:
+            # ClickHouse meets a full disk before it registers the replica, so the statement can be repeated.
+            # A Replicated database repeats it by itself, with the same UUID.
+            if isinstance(definition, CreateTable) and definition.database not in self._registry.replicated_databases:
+                await self._drops.withdraw(definition)
+            raise
         if isinstance(old, WithData):
-            await self._catalog.stage(definition)
             await self._catalog.mark_dropped(old)  # the commit point
             await self._lifecycle.stop(_name(old))
             await self._finish_replacing(definition)
             self._drops.begin(old, replaced=True)
-        else:
-            await self._catalog.add(definition)
         self._views.links.reset(definition.uuid)
         if problem := await self._lifecycle.start(definition, instance):
             raise problem

@@ -97,6 +97,13 @@ class Drops:
             self._abandoned[znodes.root] = removal
             removal.add_done_callback(lambda _: self._abandoned.pop(znodes.root))
 
+    async def withdraw(self, table: CreateTable) -> None:
+        """Try once to remove the replica of a new table that the catalog could not store."""
+        if self._own_znode(table):
+            with contextlib.suppress(ClickHouseError, CoordinationError, TimeoutError):
+                async with asyncio.timeout(PATIENCE_SECONDS):
+                    await self._unregister(table)
+
     async def claim_path(self, new: CreateTable) -> None:
         """Raise ReplicaAlreadyExists while a dropped table holds the new one's znodes, and BadArguments."""
         if new.engine is not Engine.REPLICATED_MERGE_TREE:

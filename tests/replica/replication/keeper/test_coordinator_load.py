@@ -22,8 +22,8 @@ from clickhouse_sim.simulation.world.tape import Tape
 from clickhouse_sim.simulation.world.world import COORDINATOR, World
 from coordinator.api import Create, Delete, Session
 from coordinator.clients.local_client import LocalCoordinator
-from replica.api.commands import Action, InsertOptions, InsertStatus, OptimizeTable
-from replica.api.errors import ClickHouseError, KeeperException, NoReplicaHasPart
+from replica.api.commands import Action, DropReplica, InsertOptions, InsertStatus, OptimizeTable
+from replica.api.errors import ClickHouseError, KeeperException, NoReplicaHasPart, ReplicaAlreadyExists
 from replica.replication.merges import candidates
 from replica.replication.scheduling import selection
 from replica.replication.state.replicated import TableState
@@ -364,7 +364,7 @@ def test_three_lost_sessions_a_day_cause_few_messages_each(days: int) -> None:
 @pytest.mark.parametrize("comes_back", [True, False])
 def test_a_create_whose_answer_is_lost_goes_on_where_it_was(name: str, comes_back: bool) -> None:
     """The first makes the table, the second joins it. It finds its znodes under the next session; when there is none
-    in time it fails, and can be repeated."""
+    in time it fails, and can be repeated after SYSTEM DROP REPLICA."""
 
     async def story(it: Run) -> int:
         for each in it.names:
@@ -383,6 +383,10 @@ def test_a_create_whose_answer_is_lost_goes_on_where_it_was(name: str, comes_bac
                         await creating
                 it.world.network.heal(each, COORDINATOR)
                 it.world.network.deliver_multis(each)
+                if not comes_back:
+                    with pytest.raises(ReplicaAlreadyExists, match="FROM ZKPATH"):
+                        await server.execute(ONE_PARTITION)
+                    await server.execute(DropReplica("", "", each, zookeeper_path=TABLE.root))
             await it.until_done(each, replace(ONE_PARTITION, if_not_exists=True))
         await it.settled()
         await it.insert("r1", 0)

@@ -180,10 +180,11 @@ async def test_a_table_that_is_dropped_meanwhile_is_not_joined(session: ServerSe
 @pytest.mark.parametrize("znodes", [R1, R2])
 async def test_a_server_adopts_its_own_untouched_znodes(session: ServerSession, znodes: ReplicaZnodes) -> None:
     await join(session, R1)
-    await join(session, znodes, "one table uuid|server")
-    await join(session, znodes, "another table uuid|server") if znodes is R2 else None
-    with pytest.raises(ReplicaAlreadyExists):
-        await join(session, znodes, "table|another server")
+    await join(session, znodes)
+    await join(session, znodes)
+    for creator in ("another table|server", "table|another server"):
+        with pytest.raises(ReplicaAlreadyExists, match=f"SYSTEM DROP REPLICA '{znodes.name}' FROM ZKPATH '{ROOT}'"):
+            await join(session, znodes, creator)
 
 
 USED = {

@@ -96,7 +96,7 @@ async def test_a_registration_whose_answer_is_lost_is_repeated_and_found(cluster
 async def test_two_servers_cannot_be_the_same_replica(cluster: Cluster) -> None:
     r1, r2 = await cluster.start("r1"), await cluster.start("r2")
     await r1.server.execute(definition(replica_name="same"))
-    with pytest.raises(ReplicaAlreadyExists, match="SYSTEM DROP REPLICA 'same' FROM TABLE"):
+    with pytest.raises(ReplicaAlreadyExists, match="SYSTEM DROP REPLICA 'same' FROM ZKPATH"):
         await r2.server.execute(definition(replica_name="same"))
     assert await own_tables(r2) == definitions_on_disk(cluster, "r2") == []
 
