@@ -45,6 +45,26 @@ def test_a_late_replace_loses_its_parts_if_the_source_is_gone(cluster):
     assert cluster.rows("late") == {"r1": {"t": []}, "r2": {"t": []}}
 
 
+@pytest.mark.parametrize("arrives_first", [True, False])
+def test_a_replace_that_is_repeated_until_it_succeeds_loses_nothing(cluster, arrives_first):
+    database = f"repeated{arrives_first:d}"
+    replace = f"ALTER TABLE {database}.t REPLACE PARTITION tuple() FROM {database}.u"
+    create(cluster, database)
+    cluster.r1.query(f"INSERT INTO {database}.t VALUES (1)")
+    cluster.r1.query(f"INSERT INTO {database}.u VALUES (2)")
+    assert cluster.recover(database) == []
+    cluster.r1.arm("commit", "late-request", under=f"/{database}/", heal_after=None)
+    assert cluster.r1.ask(replace).error == 999
+    assert holds_within(30, cluster.r1.is_writable, database)
+    if arrives_first:
+        cluster.r1.proxy.deliver_late()
+    cluster.r1.query(replace)
+    for replica in cluster.replicas:
+        replica.query(f"DROP TABLE {database}.u SYNC")
+    assert cluster.recover(database) == []
+    assert cluster.rows(database) == {"r1": {"t": ["2"]}, "r2": {"t": ["2"]}}
+
+
 def test_a_failed_move_loses_the_source_part_that_no_other_replica_has(cluster):
     create(cluster, "moved")
     cluster.r2.query("SYSTEM STOP FETCHES moved.u")
