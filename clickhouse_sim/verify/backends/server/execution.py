@@ -177,7 +177,7 @@ class _Execution:
 
     def _record_insert(self) -> None:
         if self._add_attempt() and self._statement.is_insert and (insert := self._insert):
-            self._trial.has_abandoned_insert |= self._request.has_left()
+            self._trial.has_abandoned_insert |= not self._request.was_answered and self._request.has_left()
             insert.attempt.points.update([*insert.points(is_before=True), *insert.points(is_before=False)])
             insert.attempt.is_unconfirmed = insert.is_queued
 

@@ -170,9 +170,15 @@ class HttpRequest(Request):
             self.receive()
             self.before_effect()
             server.send(self.message.last)
-            sink = self._held.write if holds_response else self._client.send
+            sink = self._held.write if holds_response else self._pass_on
             self._response = Message(server, sink, self._head.method)
             return self._read_response(self._response, is_read, holds_response)
+
+    def _pass_on(self, piece: bytes) -> None:
+        """A client may close its connection as soon as it has the status, without reading the body."""
+        if not (self.was_answered or self.sends_status_early):
+            self.was_answered = not self.has_left()
+        self._client.send(piece)
 
     def _read_response(self, response: Message, is_read: bool, is_held: bool) -> ClickHouseError | None:
         tail, size = b"", 0

@@ -144,6 +144,7 @@ class Request(Client, ABC):
     has_result = False
     is_streamed = False  # the HTTP status was sent before the last row
     is_replaced = False  # by a request with the same query id
+    was_answered = False  # the client was still there when the status of the finished statement was passed on
 
     def is_cancelled(self) -> bool:
         return self.is_replaced
