@@ -111,7 +111,7 @@ def test_data_is_destroyed_while_the_log_is_trimmed() -> None:
 @pytest.mark.exhaustive
 def test_a_replica_leaves_with_the_only_copy_of_a_part() -> None:
     for report in reports("changing-members"):
-        assert report.sometimes[LEFT] == CHANGING_MEMBERS.member_changes
+        assert report.sometimes[LEFT] >= CHANGING_MEMBERS.member_changes  # a failed CREATE also leaves
         if report.lost_parts:
             return
     pytest.fail("no part was lost")
