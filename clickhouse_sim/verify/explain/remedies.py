@@ -106,7 +106,7 @@ def copy_once(seen: Observation, statement: Statement) -> str:
     return sentences(
         "Give each load its own partition, and copy it with REPLACE PARTITION, which can be repeated.",
         fresh_copy(seen),
-        "Then drop the source's partition." if is_moved else "",
+        "Once that has succeeded, drop the source's partition." if is_moved else "",
     )
 
 

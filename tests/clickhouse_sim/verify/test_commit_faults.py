@@ -62,10 +62,10 @@ def test_an_engine_that_replaces_copies_survives_a_parallel_quorum(verify):
 
 @pytest.mark.parametrize("schema", [PARTITIONED, WITH_VIEW], ids=["partitions", "view"])
 def test_the_quorum_of_each_part_can_fail(verify, schema):
-    insert = PIPELINE + "put('events', 1, 2, insert_quorum=2, {})"
-    result = verify("--schedule kill-before-quorum@insert:1+1", insert.format(""), schema)
+    insert = "put('events', 1, 2, insert_quorum=2, {})"
+    result = verify("--schedule kill-before-quorum@insert:1+1", PIPELINE + insert.format(""), schema)
     assert finding(result) == FAILED_QUORUM
-    result = verify("--faults kill-before-quorum", insert.format(SEQUENTIAL), schema)
+    result = verify("--faults kill-before-quorum", PIPELINE + insert.format(SEQUENTIAL), schema)
     assert (finding(result), cells(result, "kill-before-quorum")) == (PASSED, 2)
 
 

@@ -205,7 +205,7 @@ CASES = [
         "repeated-statement",
         "--faults lost-response --statement 3 --restart",
         REFILLS + "once('ALTER TABLE stage MOVE PARTITION tuple() TO TABLE events')",
-        "Then drop the source's partition",
+        "drop the source's partition",
         REFILLS + f"once(SYNC.replace('SOURCE', 'stage')); once('{REPLACE}')\n"
         "once('ALTER TABLE stage DROP PARTITION tuple()')",
         fixed_options="--faults lost-response --statement 4 --statement 5 --restart",
