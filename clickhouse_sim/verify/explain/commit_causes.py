@@ -39,10 +39,11 @@ def uncertain_part(seen: Observation) -> Cause:
     hit = next((hit for hit in reversed(hits) if hit.statement.number < read.number), hits[0])
     table = seen.tables.shown(min(read.uncertain_reads))
     why = (
-        f"After {hit.statement.error or 'the fault'}, the rows of {hit.place} were not committed, but stay visible "
-        f"on that replica for five minutes, also beside their retry. {subject(read)} read them."
+        f"After {hit.statement.error or 'the fault'}, the rows of {hit.place} were not committed, but that replica "
+        f"shows them for five minutes, even if a retry stores them again. {subject(read)} read them."
     )
-    waiting = "wait until system.replicas shows parts_to_check = 0 on every replica"
+    replicas = "clusterAllReplicas(default, system.replicas)" if seen.has_replicas else "system.replicas"
+    waiting = f"wait until SELECT sum(parts_to_check) FROM {replicas} returns 0"
     if read.is_read or table in seen.tables_written(read.attempts):
         remedy = f"After an error or a restart, {waiting}, and only then read {table}."
     else:

@@ -93,21 +93,28 @@ def fresh_read(seen: Observation, read: Statement, table: str) -> str:
     return f"Set {_SEQUENTIAL} for every statement that reads rows, not only in a subquery."
 
 
-def fresh_copy(seen: Observation) -> str:
+def fresh_copy(seen: Observation, source: str) -> str:
     """Return how a statement gets all rows of its source, if it can run on a server that lacks some."""
     if seen.is_cloud:
         return f"Set {_SEQUENTIAL}."
-    return f"Run {sync_all(seen, 'SOURCE')} first." if seen.can_change_servers else ""
+    return f"Run {sync_all(seen, source)} first." if seen.can_change_servers else ""
 
 
 def copy_once(seen: Observation, statement: Statement) -> str:
     """REPLACE PARTITION removes the other rows of the partition, so each load needs its own."""
-    is_moved = any(isinstance(command, MovePartition) for command in statement.commands)
-    return sentences(
-        "Give each load its own partition, and copy it with REPLACE PARTITION, which can be repeated.",
-        fresh_copy(seen),
-        "Once that has succeeded, drop the source's partition." if is_moved else "",
-    )
+    steps = [
+        "Give each load its own partition, and copy it with REPLACE PARTITION, which overwrites that partition.",
+        fresh_copy(seen, min(statement.reads, default="TABLE")),
+    ]
+    if is_move(statement):
+        steps.append(
+            "Drop the source's partition after the REPLACE has succeeded, and to refill it after a failed insert."
+        )
+    return sentences(*steps)
+
+
+def is_move(statement: Statement) -> bool:
+    return any(isinstance(command, MovePartition) for command in statement.commands)
 
 
 def shared_rows(seen: Observation, table: str) -> str:

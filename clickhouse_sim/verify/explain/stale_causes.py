@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from clickhouse_sim.verify.explain.remedies import (
+    copy_once,
     fresh_read,
     fresh_subquery,
+    is_move,
     sentences,
     subject,
     sync_all,
@@ -92,6 +94,8 @@ def _stale_read(seen: Observation, statement: Statement, table: str, writes: lis
         "Set alter_sync = 2 for TRUNCATE, ALTER and OPTIMIZE." if is_hasty else "",
         "" if all(map(_is_awaited, writes)) else "Set mutations_sync = 2 for mutations.",
     )
+    if is_move(statement):  # it would fail next with half-moved
+        remedy = copy_once(seen, statement)
     write = writes[-1]
     if write.replica not in stale_on:
         return Cause("stale-read", f"{read}, which had not yet replicated {write.label}.", remedy)

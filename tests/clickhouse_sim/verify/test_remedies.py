@@ -205,8 +205,8 @@ CASES = [
         "repeated-statement",
         "--faults lost-response --statement 3 --restart",
         REFILLS + "once('ALTER TABLE stage MOVE PARTITION tuple() TO TABLE events')",
-        "drop the source's partition",
-        REFILLS + f"once(SYNC.replace('SOURCE', 'stage')); once('{REPLACE}')\n"
+        "Drop the source's partition",
+        REFILLS + f"once(SYNC); once('{REPLACE}')\n"
         "once('ALTER TABLE stage DROP PARTITION tuple()')",
         fixed_options="--faults lost-response --statement 4 --statement 5 --restart",
     ),
@@ -617,7 +617,7 @@ CASES = [
         "uncertain-part",
         "--faults cancelled-in-commit",
         f"attempts(lambda: once('SELECT count() FROM events') != '0' or once({ALL}))",
-        "parts_to_check = 0",
+        "sum(parts_to_check)",
         f"def load():\n  while once({PART_CHECKS!r}) != '0': pass\n"
         f"  once('SELECT count() FROM events') != '0' or once({ALL})\nattempts(load)",
     ),

@@ -83,11 +83,12 @@ def test_native_loader(verify, fault, program, expected):
 @pytest.mark.parametrize("client", ["", NATIVE], ids=["http", "native"])
 def test_every_default_fault_fires_and_a_plain_retry_survives_it(verify, client):
     schema = TABLE.replace("ORDER", "PARTITION BY id % 2 ORDER") + TOTALS
-    program = "retry(EVENTS, insert_quorum=2); common.sql('SYSTEM SYNC REPLICA ON CLUSTER default events')"
+    program = "retry(EVENTS[:4]); retry(EVENTS[4:], insert_quorum=2, insert_quorum_parallel=0, async_insert=0)\n"
+    program += "common.sql('SYSTEM SYNC REPLICA ON CLUSTER default events')"
     result = verify("--delay 0.05 --exhaustive", client + program, schema)
     assert finding(result) == PASSED
     fired = {run["fault"] for run in json.loads(result.stdout)["runs"]} - {"", "several faults"}
-    assert len(fired) == (51 if client else 55)
+    assert len(fired) == (56 if client else 60)
 
 
 @pytest.mark.parametrize(
