@@ -18,7 +18,7 @@ class Point(StrEnum):
     BEFORE_COMMIT = "before-commit"
     AFTER_COMMIT = "after-commit"
     BEFORE_QUORUM = "before-quorum"
-    BEFORE_ORIGINAL_QUORUM = "before-original-quorum"  # a duplicate waits, since the quorum of its original is pending
+    BEFORE_ORIGINAL_QUORUM = "before-original-quorum"  # a duplicate waits for the pending quorum of its original
     BETWEEN_PARTITIONS = "between-partitions"
     BETWEEN_TABLE_AND_VIEW = "between-table-and-view"
     BETWEEN_SHARDS = "between-shards"  # a Distributed table writes to a shard other than its first

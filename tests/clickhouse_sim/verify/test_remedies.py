@@ -206,8 +206,7 @@ CASES = [
         "--faults lost-response --statement 3 --restart",
         REFILLS + "once('ALTER TABLE stage MOVE PARTITION tuple() TO TABLE events')",
         "Drop the source's partition",
-        REFILLS + f"once(SYNC); once('{REPLACE}')\n"
-        "once('ALTER TABLE stage DROP PARTITION tuple()')",
+        REFILLS + f"once(SYNC); once('{REPLACE}')\nonce('ALTER TABLE stage DROP PARTITION tuple()')",
         fixed_options="--faults lost-response --statement 4 --statement 5 --restart",
     ),
     Case(
