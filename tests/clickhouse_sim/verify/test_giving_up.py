@@ -264,9 +264,11 @@ def test_the_corrected_staging_example_passes_the_whole_plan(verify):
     assert finding(verify("--delay 0.1", (EXAMPLES / "staging_fixed.py").read_text(), STAGING)) == PASSED
 
 
-def test_a_partition_with_one_part_does_not_keep_the_others_from_merging(verify):
-    program = (
-        f"{PIPELINE}put('stage', 2); put('stage', 1); put('stage', 3); run(COPY, insert_deduplication_token='a')"
-    )
+@pytest.mark.slow
+def test_a_merged_partition_does_not_keep_the_others_from_merging(verify):
+    program = f"""{PIPELINE}
+put("stage", 1); run("OPTIMIZE TABLE stage FINAL"); put("stage", 2); put("stage", 4)
+run("INSERT INTO events SELECT * FROM stage", insert_deduplication_token="load")
+"""
     schema = STAGING.replace("ORDER BY id", "PARTITION BY id % 2 ORDER BY id")
     assert finding(verify("--faults merge-before-retry --routing sticky", program, schema))[0] == "duplicated"

@@ -294,6 +294,15 @@ def reordered_and_lost(history, conditions):
     return True
 
 
+def reads_uncertain_part(history, conditions):
+    history.statements[-1].uncertain_reads.add("default.stage")
+    return True
+
+
+def moves_on(history, conditions):
+    history.statements[-1].replica = "r2"
+
+
 def refused_rewrite(history, conditions):
     read = history.statements[1]
     read.is_rewritten, read.error, read.refusal = True, "SYNTAX_ERROR", "Syntax error"
@@ -315,6 +324,8 @@ CALLS = {
     "initiator-executes": ("lag", remote_change),
     "isolated-reader": ("lag", two_connections),
     "one-late-write": ("lag", two_late_writes),
+    "same-server": ("kill-between-commits", moves_on),
+    "resolved-part": ("cancelled-in-commit", reads_uncertain_part),
     "failover": ("proxy-504-late", abandoned),
     "earlier-end": ("proxy-504-late", overtaken),
     "late-read": ("proxy-504-late", overtaken_copy),

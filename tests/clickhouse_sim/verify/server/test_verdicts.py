@@ -370,8 +370,9 @@ def test_the_python_api_reports_what_was_not_available(real, tmp_path, capsys):
     report = testing.verify(command, schema, against=real.urls[0], faults="lost-response", **options)
     assert report.passed
     absent = {cells.fault for cells in report.coverage if cells.gap == "not-available"}
-    assert absent == {"lag", "kill-before-commit", "kill-after-commit", "kill-after-statement"}
-    assert capsys.readouterr().out.endswith("Not available with --against, and not checked: 4 cells.\n")
+    kills = {"kill-before-commit", "kill-after-commit", "kill-after-statement"}
+    assert absent == {"lag", "timeout-exceeded-in-commit", "cancelled-in-commit", *kills}
+    assert capsys.readouterr().out.endswith("Not available with --against, and not checked: 6 cells.\n")
 
 
 def test_a_false_assertion_shows_the_values_that_it_saw(servers, tmp_path):
