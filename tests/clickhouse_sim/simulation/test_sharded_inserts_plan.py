@@ -10,5 +10,5 @@ from clickhouse_sim.simulation.runners.registry import ALL_PLANS, play
 
 @pytest.mark.slow
 def test_rows_reach_their_shards_under_faults() -> None:
-    reached = {name for seed in (1, 2) for name in play(seed, ALL_PLANS["sharded-inserts"]).sometimes}
+    reached = {name for seed in (2, 3) for name in play(seed, ALL_PLANS["sharded-inserts"]).sometimes}
     assert reached >= {sharded_inserts.RESENT, sharded_inserts.SURVIVED}

@@ -63,7 +63,7 @@ def counts(cluster):
         ("quorum-timeout", 319, (1, 0), (2, 2)),
         ("slow-response", 0, (2, 2), (2, 2)),
         ("late-retry", "dropped", (2, 2), (4, 4)),
-        ("lost-disk", 0, (0, 0), (2, 2)),
+        ("lost-disk", 0, (0, 0), (0, 0)),  # the ids of a lost part stay
     ],
 )
 def test_fault(cluster, fault, response, stored, after_retry):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict
-from collections.abc import Container, Iterable
+from collections.abc import Collection, Iterable
 
 from clickhouse_sim.inspector.diagnosis.causes import Cause, Verdict
 from clickhouse_sim.inspector.diagnosis.facts.rebuilt_queue import RebuiltQueue
@@ -126,12 +126,18 @@ def unregistered_parts(table: Table, replica: Replica, queue: RebuiltQueue) -> s
     return {part for part, row in server.active_parts.items() if row["rows"] and not replica.has(part)}
 
 
-def has_unlisted_rows(server: ServerState, registered: Container[PartName]) -> bool:
+def has_unlisted_rows(server: ServerState, registered: Collection[PartName]) -> bool:
     """Whether its error counts more unexpected rows than system.parts shows. ClickHouse does not list such parts."""
     if not (server.status["is_readonly"] and UNEXPECTED_PARTS in server.error):
         return False
     found = _UNEXPECTED_ROWS.search(server.error)
-    shown = sum(row["rows"] for part, row in server.active_parts.items() if part not in registered)
+    unexpected = [part for part in server.active_parts if part not in registered]
+    shown = sum(server.active_parts[part]["rows"] for part in unexpected)
+    if registered:  # the error also counts the unregistered parts that those have replaced
+        outdated = (
+            (part, row) for part, row in (server.parts or {}).items() if not (row["active"] or part in registered)
+        )
+        shown += sum(row["rows"] for part, row in outdated if any(active.contains(part) for active in unexpected))
     return shown < int(found[1]) if found else not shown
 
 

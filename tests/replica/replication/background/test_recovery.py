@@ -9,6 +9,7 @@ import asyncio
 
 import pytest
 
+from clickhouse_sim.simulation.model.client_history import block_of
 from clickhouse_sim.simulation.model.standard_table import TABLE
 from coordinator.api import Create
 from coordinator.clients.delivery import Message
@@ -67,9 +68,11 @@ async def test_a_merge_whose_source_was_lost_everywhere_ends_and_the_loss_is_cou
         assert (await cluster.row(name))["parts_to_check"] == 0
     lost = events_of(cluster, "r1", 234) + events_of(cluster, "r2", 234)
     assert [each for each in lost if each.endswith("_1_1_0")], "the part log tells which"
-    # Whoever still has the rows may insert them again; the rows that are there stay known.
+    # The ids of a lost part stay, so its rows need a new token.
     assert (await cluster.insert("r2", 0)).status is InsertStatus.DUPLICATE
-    assert (await cluster.insert("r2", 1)).status is InsertStatus.STORED
+    assert (await cluster.insert("r2", 1)).status is InsertStatus.DUPLICATE
+    again = await cluster.replicas["r2"].insert(block_of(1), insert_deduplication_token="again")
+    assert again.status is InsertStatus.STORED
     await cluster.settled("r1", "r2")
     assert await cluster.keys("r1") == keys_of(0, 1, 2)
 

@@ -207,7 +207,7 @@ async def test_an_insert_into_a_view_goes_into_its_target_and_is_known_by_the_vi
     assert ids(outcome) == [known_as(base), known_as(f"{base}:view-id-default.on:view-block-0")]
 
 
-async def test_a_failing_view_is_named_and_hinders_nobody_and_a_retry_completes(cluster: Cluster) -> None:
+async def test_a_failing_view_is_named_and_skips_the_later_ones_and_a_retry_completes(cluster: Cluster) -> None:
     r1 = await one(cluster, "bad", "good")
     await run(r1, "CREATE MATERIALIZED VIEW a TO bad AS SELECT intDiv(5, k - 1) AS k, v FROM t")
     await run(r1, "CREATE MATERIALIZED VIEW b TO good AS SELECT k, v FROM t")
@@ -216,7 +216,7 @@ async def test_a_failing_view_is_named_and_hinders_nobody_and_a_retry_completes(
 
     assert outcome.status is NOT_STORED
     assert "while pushing to view default.a" in outcome.views[0].error
-    assert (await keys(r1, "t"), await keys(r1, "bad"), await keys(r1, "good")) == ([1], [], [1])
+    assert (await keys(r1, "t"), await keys(r1, "bad"), await keys(r1, "good")) == ([1], [], [])
 
     await run(r1, "DROP VIEW a")
     await run(r1, "CREATE MATERIALIZED VIEW a TO bad AS SELECT k + 5 AS k, v FROM t")
@@ -241,8 +241,8 @@ async def test_what_a_target_may_lack_is_not_tried_behind_it_and_a_retry_complet
     assert "requested quorum" in errors[way[:1]]
     assert "skipped because" in errors[way[:2]]
     assert "skipped because" in errors[way]
-    assert errors[("default.d",)] == ""
-    assert [await keys(r1, each) for each in ("source", "mid", "free")] == [[1], [], [2]]
+    assert "an earlier view failed" in errors[("default.d",)]
+    assert [await keys(r1, each) for each in ("source", "mid", "free")] == [[1], [], []]
 
     assert (await insert(r1, rows(1), "source")).status is STORED
     assert (await keys(r1, "mid"), await keys(r1, "beside")) == ([1], [1, 2])
