@@ -71,7 +71,8 @@ def load(cluster, loader, case):
     """Run a loader under the case's fault, and return its database once the replicas have recovered."""
     database, r1 = next(DATABASES), cluster.r1
     cluster.create(database, loaders.SCHEMA.replace("{database}", database))
-    restart = threading.Thread(target=r1.start if loader == "attaches" else None)  # it uses no other replica
+    # The loaders may need r1's parts. Only that of a quorum must find it down.
+    restart = threading.Thread(target=r1.start if case.fault == "kill-before" else None)
     point = case.point.removesuffix("2") if loader == "replaces" else case.point  # it commits to `t` only once
     r1.arm(point, case.fault, under=f"/faults/{database}/", then=restart.start)
     done = cluster.run_loader([sys.executable, loaders.__file__, loader], database, LATER_SECONDS + 120)

@@ -78,7 +78,7 @@ class Faults(Firing):
         if statement.error:  # a late request
             return self._conditions.kills_requests or FAULTS[statement.fault].is_late_entry
         armed = self._armed.get(statement)
-        return armed is not None and armed.fault.ends_query
+        return armed is not None and armed.fault.ends_query and not armed.fault.is_at_commit
 
     def may_fail_empty_insert(self, statement: Statement) -> bool:
         """Faults fire at the blocks of an insert, but an outage also fails one that has no rows."""

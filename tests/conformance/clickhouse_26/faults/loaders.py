@@ -34,8 +34,12 @@ def sql(text, **settings):
     except HTTPError as error:
         raise Failed(error.read().decode()) from None
     except OSError as error:
-        URLS.append(URLS.pop(0))
+        next_replica()
         raise Failed(repr(error)) from None
+
+
+def next_replica():
+    URLS.append(URLS.pop(0))
 
 
 def persist(action):
@@ -110,7 +114,7 @@ def reads_back_after_the_check():
 
 
 def _update(condition):
-    """After an error, it ends the query, and looks whether the mutation was recorded."""
+    """After an error, it ends the query, and looks on another replica whether the mutation was recorded."""
 
     def update():
         sql("SYSTEM SYNC REPLICA t")
@@ -120,6 +124,7 @@ def _update(condition):
             sql(f"ALTER TABLE t UPDATE k = k || 'w' WHERE {condition}", query_id="update")
         except Failed:
             together("KILL QUERY WHERE query_id = 'update' SYNC", kill_throw_if_noop=0)
+            next_replica()
             raise
 
     together("INSERT INTO t VALUES (1, 'ne')")
