@@ -57,9 +57,8 @@ def default(verify, program, schema=STAGING, options=""):
         ("ignoring(values('events', [1]), lambda error: code_of(error) == 202)", STAGING, IGNORED),
         (SPLITS, STAGING.replace("ORDER", "PARTITION BY id % 2 ORDER"), ("duplicated", "rebuilt-batch")),
         (
-            "put('stage', 1, insert_quorum=2, insert_quorum_parallel=0)\n"
             "ignoring('ALTER TABLE events REPLACE PARTITION tuple() FROM stage', code_of)",
-            STAGING,
+            STAGING + "INSERT INTO stage VALUES (1, 'a')",
             IGNORED,
         ),
         (

@@ -3,6 +3,7 @@
 import json
 import sys
 import threading
+from collections.abc import Callable
 from itertools import count
 from typing import NamedTuple
 
@@ -59,6 +60,17 @@ READS_BACK = Case(
 )
 
 
+class BeforeRetry(NamedTuple):
+    """A trap that never springs, but acts before a new block number. A mutation that came later would be refused."""
+
+    act: Callable[[], None]
+
+    def springs_at(self, write):
+        if write.kind == "lock":
+            self.act()
+        return False
+
+
 @pytest.fixture(scope="module", params=["ClickHouse", "model"])
 def cluster(request, tmp_path_factory):
     if request.param == "ClickHouse":
@@ -75,6 +87,8 @@ def load(cluster, loader, case):
     restart = threading.Thread(target=r1.start if case.fault == "kill-before" else None)
     point = case.point.removesuffix("2") if loader == "replaces" else case.point  # it commits to `t` only once
     r1.arm(point, case.fault, under=f"/faults/{database}/", then=restart.start)
+    if case.fault == "late-request":
+        cluster.r2.proxy.arm(BeforeRetry(r1.proxy.deliver_late))
     done = cluster.run_loader([sys.executable, loaders.__file__, loader], database, LATER_SECONDS + 120)
     assert (done.returncode, r1.proxy.fired.is_set()) == (0, True), done.stdout + done.stderr
     restart.join()

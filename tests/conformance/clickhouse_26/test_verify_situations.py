@@ -88,6 +88,7 @@ class Client:
         error = self._send(self._balancer)
         at_once, recovered = self._rows(self._balancer), None
         if retry == "same":
+            self._backend.release_requests()
             for url, table in product(self._replicas, self._operation.tables):
                 ask(url, f"SYSTEM SYNC REPLICA {table}")
             self._backend.catch_up()

@@ -23,8 +23,13 @@ def once(text, **settings):
     for url in os.environ["CLICKHOUSE_URLS"].split(","):
         urlopen(url, f"SYSTEM SYNC REPLICA {text.split()[-1]}".encode()).read()
 """
-# A proxy cannot hold single entries of a queue, which these loaders need to fail. Their remedies still run.
-FAIL_ONLY_ON_THE_MODEL = {("stale-detach", "before the DETACH"), ("unfinished-mutation", "mutations_sync = 2")}
+# A proxy cannot hold single entries of a queue, without which these loaders fail only by chance. Their remedies still run.
+FAIL_ONLY_ON_THE_MODEL = {
+    ("stale-subquery", "SYNC REPLICA ON CLUSTER"),
+    ("stale-subquery", "mutations_sync = 2"),
+    ("stale-detach", "before the DETACH"),
+    ("unfinished-mutation", "mutations_sync = 2"),
+}
 _NEEDS_MODEL = re.compile(
     r"--(replicas|deployment|clickhouse-version)|(?<!SYNC REPLICA )ON CLUSTER|clusterAllReplicas|insert_quorum=3"
 )
