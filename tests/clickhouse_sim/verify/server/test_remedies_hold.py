@@ -23,7 +23,7 @@ def once(text, **settings):
     for url in os.environ["CLICKHOUSE_URLS"].split(","):
         urlopen(url, f"SYSTEM SYNC REPLICA {text.split()[-1]}".encode()).read()
 """
-# A proxy cannot hold single entries of a queue, without which these loaders fail only by chance. Their remedies still run.
+# A proxy cannot hold single entries of a queue, so these fail there only by chance. Their remedies still run.
 FAIL_ONLY_ON_THE_MODEL = {
     ("stale-subquery", "SYNC REPLICA ON CLUSTER"),
     ("stale-subquery", "mutations_sync = 2"),
