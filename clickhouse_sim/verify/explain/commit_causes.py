@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from clickhouse_sim.verify.explain.remedies import FOREGROUND, copy_once, sentences, subject
+from clickhouse_sim.verify.explain.remedies import FOREGROUND, copy_once, on_all_servers, sentences, subject
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.statements import Hit, Statement
 from clickhouse_sim.verify.oracle.safer_model import SEQUENTIAL_QUORUM
@@ -42,8 +42,7 @@ def uncertain_part(seen: Observation) -> Cause:
         f"After {hit.statement.error or 'the fault'}, the rows of {hit.place} were not committed, but that replica "
         f"shows them for five minutes, even if a retry stores them again. {subject(read)} read them."
     )
-    replicas = "clusterAllReplicas(default, system.replicas)" if seen.has_replicas else "system.replicas"
-    waiting = f"wait until SELECT sum(parts_to_check) FROM {replicas} returns 0"
+    waiting = f"wait until SELECT sum(parts_to_check) FROM {on_all_servers(seen, 'system.replicas')} returns 0"
     if read.is_read or table in seen.tables_written(read.attempts):
         remedy = f"After an error or a restart, {waiting}, and only then read {table}."
     else:

@@ -77,6 +77,12 @@ def on_cluster(seen: Observation) -> str:
     return " ON CLUSTER default" if seen.is_cloud else " ON CLUSTER '{cluster}'"
 
 
+def on_all_servers(seen: Observation, table: str) -> str:
+    """Return what to select from, to read a system table of every server."""
+    cluster = on_cluster(seen).removeprefix(" ON CLUSTER ")
+    return f"clusterAllReplicas({cluster}, {table})" if cluster else table
+
+
 def sync_all(seen: Observation, table: str = "TABLE") -> str:
     """Return the statement that brings every replica up to date."""
     return f"SYSTEM SYNC REPLICA{on_cluster(seen)} {table}{' LIGHTWEIGHT' if seen.is_cloud else ''}"
@@ -107,9 +113,8 @@ def copy_once(seen: Observation, statement: Statement) -> str:
         fresh_copy(seen, min(statement.reads, default="TABLE")),
     ]
     if is_move(statement):
-        steps.append(
-            "Drop the source's partition after the REPLACE has succeeded, and to refill it after a failed insert."
-        )
+        steps.append("Drop the source's partition after the REPLACE has succeeded.")
+        steps.append("If it only stages this load, also drop and refill it after a failed insert.")
     return sentences(*steps)
 
 

@@ -94,7 +94,7 @@ def _stale_read(seen: Observation, statement: Statement, table: str, writes: lis
         "Set alter_sync = 2 for TRUNCATE, ALTER and OPTIMIZE." if is_hasty else "",
         "" if all(map(_is_awaited, writes)) else "Set mutations_sync = 2 for mutations.",
     )
-    if is_move(statement):  # it would fail next with half-moved
+    if is_move(statement) and not is_hasty:  # it would fail next with half-moved
         remedy = copy_once(seen, statement)
     write = writes[-1]
     if write.replica not in stale_on:

@@ -16,7 +16,11 @@ from clickhouse_sim.verify.oracle.comparison import Keys, differences, has_copie
 from clickhouse_sim.verify.oracle.dropped_inserts import reliance_on_flush
 from clickhouse_sim.verify.oracle.proxy_limits import unshown_part
 from clickhouse_sim.verify.oracle.retries import was_stored_by_retry
-from clickhouse_sim.verify.oracle.safer_model import reliance_on_logs, reliance_on_unmerged_part
+from clickhouse_sim.verify.oracle.safer_model import (
+    reliance_on_kept_copies,
+    reliance_on_logs,
+    reliance_on_unmerged_part,
+)
 from clickhouse_sim.verify.oracle.side_tables import SideWrites, is_start_log, side_writes
 from clickhouse_sim.verify.report import Cause, Difference
 from replica.api.commands import Mutate, PartitionCommand, RenameTable
@@ -143,7 +147,7 @@ def _judge_right_rows(seen: Observation, clean: Observation, keys: Keys) -> Judg
         reliance_on_flush(seen),
         reliance_on_logs(seen.history, "this run"),
     ]
-    reliances.append(reliance_on_logs(clean.history, "the run without faults"))
+    reliances += [reliance_on_kept_copies(seen), reliance_on_logs(clean.history, "the run without faults")]
     relied = next(filter(None, reliances), None)
     return Judgement(Verdict.INCONCLUSIVE, relied, gap=relied.kind) if relied else PASSED
 

@@ -8,6 +8,7 @@ from clickhouse_sim.faults.catalog import Kind
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.statements import History, Statement
 from clickhouse_sim.verify.report import Cause
+from replica.api.commands import ReplacePartition, SyncReplica
 
 SEQUENTIAL_QUORUM = "Set insert_quorum_parallel = 0 and async_insert = 0, and retry the insert until it succeeds."
 
@@ -33,6 +34,31 @@ def reliance_on_unmerged_part(seen: Observation) -> Cause | None:
                     f"merged the part of {hit.place} before its quorum failed, it brings those rows back."
                 )
                 return Cause("merged-quorum-part", why, SEQUENTIAL_QUORUM)
+    return None
+
+
+def reliance_on_kept_copies(seen: Observation) -> Cause | None:
+    """Return a gap if the source of a failed ATTACH PARTITION FROM was emptied before any statement waited for it.
+
+    After a lost reply to its commit, ClickHouse removes its copies, and each replica must copy the source again.
+    """
+    for hit in seen.hits:
+        attach = hit.statement.last_command
+        if hit.injection.fault.name != "keeper-error-after" or not isinstance(attach, ReplacePartition):
+            continue
+        if attach.replace or attach.alter_sync or hit.statement.is_interrupted:  # the fault removed its wait
+            continue
+        source = f"{attach.from_database}.{attach.from_table}"
+        for later in seen.history.statements[hit.statement.number :]:
+            if isinstance(later.last_command, SyncReplica) and later.last_command.table == attach.table:
+                break
+            if later.empties(source):
+                return Cause(
+                    "safer-model",
+                    f"The rows are right, but on ClickHouse {later.label} can remove the only copy of those of "
+                    f"{hit.place}, because with alter_sync = 0 its retry does not wait for them.",
+                    f"Run SYSTEM SYNC REPLICA {attach.database}.{attach.table} before emptying {source}.",
+                )
     return None
 
 

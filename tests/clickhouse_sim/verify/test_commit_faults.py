@@ -151,3 +151,17 @@ attempts(update)
 """
     result = verify(f"--faults keeper-error-late --routing {routing}", PIPELINE + program, STAGING)
     assert finding(result) == ("duplicated", "still-running")
+
+
+@pytest.mark.parametrize(
+    ("alter_sync", "wait", "expected"),
+    [(0, "", ("inconclusive", "safer-model")), (0, "run('SYSTEM SYNC REPLICA events')", PASSED), (1, "", PASSED)],
+)
+def test_the_source_of_a_failed_attach_is_needed_until_its_entry_has_run(verify, alter_sync, wait, expected):
+    program = f"""
+put("stage", 1); run("SYSTEM SYNC REPLICA ON CLUSTER default stage")
+run("ALTER TABLE events ATTACH PARTITION tuple() FROM stage", alter_sync={alter_sync})
+{wait}
+run("TRUNCATE stage")
+"""
+    assert finding(verify("--faults keeper-error-after", PIPELINE + program, STAGING)) == expected

@@ -117,7 +117,7 @@ SIZES = "sizes = iter((2, 4, 4))\nattempts(lambda: once(values('events', range(1
 EVENTS = "CREATE TABLE IF NOT EXISTS events {} ENGINE = ReplicatedMergeTree('/events', '{{replica}}') ORDER BY id"
 NUMBERED = "SELECT number + 1 AS id, 'n' || toString(id) AS name FROM numbers(4) ORDER BY ALL"
 CANCEL = "INSERT INTO events SELECT id, name, -1 FROM events GROUP BY id, name HAVING sum(sign) > 0"
-PART_CHECKS = "SELECT sum(parts_to_check) FROM clusterAllReplicas(default, system.replicas)"
+PART_CHECKS = "SELECT sum(parts_to_check) FROM clusterAllReplicas('{cluster}', system.replicas)"
 SEQUENTIAL = f"run({ALL}, insert_quorum=2, insert_quorum_parallel=0)"
 CREATES_FILLED = f'attempts(lambda: once("{EVENTS.format("")} AS {NUMBERED}"), limit=3)'
 
@@ -596,6 +596,14 @@ CASES = [
         fixed_options="--faults keeper-error,keeper-error-after,keeper-error-late,kill-after-statement",
     ),
     Case(
+        "stale-read",
+        "--faults lost-request --statement 3",
+        STAGED + "run('ALTER TABLE stage MOVE PARTITION tuple() TO TABLE events')",
+        "which overwrites that partition",
+        STAGED + f"run(SYNC); run({REPLACE!r}); run('ALTER TABLE stage DROP PARTITION tuple()')",
+        fixed_options="--faults lost-request",
+    ),
+    Case(
         "stranded-part",
         "--faults kill-before-commit --statement 3",
         f"run({ALL}, insert_quorum=3); run({DETACH!r}, alter_sync=2); run({ATTACH!r})",
@@ -616,7 +624,7 @@ CASES = [
         "uncertain-part",
         "--faults cancelled-in-commit",
         f"attempts(lambda: once('SELECT count() FROM events') != '0' or once({ALL}))",
-        "sum(parts_to_check)",
+        PART_CHECKS,
         f"def load():\n  while once({PART_CHECKS!r}) != '0': pass\n"
         f"  once('SELECT count() FROM events') != '0' or once({ALL})\nattempts(load)",
     ),
