@@ -4,7 +4,7 @@ CREATE MATERIALIZED VIEW onward TO t AS SELECT id FROM copy;
 INSERT INTO t SETTINGS wait_for_async_insert = 0, async_insert_use_adaptive_busy_timeout = 0, async_insert_busy_timeout_ms = 600000 SELECT 1;
 INSERT INTO t SETTINGS wait_for_async_insert = 0, async_insert_use_adaptive_busy_timeout = 0, async_insert_busy_timeout_ms = 600000 SELECT 2 FROM numbers(70000);
 INSERT INTO t SETTINGS wait_for_async_insert = 0, async_insert_use_adaptive_busy_timeout = 0, async_insert_busy_timeout_ms = 600000, async_insert_select_as_async_insert = 0 SELECT 3;
-INSERT INTO t SETTINGS wait_for_async_insert = 0, async_insert_use_adaptive_busy_timeout = 0, async_insert_busy_timeout_ms = 600000, insert_quorum = 2, insert_quorum_parallel = 0 SELECT 4;
+INSERT INTO t SETTINGS wait_for_async_insert = 0, async_insert_use_adaptive_busy_timeout = 0, async_insert_busy_timeout_ms = 600000, insert_quorum = 2, insert_quorum_parallel = 0, max_insert_threads = 1 SELECT 4;
 INSERT INTO copy SETTINGS wait_for_async_insert = 0, async_insert_use_adaptive_busy_timeout = 0, async_insert_busy_timeout_ms = 600000 SELECT 6;
 SELECT id FROM copy ORDER BY id;
 SELECT DISTINCT id FROM t ORDER BY id;
