@@ -9,27 +9,20 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from typing import NamedTuple
 
+from clickhouse_sim.inspector.model.definitions import replication
 from clickhouse_sim.inspector.model.hosts import Layout, labels, replica_name, responding
 from clickhouse_sim.inspector.model.table import Table
 from clickhouse_sim.inspector.sources.discovery import TableName, is_below, is_named
 from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport, Snapshot, is_path
 from clickhouse_sim.inspector.sources.system_tables import PER_SERVER
-from clickhouse_sim.inspector.sources.targets import NAME, STRING, distributed_target, view_targets
+from clickhouse_sim.inspector.sources.targets import distributed_target, view_targets
+from clickhouse_sim.inspector.syntax import KEYS, engine_of, storage_clauses, terms, unquoted, words
 
 NEW_SUFFIX, OLD_SUFFIX = "_chsim_new", "_chsim_old"
 """A conversion fills a table with the first suffix, and keeps the original under the second."""
 
 _OF_CONVERSION = re.compile(rf"({NEW_SUFFIX}|{OLD_SUFFIX})[0-9]*$")
 _SCRATCH = re.compile(r"(^|[_.])(tmp|temp|scratch|staging|backup|bak|old)[0-9]*($|[_.])", re.IGNORECASE)
-_DEFINITION = re.compile(
-    rf"CREATE TABLE {NAME}\.{NAME}(?: UUID {STRING})?(?P<columns>.*?)"
-    r" ENGINE = (?:Replicated)?(?P<engine>\w*MergeTree)"
-    rf"(?:\((?:(?P<path>{STRING}), {STRING}(?:, )?)?(?P<arguments>(?:[^()]|\((?:[^()]|\([^()]*\))*\))*)\))?"
-    rf"(?P<keys>.*?)(?P<settings> SETTINGS .*?)?(?: COMMENT {STRING})?",
-    re.DOTALL,
-)
-_AUXILIARY_KEEPER = re.compile(r"\w+\('(?!default:)(\w+:)/")
-_FROM_SYSTEM = re.compile(r" FROM system\.")
 
 
 class Definition(NamedTuple):
@@ -66,8 +59,10 @@ class Copy:
     def path(self) -> str:
         """The path as the server knows it, after the name of any auxiliary Keeper; "" for a non-replicated table."""
         path = str(self.status["zookeeper_path"]).rstrip("/") if self.status else ""
-        keeper = _AUXILIARY_KEEPER.match(self.query.partition(" ENGINE = ")[2])
-        return keeper[1] + path if keeper and path.startswith("/") else path
+        stated = replication(self.query)
+        keeper, separator, _ = unquoted(stated[0]).partition(":/") if stated else ("", "", "")
+        is_auxiliary = separator and "/" not in keeper and keeper != "default"
+        return f"{keeper}:{path}" if is_auxiliary and path.startswith("/") else path
 
     @property
     def replica(self) -> str:
@@ -92,8 +87,19 @@ class Copy:
 
     @cached_property
     def definition(self) -> Definition | None:
-        found = _DEFINITION.fullmatch(self.query)
-        return Definition(**found.groupdict("")) if found else None
+        """The pieces of its statement, if it is a MergeTree table."""
+        stated, (engine, given) = storage_clauses(self.query), engine_of(self.query)
+        if not (self.query.startswith("CREATE TABLE ") and engine.endswith("MergeTree")):
+            return None
+        replicated = replication(self.query)
+        return Definition(
+            columns="".join(f" {term.text}" for term in terms(stated[""]) if term.text[0] == "("),
+            engine=engine.removeprefix("Replicated"),
+            path=replicated[0] if replicated else "",
+            arguments=", ".join(given[len(replicated) :]),
+            keys="".join(f" {key} {stated[key]}" for key in KEYS if key in stated),
+            settings=f" SETTINGS {stated['SETTINGS']}" if "SETTINGS" in stated else "",
+        )
 
 
 class Reader(NamedTuple):
@@ -179,7 +185,7 @@ class Catalog:
                 targets = view_targets(row)
                 for target_name in targets:
                     self._sources[target_name].add(name)
-                if _FROM_SYSTEM.search(query):
+                if _reads_system_table(query):
                     self._local |= targets
 
     @cached_property
@@ -263,6 +269,11 @@ class Catalog:
         by_place = {(copy.report.name, self._ports.get(copy.report.name, 0)): copy for copy in copies}
         for places, reason in self.layout.shards(tuple(by_place), frozenset(reader.cluster for reader in readers)):
             yield ShardTable(name, [by_place[place] for place in places], reason, readers)
+
+
+def _reads_system_table(query: str) -> bool:
+    tokens = words(query)
+    return ("FROM", "system", ".") in zip(tokens, tokens[1:], tokens[2:], strict=False)
 
 
 def _is_loaded(copy: Copy) -> bool:

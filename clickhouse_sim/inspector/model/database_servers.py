@@ -11,6 +11,7 @@ from clickhouse_sim.inspector.model.entries import decode_part
 from clickhouse_sim.inspector.model.servers import server_states
 from clickhouse_sim.inspector.model.table import ServerState
 from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport, Snapshot, Structure
+from clickhouse_sim.inspector.syntax import settings_of
 
 _WITHOUT_ROWS = ("View", "MaterializedView", "Dictionary", "Merge", "Null", "Alias", "Distributed")
 
@@ -51,7 +52,7 @@ class DatabaseServer:
         engines = (
             row["engine_full"] for row in self.report.rows.get("databases", ()) if row["name"] == self.database
         )
-        return dict(re.findall(r"(\w+) = ([^,]+)", next(engines, "").partition("SETTINGS ")[2]))
+        return settings_of(next(engines, ""))
 
     def rows(self, system_table: str, suffix: str = "") -> list[Row]:
         return [row for row in self.report.rows.get(system_table, ()) if row["database"] == self.database + suffix]

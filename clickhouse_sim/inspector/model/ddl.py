@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass, field
+from itertools import product
 from urllib.parse import unquote
 
 from clickhouse_sim.inspector.model.database_servers import DatabaseServer
@@ -24,18 +25,13 @@ from clickhouse_sim.inspector.sources.snapshot import (
     name_of,
     parent_of,
 )
+from clickhouse_sim.inspector.syntax import leading_name, words
 from replica.api.errors import CannotParseText
 from replica.cluster.ddl_queue.entry import TASK, DdlEntry
 
-_NAME = r"(?:`(?:[^`\\]|\\.)*`|\w+)"
-_OBJECT = re.compile(
-    rf"(CREATE|DROP) (TABLE|DATABASE|DICTIONARY|(?:MATERIALIZED )?VIEW|USER|ROLE|FUNCTION) (?:IF (?:NOT )?EXISTS )?"
-    rf"({_NAME}(?:\.{_NAME})?)"
-)
-_CHANGED_TABLE = re.compile(
-    rf"(?:(?:ALTER|OPTIMIZE|TRUNCATE) TABLE|DELETE FROM) (?:IF EXISTS )?({_NAME}(?:\.{_NAME})?)"
-)
-_REMOVAL = re.compile(r"(DROP|DETACH|RENAME|EXCHANGE) ")
+_KINDS = ("TABLE", "DATABASE", "DICTIONARY", "VIEW", "MATERIALIZED VIEW", "USER", "ROLE", "FUNCTION")
+_CHANGES = ("ALTER TABLE", "OPTIMIZE TABLE", "TRUNCATE TABLE", "DELETE FROM")
+_REMOVALS = ("DROP ", "DETACH ", "RENAME ", "EXCHANGE ")
 _FORCED_RECOVERY = "42"  # the digest with which a replica marks itself as lost
 
 
@@ -79,14 +75,21 @@ class Task:
     @property
     def target(self) -> tuple[str, str, str] | None:
         """The verb, the kind of object and its name, for CREATE and DROP."""
-        found = _OBJECT.match(self.query)
-        return (found[1], found[2], found[3].replace("`", "")) if found else None
+        for verb, kind in product(("CREATE", "DROP"), _KINDS):
+            if name := self._name_after(f"{verb} {kind}"):
+                return verb, kind, name
+        return None
 
     @property
     def changed_table(self) -> str:
         """The [db.]name of a statement that can wait for the table's replicas, or ""."""
-        found = _CHANGED_TABLE.match(self.query)
-        return found[1].replace("`", "") if found else ""
+        return next(filter(None, map(self._name_after, _CHANGES)), "")
+
+    def _name_after(self, keywords: str) -> str:
+        for beginning in (f"{keywords} IF NOT EXISTS ", f"{keywords} IF EXISTS ", f"{keywords} "):
+            if self.query.startswith(beginning):
+                return ".".join(leading_name(self.query.removeprefix(beginning))[0])
+        return ""
 
 
 @dataclass(slots=True)
@@ -174,8 +177,8 @@ class Database(DdlLog):
         names = {row["name"] for each in self.dropped if each.server for row in each.server.rows("tables")}
         # The inner table of a view goes with it.
         unknown = sorted(name for name in names - self.stored_tables if not name.startswith(".inner"))
-        removals = [task.query for task in self.tasks if _REMOVAL.match(task.query)]
-        return [name for name in unknown if not any(re.search(rf"\b{re.escape(name)}\b", text) for text in removals)]
+        removed = {word for task in self.tasks if task.query.startswith(_REMOVALS) for word in words(task.query)}
+        return [name for name in unknown if name not in removed]
 
     def registration_of(self, replica: DatabaseReplica) -> DatabaseReplica | None:
         """Return the replica that the server of an unregistered one has registered under another name."""

@@ -6,41 +6,41 @@ recompress parts. Snapshots hide most strings, so those are not compared either.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Hashable
 from functools import lru_cache
 
-from clickhouse_sim.inspector.sources.targets import NAME, STRING
-
-_TOKEN = re.compile(rf"{NAME}|.", re.DOTALL)
-_NOISE = re.compile(rf" (?:COMMENT|UUID|TO INNER UUID) {STRING}| (?:CODEC|STATISTICS)\((?:[^()]|\([^()]*\))*\)")
-_CLAUSES = " (ENGINE|PARTITION BY|PRIMARY KEY|ORDER BY|SAMPLE BY|TTL|SETTINGS|DEFINER|SQL SECURITY) (?:= )?"
-_ELEMENT = re.compile(rf"\s*(?:(INDEX|PROJECTION|CONSTRAINT) )?({NAME}(?:\.{NAME})*) (.*)", re.DOTALL)
-_STORAGE_RULE = re.compile(" TO DISK | TO VOLUME | RECOMPRESS")
+from clickhouse_sim.inspector.sources.targets import stated_target
+from clickhouse_sim.inspector.syntax import (
+    arguments,
+    clauses,
+    elements,
+    engine_of,
+    leading_name,
+    storage_clauses,
+    terms,
+    unquoted,
+    words,
+)
 
 
 @lru_cache(maxsize=4096)
 def properties(query: str) -> dict[str, str]:
     """Return the text of each property by its name, such as {"the column k": "UInt64", "ORDER BY": "k"}."""
-    query, found = _NOISE.sub("", query), {}
-    is_view = query.startswith("CREATE MATERIALIZED VIEW")
-    if is_view and (select := re.search(" AS ", _outline(query))):
-        query, found["the query"] = query[: select.start()], query[select.end() :]
-    head, *clauses = _split(query, _CLAUSES)
+    stated, found = storage_clauses(query), {}
     # The columns of a view follow from its query, or from its target as it was when the view was created.
-    if not is_view:
-        for element in filter(None, map(_ELEMENT.fullmatch, arguments(head))):
-            kind, name, text = element.groups("column")
-            found[f"the {kind.lower()} {name.replace('`', '')}"] = _split(text, " SETTINGS ")[0].strip()
-    elif target := re.search(rf" TO ({NAME}\.{NAME})", head):
-        found["the target"] = target[1]
-    stated = dict(zip(clauses[::2], clauses[1::2], strict=True))
-    if engine := stated.get("ENGINE"):
-        found["the engine"] = _engine(engine)
+    if query.startswith("CREATE MATERIALIZED VIEW"):
+        if "AS" in stated:
+            found["the query"] = _without_comment(stated["AS"])
+        if target := stated_target(query):
+            found["the target"] = ".".join(target)
+    else:
+        found.update(map(_element, arguments(stated[""])))
+    if "ENGINE =" in stated:
+        found["the engine"] = _engine(query)
     found |= {name: stated[name] for name in ("PARTITION BY", "ORDER BY", "SAMPLE BY") if name in stated}
     if "PRIMARY KEY" in stated and normalized(stated["PRIMARY KEY"]) != normalized(stated.get("ORDER BY", "")):
         found["PRIMARY KEY"] = stated["PRIMARY KEY"]
-    if rules := [rule for rule in _split(stated.get("TTL", ""), ", ") if rule and not _STORAGE_RULE.search(rule)]:
+    if rules := [rule for rule in elements(stated.get("TTL", "")) if not _is_storage_rule(rule)]:
         found["TTL"] = ", ".join(rules)
     return found
 
@@ -57,45 +57,64 @@ def signature(query: str) -> Hashable:
     return frozenset((name, normalized(text)) for name, text in properties(query).items()), tuple(columns(query))
 
 
-def normalized(text: str) -> str:
-    """Remove the spaces, backquotes and parentheses that releases print differently."""
-    text = re.sub(r"(?<!\w)\(([\w`.]+)\)", r"\1", text.strip())
-    if re.fullmatch(r"(tuple)?\(_*\)", _outline(text)):
-        text = text.partition("(")[2][:-1]
-    return "".join(token.strip("`") for token in _TOKEN.findall(text) if not token.isspace()).replace("()", "")
+def normalized(text: str) -> tuple[str, ...]:
+    """Return the tokens without the backquotes and parentheses that releases print differently."""
+    match [term.text for term in terms(text)]:
+        case [group] | ["tuple", group] if group[0] == "(":
+            text = group[1:-1]
+    kept: list[str] = []
+    for word in words(text):
+        if word == ")" and kept[-1:] == ["("]:
+            kept.pop()
+        elif word == ")" and (opening := _before_lone_operand(kept)) is not None:
+            del kept[opening]
+        else:
+            kept.append(word)
+    return tuple(kept)
 
 
-def _engine(clause: str) -> str:
+def _before_lone_operand(tokens: list[str]) -> int | None:
+    """Return the position of the parenthesis if the tokens end like `(db.t.k`."""
+    position = len(tokens) - 2
+    while position > 0 and tokens[position] == ".":
+        position -= 2
+    return position if position >= 0 and tokens[position] == "(" else None
+
+
+def replication(query: str) -> list[str]:
+    """Return the path and the replica's name as literals with their macros, or nothing if they are not stated."""
+    name, given = engine_of(query)
+    is_stated = name.startswith("Replicated") and len(given) >= 2 and given[0].startswith("'")
+    return given[:2] if is_stated else []
+
+
+def _engine(query: str) -> str:
     """Return the non-replicated form. A Distributed table's storage policy is local, and its quotes are optional."""
-    name, given = clause.partition("(")[0], arguments(clause)
-    if name.startswith("Replicated") and given and given[0].startswith("'"):
-        given = given[2:]
-    elif name == "Distributed":
-        given = [argument.strip("'`") for argument in given[:4]]
+    name, given = engine_of(query)
+    given = given[len(replication(query)) :]
+    if name == "Distributed":
+        given = [unquoted(argument) for argument in given[:4]]
     return name.removeprefix("Replicated") + (f"({', '.join(given)})" if any(given) else "")
 
 
-def arguments(text: str) -> list[str]:
-    """Return the elements of the first list in parentheses."""
-    found = re.search(r"\(_*\)", _outline(text))
-    return _split(text[found.start() + 1 : found.end() - 1], ", ") if found else []
+def _element(text: str) -> tuple[str, str]:
+    """Return the property for a column, index, projection or constraint."""
+    kind, _, rest = text.partition(" ")
+    if kind not in ("INDEX", "PROJECTION", "CONSTRAINT"):
+        kind, rest = "column", text
+    name, rest = leading_name(rest)
+    stated = clauses(rest, "COMMENT", "CODEC", "STATISTICS", "TTL", "WITH SETTINGS", "SETTINGS")
+    compared = f"{stated['']} TTL {stated['TTL']}" if "TTL" in stated else stated[""]
+    return f"the {kind.lower()} {'.'.join(name)}", compared
 
 
-def _split(text: str, pattern: str) -> list[str]:
-    """As `re.split`, but not within quotes or parentheses."""
-    pieces = []
-    start = 0
-    for separator in re.finditer(pattern, _outline(text)):
-        pieces += [text[start : separator.start()], *separator.groups()]
-        start = separator.end()
-    return [*pieces, text[start:]]
+def _without_comment(select: str) -> str:
+    """Older releases print a view's comment after its query."""
+    match terms(select):
+        case [*_, keyword, comment] if keyword.text == "COMMENT" and comment.text[0] == "'":
+            return select[: keyword.start].strip()
+    return select
 
 
-def _outline(text: str) -> str:
-    """Replace each character within quotes or parentheses by an underscore: `f(a, b), c` gives `f(____), c`."""
-    pieces, depth = [], 0
-    for token in _TOKEN.findall(text):
-        depth -= token == ")"
-        pieces.append("_" * len(token) if depth or token[0] in "'`" else token)
-        depth += token == "("
-    return "".join(pieces)
+def _is_storage_rule(rule: str) -> bool:
+    return len(clauses(rule, "TO DISK", "TO VOLUME", "RECOMPRESS")) > 1

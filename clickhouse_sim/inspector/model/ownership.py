@@ -5,15 +5,16 @@ from __future__ import annotations
 import re
 from contextlib import suppress
 
+from clickhouse_sim.inspector.model.definitions import replication
 from clickhouse_sim.inspector.model.hosts import LOOPBACK, report_of
 from clickhouse_sim.inspector.model.table import Replica, Table
 from clickhouse_sim.inspector.sources.discovery import TableName
 from clickhouse_sim.inspector.sources.snapshot import Node, Row, ServerReport, Snapshot, name_of
+from clickhouse_sim.inspector.syntax import unquoted
 from replica.api.errors import ClickHouseError
 from replica.protocol.znodes import Host
 
 _NO_UUID = "00000000-0000-0000-0000-000000000000"
-_ENGINE = re.compile(r"Replicated\w*MergeTree\('([^']*)', '([^']*)'")
 _NOT_CONFIGURED = ("uuid", "database", "table")
 
 
@@ -57,10 +58,11 @@ def is_taken_by_mistake(table: Table, replica: Replica) -> bool:
 
 def macros_for(definition: Row | None, replica_path: str) -> dict[str, str]:
     """Return the macros with which the definition leads to the replica, or none if no macros do."""
-    engine = _ENGINE.search(definition["create_table_query"]) if definition else None
-    if engine is None:
+    stated = replication(definition["create_table_query"]) if definition else []
+    if not stated:
         return {}
-    pieces = re.split(r"\{(\w+)\}", f"{engine[1].rstrip('/')}/replicas/{engine[2]}")
+    path, replica = map(unquoted, stated)
+    pieces = re.split(r"\{(\w+)\}", f"{path.rstrip('/')}/replicas/{replica}")
     texts, names = pieces[::2], pieces[1::2]
     found = re.search("([^/]+)".join(map(re.escape, texts)) + "$", replica_path)  # a chroot adds a prefix
     values = zip(names, found.groups(), strict=True) if found else ()

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import hashlib
-import re
 from bisect import bisect_left
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -12,6 +11,7 @@ from functools import cached_property
 from clickhouse_sim.inspector.model.entries import DecodedEntry
 from clickhouse_sim.inspector.sources.discovery import TableName
 from clickhouse_sim.inspector.sources.snapshot import Node, Row, ServerReport, Snapshot
+from clickhouse_sim.inspector.syntax import settings_of, unquoted
 from replica.api.errors import ClickHouseError
 from replica.protocol.mutation_entry import MutationEntry
 from replica.protocol.part_name import PartName
@@ -19,6 +19,7 @@ from replica.protocol.part_set import PartSet
 from replica.protocol.znodes import Host
 from replica.replication.quorum.status import QuorumStatus
 
+_MOST_DIGITS = 20  # of a UInt64
 _OLD_CHECKSUMS = b"checksums format version: 5\n"
 
 
@@ -68,9 +69,8 @@ class ServerState:
 
 def own_setting(definition: Row | None, name: str) -> int | None:
     """Return a number from the SETTINGS clause in a row of system.tables."""
-    clause = definition["create_table_query"].partition(" SETTINGS ")[2] if definition else ""
-    found = re.search(rf"\b{name} = ([0-9]{{1,20}})\b", clause)
-    return int(found[1]) if found else None
+    value = unquoted(settings_of(definition["create_table_query"]).get(name, "")) if definition else ""
+    return int(value) if value.isdecimal() and len(value) <= _MOST_DIGITS else None
 
 
 @dataclass(frozen=True, slots=True)

@@ -2,32 +2,36 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable
 
 from clickhouse_sim.inspector.sources.discovery import TableName, is_named
 from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport
+from clickhouse_sim.inspector.syntax import clauses, engine_of, leading_name, storage_clauses, unquoted
 
 STRING = r"'(?:[^'\\]|\\.)*'"
 NAME = rf"(?:{STRING}|`(?:[^`\\]|\\.)*`|\w+)"
 """Patterns for a literal and for a name in a statement that a server has formatted."""
 
-_DISTRIBUTED = re.compile(rf" ENGINE = Distributed\(({NAME}), ({NAME}), ({NAME})")
-_VIEW_TARGET = re.compile(rf" TO ({NAME})\.({NAME})")
-
 
 def distributed_target(row: Row) -> tuple[str, TableName] | None:
     """Return the cluster and the local table for a row of system.tables, if it is a Distributed table."""
-    if not (found := _DISTRIBUTED.search(row["create_table_query"])):
+    engine, given = engine_of(row["create_table_query"])
+    if engine != "Distributed" or len(given) < 3:
         return None
-    cluster, database, table = map(_unquoted, found.groups())
+    cluster, database, table = map(unquoted, given[:3])
     return cluster, (database or row["database"], table)
+
+
+def stated_target(query: str) -> TableName | None:
+    """Return the table after the TO of a materialized view."""
+    name, _ = leading_name(clauses(storage_clauses(query)[""], "TO").get("TO", ""))
+    return (name[0], name[1]) if len(name) == 2 else None
 
 
 def view_targets(row: Row) -> set[TableName]:
     """Return the target of a materialized view, or both names that its inner table can have."""
-    if found := _VIEW_TARGET.search(row["create_table_query"]):
-        return {(_unquoted(found[1]), _unquoted(found[2]))}
+    if target := stated_target(row["create_table_query"]):
+        return {target}
     return {(row["database"], f".inner.{row['name']}"), (row["database"], f".inner_id.{row['uuid']}")}
 
 
@@ -42,7 +46,3 @@ def named_targets(scope: str, servers: Iterable[ServerReport]) -> set[TableName]
         elif row["engine"] == "MaterializedView":
             targets |= view_targets(row)
     return targets
-
-
-def _unquoted(name: str) -> str:
-    return re.sub(r"\\(.)", r"\1", name[1:-1]) if name[0] in "'`" else name

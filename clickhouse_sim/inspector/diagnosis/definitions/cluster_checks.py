@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections import defaultdict
 from collections.abc import Iterator
 from itertools import combinations
@@ -14,11 +13,12 @@ from clickhouse_sim.inspector.model.database_servers import replicated_databases
 from clickhouse_sim.inspector.model.definitions import columns
 from clickhouse_sim.inspector.model.hosts import table_names
 from clickhouse_sim.inspector.sources.discovery import TableName
+from clickhouse_sim.inspector.syntax import terms
 from replica.protocol.plurals import listed
 
 REPLICATION_ON = "internal-replication-on"
 
-_NOT_SENT = re.compile(r" (ALIAS|MATERIALIZED|EPHEMERAL)\b")
+_NOT_SENT = {"ALIAS", "MATERIALIZED", "EPHEMERAL"}
 
 
 def cluster_problems(
@@ -79,7 +79,8 @@ def _missing_tables(catalog: Catalog, members: list[Member], target: TableName) 
 
 def _missing_columns(catalog: Catalog, own: Copy, reached: list[Copy]) -> Iterator[str]:
     """The server converts types, and the local table may have further columns."""
-    sent = [name for name, text in columns(own.query).items() if not _NOT_SENT.search(text)]
+    declared = columns(own.query).items()
+    sent = [name for name, text in declared if _NOT_SENT.isdisjoint(term.text for term in terms(text))]
     lacking: dict[str, list[Copy]] = defaultdict(list)
     for copy in reached:
         if (stored := columns(copy.query)) and (names := [name for name in sent if name not in stored]):

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections import defaultdict
 from collections.abc import Collection, Hashable, Iterator, Sequence
 from itertools import combinations, product, zip_longest
@@ -16,6 +15,7 @@ from clickhouse_sim.inspector.model.database_servers import replicated_databases
 from clickhouse_sim.inspector.model.ddl import Database, DdlLog
 from clickhouse_sim.inspector.model.definitions import normalized, properties, signature
 from clickhouse_sim.inspector.sources.discovery import TableName
+from clickhouse_sim.inspector.syntax import words
 from replica.protocol.plurals import listed
 from replica.protocol.quoting import abbreviated
 
@@ -52,7 +52,7 @@ class Changes:
 
 
 def _words(queries: Iterator[str]) -> set[str]:
-    return {word.strip("`") for query in queries for word in re.findall(r"`[^`]*`|\w+", query)}
+    return {word for query in queries for word in words(query)}
 
 
 def _is_in_alter(copy: Copy) -> bool:

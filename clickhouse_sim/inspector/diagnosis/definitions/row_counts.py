@@ -12,7 +12,6 @@ A copy below that bound lacks rows. For example, with parts of 100 and 30 rows, 
 
 from __future__ import annotations
 
-import re
 from collections import Counter, defaultdict
 from collections.abc import Iterable
 from math import inf
@@ -22,9 +21,9 @@ from clickhouse_sim.inspector.model.copies import Copy, Definition
 from clickhouse_sim.inspector.model.entries import decode_part
 from clickhouse_sim.inspector.sources.snapshot import Row
 from clickhouse_sim.inspector.sources.system_tables import PART_HASH
+from clickhouse_sim.inspector.syntax import clauses
 
 _ONE_ROW_PER_KEY = ("ReplacingMergeTree", "SummingMergeTree", "AggregatingMergeTree", "CoalescingMergeTree")
-_PARTIAL_TTL = re.compile(r" TTL .* (WHERE|GROUP BY) ")  # delete_ttl_info_min does not cover these
 READ_SECONDS = 600  # the servers are read after the snapshot's time
 
 
@@ -87,7 +86,9 @@ def _is_lasting(row: Row, definition: Definition, now: float) -> bool:
     """Whether no merge could have deleted rows of the part, by TTL or after a lightweight DELETE."""
     expires = unix_time(row["delete_ttl_info_min"])
     is_expiring = 0 < expires < now + READ_SECONDS
-    return not (is_expiring or row["has_lightweight_delete"] or _PARTIAL_TTL.search(definition.keys))
+    # delete_ttl_info_min does not cover the rules that delete only some rows.
+    has_partial_ttl = len(clauses(definition.keys, "WHERE", "GROUP BY")) > 1
+    return not (is_expiring or row["has_lightweight_delete"] or has_partial_ttl)
 
 
 def _least_rows(parts: list[Row], definition: Definition) -> int:

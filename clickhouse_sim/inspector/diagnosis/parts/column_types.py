@@ -10,24 +10,22 @@ Nullable. So a difference counts only if the cast can fail.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator
 
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity, finding
 from clickhouse_sim.inspector.diagnosis.remedies.advice import Sql
 from clickhouse_sim.inspector.diagnosis.waits.mutation_errors import converted_column
 from clickhouse_sim.inspector.diagnosis.waits.waits import Waits
-from clickhouse_sim.inspector.model.definitions import arguments
 from clickhouse_sim.inspector.model.table import Mutation, Replica, ServerState, Table
 from clickhouse_sim.inspector.sources.secrets import unescaped
-from clickhouse_sim.inspector.sources.targets import NAME
+from clickhouse_sim.inspector.syntax import arguments, clauses, elements, leading_name, terms
 from replica.protocol.plurals import listed
 from replica.protocol.quoting import backquote_if_needed
 
-_COLUMN = re.compile(r"^`((?:[^`\\]|\\.)*)` ([^\t\n]+)", re.MULTILINE)
-_FIELD = re.compile(rf"({NAME}) (.+)", re.DOTALL)
-_INTEGER = re.compile(r"U?Int\d+|Bool|Date|Date32|DateTime")  # casts between these wrap around
-_FLOAT = re.compile(r"B?Float\d+")
+# Casts between these wrap around.
+_INTEGERS = {f"{sign}Int{bits}" for sign in ("", "U") for bits in (8, 16, 32, 64, 128, 256)}
+_INTEGERS |= {"Bool", "Date", "Date32", "DateTime"}
+_FLOATS = {"BFloat16", "Float32", "Float64"}
 _DECIMAL_WIDTHS = (9, 18, 38, 76)  # the most digits of Decimal32 to Decimal256
 # Their parameters can change without a mutation. For the type hints of JSON, that cast can fail all the same.
 _ANY_PARAMETERS = ("DateTime64", "AggregateFunction", "JSON")
@@ -63,15 +61,27 @@ def _settled_types(table: Table, replica: Replica) -> dict[str, str]:
     """Return the type of each column, unless an ALTER that changes it is queued or any began during the read."""
     if {"", "columns"} & set(table.changed(replica)):
         return {}
-    own = set(_COLUMN.findall(table.node(f"replicas/{replica.name}/columns").text))
-    shared = _COLUMN.findall(table.node("columns").text)
-    return {unescaped(name): unescaped(text) for name, text in shared if (name, text) in own}
+    own = _declared_types(table.node(f"replicas/{replica.name}/columns").text)
+    shared = _declared_types(table.node("columns").text)
+    return {name: declared for name, declared in shared.items() if own.get(name) == declared}
+
+
+def _declared_types(columns: str) -> dict[str, str]:
+    """Read a `columns` znode. It has a line for each column, with a tab before its default, codec or comment."""
+    lines = (leading_name(line.partition("\t")[0]) for line in columns.split("\n") if line.startswith("`"))
+    return {name[0]: unescaped(declared) for name, declared in lines if declared}
 
 
 def _alters(mutation: Mutation, column: str) -> bool:
     """Whether it converts, drops or renames the column. That of a Nested column may name only its first component."""
-    names = "|".join(re.escape(name.replace("`", "\\`")) for name in (column, column.partition(".")[0]))
-    return bool(re.search(rf"\b(COLUMN( IF EXISTS)?|TO) `?({names})(?!\w)", mutation.entry.commands))
+    for element in elements(mutation.entry.commands):
+        command = element[1:-1] if element.startswith("(") else element  # newer releases enclose each command
+        stated = clauses(command, "COLUMN IF EXISTS", "COLUMN", "TO")
+        for keyword in stated.keys() - {""}:
+            name = ".".join(leading_name(stated[keyword])[0])
+            if name.partition(".")[0] == column.partition(".")[0]:
+                return True
+    return False
 
 
 def _finding(table: Table, replica: Replica, column: str, stored: list[str], declared: str) -> Finding:
@@ -110,10 +120,10 @@ def always_casts(stored: str, declared: str) -> bool:
         return old_arguments[1:] == new_arguments[1:] and _width(old_arguments[0]) <= _width(new_arguments[0])
     if old.startswith("Enum") and new.startswith("Enum"):
         return _enum_numbers(old_arguments) <= _enum_numbers(new_arguments)
-    if _INTEGER.fullmatch(old) or old.startswith("Enum"):
-        return bool(_INTEGER.fullmatch(new) or _FLOAT.fullmatch(new)) or new == "DateTime64"
-    if _FLOAT.fullmatch(old):
-        return bool(_FLOAT.fullmatch(new))
+    if old in _INTEGERS or old.startswith("Enum"):
+        return new in _INTEGERS or new in _FLOATS or new == "DateTime64"
+    if old in _FLOATS:
+        return new in _FLOATS
     return old == new and new in _ANY_PARAMETERS
 
 
@@ -139,18 +149,19 @@ def _elements_cast(stored: list[str], declared: list[str]) -> bool:
 
 
 def _elements(texts: list[str]) -> dict[str | int, str]:
-    elements: dict[str | int, str] = {}
+    found: dict[str | int, str] = {}
     for position, text in enumerate(texts):
-        if field := _FIELD.fullmatch(text):
-            elements[field[1]] = field[2]
-        else:
-            elements[position] = text
-    return elements
+        match terms(text):
+            case [name, declared, *_] if declared.text[0] != "(":
+                found[name.text] = text[declared.start :]
+            case _:
+                found[position] = text
+    return found
 
 
 def _width(digits: str) -> int:
     return sum(int(digits) > most for most in _DECIMAL_WIDTHS) if digits.isdecimal() else 0
 
 
-def _enum_numbers(elements: list[str]) -> set[str]:
-    return {element.rpartition(" ")[2] for element in elements}
+def _enum_numbers(members: list[str]) -> set[str]:
+    return {member.rpartition(" ")[2] for member in members}
