@@ -12,31 +12,14 @@ function placeLink({path, name}, overview) {
   return overview.ddl.some(log => log.path === path) ? link({ddl: path}, path) : name || path;
 }
 
-// Each numbered step and each alternative starts a line, as on a terminal.
-const lines = text => text.split(/(?<=[.:]) (?=\(\d+\) |If )/).map(line => element("div", line));
-
-// Sets apart the statements of the steps, so that they can be copied, and each alternative's condition and risk.
-function remedyText({remedy, steps, alternatives}) {
-  const marks = [
-    // The semicolon keeps a statement from matching the start of a longer one.
-    ...[...steps, ...alternatives.flatMap(each => each.steps)].filter(step => step.action === "sql").map(step => ({tag: "pre", text: step.value, end: ";"})),
-    ...alternatives.flatMap(each => [{tag: "div.condition", text: each.condition, end: ""}, {tag: "div.risk", text: each.risk, end: ""}]),
-  ].filter(mark => mark.text).sort((a, b) => b.text.length - a.text.length);
-  const pieces = [];
-  for (let rest = remedy; rest;) {
-    const [found] = marks.map(mark => ({...mark, at: `${rest};`.indexOf(mark.text + mark.end)})).filter(({at}) => at >= 0).sort((a, b) => a.at - b.at);
-    if (!found) return [...pieces, lines(rest)];
-    pieces.push(lines(rest.slice(0, found.at)), element(found.tag, found.text));
-    rest = rest.slice(found.at + found.text.length).replace(/^[;,:.]? ?/, "");
-  }
-  return pieces;
-}
+// A line that begins with two spaces is a statement or command to copy.
+const remedyText = remedy => remedy.split("\n").map(line => line.startsWith("  ") ? element("pre", line.slice(2)) : element("div", line));
 
 export function advice(item) {
   const facts = {
     Setting: item.setting && element("code", item.setting),
     Risk: item.risk && element(item.risk === "None." ? "div" : "div.risk", item.risk),
-    Remedy: item.remedy && remedyText(item),
+    Remedy: item.remedy && remedyText(item.remedy),
     "Try it first": item.rehearsal && withProperties(element("pre.rehearsal", item.rehearsal),
       {title: "Runs this table's remedies in the simulator. Add credentials if the cluster needs them."}),
   };
@@ -70,9 +53,14 @@ function causeCard(group, overview, {key = `${group.kind} ${group.severity}`, op
     isPartial && element("p.more", link({cause: group.kind}, `All ${counted(group.total, "finding")}, each with its remedy`))));
 }
 
+// The style sheet swaps the two while the data is old.
+const allClear = (text, withdrawn) => [element("span.all-clear", text), element("span.withdrawn", withdrawn)];
+
 export function causeList(groups, overview, options = {}) {
   const cards = groups.map(group => causeCard(group, overview, options));
-  return element("div#findings", cards, !groups.length && element("section", element("b", "No findings"), " in what was checked."));
+  return element("div#findings", cards, !groups.length && element("section", allClear(
+    [element("b", "No findings"), " in what was checked."],
+    [element("b", "Unknown."), " The last read found nothing wrong, but it is no longer current."])));
 }
 
 export function coverage(unchecked, limits) {
@@ -82,7 +70,7 @@ export function coverage(unchecked, limits) {
 }
 
 const kindBadges = kinds => Object.keys(kinds).length
-  ? joined(Object.entries(kinds).map(([kind, severity]) => badge(severity, kind)), " ") : element("span.note", "no findings");
+  ? joined(Object.entries(kinds).map(([kind, severity]) => badge(severity, kind)), " ") : element("span.note", allClear("no findings", "unknown"));
 
 function tableList(tables, route) {
   const words = (route.filter ?? "").toLowerCase().split(/\s+/);
@@ -115,6 +103,12 @@ const shardLists = ({shards, send_queues, part_moves}) => [
     [table.name, element("span", joined(table.shards.map(shard => link({table: shard.path}, some(shard.replicas))), " | "))]),
 ];
 
+const withoutTables = () => element("section#hint",
+  element("h2", "There are no replicated tables"),
+  element("p", "In a local cluster, create one, and it appears here:"),
+  element("pre", `chsim sql "CREATE TABLE t (id UInt64) ENGINE = ReplicatedMergeTree('/clickhouse/tables/{shard}/t', '{replica}') ORDER BY id"`),
+  element("p", "For another cluster, check the address, the chroot and the user's grants."));
+
 export function overviewPage(overview, route) {
   const {tables, ddl, groups} = overview;
   const logs = ["DDL queue", "Replicated database"].map(name => [ddl.filter(log => log.name === name).length, name]);
@@ -123,6 +117,7 @@ export function overviewPage(overview, route) {
     heading(groups.length ? counted(groups.length, "cause") : "Overview", " ",
       element("small", `${read.join(" and ")} checked${groups.length > 1 ? "; the most harmful cause first" : ""}`)),
     coverage(overview.unchecked, overview.limits),
+    !tables.length && groups.every(group => group.kind === "no-tables") && withoutTables(),
     causeList(groups, overview),
     ddl.length > 0 && element("section#ddl", element("h2", "DDL queues and Replicated databases"),
       grid(["Path", "Findings", "Type", "Hosts", "Unfinished tasks"], ddl.map(log => keyed(log.path,

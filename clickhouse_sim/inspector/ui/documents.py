@@ -15,12 +15,18 @@ from clickhouse_sim.inspector.sources.source import RecordedSource, Source
 from clickhouse_sim.inspector.ui.ddl_views import ddl_logs, ddl_view
 from clickhouse_sim.inspector.ui.harm import Harm, cause_groups, harms
 from clickhouse_sim.inspector.ui.search import search_view
-from clickhouse_sim.inspector.ui.views import cause_view, entries_view, overview, table_view, znode_view
+from clickhouse_sim.inspector.ui.views import (
+    cause_view,
+    entries_view,
+    overview,
+    partitions_view,
+    table_view,
+    znode_view,
+)
 from replica.api.errors import UnknownTable
 
 _CACHED_TABLES = 4
-# A read is repeated no sooner than this many times its duration.
-_TABLE_REST, _OVERVIEW_REST = 3, 20
+_REST = 3  # a read is repeated no sooner than this many times its duration
 
 
 class _Cached(NamedTuple):
@@ -54,6 +60,7 @@ class Documents:
         self._lock = threading.RLock()  # one read at a time keeps the rate limit, and a Diagnosis is not thread-safe
         self._overview: _Cached | None = None
         self._tables: dict[str, _Cached] = {}
+        self._durations: dict[str | None, float] = {}  # of the last read of each table, and of the overview
 
     def overview(self) -> Row:
         return self._cluster().document
@@ -74,8 +81,10 @@ class Documents:
                 return ddl_view(log, query, state, page) | {"groups": groups}
         raise UnknownTable(f"no DDL queue or Replicated database was found at {path}")
 
-    def table(self, path: str) -> Row:
-        return self._table(path).document
+    def table(self, path: str, page: int = 1) -> Row:
+        with self._lock:
+            cached = self._table(path)
+            return cached.document | {"partitions": partitions_view(cached.diagnosis.waits[0], page)}
 
     def entries(self, path: str, replica: str = "", cause: str = "", query: str = "", page: int = 1) -> Row:
         with self._lock:
@@ -97,7 +106,7 @@ class Documents:
                     "source": source.name,
                     "refresh": 0 if isinstance(source, RecordedSource) else self._refresh,
                 }
-                self._overview = _Cached(self._expiry(source, started, _OVERVIEW_REST), document, diagnosis, found)
+                self._overview = _Cached(self._expiry(source, started), document, diagnosis, found)
             return self._overview
 
     def _table(self, path: str) -> _Cached:
@@ -115,11 +124,13 @@ class Documents:
             if snapshot.tables:
                 diagnosis = Diagnosis(snapshot, self._stuck_after, self._accepted)
                 document = table_view(diagnosis, self._cluster().harms, self._options)
-                return _Cached(self._expiry(source, started, _TABLE_REST), document, diagnosis)
+                return _Cached(self._expiry(source, started, path), document, diagnosis)
         raise UnknownTable(f"no znodes found for table {path}")
 
-    def _expiry(self, source: Source, started: float, rest: float) -> float:
+    def _expiry(self, source: Source, started: float, table: str | None = None) -> float:
+        """Count the shorter of the last two reads, so that one that hung does not delay the next."""
         if isinstance(source, RecordedSource):
             return math.inf
         now = time.monotonic()
-        return max(started + self._refresh, now + rest * (now - started))
+        previous, self._durations[table] = self._durations.get(table, 0), now - started
+        return max(started + self._refresh, now + _REST * min(previous, now - started))

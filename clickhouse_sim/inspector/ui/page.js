@@ -1,7 +1,10 @@
 // Shows the view that the URL's fragment names, and refreshes it. The documents come from documents.py.
 import {causePage, ddlPage, overviewPage, searchPage} from "./cluster.js";
-import {fetchDocument, patch, query, utc, withProperties} from "./dom.js";
+import {fetchDocument, number, patch, query, utc, withProperties} from "./dom.js";
 import {entriesPage, tablePage} from "./table.js";
+
+// Data is live for the time between two reads, but at most the default with --zookeeper, and the time for a read.
+const MOST_INTERVAL_SECONDS = 10, READ_SECONDS = 4;
 
 const byId = id => document.getElementById(id);
 const main = document.querySelector("main");
@@ -9,6 +12,7 @@ const currentRoute = () => Object.fromEntries(new URLSearchParams(location.hash.
 const groups = () => [...main.querySelectorAll("details[data-key]")];
 const visited = new Map();  // the scroll position and open groups of each view that was left
 let shown = {};
+let reading = null;  // the source of the shown data, when it was read, and whether a later read failed
 let interval = 5;
 let timer = null;
 let latestRequest = 0;
@@ -56,18 +60,36 @@ function setField(field, value = "") {
   if (field.value !== value) field.value = value;
 }
 
+// `readAt` is by this browser's clock. It counts from the request, so a late response cannot look recent.
+async function fetchDated(name, parameters) {
+  const requested = Date.now(), data = await fetchDocument(name, parameters);
+  return {...data, readAt: data.time ? requested - 1000 * (data.now - data.time) : Infinity};
+}
+
+// Runs on a timer of its own, because a request to a frozen cluster or server never ends.
+function showAge() {
+  if (!reading) return;
+  const age = Math.max(0, (Date.now() - reading.readAt) / 1000);
+  const isOld = interval > 0 && (reading.hasFailed || age > Math.min(interval, MOST_INTERVAL_SECONDS) + READ_SECONDS);
+  const status = interval
+    ? `${isOld ? "Not current" : "Live"}: ${reading.source}, read ${number(Math.floor(age))} s ago`
+    : `Snapshot: ${reading.source}, ${utc(reading.time)}`;
+  patch(byId("status"), [new Text(status)]);
+  document.body.classList.toggle("old", isOld);
+}
+
 async function load(isCurrent) {
-  const overview = await fetchDocument("overview");
+  const overview = await fetchDated("overview");
   if (!isCurrent()) return;
   interval = overview.refresh;
   // While a new cluster is empty, the choice is left for its first table.
   if (!location.hash && (overview.tables.length || overview.ddl.some(log => log.tasks))) history.replaceState(null, "", `#${query(firstRoute(overview))}`);
   const route = currentRoute(), view = viewOf(route);
-  const data = view.document ? await fetchDocument(view.document, view.parameters) : overview;
+  const data = view.document ? await fetchDated(view.document, view.parameters) : overview;
   if (!isCurrent()) return;
   draw(view.name, route, view.build(data, route, overview));
   byId("live").hidden = !interval;
-  byId("status").textContent = `${interval ? "Live" : "Snapshot"}: ${overview.source}, ${utc(data.time ?? overview.time)}`;
+  reading = {source: overview.source, time: data.time ?? overview.time, readAt: Math.min(overview.readAt, data.readAt)};
 }
 
 async function refresh() {
@@ -80,6 +102,8 @@ async function refresh() {
   const problem = error && `${isStale ? "Cannot refresh, so the data below is out of date" : "Cannot show this view"}: ${error.message}`;
   patch(withProperties(byId("error"), {hidden: !error}), error ? [new Text(problem)] : []);
   document.body.classList.toggle("stale", isStale);
+  if (error && reading) reading.hasFailed = true;
+  showAge();
   schedule();
 }
 
@@ -105,4 +129,6 @@ document.addEventListener("keydown", event => {
 });
 history.scrollRestoration = "manual";  // the browser would restore it before the view is drawn
 window.addEventListener("hashchange", refresh);
+document.addEventListener("visibilitychange", showAge);  // a hidden tab's timers are slowed
+setInterval(showAge, 250);
 refresh();

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+import time
 from collections import defaultdict
 from importlib.resources import files
 from urllib.parse import parse_qsl
@@ -41,12 +42,15 @@ class _Handler(PageHandler):
             text = files(_FILES[name]).joinpath(name).read_text("utf-8")
             self.send_text(200, text, _MEDIA_TYPES[name.rpartition(".")[2]])
             return
+        now = time.time()  # the page computes the age of the data from it
         try:
             document = self._document(name, dict(parse_qsl(self.path.partition("?")[2])))
         except (ClusterError, CoordinationError, ClickHouseError) as error:
             self.send_text(503, str(error))
         else:
-            self.send_text(200 if document else 404, json.dumps(document), "application/json")
+            self.send_text(
+                200 if document else 404, json.dumps(document and {**document, "now": now}), "application/json"
+            )
 
     def _document(self, name: str, parameters: dict[str, str]) -> Row | None:
         documents, given = self.server.documents, defaultdict(str, parameters)
@@ -61,7 +65,7 @@ class _Handler(PageHandler):
             case "ddl", {"path": path}:
                 return documents.ddl(path, given["filter"], given["state"], page)
             case "table", {"path": path}:
-                return documents.table(path)
+                return documents.table(path, page)
             case "entries", {"path": path}:
                 return documents.entries(path, given["replica"], given["cause"], given["filter"], page)
             case "znode", {"table": table, "path": path}:

@@ -51,6 +51,16 @@ function partitionChart(partition, replicaNames) {
   ]));
 }
 
+function partitionList(list, replicaNames, route) {
+  const elsewhere = list.pages_with_expected.filter(page => page !== list.page);
+  return element("div#parts",
+    pager(list, route),
+    elsewhere.length > 0 && note("Other pages with expected parts: ", joined(elsewhere.map(page => link({...route, page}, number(page))), ", ")),
+    list.rows.map(each => keyed(each.id, partitionChart(each, replicaNames))),
+    !list.total && note("No parts were found."),
+    pager(list, route));
+}
+
 function znodeTree(table, path, {name, children, preview}) {
   const body = element("div");
   const summary = element("summary", element("code", name), " ", element("small", children ? `(${children})` : preview));
@@ -85,8 +95,7 @@ export function tablePage(table, route, overview) {
     element("div.panels",
       section("#log", "Shared log", "newest first; a replica has copied what is below its pointer", scrolling("Shared log", sharedLog(table.log, table.replicas))),
       element("div#replicas", table.replicas.map(replica => replicaCard(replica, table.path))),
-      section(".wide", "Parts by block number", legend, element("div#parts",
-        table.partitions.rows.map(each => keyed(each.id, partitionChart(each, names))), listNote(table.partitions, "No parts were found."))),
+      section(".wide", "Parts by block number", legend, partitionList(table.partitions, names, route)),
       section("#ids", "Deduplication ids", "newest first", scrolling("Deduplication ids", blockIds(table.ids))),
       section("#znodes", "Znodes", "reopen a node to refresh it",
         element("div.scroll", withProperties(znodeTree(table.path, table.path, {name: table.path}), {open: true})))),

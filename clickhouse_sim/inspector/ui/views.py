@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import asdict
@@ -78,7 +79,6 @@ def table_view(diagnosis: Diagnosis, cluster: Sequence[Harm], options: Sequence[
         "limits": diagnosis.limits(),
         "log": {"total": len(table.log), "gap": table.node("log").gap, "rows": list(map(_entry, table.log[-ROWS:]))},
         "replicas": [_replica(waits, replica) for replica in table.replicas],
-        "partitions": _partitions(waits),
         "ids": _deduplication_ids(table),
     }
 
@@ -253,21 +253,28 @@ def _pools(replica: Replica) -> Row | None:
     return pools
 
 
-def _partitions(waits: Waits) -> Row:
-    """Return each replica's present and expected parts; partitions with expected parts first, then the newest."""
+def partitions_view(waits: Waits, page: int) -> Row:
+    """List each replica's present and expected parts by partition, and the pages that have expected ones."""
     ranges: dict[str, list[Row]] = defaultdict(list)
     for replica, queue in waits.queues.items():
         expected = (part for part in queue.queue.virtual_parts if not (replica.has(part) or part.is_fake_drop_range))
         for state, parts in (("expected", expected), ("present", replica.parts)):
             for part in parts:
                 ranges[part.partition_id].append(_range(replica, part, state))
-    order = sorted(
-        ranges, key=lambda name: (any(each["state"] == "expected" for each in ranges[name]), name), reverse=True
-    )
-    return {
-        "total": len(ranges),
-        "rows": [{"id": name, "parts": ranges[name]} for name in sorted(order[:_PARTITIONS])],
+    order = sorted(ranges, key=_partition_order)
+    expecting = {
+        position // _PARTITIONS + 1
+        for position, name in enumerate(order)
+        if any(each["state"] == "expected" for each in ranges[name])
     }
+    shown = paged(order, page, lambda name: {"id": name, "parts": ranges[name]}, _PARTITIONS)
+    return shown | {"pages_with_expected": sorted(expecting)}
+
+
+def _partition_order(partition_id: str) -> list[tuple[int, str]]:
+    """An id is a hash, or the numbers of the key joined by hyphens, such as 7--1 for (7, -1)."""
+    pieces = re.findall(r"(-?[^-]+)-?", partition_id)
+    return [(int(piece), "") if re.fullmatch(r"-?[0-9]{1,20}", piece) else (0, piece) for piece in pieces]
 
 
 def _range(replica: Replica, part: PartName, state: str) -> Row:

@@ -1,5 +1,8 @@
 """`chsim ui` in a browser."""
 
+import re
+import shlex
+import signal
 import subprocess
 import sys
 from contextlib import contextmanager
@@ -27,13 +30,19 @@ DISK_FULL = {
 
 
 @contextmanager
-def ui(*options):
+def ui_process(*options):
     command = [sys.executable, "-m", "clickhouse_sim", "ui", *map(str, options)]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, cwd=ROOT) as process:
         try:
-            yield process.stdout.readline().strip()
+            yield process, process.stdout.readline().strip()
         finally:
             process.kill()
+
+
+@contextmanager
+def ui(*options):
+    with ui_process(*options) as (_, url):
+        yield url
 
 
 @pytest.fixture(scope="module")
@@ -170,6 +179,70 @@ def test_a_killed_replica_falls_behind_and_catches_up(page, tmp_path):
         shows(page, ".pointer .active", "r2 at 1")
         chsim.run("down")
         shows(page, "#error", "out of date")
+
+
+def withdraws_its_all_clear(page):
+    page.locator("#status", has_text=re.compile(r"Not current: .*, read \d+ s ago")).wait_for(timeout=10_000)
+    assert "no findings" not in page.inner_text("main").lower()
+    assert "no longer current" in page.inner_text("#findings")
+
+
+def gives_an_all_clear(page):
+    page.locator("#findings .all-clear").wait_for()
+    shows(page, "#status", "Live")
+
+
+def test_an_all_clear_is_shown_only_while_it_is_current(page, tmp_path):
+    cluster = http_cluster(tmp_path, "--session-timeout", "60")
+    with cluster as (chsim, _, _), ui_process("--dir", tmp_path) as (server, url):
+        page.goto(f"{url}#view=overview")
+        shows(page, "#hint pre", "chsim sql")
+        chsim.run(*shlex.split(page.inner_text("#hint pre"))[1:])
+        gives_an_all_clear(page)
+        assert page.locator("#hint").count() == 0
+
+        chsim.run("pause", "coordinator")
+        withdraws_its_all_clear(page)
+        chsim.run("resume", "coordinator")
+        gives_an_all_clear(page)
+
+        page.locator("#tables a").first.click()
+        shows(page, "#replicas", "r1")
+        gives_an_all_clear(page)
+        server.send_signal(signal.SIGSTOP)
+        withdraws_its_all_clear(page)
+        server.send_signal(signal.SIGCONT)
+        gives_an_all_clear(page)
+
+        page.check("#pause")
+        withdraws_its_all_clear(page)
+
+
+def test_every_partition_is_reached_in_its_order(page, tmp_path):
+    ids = [str(number) for number in range(-2, 48)]
+    parts = [f"{each}_0_0_0" for each in ids]
+    tree = Tree("/t").parts("r1", *parts).parts("r2", *parts[:-1]).queue("r2", get(parts[-1]))
+    save(tree.snapshot(), tmp_path / "snapshot")
+    with ui("--snapshot", tmp_path / "snapshot") as url:
+        page.goto(f"{url}#table=/t")
+        shows(page, "#parts .note", "Other pages with expected parts: 3")
+        seen = page.locator(".partition small").all_inner_texts()
+        for number in (2, 3):
+            page.locator("#parts a:text('Next')").first.click()
+            shows(page, "#parts", f"Page {number} of 3")
+            seen += page.locator(".partition small").all_inner_texts()
+    assert [text for text in seen if text != "Partition all"] == [f"Partition {each}" for each in ids]
+
+
+def test_each_statement_of_a_remedy_can_be_copied(page, url):
+    overview = urllib3.request("GET", f"{url}overview", timeout=120).json()
+    overview["groups"][0]["rows"][0]["remedy"] = f"On r1, run:\n  SELECT {MARKUP};\n  SELECT 2;\nThen wait."
+    page.route("**/overview?*", lambda route: route.fulfill(json=overview))
+    page.goto(url)
+    remedy = page.locator("dt:text('Remedy') + dd").first
+    remedy.wait_for()
+    assert remedy.locator("pre").all_inner_texts() == [f"SELECT {MARKUP};", "SELECT 2;"]
+    assert remedy.locator("div").all_inner_texts() == ["On r1, run:", "Then wait."]
 
 
 def test_shards_send_queues_and_moves(page, tmp_path):
