@@ -64,7 +64,6 @@ class Console:
             now = EPOCH + self._cluster.world.now()
             try:
                 snapshot = self._live.snapshot("", detail)
-                self._live.confirm(snapshot)
             except OnlyServersRespond as error:
                 snapshot = error.snapshot
             snapshot.time = now

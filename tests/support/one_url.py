@@ -122,7 +122,7 @@ def _scan(servers, member, table, columns, paths=()):
 
 
 def one_url_source(entry: Callable[[], Servers], *, is_quick: bool = True) -> SqlSource:
-    """Return a source with `snapshot` and `confirm`, which must be called in `in_greenlet`.
+    """Return a source whose `snapshot` must be called in `in_greenlet`.
 
     `entry` returns the server that gets a query, such as a `Link` to the first running one. Reports are named r1, r2
     and so on; a server that is down has an error. If the entry has no Keeper session, `snapshot` raises

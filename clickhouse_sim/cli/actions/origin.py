@@ -87,8 +87,6 @@ class Origin:
         source = self.source()
         with reporting_if_slow(reading_notice(source.name, table)):
             snapshot = source.snapshot(table or "", detail)
-            if detail >= Detail.DIAGNOSIS:
-                source.confirm(snapshot)
         if not (snapshot.tables or _selects_something_else(snapshot)):
             require_tables(table, snapshot.tables, snapshot.unsearched)
         if self.is_local and detail is Detail.EVERYTHING:

@@ -2,20 +2,23 @@
 
 `gaps` are what the check should have covered and could not, so they are findings. `unchecked` is what it does not
 cover by design, by the user's selection, or because the release has no such thing.
+
+Each check of a working replica begins as not checked. It leaves that state only if its input was read, or if the
+source has no such input. Whatever is left is a gap, whether or not its reason is known.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator
+from enum import StrEnum
 
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity, finding
 from clickhouse_sim.inspector.diagnosis.remedies.advice import advice
-from clickhouse_sim.inspector.model.servers import selected_states
 from clickhouse_sim.inspector.model.shards import send_queues
-from clickhouse_sim.inspector.model.table import Table
+from clickhouse_sim.inspector.model.table import ServerState, Table
 from clickhouse_sim.inspector.sources.discovery import TableName, is_below, is_named
-from clickhouse_sim.inspector.sources.snapshot import Row, Snapshot, Structure, name_of
+from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport, Snapshot, Structure, name_of
 from replica.protocol.plurals import listed
 
 _NAMES = {
@@ -26,8 +29,18 @@ _NAMES = {
     Structure.KEEPER_MAP: "KeeperMap tables",
     Structure.OTHER: "other znodes",
 }
+
+
+class _Check(StrEnum):
+    """A check of a replica that needs more than the znodes. The value is the system table that it reads."""
+
+    DISK = "parts"
+    COLUMN_TYPES = "parts_columns"
+    DETACHED = "detached_parts"
+
+
 # A fault can show in these alone. The other optional tables refine a finding that the znodes give.
-_NEEDED = ("parts", "parts_columns", "detached_parts", "distribution_queue")
+_NEEDED = (*(check.value for check in _Check), "distribution_queue")
 
 
 def gaps(snapshot: Snapshot, tables: list[Table]) -> Iterator[Finding]:
@@ -45,12 +58,59 @@ def gaps(snapshot: Snapshot, tables: list[Table]) -> Iterator[Finding]:
         if is_below(path, scope) or is_named([("", name_of(path))], scope.rpartition(".")[2]):
             yield unknown("table-not-checked", path, f"{path} is a SharedMergeTree table, which cannot be checked.")
     yield from _unlisted(tables)
+    yield from _busy(snapshot, tables)
+    reports = {report.name: report for report in snapshot.servers}
+    for table in tables:
+        yield from _incomplete(table, reports)
     if snapshot.is_from_sql and not any(server.error for server in snapshot.servers):
         for replica, names in _without_server(snapshot, tables).items():
             evidence = (
                 f"{replica} is an active replica of {listed(names)}, but is on none of the servers that were read."
             )
             yield Finding(Severity.UNKNOWN, "server-not-read", "", "", replica, evidence, *advice("server-not-read"))
+
+
+def busy(evidence: str, table: str = "", path: str = "") -> Finding:
+    """Return the finding for a comparison that changes have left without an answer."""
+    return Finding(Severity.UNKNOWN, "table-busy", table, path, "", evidence, *advice("table-busy"))
+
+
+def _busy(snapshot: Snapshot, tables: list[Table]) -> Iterator[Finding]:
+    names = {table.path: table.name for table in tables}
+    for path in sorted(snapshot.busy_tables):
+        evidence = (
+            f"A replica at {path} was created, dropped, restarted or altered during the read, "
+            "so the replicas could not be compared."
+        )
+        yield busy(evidence, names.get(path, ""), path)
+
+
+def _incomplete(table: Table, reports: dict[str, ServerReport]) -> Iterator[Finding]:
+    """Report the checks that are left. A replica that does not work or has no server has a finding or a note."""
+    replicas: dict[_Check, list[str]] = defaultdict(list)
+    for replica in table.replicas:
+        if replica.is_working and replica.server:
+            for check in _not_checked(replica.server, reports[replica.server.server]):
+                replicas[check].append(replica.name)
+    for check, names in replicas.items():
+        if check is _Check.COLUMN_TYPES:
+            evidence = f"The column types in the parts on {listed(names)} were not read."
+            yield finding(Severity.UNKNOWN, "table-too-large", table, "", evidence)
+        else:
+            evidence = f"Cannot decode the rows of system.{check} on {listed(names)}."
+            yield finding(Severity.UNKNOWN, "unreadable", table, "", evidence)
+
+
+def _not_checked(state: ServerState, report: ServerReport) -> list[_Check]:
+    """Return the checks that lack their input. A system table that the report lacks is named once for the server."""
+    covered = set()
+    if state.parts is not None:
+        covered.add(_Check.DISK)
+    if state.column_types or not any(row["rows"] for row in state.active_parts.values()):
+        covered.add(_Check.COLUMN_TYPES)
+    if state.detached is not None:
+        covered.add(_Check.DETACHED)
+    return [check for check in _Check if check not in covered and check in report.rows]
 
 
 def _without_server(snapshot: Snapshot, tables: list[Table]) -> dict[str, list[str]]:
@@ -92,9 +152,7 @@ def unchecked(snapshot: Snapshot) -> list[str]:
         *_unrecorded_structures(snapshot),
         *_unread_servers(snapshot),
         *_unread_system_tables(snapshot),
-        *_skipped_column_types(snapshot),
         *_skipped_send_queues(snapshot),
-        *_changing_replicas(snapshot),
         *_outside_scope(snapshot),
     ]
 
@@ -136,20 +194,6 @@ def _unread_system_tables(snapshot: Snapshot) -> Iterator[str]:
         yield f"the parts on the disks of {listed(servers)}"
 
 
-def _skipped_column_types(snapshot: Snapshot) -> Iterator[str]:
-    """Name the tables that have rows, and were left out of the query of system.parts_columns."""
-    asked = {server.name for server in snapshot.servers if "parts_columns" in server.rows}
-    skipped = {
-        ".".join(state.table_name)
-        for state in (selected_states(snapshot) if asked else ())
-        if state.server in asked
-        and not state.column_types
-        and any(row["rows"] for row in state.active_parts.values())
-    }
-    if skipped:
-        yield f"the column types in the parts of {listed(sorted(skipped))} (name a table to read them)"
-
-
 def _skipped_send_queues(snapshot: Snapshot) -> Iterator[str]:
     """Name the send queues that may hold rows, and belong to tables that are not selected or are detached."""
     selected = {queue.table_name for queue in send_queues(snapshot)}
@@ -161,11 +205,6 @@ def _skipped_send_queues(snapshot: Snapshot) -> Iterator[str]:
     replicated = {name for name, _ in _rows(snapshot, "replicas")}
     if detached := sorted({name for name, _ in _rows(snapshot, "detached_tables")} - replicated):
         yield f"any send queues of the detached {listed('.'.join(name) for name in detached)}"
-
-
-def _changing_replicas(snapshot: Snapshot) -> Iterator[str]:
-    if tables := sorted({path.partition("/replicas/")[0] for path in snapshot.unsettled}):
-        yield f"the replicas at {listed(tables, 2)} that were created, dropped or started during the read"
 
 
 def _outside_scope(snapshot: Snapshot) -> Iterator[str]:

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from clickhouse_sim.inspector.diagnosis import shard_checks
 from clickhouse_sim.inspector.diagnosis.causes import STUCK_AFTER_SECONDS
-from clickhouse_sim.inspector.diagnosis.coverage import gaps, unchecked
+from clickhouse_sim.inspector.diagnosis.coverage import busy, gaps, unchecked
 from clickhouse_sim.inspector.diagnosis.databases.database_checks import database_problems
 from clickhouse_sim.inspector.diagnosis.databases.ddl_checks import queue_problems
 from clickhouse_sim.inspector.diagnosis.databases.ddl_problems import with_stalled_table
@@ -66,7 +66,7 @@ _CHECKS = (
     table_checks.unknown_ages,
     table_checks.growth,
 )
-# A table or replica shows these for a moment while it is created or dropped.
+# A table or replica shows these for a moment while it is created or dropped. Then table-busy takes their place.
 _PASSING = (
     *("replica-inactive", "replica-lost", "replica-readonly", "part-on-inactive-replica", "all-replicas-lost"),
     *("table-detached", "table-definition-missing", "table-not-served", "table-not-listed", "zookeeper-unreachable"),
@@ -146,6 +146,7 @@ class Diagnosis:
         found += filter(None, (each.finding() for each in self.ddl_problems))
         found += filter(None, (each.finding() for each in self.shard_problems))
         found += (disaster.finding for disaster in self.comparison.disasters)
+        found += (busy(evidence, ".".join(name)) for name, evidence in sorted(self.comparison.busy.items()))
         found += self._unregistered
         found += detached_everywhere(self.snapshot, self.tables)
         found += unrestorable_databases(self.snapshot)

@@ -1,20 +1,31 @@
-"""Read again what may have changed while a snapshot was taken.
+"""Read again what looks wrong, because it may only have changed while the snapshot was taken.
 
-Servers are queried after the znodes are read. A difference between the two is real only if the znodes are the same
-before and after the queries.
+The servers are queried after the znodes are read, so a busy table never agrees with its znodes. Each difference is
+therefore read again, and is excused only if it is gone. Other changes, however many, excuse nothing:
+
+- A part is absent from the disk if it is registered both before and after the query that lacks it.
+- A part is unregistered if it is active both before and after a listing of the znodes that lacks it.
+
+A replica that restarts, is created or dropped, or executes an ALTER cannot be compared that way. Its table is in
+`Snapshot.busy_tables`, and `LiveSource` takes another snapshot.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Mapping
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 from contextlib import suppress
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
+from clickhouse_sim.inspector.sources.discovery import TableName, name_in_host
 from clickhouse_sim.inspector.sources.readers import Reader, concurrently
 from clickhouse_sim.inspector.sources.selection import is_selected_table
-from clickhouse_sim.inspector.sources.snapshot import Node, Row, ServerReport, Snapshot, child_of
+from clickhouse_sim.inspector.sources.snapshot import Node, Row, ServerReport, Snapshot, child_of, name_of
 from coordinator.api import NoNode, RequestRefused
+from replica.protocol.part_name import PartName
+
+Read = Callable[[Callable[[Reader], Awaitable[Any]]], Any]
+"""Runs a coroutine function with a reader, and returns its result."""
 
 Registrations = dict[str, dict[str, bool] | None]
 """By table, whether each replica is active and not lost. None is a table without znodes."""
@@ -26,54 +37,128 @@ class _Membership(NamedTuple):
     is_working: bool
 
 
-async def changed_znodes(reader: Reader, snapshot: Snapshot) -> list[str]:
-    """Return, sorted, the parts that were registered or removed and each suspect metadata_version that was written.
+def changed_znodes(snapshot: Snapshot, read: Read, servers: Callable[[], list[ServerReport]]) -> list[str]:
+    """Return `Snapshot.changed`. `servers` is called only if a part seems unregistered. Raises SessionLost."""
+    recheck = _Recheck(snapshot)
+    read(recheck.read_znodes)
+    if recheck.unregistered:
+        recheck.compare_disks(servers())
+    return sorted(recheck.changed)
 
-    A replica's `columns` means that an ALTER changed those of the table after they were read.
-    A replica's own path means that its parts cannot be compared. Raises SessionLost.
-    """
-    nodes = snapshot.nodes
-    has_parts = any("parts" in report.rows for report in snapshot.servers)
-    has_types = any(report.rows.get("parts_columns") for report in snapshot.servers)
 
-    async def is_written(path: str) -> bool:
-        return path in nodes and (await reader.get(path))[1].version != nodes[path].stat.version
+class _Recheck:
+    """`unregistered` has, by the path of a replica, the active parts that both listings of its znodes lack."""
 
-    async def changes(place: tuple[str, str]) -> list[str]:
-        table, replica = place
+    def __init__(self, snapshot: Snapshot) -> None:
+        self.changed: set[str] = set()
+        self.unregistered: dict[str, set[str]] = {}
+        self._nodes = snapshot.nodes
+        self._disks = _Disks(snapshot.nodes, snapshot.servers)
+        self._has_parts = any("parts" in report.rows for report in snapshot.servers)
+        self._has_types = any(report.rows.get("parts_columns") for report in snapshot.servers)
+        self._replicas = {
+            child_of(table, f"replicas/{name}"): table
+            for table in snapshot.tables
+            for name in snapshot.nodes.get(child_of(table, "replicas"), Node()).children
+        }
+
+    async def read_znodes(self, reader: Reader) -> None:
+        async def read(replica: str) -> None:
+            try:
+                await self._read_definitions(reader, replica)
+                if self._has_parts:
+                    await self._read_parts(reader, replica)
+            except (NoNode, RequestRefused):
+                self.changed |= {replica, f"{replica}/metadata_version"}
+
+        await concurrently(read, self._replicas)
+
+    async def _read_definitions(self, reader: Reader, replica: str) -> None:
+        nodes, table = self._nodes, self._replicas[replica]
+
+        async def is_written(path: str) -> bool:
+            return path in nodes and (await reader.get(path))[1].version != nodes[path].stat.version
+
         version, shared = f"{replica}/metadata_version", nodes.get(child_of(table, "metadata"), Node()).stat.version
-        try:
-            found = await _changed_parts(reader, nodes, replica) if has_parts else []
-            is_suspect = version in nodes and nodes[version].text != str(shared)
-            if is_suspect and await is_written(version):
-                found.append(version)
-            if has_types and await is_written(child_of(table, "columns")):
-                found.append(f"{replica}/columns")
-        except (NoNode, RequestRefused):
-            return [replica, version]
-        return found
+        if version in nodes and nodes[version].text != str(shared) and await is_written(version):
+            self.changed.add(version)
+        if self._has_types and await is_written(child_of(table, "columns")):
+            self.changed.add(f"{replica}/columns")
 
-    places = [
-        (table, child_of(table, f"replicas/{name}"))
-        for table in snapshot.tables
-        for name in nodes.get(child_of(table, "replicas"), Node()).children
-    ]
-    return sorted(path for found in await concurrently(changes, places) for path in found)
+    async def _read_parts(self, reader: Reader, replica: str) -> None:
+        parts = self._nodes.get(f"{replica}/parts")
+        has_restarted = (await reader.get(replica))[1].cversion != self._nodes[replica].stat.cversion  # by is_active
+        if parts is None or parts.gap or has_restarted:
+            self.changed.add(replica)
+            return
+        active = self._disks.active_parts(replica)
+        if active is None:
+            return
+        absent = _uncovered(set(parts.children) - active.keys(), [*active, *parts.children])
+        extra = _uncovered({name for name, rows in active.items() if rows} - set(parts.children), parts.children)
+        if absent or extra:
+            registered = set(await reader.children(f"{replica}/parts"))
+            unregistered = _uncovered(extra - registered, registered)
+            self._excuse(replica, (absent - registered) | (extra - unregistered))
+            if unregistered:
+                self.unregistered[replica] = unregistered
+
+    def compare_disks(self, later: list[ServerReport]) -> None:
+        """Excuse the unregistered parts that are gone. They may have had a znode between the two listings."""
+        disks = _Disks(self._nodes, later)
+        for replica, names in self.unregistered.items():
+            active = disks.active_parts(replica)
+            if active is None:
+                self.changed.add(replica)
+            else:
+                self._excuse(replica, names - active.keys())
+
+    def _excuse(self, replica: str, names: Iterable[str]) -> None:
+        self.changed.update(f"{replica}/parts/{name}" for name in names)
 
 
-async def _changed_parts(reader: Reader, nodes: dict[str, Node], replica: str) -> list[str]:
-    async def child_changes(path: str) -> int:
-        return (await reader.get(path))[1].cversion - nodes[path].stat.cversion
+class _Disks:
+    """The active parts in the reports of servers."""
 
-    parts = f"{replica}/parts"
-    if parts not in nodes or nodes[parts].gap or await child_changes(replica):  # a restart recreates is_active
-        return [replica]
-    if not await child_changes(parts):
-        return []
-    names = set(await reader.children(parts)) ^ set(nodes[parts].children)
-    if await child_changes(parts) > len(names):  # a part may have come and gone
-        return [replica]
-    return [f"{parts}/{name}" for name in sorted(names)]
+    def __init__(self, nodes: Mapping[str, Node], servers: list[ServerReport]) -> None:
+        self._nodes = nodes
+        self._by_path: dict[str, dict[str, int]] = {}
+        self._by_name: dict[tuple[TableName | None, str], dict[str, dict[str, int]]] = defaultdict(dict)
+        for server in servers:
+            if "parts" not in server.rows:
+                continue
+            active: dict[TableName, dict[str, int]] = defaultdict(dict)
+            for row in server.rows["parts"]:
+                if row["active"]:
+                    active[row["database"], row["table"]][row["name"]] = row["rows"]
+            for row in server.rows.get("replicas", ()):
+                name = row["database"], row["table"]
+                path = child_of(row["zookeeper_path"], f"replicas/{row['replica_name']}")
+                self._by_path[path] = self._by_name[name, row["replica_name"]][path] = active[name]
+
+    def active_parts(self, replica: str) -> dict[str, int] | None:
+        """Return the row count of each part, or None if they were not read. A server may use another chroot."""
+        if replica in self._by_path:
+            return self._by_path[replica]
+        table_name = name_in_host(self._nodes.get(f"{replica}/host", Node()).text)
+        for path, parts in self._by_name[table_name, name_of(replica)].items():
+            if path.endswith(replica) or replica.endswith(path):
+                return parts
+        return None
+
+
+def _uncovered(names: set[str], others: Collection[str]) -> set[str]:
+    """Return the parts that are not within a larger one of `others`."""
+    if not names:
+        return set()
+    by_partition: dict[str, list[PartName]] = defaultdict(list)
+    for other in filter(None, map(PartName.try_parse, others)):
+        by_partition[other.partition_id].append(other)
+
+    def is_covered(part: PartName) -> bool:
+        return any(other != part and other.contains(part) for other in by_partition[part.partition_id])
+
+    return {name for name in names if not ((part := PartName.try_parse(name)) and is_covered(part))}
 
 
 def suspect_tables(snapshot: Snapshot) -> list[str]:

@@ -11,8 +11,10 @@ from coordinator.api import Stat
 
 NO_STAT = Stat(0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0)
 NOT_RECORDED = "not in the snapshot"
+RENAMED = "a table was renamed, dropped or restarted during the query"
 
 _AUXILIARY = re.compile(r"([\w-]+):(/.*)?", re.DOTALL)
+_OF_REPLICA = re.compile(r"/replicas/[^/]+(/metadata_version|/columns)?$")
 
 Row = dict[str, Any]
 
@@ -70,6 +72,9 @@ class Snapshot:
     with the reason. `structures` has everything else that was seen, and `ddl_logs` those of its DDL queues and
     Replicated databases that are selected. `is_partial` marks a file that may omit structures without a trace.
     With `is_from_sql`, the znodes were read through a server, and every other server should have been read too.
+
+    `changed` has, sorted, the paths of the differences that were gone when they were read again: parts, and a
+    replica's `metadata_version` or `columns`. A replica's own path means that its parts cannot be compared.
     """
 
     time: float
@@ -82,7 +87,7 @@ class Snapshot:
     structures: dict[str, Structure] = field(default_factory=dict)
     ddl_logs: list[str] = field(default_factory=list)
     is_partial: bool = False
-    changed: list[str] | None = None  # the result of `changed_znodes`; None if the znodes were read only once
+    changed: list[str] | None = None  # None if the znodes were read only once
     unsettled: list[str] = field(default_factory=list)  # the result of `unsettled_znodes`
     is_from_sql: bool = False
     targets: set[tuple[str, str]] = field(default_factory=set)  # the result of `named_targets`; not stored
@@ -93,6 +98,17 @@ class Snapshot:
     def is_unsettled(self, table: str, replica: str = "") -> bool:
         """Whether the replica, or else any replica of the table, was created, dropped or started during the read."""
         return (child_of(table, f"replicas/{replica}") if replica else table) in self.unsettled
+
+    @property
+    def busy_tables(self) -> set[str]:
+        """The paths of the tables that changed during the read in a way that leaves a check without an answer."""
+        found = set(self.unsettled)
+        for path in self.changed or ():
+            parts = self.nodes.get(f"{path}/parts")
+            is_restarted = parts is not None and not parts.gap  # otherwise its parts are unreadable
+            if is_restarted or name_of(path) in ("metadata_version", "columns"):
+                found.add(path)
+        return {_OF_REPLICA.sub("", path) or "/" for path in found}
 
     @property
     def named_database(self) -> str | None:

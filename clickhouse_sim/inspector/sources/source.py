@@ -19,7 +19,7 @@ from clickhouse_sim.inspector.sources.recheck import (
     unsettled_znodes,
 )
 from clickhouse_sim.inspector.sources.session import with_session
-from clickhouse_sim.inspector.sources.snapshot import ServerReport, Snapshot, Structure, is_path, is_root
+from clickhouse_sim.inspector.sources.snapshot import RENAMED, ServerReport, Snapshot, Structure, is_path, is_root
 from clickhouse_sim.inspector.sources.sql.znodes import SqlZnodes
 from clickhouse_sim.inspector.sources.targets import named_targets
 from coordinator.api import CoordinatorUnreachable, SessionLost
@@ -27,6 +27,7 @@ from coordinator.api import CoordinatorUnreachable, SessionLost
 T = TypeVar("T")
 
 _SETTLING_SECONDS = 1.0
+_MOST_READS = 3  # one statement can spoil two reads, because its replicas execute it one after the other
 
 
 class OnlyServersRespond(CoordinatorUnreachable):
@@ -44,10 +45,6 @@ class Source(Protocol):
     def read(self, work: Callable[[Reader], Awaitable[T]]) -> T: ...
 
     def snapshot(self, scope: str = "", detail: Detail = Detail.DIAGNOSIS) -> Snapshot: ...
-
-    def confirm(self, snapshot: Snapshot) -> None:
-        """Set `snapshot.unsettled`, unless it is set already."""
-        ...
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,7 +72,7 @@ class LiveSource:
     def snapshot(self, scope: str = "", detail: Detail = Detail.DIAGNOSIS) -> Snapshot:
         """Raises OnlyServersRespond instead of another error of Keeper, if a server responds."""
         try:
-            snapshot = self._snapshot(scope, detail)
+            snapshot = self._settled_snapshot(scope, detail)
         except (CoordinatorUnreachable, SessionLost) as error:
             servers = self.servers()
             if not any(server.rows for server in servers):
@@ -86,30 +83,40 @@ class LiveSource:
         snapshot.is_from_sql = self.through is not None
         return snapshot
 
-    def _snapshot(self, scope: str, detail: Detail) -> Snapshot:
-        snapshot = self.read(lambda reader: capture(reader, scope, detail, roots=self.roots))
-        if detail is Detail.LOG:
-            snapshot.servers = self.servers()
-        else:
-            database, snapshot.servers = snapshot.named_database, self.servers()
-            unread = databases_named(scope, snapshot.paths(Structure.DATABASE), snapshot.servers) - set(
-                snapshot.ddl_logs
-            )
-            unread |= paths_named(scope, snapshot.servers).difference(snapshot.tables)
-            if unread or snapshot.named_database != database or named_targets(scope, snapshot.servers):
-                snapshot = self.read(lambda reader: capture(reader, scope, detail, snapshot.servers, self.roots))
-                snapshot.servers = self.servers()
-            snapshot.changed = self.read(lambda reader: changed_znodes(reader, snapshot))
+    def _settled_snapshot(self, scope: str, detail: Detail) -> Snapshot:
+        """Return the first snapshot in which everything can be compared, or else the last one."""
+        if detail < Detail.DIAGNOSIS:
+            return self._snapshot(scope, detail)
+        for _ in range(_MOST_READS):
+            snapshot = self._snapshot(scope, detail)
+            snapshot.unsettled = self._unsettled(snapshot)
+            if not (snapshot.busy_tables or any(RENAMED in server.unread.values() for server in snapshot.servers)):
+                break
         return snapshot
 
-    def confirm(self, snapshot: Snapshot) -> None:
-        """Read the suspect tables again after a pause, and set `snapshot.unsettled`."""
-        if suspects := suspect_tables(snapshot):
-            self.read(lambda reader: asyncio.sleep(_SETTLING_SECONDS))
-            before = self.read(lambda reader: registrations(reader, suspects))
-            servers = self.servers()
-            after = self.read(lambda reader: registrations(reader, suspects))
-            snapshot.unsettled = unsettled_znodes(snapshot, servers, before, after)
+    def _snapshot(self, scope: str, detail: Detail) -> Snapshot:
+        snapshot = self.read(lambda reader: capture(reader, scope, detail, roots=self.roots))
+        database, snapshot.servers = snapshot.named_database, self.servers()
+        if detail is Detail.LOG:
+            return snapshot
+        unread = databases_named(scope, snapshot.paths(Structure.DATABASE), snapshot.servers) - set(snapshot.ddl_logs)
+        unread |= paths_named(scope, snapshot.servers).difference(snapshot.tables)
+        if unread or snapshot.named_database != database or named_targets(scope, snapshot.servers):
+            snapshot = self.read(lambda reader: capture(reader, scope, detail, snapshot.servers, self.roots))
+            snapshot.servers = self.servers()
+        snapshot.changed = changed_znodes(snapshot, self.read, self.servers)
+        return snapshot
+
+    def _unsettled(self, snapshot: Snapshot) -> list[str]:
+        """Read the suspect tables again after a pause, and return `Snapshot.unsettled`."""
+        suspects = suspect_tables(snapshot)
+        if not suspects:
+            return []
+        self.read(lambda reader: asyncio.sleep(_SETTLING_SECONDS))
+        before = self.read(lambda reader: registrations(reader, suspects))
+        servers = self.servers()
+        after = self.read(lambda reader: registrations(reader, suspects))
+        return unsettled_znodes(snapshot, servers, before, after)
 
 
 @dataclass(frozen=True, slots=True)
@@ -139,6 +146,3 @@ class RecordedSource:
             ddl_logs=found.ddl_logs,
             targets=named_targets(scope or self.recorded.scope, servers),
         )
-
-    def confirm(self, snapshot: Snapshot) -> None:
-        """The file has the result of the second read."""

@@ -60,17 +60,28 @@ def test_only_a_mutation_of_the_column_excuses_it(commands, is_done, expected):
     assert severities(tree.snapshot()) == expected
 
 
-def test_an_alter_during_the_read_is_silent():
+def test_an_alter_during_the_read_is_no_alarm_and_no_all_clear():
     assert severities(retyped().put("columns", "`s` UUID\n").snapshot()) == []
 
     snapshot = retyped().snapshot()
     snapshot.changed = [f"/tables/01/t/replicas/{replica}/columns" for replica in ("r1", "r2")]
-    assert severities(snapshot) == []
+    assert [found.kind for found in Diagnosis(snapshot).root_causes()] == ["table-busy"]
 
+
+def test_a_mutation_that_starts_during_the_read_hides_nothing():
     tree = retyped()
     for replica in ("r1", "r2"):
         tree.report(replica, "mutations", mutation_id="0000000000", is_done=0)
-    assert severities(tree.snapshot()) == []
+    assert severities(tree.snapshot()) == ["warning"]
+
+
+def test_a_table_whose_types_were_left_out_is_unknown():
+    tree = Tree().report("r1", "parts", name="all_0_0_0", active=1, rows=1)
+    assert tree.check() == []  # the release has no system.parts_columns
+    tree.servers["r1"]["parts_columns"] = []
+    (found,) = tree.check()
+    assert (found.severity, found.kind) == ("unknown", "table-too-large")
+    assert "chsim check db.t" in found.remedy
 
 
 def test_an_entry_that_still_fails_is_reported_once():

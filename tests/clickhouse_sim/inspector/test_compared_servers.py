@@ -162,15 +162,15 @@ def queue(*finished):
 def test_a_statement_under_way_is_not_checked(age, log, is_reported):
     trees = [Tree("/unrelated", "unrelated", ["r9"]), log()]
     diagnosis = diagnosed([table("`k` UInt64", age=age)], [table()], trees=trees)
-    assert ("definitions-differ" in [found.kind for found in findings(diagnosis)]) is is_reported
-    assert any("the definitions of db.t" in phrase for phrase in diagnosis.unchecked()) is not is_reported
+    expected = "definitions-differ" if is_reported else "table-busy"
+    assert [found.kind for found in findings(diagnosis) if found.table == "db.t"] == [expected]
 
 
 def test_a_replica_that_has_yet_to_execute_an_alter():
     servers = [replicated("`k` UInt64")], [replicated()]
     assert kinds(*servers, shards=TOGETHER, trees=[Tree()]) == ["definitions-differ"]
     altered = Tree(age=1).put("columns", "new").put("replicas/r1/columns", "new")
-    assert kinds(*servers, shards=TOGETHER, trees=[altered]) == []
+    assert kinds(*servers, shards=TOGETHER, trees=[altered]) == ["table-busy"]
 
 
 @pytest.mark.parametrize(

@@ -6,9 +6,9 @@ import pytest
 
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.diagnosis.waits.explanations import Question
-from clickhouse_sim.inspector.sources.readers import SnapshotReader
 from clickhouse_sim.inspector.sources.recheck import changed_znodes
 from clickhouse_sim.inspector.sources.snapshot_file import load, save
+from clickhouse_sim.inspector.sources.source import RecordedSource
 from clickhouse_sim.inspector.sources.system_tables import PART_HASH
 from replica.protocol.znodes import Host
 from tests.support.inspected import HEAD, NOW, Tree, alter, get, header, merge, mutate
@@ -349,33 +349,53 @@ def test_cause(name):
     assert not (found.cause == "merged-part-conflict" and found.steps)
 
 
-async def rechecked(before, after):
-    snapshot = before.snapshot()
-    snapshot.changed = await changed_znodes(SnapshotReader(after.snapshot()), snapshot)
+def rechecked(before, after):
+    snapshot, later = before.snapshot(), after.snapshot()
+    snapshot.changed = changed_znodes(snapshot, RecordedSource("later", later).read, lambda: later.servers)
     return kinds(snapshot)
 
 
-def after_changes(count, *parts):
-    tree = Tree().remove("replicas/r2/parts/all_0_0_0").parts("r2", *parts)
-    return tree.put("replicas/r2/parts", cversion=count)
+def r2_with(registered, on_disk):
+    tree = Tree().remove("replicas/r2/parts/all_0_0_0").parts("r2", *registered.split())
+    return disk(tree, "r2", *on_disk.split())
 
 
 @pytest.mark.parametrize(
     ("on_disk", "after", "expected"),
     [
-        ((), Tree(), "error part-not-on-disk"),
-        ((), after_changes(1), ""),  # dropped
-        ((), after_changes(1, "all_0_0_0", "all_1_1_0"), "error part-not-on-disk"),  # an insert does not hide it
-        ((), Tree().put("replicas/r2", cversion=2), ""),  # restarted
-        (("all_0_0_0", "all_1_1_0"), Tree(), "warning part-unregistered"),
-        (("all_0_0_0", "all_1_1_0"), after_changes(1, "all_0_0_0", "all_1_1_0"), ""),  # inserted
-        (("all_0_0_0", "all_1_1_0"), after_changes(2, "all_0_0_0"), ""),  # inserted and dropped
+        ("", r2_with("all_0_0_0", ""), "error part-not-on-disk"),
+        ("", r2_with("", ""), ""),  # dropped
+        ("", r2_with("all_0_0_0 all_1_1_0", "all_1_1_0"), "error part-not-on-disk"),  # an insert does not hide it
+        ("", r2_with("all_0_0_0", "").put("replicas/r2", cversion=2), "unknown table-busy"),  # restarted
+        ("all_0_0_0 all_1_1_0", r2_with("all_0_0_0", "all_0_0_0 all_1_1_0"), "warning part-unregistered"),
+        ("all_0_0_0 all_1_1_0", r2_with("all_0_0_0 all_1_1_0", "all_0_0_0 all_1_1_0"), ""),  # inserted
+        ("all_0_0_0 all_1_1_0", r2_with("all_0_1_1", "all_0_1_1"), ""),  # inserted and merged
+        ("all_0_0_0 all_1_1_0", r2_with("all_0_0_0", "all_0_0_0"), ""),  # inserted and dropped
+        ("all_0_0_0 all_1_1_0", Tree(), "unknown table-busy"),  # the server does not respond again
     ],
 )
-async def test_a_difference_counts_only_if_the_znodes_did_not_change(on_disk, after, expected):
-    assert await rechecked(disk(Tree(), "r2", *on_disk), after) == expected
+def test_a_difference_counts_if_it_is_read_again(on_disk, after, expected):
+    assert rechecked(r2_with("all_0_0_0", on_disk), after) == expected
 
 
-async def test_a_version_counts_at_once_unless_it_changed():
-    assert await rechecked(stale(age=1), stale()) == "error metadata-version-stale"
-    assert await rechecked(stale(), stale().put("replicas/r2/metadata_version", "2", version=1)) == ""
+@pytest.mark.parametrize("registered", ["all_0_0_0", "all_0_0_0 all_1_1_0", ""], ids=["same", "overlapping", "fewer"])
+def test_other_changes_do_not_excuse_an_unregistered_part(registered):
+    after = r2_with(registered, "all_0_2_1").put("replicas/r2/parts", cversion=9)
+    assert rechecked(r2_with("all_0_0_0", "all_0_2_1"), after) == "error znodes-outdated"
+
+
+def test_an_insert_is_excused_on_a_server_with_another_chroot():
+    before = r2_with("all_0_0_0", "all_0_0_0 all_1_1_0")
+    before.servers["r2"]["replicas"][0]["zookeeper_path"] = "/01/t"
+    del before.servers["r2"]["replicas"][1:]
+    assert rechecked(before, r2_with("all_0_0_0 all_1_1_0", "")) == ""
+    assert rechecked(before, before) == "warning part-unregistered"
+
+
+def test_a_part_name_that_cannot_be_decoded_is_no_all_clear():
+    assert kinds(r2_with("all_0_0_0", "all_0_0_0 future").snapshot()) == "unknown unreadable"
+
+
+def test_a_version_counts_at_once_unless_it_changed():
+    assert rechecked(stale(age=1), stale()) == "error metadata-version-stale"
+    assert rechecked(stale(), stale().put("replicas/r2/metadata_version", "2", version=1)) == "unknown table-busy"

@@ -320,8 +320,8 @@ def test_a_file_keeps_which_replicas_were_changing(tmp_path):
     snapshot.unsettled = [PATH, f"{PATH}/replicas/r2"]
     save(snapshot, tmp_path / "file")
     diagnosis = Diagnosis(load(tmp_path / "file"))
-    assert [found.replica for found in diagnosis.root_causes()] == ["r3"]
-    assert any(PATH in phrase for phrase in diagnosis.unchecked())
+    found = [(found.kind, found.zookeeper_path, found.replica) for found in diagnosis.root_causes()]
+    assert found == [("replica-inactive", PATH, "r3"), ("table-busy", PATH, "")]
 
 
 @pytest.mark.parametrize(("reported", "expected"), [({}, []), ({"num_tries": 1}, ["part-lost"])])

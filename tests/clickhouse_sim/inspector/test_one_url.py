@@ -45,7 +45,6 @@ class Reading:
             source = SqlSource([self.connection], 5000, run=wait)
             try:
                 snapshot = source.snapshot(scope)
-                source.confirm(snapshot)
             except OnlyServersRespond as error:
                 snapshot = error.snapshot
             snapshot.time = EPOCH + self.cluster.world.now()
@@ -121,6 +120,18 @@ async def test_a_server_that_is_skipped_does_not_seem_empty(cluster):
     items = [item for found in findings for item in (found, *found.also)]
     assert {item.kind for item in items} == {"replica-inactive", "server-unreachable"}
     assert "Cannot query r2: it stopped during the read." in [item.evidence for item in items]
+
+
+@pytest.mark.parametrize(("restarts", "expected"), [(1, []), (100, ["table-busy"])])
+async def test_a_replica_that_restarts_during_the_read_is_read_again(pair, restarts, expected):
+    left = iter(range(restarts))
+
+    def restart(select):
+        if "system.parts)" in select and next(left, None) is not None:
+            wait(pair.sql("SYSTEM RESTART REPLICA t", "r2"))
+            wait(pair.settled())
+
+    assert [found.kind for found in await Reading(pair, restart).findings()] == expected
 
 
 @pytest.mark.parametrize(

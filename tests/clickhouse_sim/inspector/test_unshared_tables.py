@@ -113,10 +113,7 @@ DIFFERENT = {
     "selected by its reader": {"scope": "everywhere", "tables": WITH_READER},
 }
 
-HEALTHY = {
-    "equal": {"second": MANY},
-    "merged differently": {"second": [part("all_1_2_1", 500)]},
-    "other blocks": {"second": [part("all_1_1_0", 250, content="x"), part("all_2_2_0", 250, content="y")]},
+BUSY = {
     "an insert under way": {"first": [*FEW, part("all_2_2_0", 400, age=1)]},
     "a send under way": {"tables": WITH_READER, "distribution_queue": queued()},
     "a send through a view": {
@@ -132,6 +129,12 @@ HEALTHY = {
         "distribution_queue": None,
     },
     "a mutation under way": {"mutations": [MUTATION]},
+}
+
+HEALTHY = {
+    "equal": {"second": MANY},
+    "merged differently": {"second": [part("all_1_2_1", 500)]},
+    "other blocks": {"second": [part("all_1_1_0", 250, content="x"), part("all_2_2_0", 250, content="y")]},
     "replaced rows": {"tables": REPLACING, "second": MERGED},
     "replaced rows of one insert": {"tables": REPLACING, "second": [part("all_1_1_1", 100)]},
     "collapsed rows": {"tables": COLLAPSING, "second": []},
@@ -167,10 +170,13 @@ def test_no_false_alarm(name):
     assert kinds(compared(**HEALTHY[name])) == []
 
 
-@pytest.mark.parametrize(
-    ("name", "note"),
-    [("merged differently", "only the counts"), ("a send under way", "under way"), ("scratch", "tmp")],
-)
+@pytest.mark.parametrize("name", BUSY)
+def test_copies_that_differ_during_a_change_are_unknown(name):
+    findings = compared(**BUSY[name]).root_causes()
+    assert ([found.kind for found in findings], exit_code(findings)) == (["table-busy"], 3)
+
+
+@pytest.mark.parametrize(("name", "note"), [("merged differently", "only the counts"), ("scratch", "tmp")])
 def test_what_was_not_compared_is_named(name, note):
     assert note in " ".join(compared(**HEALTHY[name]).unchecked())
 

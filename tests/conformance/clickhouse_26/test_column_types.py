@@ -174,9 +174,10 @@ def test_a_table_beyond_the_limit_is_named_and_can_be_checked_alone(pair, monkey
     create(pair, "String", "'text'", "never_mutated")
     kill_conversion(pair)
     monkeypatch.setattr(reports, "MOST_PART_COLUMNS", 2)
-    assert kinds(pair) == [("warning", KIND)]
-    assert diagnosis(pair).unchecked() == [
-        "the column types in the parts of db.never_mutated (name a table to read them)"
+    assert [(found.kind, found.table) for found in diagnosis(pair).root_causes()] == [
+        (KIND, "db.t"),
+        ("table-too-large", "db.never_mutated"),
     ]
     monkeypatch.setattr(reports, "MOST_PART_COLUMNS", 1)
-    assert (kinds(pair), kinds(pair, "db.t")) == ([], [("warning", KIND)])
+    assert set(kinds(pair)) == {("unknown", "table-too-large")}
+    assert kinds(pair, "db.t") == [("warning", KIND)]

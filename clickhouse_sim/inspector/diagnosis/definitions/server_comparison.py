@@ -24,6 +24,7 @@ class ServerComparison:
         self._snapshot, self._catalog = catalog.snapshot, catalog
         self.changes = Changes(catalog, logs, stuck_after)
         self.misnamed: set[TableName] = set()
+        self.busy: dict[TableName, str] = {}  # the evidence for each table that changes kept from being compared
         self._skipped: dict[str, set[TableName]] = defaultdict(set)  # by a phrase with a place for the names
 
     def unchecked(self) -> Iterator[str]:
@@ -37,7 +38,9 @@ class ServerComparison:
             # The parts of a server are left out if one of its tables was renamed during the read.
             reports = (report for report in self._snapshot.servers if report.name in renames)
             if any(map(self.changes.is_pending, names)) or any("parts" not in report.rows for report in reports):
-                self._skipped["the names of {}, which differ while a statement may be under way"] |= names
+                self.busy |= dict.fromkeys(
+                    names, "Its names differ between servers while a statement may be under way."
+                )
             else:
                 yield misnamed_finding(self._catalog, names, renames)
 
@@ -88,6 +91,6 @@ class ServerComparison:
 
     def _unless_changing(self, findings: list[Finding], *names: TableName) -> list[Finding]:
         if findings and any(map(self.changes.may_alter, names)):
-            self._skipped["the definitions of {}, which differ while a statement may be under way"].update(names)
+            self.busy[names[0]] = "Its definitions differ between servers while a statement may be under way."
             return []
         return findings

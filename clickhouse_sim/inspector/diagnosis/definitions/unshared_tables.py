@@ -70,7 +70,8 @@ class Comparison:
         replicating = {report.name for report in snapshot.servers if report.rows.get("replicas")}
         self._has_most_servers = len(here) >= len(replicating - here)
         self._compared: set[tuple[str, TableName]] = set()
-        self._doubts: dict[str, set[TableName]] = defaultdict(set)
+        self.busy = self._servers.busy
+        self._only_counted: set[TableName] = set()
         self.disasters = [Disaster(found, set()) for found in self._servers.names()]
         shards = (shard for shard in self._catalog.shard_tables() if shard.name not in self._servers.misnamed)
         self.disasters += (found for shard in shards for found in self._compare(shard))
@@ -88,8 +89,8 @@ class Comparison:
         plain = {(report.name, name) for report in self._snapshot.servers for name in plain_tables(report)}
         if names := {name for _, name in plain - self._compared if self._catalog.is_selected(name)}:
             yield f"the parts of the non-replicated {listed_tables(names)}"
-        for reason, names in self._doubts.items():
-            yield f"the rows of the non-replicated {listed_tables(names)}, {reason}"
+        if names := self._only_counted:
+            yield f"the rows of the non-replicated {listed_tables(names)}, of which only the counts were compared"
         yield from self._servers.unchecked()
 
     def _compare(self, shard: ShardTable) -> Iterator[Disaster]:
@@ -219,7 +220,7 @@ class Comparison:
     def _is_changing(self, shard: ShardTable) -> bool:
         is_unsettled = any(self._snapshot.is_unsettled(copy.path, copy.replica) for copy in shard.copies)
         if self._servers.changes.is_pending(shard.name) and not any(copy.status for copy in shard.copies):
-            self._doubts["which a pending DDL statement changes"].add(shard.name)
+            self.busy[shard.name] = "A pending DDL statement changes the table, so its rows were not compared."
             return True
         return is_unsettled
 
@@ -230,7 +231,7 @@ class Comparison:
             return set()
         if not any(lacking_partitions(copy, other, now) for copy, other in pairs):
             if not all(has_parts_of(copy, other) for copy, other in pairs):
-                self._doubts["of which only the counts were compared"].add(shard.name)
+                self._only_counted.add(shard.name)
             return set()
         # Without system.distribution_queue, only the age of a part shows that its send is overdue.
         may_hide_sends = self._catalog.senders(shard.name) and any(
@@ -240,7 +241,7 @@ class Comparison:
         found = {name for copy, other in pairs for name in lacking_partitions(copy, other, now, settled)}
         if found and not self._has_pending_work(shard):
             return found
-        self._doubts["which differ while inserts, sends or mutations are under way"].add(shard.name)
+        self.busy[shard.name] = "Its non-replicated copies differ while inserts, sends or mutations are under way."
         return set()
 
     def _doubt_about_names(self, shard: ShardTable) -> str:

@@ -16,7 +16,7 @@ from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity, findi
 from clickhouse_sim.inspector.diagnosis.remedies.advice import Sql
 from clickhouse_sim.inspector.diagnosis.waits.mutation_errors import converted_column
 from clickhouse_sim.inspector.diagnosis.waits.waits import Waits
-from clickhouse_sim.inspector.model.table import Mutation, Replica, ServerState, Table
+from clickhouse_sim.inspector.model.table import Mutation, Replica, Table
 from clickhouse_sim.inspector.sources.secrets import unescaped
 from clickhouse_sim.inspector.syntax import arguments, clauses, elements, leading_name, terms
 from replica.protocol.plurals import listed
@@ -41,20 +41,13 @@ def unconverted(waits: Waits) -> Iterator[Finding]:
     table = waits.table
     for replica, progress in waits.mutations.items():
         server = replica.server
-        if not (server and server.column_types and _are_mutations_known(table, server)):
+        if not (server and server.column_types) or table.node("mutations").gap:
             continue
         failing = {converted_column(row["last_exception"]) for row in server.queue.values()}  # `queues` reports these
         for column, declared in _settled_types(table, replica).items():
             stored = sorted(each for each in server.column_types.get(column, ()) if not always_casts(each, declared))
             if stored and column not in failing and not any(_alters(each, column) for each in progress.unfinished):
                 yield _finding(table, replica, column, stored, declared)
-
-
-def _are_mutations_known(table: Table, server: ServerState) -> bool:
-    """The server may have a mutation that was created after the znodes were listed."""
-    known = {mutation.id for mutation in table.mutations}
-    is_read = not table.node("mutations").gap
-    return is_read and all(name in known or row["is_done"] for name, row in server.mutations.items())
 
 
 def _settled_types(table: Table, replica: Replica) -> dict[str, str]:

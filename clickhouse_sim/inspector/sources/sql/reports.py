@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterable
 from dataclasses import dataclass, field, replace
 
 from clickhouse_sim.inspector.sources.discovery import TableName
-from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport
+from clickhouse_sim.inspector.sources.snapshot import RENAMED, Row, ServerReport
 from clickhouse_sim.inspector.sources.sql.queries import (
     UNKNOWN_IDENTIFIER,
     UNKNOWN_TABLE,
@@ -84,7 +84,7 @@ class _Reading:
         self._route = route
         self._request = request
         self._servers: dict[str, dict[str, list[Row]]] = {name: {} for name in route.names}
-        self._unread: dict[str, str] = {}  # the optional tables that exist and were not returned, with the reasons
+        self._unread: dict[str, dict[str, str]] = {name: {} for name in route.names}  # see `ServerReport`
 
     def reports(self) -> list[ServerReport]:
         for table in CLICKHOUSE_COLUMNS:
@@ -95,7 +95,7 @@ class _Reading:
             self._add_reasons()
             self._add_row_counts()
         return [
-            replace(server_report(name, tables), unread=dict(self._unread)) for name, tables in self._servers.items()
+            replace(server_report(name, tables), unread=self._unread[name]) for name, tables in self._servers.items()
         ]
 
     def _read(self, table: str) -> None:
@@ -109,7 +109,8 @@ class _Reading:
             if error.code == UNKNOWN_TABLE:
                 self._request.columns[table] = None
             else:
-                self._unread[table] = str(error)
+                for unread in self._unread.values():
+                    unread[table] = str(error)
 
     def _all_rows(self, *system_tables: str) -> Iterable[Row]:
         """Return what has been read so far from all servers."""
@@ -225,6 +226,7 @@ class _Reading:
         for name, rows in self._rows("replicas", self._conditions("replicas") or []).items():
             if _placements(self._servers[name]["replicas"]) - _placements(rows):
                 del self._servers[name]["parts"]
+                self._unread[name]["parts"] = RENAMED
 
     def _add_reasons(self) -> None:
         """Add to the row of each read-only table what its server knows about the reason."""

@@ -69,9 +69,6 @@ class SqlSource:
         )
         return self._live.snapshot(scope, detail)
 
-    def confirm(self, snapshot: Snapshot) -> None:
-        self._live.confirm(snapshot)
-
     def _survey(self, table_names: Iterable[str]) -> list[ServerReport]:
         reports = self._reports(table_names=set(table_names), system_tables=_SURVEYED)
         if all(report.error for report in reports):

@@ -28,7 +28,7 @@ def backup(site):
         site.await_tables()
 
     def recheck(snapshot):
-        snapshot.changed = site.with_session(lambda session: changed_znodes(session, snapshot))
+        snapshot.changed = changed_znodes(snapshot, site.with_session, lambda: snapshot.servers)
 
     site.edits.append(recheck)
     return restore
