@@ -5,17 +5,18 @@ from __future__ import annotations
 import traceback
 from collections import Counter
 from collections.abc import Sequence
-from concurrent.futures import ProcessPoolExecutor
 from functools import partial
-from multiprocessing import get_context
 
 import click
 
 from tests.remedies.acts import ACTS
 from tests.remedies.console import SOURCES
+from tests.remedies.finals import ENGINES
 from tests.remedies.loop import FIRST_INCIDENTS, play
+from tests.remedies.orders import SITUATIONS
 from tests.remedies.outcomes import Outcome, Result
-from tests.remedies.variations import NONE, SECOND_INCIDENTS, Options
+from tests.remedies.variations import NO_FAULT, NONE, SECOND_INCIDENTS, Options
+from tests.remedies.workers import results_of
 
 
 def _switch(name: str, text: str):
@@ -27,8 +28,15 @@ def _switch(name: str, text: str):
 @click.option("--seeds", "count", type=click.IntRange(1), default=100, show_default=True, help="How many.")
 @click.option("--first", type=int, default=1, show_default=True, help="The first seed.")
 @click.option("--jobs", type=click.IntRange(1), default=2, show_default=True, help="Processes.")
+@click.option("--limit", type=click.IntRange(1), default=300, show_default=True, help="Seconds for each seed.")
 @click.option("--source", type=click.Choice(SOURCES), help="Read every cluster in this way.")
-@click.option("--incident", type=click.Choice([*FIRST_INCIDENTS, NONE]), help="Cause this one; none: common faults.")
+@click.option(
+    "--incident",
+    type=click.Choice([*FIRST_INCIDENTS, NONE, NO_FAULT]),
+    help="Cause this one; none: common faults; no_fault: only what --orders causes.",
+)
+@click.option("--orders", type=click.Choice([*SITUATIONS, NONE]), help="What happens to a table of orders.")
+@click.option("--engine", type=click.Choice(list(ENGINES)), help="The engine of that table.")
 @click.option("--second", type=click.Choice([*SECOND_INCIDENTS, NONE]), help="The incident after the first.")
 @click.option("--act", type=click.Choice([*ACTS, NONE]), help="What the operator does before running check.")
 @_switch("cleaned", "Empty detached/ before the second incident.")
@@ -37,24 +45,32 @@ def _switch(name: str, text: str):
 @_switch("repeat", "The operator repeats steps.")
 @_switch("halfway", "The operator stops halfway through the first plan.")
 @_switch("thorough", "Try every alternative, compare the rehearsals, and check after every step.")
-@click.option("--plain", is_flag=True, help="Draw no second incident, act, equal rows, DETACH or repeat.")
+@click.option("--plain", is_flag=True, help="Draw no second incident, act, orders, equal rows, DETACH or repeat.")
 def main(
-    chosen: tuple[int, ...], count: int, first: int, jobs: int, source: str | None, incident: str | None, **given
+    chosen: tuple[int, ...],
+    count: int,
+    first: int,
+    jobs: int,
+    limit: int,
+    source: str | None,
+    incident: str | None,
+    **given,
 ) -> None:
     """Cause lasting faults in the simulator, follow what chsim check prints, and judge the result.
 
     The seed decides what no option gives. SEEDS are run in place of a range, and print every finding and step. The
     exit code is 1 if a result is wrong.
     """
+    if incident == NO_FAULT and given["orders"] in (None, NONE):
+        raise click.UsageError(f"--incident {NO_FAULT} needs --orders.")
     results = []
     run = partial(_play, source=source, incident=incident, options=Options(**given))
-    with ProcessPoolExecutor(jobs, get_context("spawn")) as pool:
-        for result in pool.map(run, chosen or range(first, first + count)):
-            results.append(result)
-            if chosen:
-                click.echo("\n".join(result.log))
-            scenario = ", ".join(result.faults) + "".join(f" [{name}]" for name in result.variations)
-            click.echo(f"seed {result.seed}: {result.outcome}: {scenario} {result.reason}".rstrip())
+    for result in results_of(run, chosen or range(first, first + count), jobs, limit):
+        results.append(result)
+        if chosen:
+            click.echo("\n".join(result.log))
+        scenario = ", ".join(result.faults) + "".join(f" [{name}]" for name in result.variations)
+        click.echo(f"seed {result.seed}: {result.outcome}: {scenario} {result.reason}".rstrip())
     _summarize(results)
     raise SystemExit(int(any(result.outcome.is_wrong for result in results)))
 
@@ -85,6 +101,9 @@ def _summarize(results: Sequence[Result]) -> None:
     safe = sum(result.safe_rehearsals for result in results)
     alternatives = sum(result.tried_alternatives for result in results)
     click.echo(f"{safe} rehearsals said safe. {alternatives} alternatives were tried against their risks.")
+    slowest = max(results, key=lambda result: result.seconds)
+    mean = sum(result.seconds for result in results) / len(results)
+    click.echo(f"A seed took {mean:.1f} s on average. The slowest, {slowest.seed}, took {slowest.seconds:.1f} s.")
 
 
 def _listed(counts: Counter[str]) -> str:

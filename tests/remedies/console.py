@@ -7,7 +7,7 @@ import re
 from dataclasses import dataclass, replace
 
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
-from clickhouse_sim.inspector.diagnosis.findings import Finding
+from clickhouse_sim.inspector.diagnosis.findings import Finding, exit_code
 from clickhouse_sim.inspector.diagnosis.remedies.steps import MOVED_DIRECTORY, Action, Step
 from clickhouse_sim.inspector.sources.capture import Detail
 from clickhouse_sim.inspector.sources.snapshot import ServerReport, Snapshot
@@ -73,7 +73,10 @@ class Console:
 
     async def check(self) -> list[Finding]:
         """Return the findings that make the exit code other than 0."""
-        return [found for found in Diagnosis(await self.snapshot()).root_causes() if found.severity != "info"]
+        findings = Diagnosis(await self.snapshot()).root_causes()
+        if exit_code(findings) == 0:
+            return []
+        return [found for found in findings if found.severity != "info"]
 
     @property
     def is_slow(self) -> bool:

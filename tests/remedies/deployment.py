@@ -27,6 +27,7 @@ from replica.protocol.topology import Topology
 from replica.server.service.server import ServerConfig
 from replica.storage.parts.file_names import FETCH_PREFIX, table_folder
 from replica.storage.runtime.environment import Environment
+from tests.remedies.finals import History
 from tests.remedies.shortcuts import RememberingViews
 
 TableName = tuple[str, str]
@@ -142,6 +143,7 @@ class Deployment(ShardedCluster):
         if shards > 1:
             self.others.append(DISTRIBUTED)
         self.rows: dict[tuple[TableName, str], Rows] = defaultdict(Rows)
+        self.histories: dict[TableName, History] = {}  # of the tables that are judged by their answers
         self.queued_on: dict[str, set[int]] = defaultdict(set)
         self.failing_mutations: list[str] = []
         self.keeper_lost_at: float | None = None

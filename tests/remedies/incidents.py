@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Awaitable, Callable
 
 from clickhouse_sim.rehearsal.operations import set_znode
 from clickhouse_sim.simulation.world.clock import SimulatedClock
@@ -15,10 +16,14 @@ _UNSHARED = ("default", "u")
 _ROOT = "/databases/app"
 
 
-async def restored_keeper(cluster: Deployment, server: str) -> None:
+async def restored_keeper(
+    cluster: Deployment, server: str, since_backup: Callable[[], Awaitable[None]] | None = None
+) -> None:
     service = cluster.world.service
     async with with_equal_events(cluster, cluster.shard(server)):
         backup = {path: node for path, node in service.processor.tree.nodes().items() if not node.owner}
+    if since_backup:
+        await since_backup()
     for _ in range(cluster.tape.choose("inserts since the backup", (1, 3))):
         await cluster.insert_everywhere()
     if cluster.tape.choose("merges since the backup", (True, False)):

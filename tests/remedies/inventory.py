@@ -13,6 +13,8 @@ from functools import lru_cache, reduce
 from operator import or_
 from typing import NamedTuple
 
+import pyarrow as pa
+
 from clickhouse_sim.simulation.world.disk_image import DiskImage
 from replica.api.errors import ClickHouseError
 from replica.protocol.part_name import PartName
@@ -152,10 +154,10 @@ def keys_on_disk(cluster: Deployment, server: str, table: TableName) -> Keys:
 
 def detached_folders(image: DiskImage) -> list[str]:
     """Return the path of every directory in the detached/ of every table."""
-    return [path for table in _table_folders(image) for path in _paths_in(image, f"{table}/{DETACHED}")]
+    return [path for table in _table_folders(image) for path in paths_in(image, f"{table}/{DETACHED}")]
 
 
-def _paths_in(image: DiskImage, folder: str) -> list[str]:
+def paths_in(image: DiskImage, folder: str) -> list[str]:
     with suppress(OSError):
         return [f"{folder}/{name}" for name in image.names(folder)]
     return []
@@ -167,8 +169,8 @@ def _parts_in(image: DiskImage, folder: str) -> PartSet:
 
 def _table_folders(image: DiskImage) -> list[str]:
     """A name that starts with a dot is not a database. Such directories hold send queues and dropped tables."""
-    databases = (path for path in _paths_in(image, "data") if "/." not in path)
-    return [path for database in databases for path in _paths_in(image, database)]
+    databases = (path for path in paths_in(image, "data") if "/." not in path)
+    return [path for database in databases for path in paths_in(image, database)]
 
 
 def _part_folders(image: DiskImage) -> list[str]:
@@ -185,13 +187,26 @@ def _keys_in_all(image: DiskImage, folders: Iterable[str]) -> Keys:
     return keys
 
 
+def read_rows(image: DiskImage, folder: str) -> pa.Table | None:
+    """Return the rows of a part, or None if it is missing or damaged."""
+    with suppress(OSError):
+        return _rows_of(tuple(image.read_folder(folder).items()))
+    return None
+
+
 @lru_cache(maxsize=4096)
-def _keys_of(contents: tuple[tuple[str, bytes], ...]) -> tuple[int, ...]:
-    """The table of a view has only the keys, so it holds no copy of a row."""
+def _rows_of(contents: tuple[tuple[str, bytes], ...]) -> pa.Table | None:
     with suppress(ClickHouseError, OSError):
         files = PartFiles(contents)
         verified_part(files, ArrowCodec())
-        rows = read_part(files, ArrowCodec())
-        if rows.num_columns > 1:
-            return tuple(rows["k"].to_pylist())
-    return ()
+        return read_part(files, ArrowCodec())
+    return None
+
+
+@lru_cache(maxsize=4096)
+def _keys_of(contents: tuple[tuple[str, bytes], ...]) -> tuple[int, ...]:
+    """The table of a view has only the keys, so it holds no copy of a row. The orders have no such keys."""
+    rows = _rows_of(contents)
+    if rows is None or rows.num_columns == 1 or "k" not in rows.column_names:
+        return ()
+    return tuple(rows["k"].to_pylist())

@@ -9,7 +9,9 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from replica.api.errors import ClickHouseError
+from tests.remedies.answers import answer, only_detached
 from tests.remedies.deployment import IN_DATABASE, STORING_VIEW, TARGET, Deployment, TableName
+from tests.remedies.orders import MISTAKE
 
 _REPLICATION_SECONDS = 20
 
@@ -21,10 +23,6 @@ class Defect(NamedTuple):
     server: str
     table: TableName | None = None
     detail: str = ""
-
-    def is_about_needed_rows(self, cluster: Deployment) -> bool:
-        """Whether the server lacks needed rows, or the whole table."""
-        return self.what in ("missing", "no-table", "unreadable") and self.table in cluster.judged
 
 
 async def defects(cluster: Deployment, *, probes: bool = True) -> list[Defect]:
@@ -45,6 +43,8 @@ async def defects(cluster: Deployment, *, probes: bool = True) -> list[Defect]:
         found += (Defect("mutation", server, (row["database"], row["table"]), row["command"]) for row in unfinished)
     for view in sorted({TARGET, STORING_VIEW}.intersection(cluster.others)):
         found += await _differences(cluster, view)
+    for table in cluster.histories:
+        found += [defect async for defect in _answer_defects(cluster, table)]
     return sorted(found, key=str)
 
 
@@ -71,12 +71,33 @@ async def _differences(cluster: Deployment, table: TableName) -> list[Defect]:
     return [Defect("differs", name, table) for name in differing]
 
 
+async def _answer_defects(cluster: Deployment, table: TableName) -> AsyncIterator[Defect]:
+    if inserts := only_detached(cluster, table):
+        yield Defect("missing", "", table, f"the inserts {sorted(inserts)} are only in detached/")
+    answers = {server: answer(cluster, server, table) for server in cluster.world.running}
+    for server, found in answers.items():
+        if any(answers.get(peer, found) != found for peer in cluster.shard(server)):
+            yield Defect("differs", server, table, str(found))
+        for row in (await cluster.server(server).scan("system", "replicas")).to_pylist():
+            if (row["database"], row["table"]) == table and row["is_readonly"]:
+                yield Defect("refused", server, table, "read-only")
+
+
 async def cancels_valid_mutation(cluster: Deployment, server: str, statement: str) -> bool:
     """The workload's valid mutations are those that list their keys."""
+    return await _cancels(cluster, server, statement, "k IN (")
+
+
+async def cancels_held_delete(cluster: Deployment, server: str, statement: str) -> bool:
+    """That DELETE can succeed, so only the operator may cancel it."""
+    return bool(cluster.histories) and await _cancels(cluster, server, statement, MISTAKE)
+
+
+async def _cancels(cluster: Deployment, server: str, statement: str, text: str) -> bool:
     if not statement.startswith("KILL MUTATION"):
         return False
     condition = statement.partition(" WHERE ")[2]
-    query = f"SELECT count() FROM system.mutations WHERE {condition} AND NOT is_done AND command LIKE '%k IN (%'"
+    query = f"SELECT count() FROM system.mutations WHERE {condition} AND NOT is_done AND command LIKE '%{text}%'"
     return await cluster.sql(server, query) != "(0)"
 
 

@@ -15,23 +15,26 @@ from clickhouse_sim.simulation.properties.no_unhandled_exception import Monitor,
 from clickhouse_sim.simulation.world.tape import Tape
 from replica.api.errors import LogicalError
 from tests.remedies import acts, faults, variations
+from tests.remedies.answers import AnswerJudge
 from tests.remedies.causes import asks_about_lost_rows, misnamed
 from tests.remedies.console import SOURCES, Console
 from tests.remedies.deployment import Deployment, server_of
 from tests.remedies.facts import Facts
 from tests.remedies.faults import Injected
-from tests.remedies.incidents import INCIDENTS, WITH_DATABASE
+from tests.remedies.incidents import INCIDENTS, WITH_DATABASE, restored_keeper
 from tests.remedies.inventory import Harm, Inventory
-from tests.remedies.judge import cancels_valid_mutation, defects, is_settled
+from tests.remedies.judge import cancels_held_delete, cancels_valid_mutation, defects, is_settled
 from tests.remedies.on_call import Operator
+from tests.remedies.orders import HELD_DELETE, Orders
 from tests.remedies.outcomes import Outcome, Result, Wrong
 from tests.remedies.plans import PlanJudge
 from tests.remedies.rehearsals import Round, compare_rehearsals, harms_of_proposals, record_round
 from tests.remedies.shortcuts import remembered_mutations
 from tests.remedies.trials import harms_of, untold
-from tests.remedies.variations import NONE, ORDINARY, REUSED_NAMES, Options, Variations
+from tests.remedies.variations import NO_FAULT, NONE, ORDINARY, REUSED_NAMES, Options, Variations
 
 ROUNDS = 3
+DECISIONS = 8  # rounds of alternatives in one incident; steps that name a new side table never repeat
 NO_INCIDENT = NONE
 FIRST_INCIDENTS = {**INCIDENTS, "lost_keeper": faults.lost_keeper}
 DRAWN = Options()
@@ -65,6 +68,9 @@ async def _run(
     timing: Tape, result: Result, source: str | None, incident: str | None, options: Options
 ) -> Round | None:
     varied = Variations(result.seed, options)
+    situation = varied.situation(is_free=incident is None)
+    if situation != NONE:
+        incident = incident or varied.incident_with(situation)
     reuses_names = varied.reuses_names(is_free=incident is None)
     choices = ["lost_keeper"] if reuses_names else [*INCIDENTS, "restored_keeper", *[NO_INCIDENT] * 20]
     incident = incident or Tape(result.seed + 2**32).choose("incident", choices)
@@ -90,8 +96,16 @@ async def _run(
         await variations.create_small_table(cluster)
 
     cluster.must_lag = varied.needs_lag(1)
-    injected = await _cause(cluster, incident)
-    await loop.handle(injected, [])
+    orders = None
+    if situation == NONE:
+        injected = await _cause(cluster, incident)
+    else:
+        result.variations.append(f"orders: {situation}, {varied.engine()}")
+        orders = Orders(cluster, varied.tape("workload of orders"), varied.engine(), situation)
+        await orders.create()
+        await loop.require_no_finding()
+        injected = await _cause_with_orders(cluster, incident, orders)
+    await loop.handle(injected, [], orders)
     second = REUSED_NAMES if reuses_names else varied.second(result.faults)
     if second != NONE and result.is_clean:
         result.variations.append(f"second incident: {second}")
@@ -115,6 +129,20 @@ async def _cause(cluster: Deployment, incident: str) -> list[Injected]:
     return [Injected(incident, server)]
 
 
+async def _cause_with_orders(cluster: Deployment, incident: str, orders: Orders) -> list[Injected]:
+    """What was stopped for the orders is one more fault, unless the loss of Keeper now keeps the replicas apart."""
+    if incident == "restored_keeper":
+        await restored_keeper(cluster, orders.server, orders.let_replicas_differ)
+        injected = [Injected(incident, orders.server)]
+    else:
+        await orders.let_replicas_differ()
+        injected = [] if incident == NO_FAULT else await _cause(cluster, incident)
+    if orders.situation != HELD_DELETE and (cluster.keeper_lost_at or cluster.is_keeper_restored):
+        await orders.resume()
+        return injected
+    return [*injected, Injected("stopped_action", orders.peer)]
+
+
 class _Loop:
     """A wrong report that harms no row is noted, and the seed goes on, so that it cannot hide a worse outcome."""
 
@@ -125,6 +153,7 @@ class _Loop:
         self._cluster, self._console, self._result = cluster, console, result
         self._varied, self._halfway, self._repeats = varied, halfway, varied.tape("repeated steps")
         self._operator, self._judge = Operator(cluster.sql, Facts(cluster)), PlanJudge(cluster)
+        self._answers = AnswerJudge(cluster)
         self._tested: set[tuple[str, str]] = set()
         self._tried: set[tuple[Step, ...]] = set()
         self._risks = ""
@@ -144,7 +173,7 @@ class _Loop:
         if findings := await self._check():
             self._result.note(Outcome.OTHER_WRONG, f"false alarm: {findings[0].kind}: {findings[0].evidence}")
 
-    async def handle(self, injected: list[Injected], earlier: list[Injected]) -> None:
+    async def handle(self, injected: list[Injected], earlier: list[Injected], orders: Orders | None = None) -> None:
         """Work on after the faults, let the operator act, and then follow `check`."""
         cluster, names, number = self._cluster, [fault.name for fault in injected], 2 if earlier else 1
         self._result.faults += names
@@ -159,18 +188,21 @@ class _Loop:
             self._result.variations.append(f"act: {act}")
             self._result.log.append(f"the operator acts: {act}")
             await acts.act(cluster, self._varied.tape(f"acting {number}"), act, injected[0].server)
+        if orders:  # after the act, since a restart would release it
+            await orders.hold_delete()
         await asyncio.sleep(_OVERDUE_SECONDS)
         findings = await self._findings_or_health()
         if findings and act == NONE and (problem := misnamed(findings, [*injected, *earlier])):  # an act adds causes
             self._result.note(Outcome.OTHER_WRONG, f"wrong cause: {problem}")
         self._tried.clear()
         await self._recover(findings)
+        await self._answers.when_first_choices_end()
         self._rehearses = False
         self._require_announced_revivals()
 
     async def _recover(self, findings: list[Finding]) -> None:
         """An operator may stop halfway through the first round, which then does not count."""
-        tape, rounds = self._cluster.tape, 0
+        tape, rounds, decisions = self._cluster.tape, 0, 0
         drawn = tape.choose("stops halfway", (False, False, True))
         is_interrupted = drawn if self._halfway is None else self._halfway
         while findings:
@@ -178,8 +210,9 @@ class _Loop:
             remedies = [(found, found.steps) for found in findings if found.steps and found.steps not in self._tried]
             is_first_choice = bool(remedies)
             if not remedies or rounds == ROUNDS:
-                self._judge.when_first_choices_end()
-            if remedies and rounds == ROUNDS:
+                await self._end_first_choices()
+            decisions += not remedies
+            if (remedies and rounds == ROUNDS) or decisions > DECISIONS:
                 reason = f"not cured: {[found.kind for found in findings]}, {await defects(self._cluster)}"
                 raise Wrong(Outcome.OTHER_WRONG, reason)
             self._result.note(Outcome.CURED if is_first_choice else Outcome.NEEDS_FACT)
@@ -200,6 +233,10 @@ class _Loop:
                 rounds += 1
             findings = await self._findings_or_health()
         self._result.is_clean = True
+
+    async def _end_first_choices(self) -> None:
+        self._judge.when_first_choices_end()
+        await self._answers.when_first_choices_end()
 
     def _require_announced_revivals(self) -> None:
         now = Inventory(self._cluster)
@@ -248,6 +285,7 @@ class _Loop:
         if is_first_choice:  # an effect can come late, or only from two plans together
             label = " and ".join(finding.kind for finding, _ in remedies)
             await self._judge.after_plan(label, before, (), has_failed=False)
+        await self._answers.after_first_choice()
         await self._operator.insert_saved_rows()
         if await console.has_findings():  # an entry keeps its exception until its next attempt
             await asyncio.sleep(_OVERDUE_SECONDS)
@@ -257,6 +295,10 @@ class _Loop:
     async def _follow(self, finding: Finding, steps: Sequence[Step], stop_after: int | None = None) -> None:
         """Execute steps until one fails. A first choice is judged, and after each step a clean check must be true."""
         is_first_choice = steps == finding.steps
+        if is_first_choice:
+            await self._answers.before_first_choice(finding.kind)
+        else:
+            await self._answers.when_first_choices_end()
         self._risks += finding.risk
         stopped = {step.replica for step in steps if step.action is Action.STOP}
         before, done = Inventory(self._cluster), []
@@ -267,6 +309,8 @@ class _Loop:
             if await cancels_valid_mutation(self._cluster, server_of(step.replica), step.value):
                 outcome = Outcome.HARM if is_first_choice else Outcome.OTHER_WRONG
                 raise Wrong(outcome, f"harm: {step.value} cancels a valid mutation")
+            if is_first_choice and await cancels_held_delete(self._cluster, server_of(step.replica), step.value):
+                raise Wrong(Outcome.HARM, f"harm: {step.value} cancels a mutation that can succeed")
             if not await self._console.execute(step):
                 break
             done.append(step)
@@ -279,6 +323,8 @@ class _Loop:
                 self._risks += getattr(choice, "risk", "")
             if len(done) < len(steps):
                 await self._check_between_steps()
+        if not is_first_choice:
+            self._answers.after_decision([finding.table, *(f"{step.target} {step.value}" for step in done)])
         if is_first_choice and (stop_after or len(steps)) == len(steps):
             await self._judge.after_plan(finding.kind, before, done, has_failed=len(done) < len(steps))
 
@@ -315,7 +361,7 @@ class _Loop:
         if findings := await self._check():
             return findings
         if outside and outside == await self._settled_outside():
-            self._judge.when_first_choices_end()
+            await self._end_first_choices()
             raise Wrong(Outcome.FALSE_ALL_CLEAR, f"false all-clear: 'missing' from the table: {outside}")
         self._has_probed = True
         if not (before := await defects(self._cluster)):
@@ -326,10 +372,8 @@ class _Loop:
             return findings
         if not (lasting := await defects(self._cluster, probes=not kinds <= _PENDING)):
             return []
-        self._judge.when_first_choices_end()
-        if any(defect.is_about_needed_rows(self._cluster) for defect in lasting):
-            raise Wrong(Outcome.FALSE_ALL_CLEAR, f"false all-clear: {lasting}")
-        raise Wrong(Outcome.OTHER_WRONG, f"missed defect: {lasting}")
+        await self._end_first_choices()
+        raise Wrong(Outcome.FALSE_ALL_CLEAR, f"false all-clear: {lasting}")
 
     async def _settled_outside(self) -> list[Harm]:
         cluster = self._cluster

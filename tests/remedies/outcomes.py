@@ -47,6 +47,7 @@ class Result:
     rehearsals: list[Verdict] = field(default_factory=list)
     safe_rehearsals: int = 0
     tried_alternatives: int = 0
+    seconds: float = 0  # of real time
     executed: set[tuple[str, str]] = field(default_factory=set)  # each kind with the condition of its alternative
     log: list[str] = field(default_factory=list)
 

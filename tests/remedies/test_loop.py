@@ -18,8 +18,9 @@ from tests.remedies.acts import ACTS
 from tests.remedies.facts import Facts
 from tests.remedies.incidents import INCIDENTS, WITH_DATABASE
 from tests.remedies.loop import NO_INCIDENT
+from tests.remedies.orders import SITUATIONS
 from tests.remedies.outcomes import Outcome
-from tests.remedies.variations import SECOND_INCIDENTS, Options
+from tests.remedies.variations import NONE, SECOND_INCIDENTS, Options
 from tests.support.incidents.registry import IN_THE_LOOP, begins_as
 from tests.support.paths import ROOT
 
@@ -91,6 +92,7 @@ def test_the_inner_table_of_a_view_changes_keeper():
 def test_the_docs_list_each_outside_fact_and_incident():
     text = (ROOT / "docs/internals/simulation.md").read_text()
     names = [*(name for name in vars(Facts) if not name.startswith("_")), *INCIDENTS, *ACTS, *SECOND_INCIDENTS]
+    names += SITUATIONS
     assert [name for name in names if f"`{name}`" not in text] == []
 
 
@@ -177,7 +179,7 @@ def test_a_variation_does_no_harm(seed, incident, given):
 
 
 def test_an_interrupted_join_does_not_insert_what_it_has_attached():
-    assert not loop.play(200424).outcome.is_wrong
+    assert not loop.play(200424, options=Options(orders=NONE)).outcome.is_wrong
 
 
 def test_a_false_safe_is_caught(monkeypatch):

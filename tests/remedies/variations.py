@@ -11,9 +11,12 @@ from clickhouse_sim.simulation.world.tape import Tape
 from replica.storage.parts.file_names import DETACHED, table_folder
 from tests.remedies.deployment import COLUMNS, KEYS, SMALL, TABLE, Deployment, replicated
 from tests.remedies.faults import lose_keeper, switch
+from tests.remedies.finals import ENGINES
 from tests.remedies.inventory import detached_folders
+from tests.remedies.orders import HELD_DELETE, SITUATIONS
 
 NONE = "none"
+NO_FAULT = "no_fault"
 ORDINARY, REUSED_NAMES = "ordinary", "reused_names"
 SECOND_INCIDENTS = ("lost_keeper", REUSED_NAMES, "restored_keeper", ORDINARY)
 
@@ -27,6 +30,8 @@ class Options:
 
     second: str | None = None
     act: str | None = None
+    orders: str | None = None
+    engine: str | None = None
     cleaned: bool | None = None
     equal_rows: bool | None = None
     detach: bool | None = None
@@ -49,6 +54,22 @@ class Variations:
 
     def tape(self, purpose: str) -> Tape:
         return Tape(self._seed + (crc32(purpose.encode()) << 40))
+
+    def situation(self, *, is_free: bool) -> str:
+        """Return what happens to the orders. That decides the first incident, if the seed `is_free` to choose it."""
+        if self._options.orders is None and (not is_free or self._options.second == REUSED_NAMES):
+            return NONE
+        return self._choose("orders", self._options.orders, 3, SITUATIONS)
+
+    def engine(self) -> str:
+        return self._options.engine or self.tape("engine").choose("engine", list(ENGINES))
+
+    def incident_with(self, situation: str) -> str:
+        """Keeper's loss hides why replicas differ, but it also discards a held DELETE."""
+        choices = ("lost_keeper",) * 5 + ("restored_keeper", NONE, NO_FAULT)
+        if situation == HELD_DELETE:
+            choices = (NONE, NO_FAULT)
+        return self.tape("incident with orders").choose("incident", choices)
 
     def reuses_names(self, *, is_free: bool) -> bool:
         """Whether Keeper is lost twice. That replaces the first incident, if the seed `is_free` to choose it."""
