@@ -138,6 +138,8 @@ def _selects_something_else(snapshot: Snapshot) -> bool:
 
     if snapshot.ddl_logs or snapshot.named_database or selected_states(snapshot) or send_queues(snapshot):
         return True
+    if any(server.not_loaded for server in snapshot.servers):  # such a server lists no table
+        return True
     return bool(Catalog(snapshot, []).selected_names())
 
 

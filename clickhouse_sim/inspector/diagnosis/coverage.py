@@ -15,6 +15,7 @@ from enum import StrEnum
 
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity, finding
 from clickhouse_sim.inspector.diagnosis.remedies.advice import advice
+from clickhouse_sim.inspector.model.failed_loads import LOAD_FAILED, failed_loads
 from clickhouse_sim.inspector.model.shards import send_queues
 from clickhouse_sim.inspector.model.table import ServerState, Table
 from clickhouse_sim.inspector.sources.discovery import TableName, is_below, is_named
@@ -58,6 +59,7 @@ def gaps(snapshot: Snapshot, tables: list[Table]) -> Iterator[Finding]:
         if is_below(path, scope) or is_named([("", name_of(path))], scope.rpartition(".")[2]):
             yield unknown("table-not-checked", path, f"{path} is a SharedMergeTree table, which cannot be checked.")
     yield from _unlisted(tables)
+    yield from _not_loaded(snapshot, tables)
     yield from _busy(snapshot, tables)
     reports = {report.name: report for report in snapshot.servers}
     for table in tables:
@@ -68,6 +70,16 @@ def gaps(snapshot: Snapshot, tables: list[Table]) -> Iterator[Finding]:
                 f"{replica} is an active replica of {listed(names)}, but is on none of the servers that were read."
             )
             yield Finding(Severity.UNKNOWN, "server-not-read", "", "", replica, evidence, *advice("server-not-read"))
+
+
+def _not_loaded(snapshot: Snapshot, tables: list[Table]) -> Iterator[Finding]:
+    """Report the failed tables that no replica stands for. One that is not selected only hides the others."""
+    for load in failed_loads(snapshot, tables):
+        if load.place is None:
+            is_selected = not snapshot.scope or is_named([load.name], snapshot.scope)
+            severity = Severity.ERROR if is_selected else Severity.UNKNOWN
+            help_ = advice(LOAD_FAILED, load.name, replica=load.server)
+            yield Finding(severity, LOAD_FAILED, ".".join(load.name), "", load.server, load.evidence, *help_)
 
 
 def busy(evidence: str, table: str = "", path: str = "") -> Finding:

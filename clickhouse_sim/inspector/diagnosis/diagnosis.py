@@ -236,7 +236,7 @@ def source_findings(snapshot: Snapshot) -> Iterator[Finding]:
     for server in snapshot.servers:
         if server.error:
             kind, evidence = "server-unreachable", f"Cannot query {server.name}: {server.error}"
-            help_ = advice(kind, replica=server.name)
+            help_ = advice("server-lists-nothing" if server.not_loaded else kind, replica=server.name)
             yield Finding(Severity.UNKNOWN, kind, "", "", "", evidence, *help_, cause=(kind, server.name))
     if not snapshot.tables and not selected_states(snapshot):
         yield unknown("no-tables", "", "No replicated tables were found.")

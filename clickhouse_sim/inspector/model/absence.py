@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from clickhouse_sim.inspector.model.ddl import DdlLog
+from clickhouse_sim.inspector.model.failed_loads import mark_failed_loads
 from clickhouse_sim.inspector.model.hosts import Layout, macros, report_of, responding
 from clickhouse_sim.inspector.model.servers import without_definition
 from clickhouse_sim.inspector.model.table import Absence, Replica, Table
@@ -58,6 +59,7 @@ def explain_absences(snapshot: Snapshot, tables: list[Table], logs: list[DdlLog]
     absences = _Absences(snapshot, logs, placements, servers, inactive)
     for replica, endpoint in inactive.items():
         absences.explain(replica, endpoint)
+    mark_failed_loads(snapshot, tables)
 
 
 def _link_unlisted_replicas(snapshot: Snapshot, placements: list[_Placement], servers: dict[_Endpoint, str]) -> None:

@@ -26,6 +26,7 @@ from clickhouse_sim.inspector.sources.sql.routes import SingleRoute
 
 _TIMEOUT_SECONDS = 20
 _LIMITS = {"readonly": 2, "max_execution_time": _TIMEOUT_SECONDS}
+_MARKED_ERROR = re.compile(r"^__exception__\s+\w+\s+(?=Code: )", re.MULTILINE)  # with a tag
 _TRAILER = re.compile(r"\d+ \w+\s+__exception__\s*$")  # the length and tag of an error within a body
 
 
@@ -92,7 +93,9 @@ class HttpServer(HttpClient):
         if status != 200:
             raise QueryFailed(f"HTTP {status}: {_shortened(body)}")
         if not (isinstance(document, dict) and isinstance(document.get("data"), list)):
-            if (start := body.rfind("Code: ")) >= 0:  # it failed after the status was sent
+            if marked := _MARKED_ERROR.search(body):  # it failed after the status was sent
+                raise QueryFailed(_shortened(body[marked.end() :]))
+            if (start := body.rfind("Code: ")) >= 0:  # the same, in a release that does not mark the error
                 raise QueryFailed(_shortened(body[start:]))
             raise NoResponse("the response is not from ClickHouse's HTTP interface")
         return list(document["data"])

@@ -64,4 +64,5 @@ def _reduced(server: ServerReport, names: Container[object], databases: set[str]
         kept["merges"] += [row | dict.fromkeys(("database", "table", "result_part_name"), "") for row in others]
     on_disk = [row for row in server.on_disk if is_kept(row)]
     verified = [row for row in server.verified if is_kept(row)]
-    return replace(server, rows=kept, on_disk=on_disk, verified=verified)
+    not_loaded = [row for row in server.not_loaded if is_kept(row)]
+    return replace(server, rows=kept, on_disk=on_disk, verified=verified, not_loaded=not_loaded)

@@ -53,6 +53,8 @@ class ServerReport:
     `unread` has the system tables that exist but could not be read, each with the reason. `on_disk` has the tables
     that a stopped member of the local cluster will attach, each with `database`, `table` and `parts`. `verified`
     has the parts whose checksums were verified, each with `database`, `table`, `name` and `is_damaged`.
+    `not_loaded` has the tables that the server failed to load, each with `database`, `table`, `error` and the
+    server's macro `replica`. ClickHouse then refuses to list its other tables, so the report has an error too.
     """
 
     name: str
@@ -62,6 +64,7 @@ class ServerReport:
     unread: dict[str, str] = field(default_factory=dict)
     on_disk: list[Row] = field(default_factory=list)
     verified: list[Row] = field(default_factory=list)
+    not_loaded: list[Row] = field(default_factory=list)
 
 
 @dataclass(slots=True)

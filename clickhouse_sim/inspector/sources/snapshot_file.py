@@ -123,6 +123,10 @@ def _own(header: Row, content: Iterable[Any]) -> Snapshot:
                     | {"is_damaged": bool(row["is_damaged"])}
                     for row in each.get("verified", ())
                 ],
+                not_loaded=[
+                    {key: str(row[key]) for key in ("database", "table", "error", "replica")}
+                    for row in each.get("not_loaded", ())
+                ],
             )
             for each in header["servers"]
         ],

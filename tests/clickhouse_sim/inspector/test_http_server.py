@@ -73,7 +73,12 @@ class Connection:
 
 
 @pytest.mark.parametrize(
-    ("partial", "code"), [(b"Code: 279. All connection tries failed", 279), (b'{"data": [', None)]
+    ("partial", "code"),
+    [
+        (b"Code: 279. All connection tries failed", 279),
+        (b'{"data": [', None),
+        (b'{"data": [\r\n__exception__\r\ntag\r\nCode: 722. Waited job failed: Code: 231. Broken', 722),
+    ],
 )
 def test_an_error_is_read_from_a_response_without_its_last_chunk(partial, code):
     class Interrupted(Connection):

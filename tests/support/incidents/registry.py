@@ -184,6 +184,8 @@ def untested() -> list[str]:
             continue
         if kind == "column-not-converted":  # conformance/clickhouse_26/test_column_types.py executes these
             continue
+        if kind == "too-many-broken-parts":  # conformance/clickhouse_26/test_failed_loads.py executes these
+            continue
         tested = [each.when for each in incidents().values() if each.kind == kind]
         tested += (when for looped, when in IN_THE_LOOP if looped == kind)
         # Any other condition is that of a first choice which the gate has refused.

@@ -26,6 +26,8 @@ _REPORTED_ELSEWHERE = (
     "replica-lost",
     "table-detached",
     "table-not-served",
+    "table-load-failed",
+    "too-many-broken-parts",
     "replica-readonly",
     "part-not-on-disk",
     "part-on-no-disk",

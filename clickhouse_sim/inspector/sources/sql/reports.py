@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass, field, replace
 
+from clickhouse_sim.access.redaction import redacted
 from clickhouse_sim.inspector.sources.discovery import TableName
 from clickhouse_sim.inspector.sources.snapshot import RENAMED, Row, ServerReport
 from clickhouse_sim.inspector.sources.sql.queries import (
+    ASYNC_LOAD_WAIT_FAILED,
     UNKNOWN_IDENTIFIER,
     UNKNOWN_TABLE,
     NoResponse,
@@ -46,6 +49,11 @@ _NEVER_NARROWED = ("merges", "distribution_queue")
 
 _FURTHER_COLUMNS = {"replicas": ["zookeeper_name"], "database_replicas": ["zookeeper_name"], "databases": ["engine"]}
 _LOCAL_DATABASE_ENGINES = ("Atomic", "Ordinary", "Replicated")
+_TABLE_JOB = re.compile(r"(?:load|startup) table ([^.]*)\.(.*)", re.DOTALL)
+# A job's error is followed by advice, the table's definition, which can have credentials, and a stack trace.
+_JOB_ERROR = re.compile(
+    r"(?:.*?Load job '.*?' failed: )?(.*?)(: Cannot attach table | You can change |, Stack trace|\n|$)"
+)
 
 _RowsByServer = dict[str, list[Row]]
 
@@ -67,16 +75,58 @@ class Request:
 def read_reports(route: Route, request: Request) -> list[ServerReport]:
     """Return a report for each server. One that cannot be queried gets an error."""
     try:
-        reports = _Reading(route, request).reports()
-        interrupted = route.interrupted()
+        return _reports(route, request)
     except QueryFailed as error:
         return [ServerReport(name, error=str(error)) for name in route.names]
     except (ValueError, KeyError, TypeError):
         return [ServerReport(name, error="the response is not from ClickHouse") for name in route.names]
+
+
+def _reports(route: Route, request: Request) -> list[ServerReport]:
+    try:
+        reports = _Reading(route, request).reports()
+    except QueryFailed as error:
+        if error.code != ASYNC_LOAD_WAIT_FAILED:
+            raise
+        return _after_failed_load(route, request, error)
+    interrupted = route.interrupted()
     return [
         ServerReport(report.name, error="it stopped during the read.") if report.name in interrupted else report
         for report in reports
     ]
+
+
+def _after_failed_load(route: Route, request: Request, error: QueryFailed) -> list[ServerReport]:
+    """Return the tables that each server failed to load, and read the servers that have none."""
+    jobs = _optional(route, "job, exception", "asynchronous_loader", " WHERE status = 'FAILED'")
+    macros = _optional(route, "substitution", "macros", " WHERE macro = 'replica'")
+    failed = {}
+    for name, rows in jobs.items():
+        replica = next((row["substitution"] for row in macros.get(name, ())), "")
+        if tables := [table | {"replica": replica} for table in map(_failed_table, rows) if table]:
+            reason = "a table has failed to load, so it refuses to list the others."
+            failed[name] = ServerReport(name, error=reason, not_loaded=tables)
+    if rest := route.without(failed):
+        return [*read_reports(rest, request), *failed.values()]
+    return [failed.get(name, ServerReport(name, error=str(error))) for name in route.names]
+
+
+def _failed_table(job: Row) -> Row | None:
+    """Decode a row of system.asynchronous_loader. Return None for the job of a database."""
+    name, error = _TABLE_JOB.fullmatch(job["job"]), _JOB_ERROR.match(job["exception"] or "")
+    if not (name and error):
+        return None
+    return {"database": name[1], "table": name[2], "error": redacted(error[1])}
+
+
+def _optional(route: Route, columns: str, table: str, clauses: str) -> _RowsByServer:
+    """Return nothing if the table or a column is absent, forbidden or too slow."""
+    try:
+        return route.select(columns, table, clauses)
+    except NoResponse:
+        raise
+    except QueryFailed:
+        return {}
 
 
 class _Reading:
@@ -104,7 +154,7 @@ class _Reading:
                 for name, rows in self._rows(table, conditions).items():
                     self._servers[name][table] = rows
         except QueryFailed as error:
-            if table in REQUIRED or isinstance(error, NoResponse):
+            if table in REQUIRED or isinstance(error, NoResponse) or error.code == ASYNC_LOAD_WAIT_FAILED:
                 raise
             if error.code == UNKNOWN_TABLE:
                 self._request.columns[table] = None
@@ -241,7 +291,7 @@ class _Reading:
         names = list(dict.fromkeys(table for _, (_, table) in readonly))[:_MOST_READONLY]
         columns = "database, `table`, zookeeper_exception, toUInt32(last_queue_update) AS pulled"
         never_attached: dict[str, dict[TableName, Row]] = {name: {} for name in self._servers}
-        for name, rows in self._optional(columns, "replicas", f" WHERE {among('`table`', names)}").items():
+        for name, rows in _optional(self._route, columns, "replicas", f" WHERE {among('`table`', names)}").items():
             for row in rows:
                 if status := readonly.get((name, _name(row))):
                     status["zookeeper_exception"] = row["zookeeper_exception"]
@@ -249,7 +299,7 @@ class _Reading:
                         never_attached[name][_name(row)] = status
         if any(never_attached.values()):
             clauses = f" WHERE NOT remote AND {among('name', _LOAD_ERRORS)} ORDER BY last_error_time DESC"
-            for name, errors in self._optional("name, last_error_message", "errors", clauses).items():
+            for name, errors in _optional(self._route, "name, last_error_message", "errors", clauses).items():
                 _add_load_errors(never_attached[name], errors)
 
     def _add_row_counts(self) -> None:
@@ -257,19 +307,10 @@ class _Reading:
         if not (databases := database_names(self._all_rows("database_replicas"))):
             return
         clauses = f" WHERE {among('database', databases)} AND {_COUNTED_LOCALLY}"
-        for name, rows in self._optional("`database`, `name`, `total_rows`", "tables", clauses).items():
+        for name, rows in _optional(self._route, "`database`, `name`, `total_rows`", "tables", clauses).items():
             counts = {(row["database"], row["name"]): row["total_rows"] for row in rows}
             for row in self._servers[name].get("tables", ()):
                 row["total_rows"] = counts.get((row["database"], row["name"]))
-
-    def _optional(self, columns: str, table: str, clauses: str) -> _RowsByServer:
-        """Return nothing if the table or a column is absent, forbidden or too slow."""
-        try:
-            return self._route.select(columns, table, clauses)
-        except NoResponse:
-            raise
-        except QueryFailed:
-            return {}
 
 
 def _add_load_errors(candidates: dict[TableName, Row], errors: list[Row]) -> None:

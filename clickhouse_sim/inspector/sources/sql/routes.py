@@ -7,8 +7,8 @@ Distributed table. ClickHouse: TableFunctionRemote.cpp and Cluster.cpp (`Replica
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Sequence
-from dataclasses import dataclass, field
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
 from clickhouse_sim.inspector.errors import InvalidSource
@@ -38,6 +38,12 @@ _SKIP_UNAVAILABLE = {"skip_unavailable_shards": 1, "connections_with_failover_ma
 _HINTS = {
     ACCESS_DENIED: "Grant the user REMOTE ON *.*, or give --clickhouse for each server.",
     READONLY: "Give the user readonly = 2 instead of 1, or give --clickhouse for each server.",
+}
+# These system tables wait for each table that a query selects by this column, and fail if one did not load.
+_WAITING_FOR_TABLES = {
+    **dict.fromkeys(("replicas", "replication_queue", "mutations", "distribution_queue"), "`table`"),
+    **dict.fromkeys(("parts", "parts_columns", "detached_parts"), "`table`"),
+    "tables": "name",
 }
 
 
@@ -82,12 +88,17 @@ class SingleRoute:
     def interrupted(self) -> list[str]:
         return []
 
+    def without(self, names: Collection[str]) -> SingleRoute | None:
+        """Return None, because its only server is the one that has failed."""
+        return None
+
 
 @dataclass(frozen=True, slots=True)
 class ClusterRoute:
     """The servers of one cluster. Each is known by its position there, and has a row of `_roll_call` in `present`.
 
-    `servers` has the names of those whose rows are wanted. Another route may read the rest.
+    `servers` has the names of those whose rows are wanted. Another route may read the rest. With `spares_others`,
+    the rest select none of their tables, so that one which failed to load does not fail the query.
     """
 
     connection: Connection
@@ -95,6 +106,7 @@ class ClusterRoute:
     present: dict[int, Row]
     settings: Settings
     servers: dict[int, str] = field(default_factory=dict)
+    spares_others: bool = False
 
     @property
     def names(self) -> list[str]:
@@ -103,7 +115,14 @@ class ClusterRoute:
     def select(self, columns: str, table: str, clauses: str = "") -> dict[str, list[Row]]:
         """Return the rows of a system table by server. Raises QueryFailed."""
         found: dict[str, list[Row]] = {name: [] for name in self.names}
-        for row in self.connection.query(_on_all(self.cluster, columns, table) + clauses, self.settings):
+        settings = dict(self.settings)
+        if self.spares_others and table in _WAITING_FOR_TABLES:
+            # A server still opens all its tables for a condition that is constantly false.
+            wanted = " OR ".join(f"_shard_num = {position}" for position in self.servers)
+            rest = clauses.replace(" WHERE ", " AND ", 1)
+            clauses = f" WHERE ({_WAITING_FOR_TABLES[table]} IN ('') OR {wanted}){rest}"
+            settings["prefer_localhost_replica"] = 0  # a local query does not take _shard_num for a constant
+        for row in self.connection.query(_on_all(self.cluster, columns, table) + clauses, settings):
             position = int(row["server_position"])
             if position in self.servers:
                 if row["server_host"] != self.present[position]["server_host"]:
@@ -121,6 +140,13 @@ class ClusterRoute:
             for position, name in self.servers.items()
             if position not in now or int(now[position]["seconds_up"]) < int(self.present[position]["seconds_up"])
         ]
+
+    def without(self, names: Collection[str]) -> ClusterRoute | None:
+        """Return a route to the other servers, if there are any, after a table has failed to load."""
+        servers = {position: name for position, name in self.servers.items() if name not in names}
+        if not servers or self.spares_others:
+            return None
+        return replace(self, servers=servers, spares_others=True)
 
 
 Route = SingleRoute | ClusterRoute

@@ -71,7 +71,7 @@ class SqlSource:
 
     def _survey(self, table_names: Iterable[str]) -> list[ServerReport]:
         reports = self._reports(table_names=set(table_names), system_tables=_SURVEYED)
-        if all(report.error for report in reports):
+        if all(report.error and not report.not_loaded for report in reports):
             raise _failure(reports[0].name, QueryFailed(reports[0].error))
         return reports
 
