@@ -40,10 +40,6 @@ class _Check(StrEnum):
     DETACHED = "detached_parts"
 
 
-# A fault can show in these alone. The other optional tables refine a finding that the znodes give.
-_NEEDED = (*(check.value for check in _Check), "distribution_queue")
-
-
 def gaps(snapshot: Snapshot, tables: list[Table]) -> Iterator[Finding]:
     """Report the tables whose state the source should have shown and did not."""
 
@@ -51,9 +47,10 @@ def gaps(snapshot: Snapshot, tables: list[Table]) -> Iterator[Finding]:
         return Finding(Severity.UNKNOWN, kind, "", path, "", evidence, *advice(kind))
 
     for server in snapshot.servers:
-        for name in (name for name in _needed(snapshot) if name in server.unread):
-            evidence = f"Cannot read system.{name} on {server.name}: {server.unread[name].rstrip('.')}."
-            yield unknown("system-table-unreadable", "", evidence)
+        for name, reason in server.unread.items():
+            if name != "metrics":  # they only refine the reason for a wait
+                evidence = f"Cannot read system.{name} on {server.name}: {reason.rstrip('.')}."
+                yield unknown("system-table-unreadable", "", evidence)
     scope = snapshot.scope or "/"
     for path in snapshot.paths(Structure.SHARED_MERGE_TREE):
         if is_below(path, scope) or is_named([("", name_of(path))], scope.rpartition(".")[2]):
@@ -135,16 +132,6 @@ def _without_server(snapshot: Snapshot, tables: list[Table]) -> dict[str, list[s
     return found
 
 
-def _needed(snapshot: Snapshot) -> tuple[str, ...]:
-    has_databases = not set(snapshot.ddl_logs).isdisjoint(snapshot.paths(Structure.DATABASE))
-    needed = list(_NEEDED)
-    if has_databases:
-        needed += ["database_replicas", "tables"]
-    if len(snapshot.servers) > 1 or snapshot.is_from_sql:  # without these, the servers of a shard cannot be compared
-        needed += ["tables", "macros", "clusters"]
-    return tuple(dict.fromkeys(needed))
-
-
 def _unlisted(tables: list[Table]) -> Iterator[Finding]:
     """Report active replicas that their server does not list. It shows a user only the tables granted to it."""
     for table in tables:
@@ -195,13 +182,9 @@ def _unread_servers(snapshot: Snapshot) -> Iterator[str]:
 
 
 def _unread_system_tables(snapshot: Snapshot) -> Iterator[str]:
-    """Name the system tables that servers lack or could not read. `gaps` reports the needed ones that failed."""
+    """Name the checks for which servers gave no rows. If a query has failed, `gaps` reports that too."""
     if servers := _servers_without(snapshot, "distribution_queue"):
         yield f"the send queues of {listed(servers)}"
-    for server in snapshot.servers:
-        optional = [name for name in server.unread if name not in _needed(snapshot)]
-        if names := [f"system.{name}" for name in optional if name != "metrics"]:  # no check uses the metrics
-            yield f"{listed(names)} on {server.name}"
     if servers := _servers_without(snapshot, "parts"):
         yield f"the parts on the disks of {listed(servers)}"
 

@@ -149,7 +149,9 @@ def checked(tmp_path, *reports, others=(), scope=()):
         ({"parts": time_out}, True),
         ({"detached_parts": None}, True),
         ({"distribution_queue": None}, True),
-        ({"clusters": None, "parts": [PART]}, False),
+        ({"clusters": None, "parts": [PART]}, True),
+        ({"disks": None}, True),
+        ({"metrics": None, "parts": [PART]}, False),
         ({}, False),
     ],
 )
