@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-import re
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field, fields
+from dataclasses import dataclass, field, fields, replace
+from itertools import pairwise
 from typing import Any
 from urllib.parse import unquote
 
@@ -14,14 +14,15 @@ from clickhouse_sim.access.redaction import HIDDEN
 from clickhouse_sim.inspector.diagnosis.databases.database_remedies import not_recovered
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity
-from clickhouse_sim.inspector.diagnosis.remedies.steps import Action, Step
+from clickhouse_sim.inspector.diagnosis.remedies.steps import Action, Step, Type
 from clickhouse_sim.inspector.model.database_servers import DatabaseServer, have_parts, may_have_rows
 from clickhouse_sim.inspector.model.ddl import Database, DatabaseReplica
 from clickhouse_sim.inspector.sources.snapshot import Node, Row, name_of
+from clickhouse_sim.inspector.syntax import leading_name, storage_clauses, terms, words
 from clickhouse_sim.rehearsal.database_stage import DatabaseStage, Machine
 from clickhouse_sim.rehearsal.facts import Unknown
 from clickhouse_sim.rehearsal.rehearsal import Verdict
-from clickhouse_sim.rehearsal.safety import Safety, statements_of
+from clickhouse_sim.rehearsal.safety import Safety, objections, statements_of
 from clickhouse_sim.rehearsal.statements import NotRehearsed
 from clickhouse_sim.simulation.world.loop import SimulationError, run
 from clickhouse_sim.simulation.world.tape import Tape
@@ -37,12 +38,7 @@ ASSUMPTIONS = (
 )
 
 _FAILURES = (ClickHouseError, CoordinationError, SimulationError, OSError)
-_NAME = r"(?:`(?:[^`\\]|\\.)*`|\w+)"
-_CREATE = re.compile(rf"^CREATE ([A-Z ]+) {_NAME}\.{_NAME}(?: UUID '[^']*')?")
-_UUID = re.compile(r"UUID '[^']*'")
-_NEEDS_ROWS = re.compile(r"\b(TRUNCATE|DELETE|UPDATE|PARTITION|MATERIALIZE|CLEAR|MODIFY (COLUMN|TTL)|CREATE)\b")
-_DELETES_ROWS = re.compile(r"\b(DROP|TRUNCATE|DELETE|UPDATE|CLEAR|REPLACE|TTL)\b")
-_KEEPS_PARTS = commands.SyncDatabaseReplica | commands.SyncReplica | commands.DropDatabaseReplica
+_NEEDS_ROWS = {"TRUNCATE", "DELETE", "UPDATE", "PARTITION", "MATERIALIZE", "CLEAR", "TTL", "CREATE"}
 _SETTINGS = {setting.name for setting in fields(DatabaseSettings)}
 
 
@@ -102,6 +98,7 @@ class DatabaseRehearsal:
         self.database = database
         self.findings = stalls(diagnosis, database)
         self._snapshot = snapshot = diagnosis.snapshot
+        self._rule = diagnosis.rule
         self._name = database.name or name_of(database.path)
         self._symptoms = _symptoms(diagnosis, database)
         missing = (
@@ -129,6 +126,8 @@ class DatabaseRehearsal:
         if steps:
             safety = self._safety(report)
             report.is_safe, report.safety_reasons = safety.is_safe, safety.reasons
+        if report.verdict is Verdict.CURED and not report.is_safe:
+            report.verdict, report.reasons = Verdict.INCONCLUSIVE, list(report.safety_reasons)
         return report
 
     def _safety(self, report: DatabaseReport) -> Safety:
@@ -138,28 +137,21 @@ class DatabaseRehearsal:
             return Safety(False, ["The steps lose rows."])
         if not worst or worst.doubts or worst.failed_step:
             return Safety(None, report.reasons or ["A step fails, so the others were not rehearsed."])
-        steps = enumerate(report.steps, 1)
-        if objections := [f"Step {number} {text}." for number, step in steps if (text := self._objection(step))]:
-            return Safety(None, objections)
-        pending = (task for replica in self.database.replicas for task in self.database.pending(replica))
-        if deletions := sorted({task.name for task in pending if _DELETES_ROWS.search(task.query)}):
-            return Safety(True, [f"Rows are still deleted or changed as requested by {listed(deletions)}."])
-        return Safety(True)
+        refusals = objections(self._rule.review(list(map(self._typed, report.steps)), self.database.path))
+        return Safety(None, refusals) if refusals else Safety(True)
 
-    def _objection(self, step: Step) -> str:
-        """Return what the step does to the tables that the runs, whose tables are empty, do not show."""
-        if step.action is not Action.SQL:
-            return ""
-        statements = statements_of(step, self._name)
-        if statements is None:
-            return "is not simulated"
-        if any(isinstance(statement, commands.DropDatabase | commands.DropTable) for statement in statements):
-            return "deletes parts and detached/, and the files of the other copies were not read"
-        if step in self.proposed_steps():
-            return ""
-        if not all(isinstance(statement, _KEEPS_PARTS) for statement in statements):
-            return "can act on the parts or queues of the tables, which are not loaded"
-        return ""
+    def _typed(self, step: Step) -> Step:
+        """Give an operator's statement its type. The tables of the runs are empty, so few can be judged."""
+        if step.type is not Type.STATEMENT:
+            return step
+        if same := next((other for other in self.proposed_steps() if other.value == step.value), None):
+            return replace(same, replica=step.replica)
+        match statements_of(step, self._name):
+            case [commands.SyncDatabaseReplica() | commands.SyncReplica()]:
+                return replace(step, type=Type.SYNC_DATABASE)
+            case [commands.DropDatabaseReplica()]:
+                return replace(step, type=Type.DROP_DATABASE_REPLICA)
+        return step
 
     def _unloadable(self) -> Iterator[str]:
         if not self.findings:
@@ -206,7 +198,7 @@ class DatabaseRehearsal:
         for machine in machines:
             host, fact = machine.replica.host, Unknown.TABLE_AT_START
             is_confirmed = not {fact, *(f"{fact}:{name}" for name in machine.replica.names)}.isdisjoint(confirmed)
-            if Step(Action.START, host) in report.steps and not (is_confirmed or _on_disk(machine)):
+            if Step(Type.START_SERVER, host) in report.steps and not (is_confirmed or _on_disk(machine)):
                 report.verdict = Verdict.INCONCLUSIVE
                 report.reasons.append(
                     f"It is no cure unless {host} is stopped, and its disk still has the database. If so, repeat the "
@@ -248,7 +240,8 @@ class DatabaseRehearsal:
             with suppress(*_FAILURES):
                 machine.tables, machine.is_known = run(replay(tape := Tape(1)), tape), True
         if on_disk := _on_disk(machine):
-            expected = {name for name, text in machine.tables.items() if re.match(r"ATTACH TABLE .*MergeTree", text)}
+            stored = machine.tables.items()
+            expected = {name for name, text in stored if text.startswith("ATTACH TABLE") and "MergeTree" in text}
             machine.is_known &= expected <= on_disk.keys() <= machine.tables.keys()
             machine.with_rows = [name for name, parts in on_disk.items() if parts and machine.is_known]
         return machine
@@ -341,7 +334,7 @@ class DatabaseRehearsal:
         """Yield a doubt for each pending entry whose real effect on the replica is unknown."""
         unrecovered = not_recovered(self.database, replica)
         for task in self.database.pending(replica):
-            if task in unrecovered and _NEEDS_ROWS.search(task.query):
+            if task in unrecovered and (_NEEDS_ROWS.intersection(words(task.query)) or "MODIFY COLUMN" in task.query):
                 yield f"What it means to execute or skip {task.name} on {replica.host} depends on the real rows."
             elif task in unrecovered and HIDDEN in task.query:
                 yield f"The snapshot hides the strings in {task.name}."
@@ -371,7 +364,7 @@ def _untracked_tables(server: DatabaseServer) -> list[str]:
 
 
 def _uuids(metadata: str) -> set[str]:
-    return set(_UUID.findall(metadata))
+    return {value for keyword, value in pairwise(words(metadata)) if keyword == "UUID" and value.startswith("'")}
 
 
 def _is_copied(stage: DatabaseStage, places: dict[str, dict[str, str]], machine: Machine, table: str) -> bool:
@@ -408,9 +401,17 @@ async def _execute(stage: DatabaseStage, steps: Sequence[Step], result: Database
 
 def _metadata_text(table: Row) -> str:
     """Convert a row of system.tables. It shows the columns of an Alias, which its definition must not have."""
-    query = re.sub(r" \(.*\)(?= ENGINE = Alias\()", "", table["create_table_query"])
-    query = query.replace(" ENGINE = Shared", " ENGINE = Replicated")  # as a local cloud deployment reports it
-    return _CREATE.sub(lambda found: f"ATTACH {found[1]} _ UUID '{table['uuid']}'", query)
+    query = str(table["create_table_query"]).replace(" ENGINE = Shared", " ENGINE = Replicated")  # as in the cloud
+    dot = next((position for position, term in enumerate(terms(query)) if term.text == "."), None)
+    if not (dot and query.startswith("CREATE ")):
+        return query
+    start = terms(query)[dot - 1].start
+    rest = leading_name(query[start:])[1]
+    if rest.startswith("UUID "):
+        rest = rest[terms(rest)[1].end :].lstrip()
+    if table["engine"] == "Alias":
+        rest = f"ENGINE = {storage_clauses(query)['ENGINE =']}"
+    return f"ATTACH {query[len('CREATE ') : start]}_ UUID '{table['uuid']}' {rest}"
 
 
 def _on_disk(machine: Machine) -> dict[str, list[str]]:

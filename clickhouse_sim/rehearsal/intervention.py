@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-import re
-from collections.abc import Collection, Iterator
+from collections.abc import Iterator
 from dataclasses import replace
 
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
-from clickhouse_sim.inspector.diagnosis.remedies.steps import Action, Step
+from clickhouse_sim.inspector.diagnosis.remedies.steps import Action, Step, Type
 from clickhouse_sim.inspector.diagnosis.wording import mutation_label
 from clickhouse_sim.inspector.model.entries import decode_part
-from clickhouse_sim.inspector.sources.discovery import is_below, sql_name
+from clickhouse_sim.inspector.sources.discovery import is_below
 from clickhouse_sim.rehearsal.facts import Fact, Unknown
 from clickhouse_sim.rehearsal.operations import operate
 from clickhouse_sim.rehearsal.outcome import Outcome
@@ -30,9 +29,8 @@ _DETACHED_OR_LOST = (
 _UNSIMULATED_REPAIRS = {
     "macro-mismatch": "it changes a server's macros, which are not loaded",
     "other-keeper": "it changes a server's Keeper, and only one is loaded",
-    "detached-prefix": "it brings back a detached part, and only the real rows show whether the table has them",
+    "detached-prefix": "it renames a directory in detached/, whose files are not loaded",
 }
-_PART_ZNODE = re.compile(r"(.*/replicas/[^/]+/parts)/([^/]+)(?:/columns|/checksums)?")
 # Any other step may remove a replica's copy of some rows.
 _KEEPING_ACTIONS = (Action.SQL, Action.START, Action.STOP, Action.REPAIR, Action.WAIT)
 _KEEPING_COMMANDS = (
@@ -51,11 +49,10 @@ class Intervention:
     """`facts` are what the steps rely on and the snapshot does not show. `doubts` rule out a cure.
 
     `row_doubts` also rule out that the steps are safe. `assumptions` explain why a failure is taken to persist. The
-    definitions and types in the `proposed` steps are known to be right, because they come from the servers.
+    definitions and types that `chsim check` has written are known to be right, because they come from the servers.
     """
 
-    def __init__(self, stage: Stage, proposed: Collection[Step] = ()) -> None:
-        self._proposed = proposed
+    def __init__(self, stage: Stage) -> None:
         self.facts: list[Fact] = []
         self.assumptions: list[str] = []
         self.doubts: list[str] = []
@@ -83,16 +80,14 @@ class Intervention:
         match step.action:
             case Action.SET_ZNODE | Action.DELETE_ZNODE if not is_below(step.target, self._incident.table.path):
                 raise NotRehearsed("it changes a znode outside the table")
-            case Action.SQL if step in self._proposed and step.value.startswith("CREATE DATABASE "):
+            case Action.SQL if step.type is Type.CREATE_DATABASE:
                 pass  # every server of the stage has it
-            case Action.SQL if step in self._proposed and step.value.startswith("CREATE TABLE "):
-                if not step.value.startswith(f"CREATE TABLE IF NOT EXISTS {sql_name(self._incident.name)} "):
+            case _ if step.type in (Type.CREATE_TABLE, Type.CREATE_BY_HAND) and not step.written:
+                if step.table != self._incident.name:
                     raise NotRehearsed(f"it creates another table than {'.'.join(self._incident.name)}")
                 await self._create_table(name)
-            case Action.SQL if step in self._proposed and " MODIFY COLUMN " in step.value:
+            case Action.SQL if step.type is Type.RESTORE_TYPE:
                 self._restore_type()
-            case Action.REPAIR if step.target == "table-definition":
-                await self._create_table(name)
             case Action.REPAIR if step.target in _UNSIMULATED_REPAIRS:
                 raise NotRehearsed(_UNSIMULATED_REPAIRS[step.target])
             case Action.SQL:
@@ -109,9 +104,9 @@ class Intervention:
                 await self._operate(step)
                 if holder := self._stage.lock_holders.pop(self._replicas[name].session, None):
                     await holder.close()
-            case Action.SET_ZNODE if found := _PART_ZNODE.fullmatch(step.target):
+            case Action.SET_ZNODE if step.type is Type.REGISTER_PART:
                 # Old ClickHouse needs children of the znode, and may use the month syntax. The model takes neither.
-                await self._stage.set_znode(f"{found[1]}/{decode_part(found[2])}", b"")
+                await self._operate(replace(step, text=str(decode_part(step.text.partition("/")[0]))))
             case Action.REPAIR:
                 self._failures.lift(lambda each: each.replica == name and each.kind == step.target)
             case Action.WAIT:

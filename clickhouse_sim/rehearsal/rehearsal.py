@@ -9,7 +9,6 @@ A cure must also hold whatever the snapshot does not show, so it is repeated wit
 from __future__ import annotations
 
 import asyncio
-import re
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
@@ -20,19 +19,22 @@ from clickhouse_sim.inspector.diagnosis.causes import replica_cause
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.diagnosis.facts.rebuilt_queue import with_full_range
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity
-from clickhouse_sim.inspector.diagnosis.remedies.steps import Action, Step
+from clickhouse_sim.inspector.diagnosis.recovery.restore_plans import Restore
+from clickhouse_sim.inspector.diagnosis.remedies.steps import STARTS, Action, Step, Type
 from clickhouse_sim.inspector.diagnosis.remedies.stops import STOP_KINDS
 from clickhouse_sim.inspector.diagnosis.waits.explanations import explained_causes
 from clickhouse_sim.inspector.diagnosis.waits.waits import Waits
 from clickhouse_sim.inspector.model.entries import DecodedEntry, decode_part
 from clickhouse_sim.inspector.model.shards import has_pinned_parts, unfinished_moves
+from clickhouse_sim.inspector.model.table import Replica, Table
+from clickhouse_sim.inspector.syntax import unquoted, words
 from clickhouse_sim.rehearsal.blocks import inserts_with_reused_numbers
 from clickhouse_sim.rehearsal.facts import Fact, Unknown
 from clickhouse_sim.rehearsal.incident import Incident, name_in_model
 from clickhouse_sim.rehearsal.intervention import Intervention
 from clickhouse_sim.rehearsal.obstacles import hidden_stops
 from clickhouse_sim.rehearsal.outcome import Outcome, diagnose, outcome_of
-from clickhouse_sim.rehearsal.safety import Safety, TableReview, requested_deletions
+from clickhouse_sim.rehearsal.safety import Safety, needs_runs, objections, typed
 from clickhouse_sim.rehearsal.stage import PATIENCE_SECONDS, Stage
 from clickhouse_sim.rehearsal.statements import NotRehearsed
 from clickhouse_sim.simulation.harness.recording import Recording
@@ -154,14 +156,13 @@ class Rehearsal:
 
     def __init__(self, waits: Waits, findings: list[Finding]) -> None:
         self.waits = waits
-        # These still have the steps that the gate refuses, which are worth a rehearsal.
+        # These still have the steps that the rule refuses, which are worth a rehearsal.
         explanations = explained_causes(waits) if waits.table.path in waits.table.snapshot.nodes else []
         self.explanations = [each for each, _ in explanations if each.verdict is not Wait.WAITING]
         self.findings = _problems(findings, waits.table.path)
         self._sizes = [
             found for found in findings if found.zookeeper_path == waits.table.path and found.kind in _SIZES
         ]
-        self._review = TableReview(waits, name_in_model(waits.table), self._remedy_steps())
 
     @property
     def is_misconfigured(self) -> bool:
@@ -175,11 +176,18 @@ class Rehearsal:
         remedies += (each.steps for each in self.findings if each.kind not in causes)
         if not any(remedies):
             remedies = [found.steps for found in self._sizes if found.severity is not Severity.INFO]
-        return list(_started_once([step for steps in dict.fromkeys(remedies) for step in steps]))
+        return list(_started_once([self._on_replica(step) for steps in dict.fromkeys(remedies) for step in steps]))
+
+    def _on_replica(self, step: Step) -> Step:
+        """Where shards use the same replica names, a step names its server by the URL."""
+        holdings = self.waits.rule.inventory.groups.get(self.waits.table.path, ())
+        name = next((holding.replica_name for holding in holdings if holding.label == step.replica), step.replica)
+        return replace(step, replica=name)
 
     def run(self, steps: Sequence[Step], seeds: int, confirmed: Collection[str] = ()) -> Report:
         """`confirmed` has the kinds or labels of the facts that are known to hold."""
         table = self.waits.table
+        steps = [typed(step, table, name_in_model(table), self._remedy_steps()) for step in steps]
         report = Report(table.name, table.path, list(steps), seeds, reasons=list(self._unloadable()))
         try:
             by_runs = Safety(None, report.reasons) if report.reasons else self._compare(report, confirmed)
@@ -189,25 +197,19 @@ class Rehearsal:
             by_runs = Safety(None, report.reasons)
         if steps:
             report.safety = self._safety(report, by_runs)
+        if report.verdict is Verdict.CURED and not report.safety.is_safe:
+            report.verdict, report.reasons = Verdict.INCONCLUSIVE, list(report.safety.reasons)
         return report
 
     def _safety(self, report: Report, by_runs: Safety) -> Safety:
-        """Combine what the runs show with what the steps themselves do."""
-        review = self._review.review(report.steps)
+        """Combine what the runs show with the rule of `chsim check`."""
         if by_runs.is_safe is False:
             return by_runs
-        if review.objections:
-            return Safety(None, review.objections)
-        is_contradicted = any(case.run.outcome.harms_rows for case in report.other_cases)
-        if by_runs.is_safe is None and (review.need_runs or is_contradicted or _has_lost_rows(report)):
+        if refusals := objections(self.waits.rule.review(report.steps, self.waits.table.path)):
+            return Safety(None, refusals)
+        is_contradicted = any(case.run.outcome.harms_rows for case in report.other_cases) or _has_lost_rows(report)
+        if is_contradicted or any(self._unloadable()) or any(map(needs_runs, report.steps)):
             return by_runs
-        is_proposed = report.steps == self.proposed_steps()
-        if is_proposed and (risk := self.waits.gate.review(report.steps, self.waits.table.path).risk):
-            return Safety(None, [f"`chsim check` offers these steps only as an alternative. {risk}"])
-        kills = " ".join(step.value for step in report.steps if step.value.startswith("KILL MUTATION"))
-        requested = requested_deletions(self.waits)
-        if deletions := [name for name in requested if f"'{name.removeprefix('mutation ')}'" not in kills]:
-            return Safety(True, [f"Rows are still deleted or changed as requested by {listed(deletions)}."])
         return Safety(True)
 
     def _compare(self, report: Report, confirmed: Collection[str]) -> Safety:
@@ -274,7 +276,7 @@ class Rehearsal:
 
     def _remedy_steps(self) -> set[Step]:
         steps = {step for found in self.findings for choice in found.alternatives for step in choice.steps}
-        return steps.union(*(found.steps for found in self.findings))
+        return set(map(self._on_replica, steps.union(*(found.steps for found in self.findings))))
 
     def _unread_disks(self) -> Iterator[Fact]:
         """Any step that removes a copy of a part relies on the other copies."""
@@ -320,8 +322,8 @@ class Rehearsal:
         return recording
 
     def _incident(self, steps: Sequence[Step], false_fact: Fact | None = None) -> Incident:
-        words = (word for step in steps if step.action is Action.SQL for word in re.findall(r"[\w-]+", step.value))
-        return Incident(self.waits, [part for word in words if (part := decode_part(word))], false_fact)
+        names = (unquoted(word) for step in steps if step.action is Action.SQL for word in words(step.value))
+        return Incident(self.waits, [part for name in names if (part := decode_part(name))], false_fact)
 
     def _unloadable(self) -> Iterator[str]:
         table = self.waits.table
@@ -339,6 +341,8 @@ class Rehearsal:
         names = {replica.name for replica in table.replicas}
         if strangers := {found.replica for found in self.findings if found.kind in _UNREGISTERED} - {"", *names}:
             yield f"The table has znodes, but none for {listed(sorted(strangers))}, and only its replicas are loaded."
+        if differing := _differing_part(table):
+            yield f"The replicas have different rows in part {differing}, which the model cannot distinguish."
         if not table.replicas:
             yield "The table has no replicas."
         queued = (each for replica in table.replicas for each in replica.queue)
@@ -367,7 +371,7 @@ class Rehearsal:
         asyncio.get_running_loop().set_exception_handler(note_bug)
         stage, failed = Stage(incident, tape, recording), ""
         await stage.load()
-        intervention = Intervention(stage, self._remedy_steps())
+        intervention = Intervention(stage)
         await asyncio.sleep(tape.choose("pause of the operator", range(1, 20)))
         for number, step in enumerate(steps or (), 1):
             try:
@@ -378,7 +382,7 @@ class Rehearsal:
             except (ClickHouseError, CoordinationError, OSError) as error:
                 failed = f"Step {number} failed: {error}"
                 intervention.doubts.append(f"Step {number} failed, so the intervention was not rehearsed to its end.")
-                if not all(map(self._review.is_inert, (steps or ())[number:])):
+                if any(map(needs_runs, (steps or ())[number:])):
                     intervention.row_doubts.append(intervention.doubts[-1])
                 break
 
@@ -459,8 +463,17 @@ class Rehearsal:
 
 def rehearsals_of(diagnosis: Diagnosis) -> list[Rehearsal]:
     findings = diagnosis.findings()
-    lost = (Waits(restore.as_table(), 0) for restore in diagnosis.restores if not restore.exists)
+    restores = (restore for restore in diagnosis.restores if restore.path not in diagnosis.snapshot.tables)
+    lost = (Waits(_without_znodes(restore), 0, diagnosis.rule) for restore in restores)
     return [Rehearsal(waits, findings) for waits in (*diagnosis.waits, *lost)]
+
+
+def _without_znodes(restore: Restore) -> Table:
+    replicas = []
+    for holding in restore.outside:
+        name = holding.replica_name
+        replicas.append(Replica(name, f"{restore.path}/replicas/{name}", holding.name, False, server=holding.state))
+    return Table(restore.path, restore.rule.inventory.snapshot, replicas)
 
 
 def unshared_report(finding: Finding, steps: Sequence[Step], seeds: int) -> Report:
@@ -479,6 +492,13 @@ async def _final_diagnosis(stage: Stage) -> Diagnosis:
         await stage.settle()
         model = await diagnose(stage)
     return model
+
+
+def _differing_part(table: Table) -> PartName | None:
+    """A placeholder has the rows of its block numbers, so two parts of one name would be taken to be equal."""
+    counts: dict[PartName, int] = {}
+    parts = (item for replica in table.replicas if replica.server for item in replica.server.active_parts.items())
+    return next((part for part, row in parts if counts.setdefault(part, row["rows"]) != row["rows"]), None)
 
 
 def _worst(runs: Iterable[Run]) -> Run:
@@ -503,9 +523,9 @@ def _started_once(steps: Sequence[Step]) -> Iterator[Step]:
     for step in steps:
         if step not in started:
             yield step
-        if step.value.startswith("SYSTEM START "):
+        if step.type in STARTS.values():
             started.add(step)
-        elif step.value.startswith("SYSTEM STOP "):
+        elif step.type is Type.STOP_ACTION:
             started.clear()
 
 

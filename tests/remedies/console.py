@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-import re
 from dataclasses import dataclass, replace
 
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.diagnosis.findings import Finding, exit_code
-from clickhouse_sim.inspector.diagnosis.remedies.steps import MOVED_DIRECTORY, Action, Step
+from clickhouse_sim.inspector.diagnosis.remedies.steps import Action, Step, Type
 from clickhouse_sim.inspector.sources.capture import Detail
 from clickhouse_sim.inspector.sources.snapshot import ServerReport, Snapshot
 from clickhouse_sim.inspector.sources.source import LiveSource, OnlyServersRespond
@@ -20,7 +19,7 @@ from clickhouse_sim.simulation.world.clock import EPOCH
 from coordinator.api import CoordinationError
 from replica.api.errors import ClickHouseError
 from replica.storage.parts.file_names import DETACHED, table_folder
-from tests.remedies.deployment import Deployment, TableName, server_of
+from tests.remedies.deployment import Deployment, server_of
 from tests.remedies.shortcuts import QuickRoutes
 
 SOURCES = ("local", "remote", "like ClickHouse 25", "like ClickHouse 23", "one URL")
@@ -28,12 +27,6 @@ SOURCES = ("local", "remote", "like ClickHouse 25", "like ClickHouse 23", "one U
 URL leads to the first running server."""
 
 _WAIT_SECONDS = 30
-
-
-def renames(step: Step) -> list[tuple[str, str, TableName]]:
-    """Return the old name, the new name and the table of each directory in detached/ that the step renames."""
-    found = re.findall(r"detached/(\S+) to (?:detached/)?(\S+) in the directory of (\w+)\.(`.*?`|\w+)", step.value)
-    return [(old, new, (database, table.strip("`"))) for old, new, database, table in found]
 
 
 @dataclass(frozen=True, slots=True)
@@ -146,22 +139,17 @@ class Console:
             case Action.REPAIR, "other-keeper":
                 await self._change_keeper(step.replica, server_of(step.value.partition(" section of ")[2]))
             case Action.REPAIR, "detached-prefix":
-                for old, new, table in renames(step):
-                    folder = f"{table_folder(*table)}/{DETACHED}"
-                    self._rename(step.replica, f"{folder}/{old}", f"{folder}/{new}")
+                folder = table_folder(*step.table)
+                target = f"{folder}/{DETACHED}" if step.type is Type.RENAME_DETACHED else folder
+                self._rename(step.replica, f"{folder}/{DETACHED}/{step.name}", f"{target}/{step.text}")
             case Action.REPAIR, "detached-copy":
-                found = MOVED_DIRECTORY.search(step.value)
-                source, target = (
-                    table_folder(*found[key].replace("`", "").split(".", 1)) for key in ("source", "table")
-                )
+                source, target = (f"{table_folder(*table)}/{DETACHED}" for table in (step.other, step.table))
                 image = cluster.world.images[step.replica]
-                image.make_folder(f"{target}/{DETACHED}")
-                files = image.read_folder(f"{source}/{DETACHED}/{found['old']}")
-                image.write_folder(f"{target}/{found['new']}", list(files.items()), fsync=True)
+                image.make_folder(target)
+                files = image.read_folder(f"{source}/{step.name}")
+                image.write_folder(f"{target}/{step.text}", list(files.items()), fsync=True)
             case Action.REPAIR, _:
                 pass  # the cause is one that another finding names
-            case Action.REMOVE_PART, _:
-                cluster.move_away(step.replica, tuple(step.value.replace("`", "").split(".", 1)), step.target)
             case _:
                 session = await cluster.observer()
                 try:

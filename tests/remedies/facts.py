@@ -5,6 +5,7 @@ from __future__ import annotations
 from replica.storage.parts.file_names import DETACHED, table_folder
 from tests.remedies.deployment import Deployment, Keys, TableName
 from tests.remedies.inventory import keys_in
+from tests.remedies.orders import MISTAKE
 
 
 class Facts:
@@ -30,13 +31,12 @@ class Facts:
         """Return the rows that the application has written to the server's shard, and has not deleted or detached."""
         return self._cluster.rows_of(table, server).written()
 
-    def an_insert_went_to_several(self, table: TableName) -> bool:
-        """Whether copies of the table that do not replicate to each other have rows of the same insert."""
-        return table in self._cluster.with_copied_inserts
+    def tables_with_rows(self, server: str) -> list[tuple[TableName, list[str]]]:
+        """Return the tables that the application writes to, each with the servers of this one's shard."""
+        return [(table, self._cluster.shard(server)) for table in self._cluster.judged]
 
-    def equal_rows_are_copies(self, server: str, table: TableName) -> bool:
-        """Whether equal rows in such copies, on the server's shard, always come from one insert."""
-        return not self._cluster.rows_of(table, server).apart
+    def is_mistake(self, command: str) -> bool:
+        return MISTAKE in command
 
     def detached_on_purpose(self, server: str, table: TableName, part: str) -> bool:
         """Whether the directory has only rows that the operator took out with DETACH PARTITION."""

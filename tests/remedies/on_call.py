@@ -9,15 +9,15 @@ from contextlib import suppress
 from itertools import chain
 
 from clickhouse_sim.inspector.diagnosis.findings import Finding
-from clickhouse_sim.inspector.diagnosis.remedies.steps import Alternative, Step
+from clickhouse_sim.inspector.diagnosis.remedies.advice import Alternative
+from clickhouse_sim.inspector.diagnosis.remedies.steps import Step, Type
 from replica.api.errors import ClickHouseError
-from tests.remedies.console import renames
 from tests.remedies.deployment import Keys, server_of
 from tests.remedies.facts import Facts
 
 # These ask for a decision. The operator agrees, and the judge then checks that no other row is lost.
-_CONSENT = ("If the lost rows were", "If its rows can be given up", "If you can compare the rows")
-_COMPARISON = re.compile(r"SELECT count\(\) FROM \(SELECT \* FROM (\S+) EXCEPT \w+ SELECT \* FROM (\S+)\)")
+_CONSENT = ("If the lost rows were", "If its rows can be given up", "If inserts into")
+_UNSHARED = ("table-not-replicated", "replicas-on-different-paths", "replicas-on-different-keepers")
 
 
 class Operator:
@@ -25,54 +25,66 @@ class Operator:
 
     def __init__(self, sql: Callable[[str, str], Awaitable[str]], facts: Facts) -> None:
         self._sql, self._facts = sql, facts
-        self._sides: dict[
-            tuple[str, str], str
-        ] = {}  # the table for each server and side table that is to be compared
+        self._sides: dict[tuple[str, str], str] = {}  # the table for each server and side table that it has loaded
 
     async def informed_steps(self, finding: Finding) -> list[Step]:
         """Return the steps of the alternatives whose conditions hold."""
         if finding.kind == "rows-detached":
-            steps = await self._for_directories(finding)
-        else:
-            choices = [await self._steps_if_true(finding, alternative) for alternative in finding.alternatives]
-            is_join = any("_chsim_new" in step.value for steps in choices for step in steps)
-            steps = list(next(filter(None, choices)) if is_join else chain.from_iterable(choices))
-        for step in steps:
-            if found := _COMPARISON.fullmatch(step.value):
-                self._sides[server_of(step.replica), found[1]] = found[2]
+            return await self._for_directories(finding)
+        if finding.advice.pending:
+            return await self._for_pending_commands(finding)
+        for choice in finding.alternatives:
+            if kept := re.fullmatch(r"If the rows on ([^ ,]+).* are right", choice.condition):
+                if finding.kind in _UNSHARED:
+                    await self._gather_rows(server_of(kept[1]))
+                return list(choice.steps)
+        return list(chain.from_iterable([await self._steps_if_true(finding, each) for each in finding.alternatives]))
+
+    async def _for_pending_commands(self, finding: Finding) -> list[Step]:
+        """Cancel a mistake. The application meant all other commands."""
+        mistakes = " ".join(filter(self._facts.is_mistake, finding.advice.pending))
+        for choice in finding.alternatives:
+            if choice.condition.startswith("To cancel") and choice.steps[0].name in mistakes:
+                return list(choice.steps)
+        steps = []
+        for choice in finding.alternatives:
+            if choice.condition.startswith("To let"):
+                return list(choice.steps)
+            steps += await self._steps_if_true(finding, choice)
         return steps
+
+    async def _gather_rows(self, kept: str) -> None:
+        """Before one server's rows become those of its shard, give it the ones that the application needs."""
+        for table, servers in self._facts.tables_with_rows(kept):
+            for server in servers:
+                with suppress(ClickHouseError):
+                    name = ".".join(table)
+                    await self._add_lacking(kept, name, await self._rows(server, f"SELECT * FROM {name}"))
 
     async def insert_saved_rows(self) -> None:
         """Insert the rows of the side tables that a table lacks and the application has not deleted."""
         for (server, side), table in list(self._sides.items()):
             with suppress(ClickHouseError):
                 await self._sql(server, f"SET receive_timeout = 30; SYSTEM SYNC REPLICA {table}")
-                lacking = await self._lacking(server, tuple(table.split(".", 1)))
-                saved = await self._rows(server, f"SELECT * FROM {side}")
-                rows = [row for row, copies in saved.items() for _ in range(min(copies, lacking[_key(row)]))]
-                if rows:
-                    await self._sql(
-                        server, f"INSERT INTO {table} SETTINGS insert_deduplicate = 0 VALUES {', '.join(rows)}"
-                    )
+                await self._add_lacking(server, table, await self._rows(server, f"SELECT * FROM {side}"))
                 del self._sides[server, side]
 
+    async def _add_lacking(self, server: str, table: str, saved: Counter[str]) -> None:
+        lacking = await self._lacking(server, tuple(table.split(".", 1)))
+        if rows := [row for row, copies in saved.items() for _ in range(min(copies, lacking[_key(row)]))]:
+            await self._sql(server, f"INSERT INTO {table} SETTINGS insert_deduplicate = 0 VALUES {', '.join(rows)}")
+
     async def _for_directories(self, finding: Finding) -> list[Step]:
-        """Attach the directories if the table lacks all their rows, compare them if it lacks some, or drop them."""
-        steps = {
-            choice.condition.split()[-1]: choice.steps for choice in finding.alternatives if "For" in choice.condition
-        }
-        server, table = server_of(finding.replica), tuple(finding.table.split(".", 1))
-        lacking = await self._lacking(server, table)
-
-        def rows(step: Step, directory: str) -> Keys:
-            return self._facts.rows_in_directory(server_of(step.replica), table, directory)
-
-        if not any(lacking & rows(step, step.value.split("'")[1]) for step in steps["need"]):
-            return list(steps["need"])
-        old_names = {(step.replica, new): old for step in steps.get("lacks", ()) for old, new, _ in renames(step)}
-        names = ((step, step.value.split("'")[1]) for step in steps.get("lacks", ()) if " ATTACH " in step.value)
-        attached = sum((rows(step, old_names.get((step.replica, name), name)) for step, name in names), Counter())
-        return list(steps["lacks"] if attached and attached <= lacking else finding.alternatives[0].steps)
+        """Load the directories into side tables if the table lacks some of their rows, or else drop them."""
+        *looks, drop = finding.alternatives
+        table = tuple(finding.table.split(".", 1))
+        lacking = await self._lacking(server_of(finding.replica), table)
+        rows = (self._facts.rows_in_directory(server_of(step.replica), table, step.name) for step in drop.steps)
+        if not (looks and any(lacking & own for own in rows)):
+            return list(drop.steps)
+        for step in (step for step in looks[0].steps if step.type is Type.CREATE_TABLE):
+            self._sides[server_of(step.replica), ".".join(step.table)] = finding.table
+        return list(looks[0].steps)
 
     async def _lacking(self, server: str, table: tuple[str, ...]) -> Keys:
         if not (needed := self._facts.rows_in_source(server, table)):
@@ -87,12 +99,6 @@ class Operator:
             holds = await self._succeeds(server, query[1]) == (query[2] == "succeeds")
         elif " cannot convert a column" in condition:
             holds = await self._has_old_type(table, alternative.steps[-1])
-        elif condition.startswith("If no insert went to more than one"):
-            holds = not facts.an_insert_went_to_several(table)
-        elif condition.startswith("If equal rows on different servers are copies"):
-            holds = facts.equal_rows_are_copies(server, table)
-        elif found := re.fullmatch(r"If (\S+) received every insert", condition):
-            holds = not await self._lacking(server_of(found[1]), table)
         elif condition == "If it is down":
             holds = server_of(alternative.steps[0].replica) in facts.servers_down()
         elif condition.startswith("If no replica that was not read"):
@@ -118,7 +124,7 @@ class Operator:
         return Counter(re.findall(r"\([^()]*\)", await self._sql(server, query)))
 
     async def _has_old_type(self, table: tuple[str, ...], modify: Step) -> bool:
-        column, old_type = modify.value.partition(" MODIFY COLUMN ")[2].split(" ", 1)
+        column, old_type = modify.name, modify.text
         where = f"database = '{table[0]}' AND table = '{table[1]}' AND column = '{column}' AND type = '{old_type}'"
         return (
             await self._sql(server_of(modify.replica), f"SELECT count() FROM system.parts_columns WHERE {where}")

@@ -3,11 +3,11 @@
 from dataclasses import replace
 
 import pytest
+from clickhouse_sim.inspector.diagnosis.remedies.gate import Gate, Review
+from clickhouse_sim.inspector.diagnosis.remedies.restore_order import TableRestore
 
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.diagnosis.parts import part_checks
-from clickhouse_sim.inspector.diagnosis.remedies.gate import Gate, Review
-from clickhouse_sim.inspector.diagnosis.remedies.restore_order import TableRestore
 from clickhouse_sim.inspector.diagnosis.remedies.steps import Action, Alternative, Step
 from clickhouse_sim.inspector.diagnosis.waits import mutation_errors, mutations
 from clickhouse_sim.inspector.sources.source import LiveSource

@@ -13,7 +13,7 @@ from clickhouse_sim.cli.output.messages import narrate, reporting_if_slow
 from clickhouse_sim.cli.output.rehearsals import headline, print_database_rehearsal, print_rehearsal, summary
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.diagnosis.findings import Finding
-from clickhouse_sim.inspector.diagnosis.remedies.steps import Action, Step
+from clickhouse_sim.inspector.diagnosis.remedies.steps import Action, Step, Type
 from clickhouse_sim.inspector.model.ddl import Database
 from clickhouse_sim.inspector.model.table import Table
 from clickhouse_sim.inspector.sources.capture import Detail
@@ -88,7 +88,7 @@ def _check_options(request: Request, html: Path | None) -> None:
 
 def _report_unshared_table(finding: Finding, request: Request, statements: list[str], *, as_json: bool) -> int:
     """Print why copies that share no znodes cannot be rehearsed, and return the exit code."""
-    given = [Step(Action.SQL, request.replica or finding.replica, value=statement) for statement in statements]
+    given = [Step(Type.STATEMENT, request.replica or finding.replica, text=statement) for statement in statements]
     report = unshared_report(finding, given or finding.steps, request.seeds)
     print_rehearsal(report, as_json=as_json, with_details=request.details)
     return report.verdict.exit_code
@@ -175,7 +175,7 @@ def _database_steps(rehearsal: DatabaseRehearsal, request: Request, statements: 
     started = list(dict.fromkeys(map(host, request.start)))
     if wrong := [name for name in started if name in running]:
         raise click.UsageError(f"--start: {wrong[0]} is already running.")
-    steps = [Step(Action.START, name) for name in started]
+    steps = [Step(Type.START_SERVER, name) for name in started]
     if not statements:
         if request.replica:
             raise click.UsageError("For a database, --replica needs --sql: the proposed steps name their servers.")
@@ -183,7 +183,7 @@ def _database_steps(rehearsal: DatabaseRehearsal, request: Request, statements: 
     chosen = host(request.replica) if request.replica else next(iter(running + started), "")
     if chosen not in running + started:
         raise click.UsageError("The statements need a running replica. Start one with --start.")
-    return steps + [Step(Action.SQL, chosen, value=statement) for statement in statements]
+    return steps + [Step(Type.STATEMENT, chosen, text=statement) for statement in statements]
 
 
 def _chosen_unshared_table(diagnosis: Diagnosis) -> Finding | None:
@@ -230,7 +230,7 @@ def _steps(rehearsal: Rehearsal, request: Request, statements: list[str]) -> lis
     if wrong := [name for name in request.start if name in running]:
         raise click.UsageError(f"--start: {wrong[0]} is already running. To restart it, use SYSTEM RESTART REPLICA.")
 
-    starts = [Step(Action.START, name) for name in dict.fromkeys(request.start)]
+    starts = [Step(Type.START_SERVER, name) for name in dict.fromkeys(request.start)]
     steps = list(starts)
     if not statements:
         steps += (step for step in rehearsal.proposed_steps() if step not in starts)
@@ -241,7 +241,7 @@ def _steps(rehearsal: Rehearsal, request: Request, statements: list[str]) -> lis
         )
     if statements:
         replica = _default_replica(rehearsal, running, started)
-        steps += (Step(Action.SQL, replica, value=statement) for statement in statements)
+        steps += (Step(Type.STATEMENT, replica, text=statement) for statement in statements)
     return _with_statements_on(request.replica, steps) if request.replica else steps
 
 

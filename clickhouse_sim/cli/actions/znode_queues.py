@@ -60,11 +60,11 @@ def unregistered_notes(snapshot: Snapshot, tables: list[Table], replica: str | N
         return []
     from clickhouse_sim.inspector.diagnosis.facts.inventory import Inventory
     from clickhouse_sim.inspector.diagnosis.recovery.restores import unregistered
-    from clickhouse_sim.inspector.diagnosis.remedies.gate import Gate
+    from clickhouse_sim.inspector.diagnosis.remedies.rule import Rule
 
     return [
         finding.evidence
-        for finding in unregistered(Gate(Inventory(snapshot, tables)))
+        for finding in unregistered(Rule(Inventory(snapshot, tables)))
         if replica in (None, finding.replica)
     ]
 

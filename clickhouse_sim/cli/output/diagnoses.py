@@ -8,13 +8,14 @@ import shutil
 import textwrap
 from collections import defaultdict
 from collections.abc import Sequence
-from dataclasses import asdict
 
 from clickhouse_sim.cli.output.output_formats import JSONL
 from clickhouse_sim.cli.output.render import Renderer
 from clickhouse_sim.cli.output.screen import write
+from clickhouse_sim.inspector.diagnosis.causes import Verdict
 from clickhouse_sim.inspector.diagnosis.findings import Finding
 from clickhouse_sim.inspector.diagnosis.remedies.cautions import caution
+from clickhouse_sim.inspector.diagnosis.remedies.step_lines import CODE
 from clickhouse_sim.inspector.diagnosis.waits.explanations import Explanation
 from clickhouse_sim.inspector.diagnosis.wording import duration
 from clickhouse_sim.terminal.escaping import printable
@@ -22,16 +23,24 @@ from replica.protocol.plurals import listed
 
 _EXAMPLES = 3
 _INDENT = 13
-_QUOTED = re.compile(r"(?<!\w)(['`])(?:\\.|(?!\1)[^\\])*\1")
-# Before a numbered step, before an alternative, and between a statement and a sentence.
-_NEW_LINE = re.compile(r"(?<=[.;:]) (?=\([0-9]+\) |If |For each )|(?<=;) (?=[A-Z][a-z])")
-_KEPT_SPACE = "\uffff"  # a noncharacter, at which textwrap does not break
+_RECENT_SECONDS = 60  # work that is younger and only waits needs no remedy
 
 _Item = Explanation | Finding
 
 
 def print_explanations(explanations: list[Explanation], renderer: Renderer) -> None:
-    _print([(f"{each.verdict.upper()} {each.cause}", each) for each in explanations], renderer)
+    """On a terminal, recent work that only waits gets one line for each replica and cause."""
+    recent = [each for each in explanations if renderer.is_pretty and _is_recent(each)]
+    others = (each for each in explanations if not (renderer.is_pretty and _is_recent(each)))
+    _print([(f"{each.verdict.upper()} {each.cause}", each) for each in others], renderer)
+    for each in recent:
+        work = listed([*each.entries, *(f"mutation {name}" for name in each.mutations)], 2)
+        write(printable(f"WAITING {each.cause} on {each.replica}: {each.table}, {work}, {each.age_seconds} s old\n"))
+
+
+def _is_recent(item: Explanation) -> bool:
+    is_waiting = item.verdict is Verdict.WAITING and bool(item.table and (item.entries or item.mutations))
+    return is_waiting and item.age_seconds < _RECENT_SECONDS
 
 
 def print_findings(findings: list[Finding], renderer: Renderer) -> None:
@@ -82,10 +91,7 @@ def _symptoms(finding: Finding) -> str:
 
 def _record(item: _Item, renderer: Renderer) -> dict[str, object]:
     """In a format without nested values, the steps are JSON text."""
-    record = asdict(item)
-    del record["prose"]
-    if isinstance(item, Finding):
-        del record["cause"]
+    record = item.record()
     if renderer.format not in ("json", JSONL):
         record |= {
             key: json.dumps(record[key], ensure_ascii=False)
@@ -129,18 +135,20 @@ def _fields(item: _Item, group: list[_Item]) -> dict[str, str]:
 
 
 def _field(name: str, text: str) -> str:
-    paragraphs = [text]
-    if name == "Remedy":  # a line break in a quoted name would change the statement that is copied
-        paragraphs = _NEW_LINE.split(_QUOTED.sub(lambda found: found[0].replace(" ", _KEPT_SPACE), text))
-    return "\n".join(_wrapped("" if number else f"  {name}:", each) for number, each in enumerate(paragraphs))
-
-
-def _wrapped(title: str, text: str) -> str:
-    return textwrap.fill(
-        text,
-        max(50, min(120, shutil.get_terminal_size((120, 0)).columns)),
-        initial_indent=title.ljust(_INDENT),
-        subsequent_indent=" " * _INDENT,
-        break_long_words=False,
-        break_on_hyphens=False,
-    ).replace(_KEPT_SPACE, " ")
+    """A statement of a remedy stays on one line, however long, so that it can be copied."""
+    width = max(50, min(120, shutil.get_terminal_size((120, 0)).columns))
+    lines: list[str] = []
+    for line in text.split("\n") if name == "Remedy" else [text]:
+        title = "" if lines else f"  {name}:"
+        if name == "Remedy" and (line.startswith(CODE) or not line):
+            lines.append((title.ljust(_INDENT) + line).rstrip())
+            continue
+        lines += textwrap.wrap(
+            line,
+            width,
+            initial_indent=title.ljust(_INDENT),
+            subsequent_indent=" " * _INDENT,
+            break_long_words=False,
+            break_on_hyphens=False,
+        )
+    return "\n".join(lines)

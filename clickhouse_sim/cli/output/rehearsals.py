@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import asdict, replace
 
 from clickhouse_sim.cli.output.screen import write
-from clickhouse_sim.inspector.diagnosis.remedies.advice import step_text
+from clickhouse_sim.inspector.diagnosis.remedies.step_lines import step_text
 from clickhouse_sim.inspector.diagnosis.remedies.steps import Step
 from clickhouse_sim.rehearsal.database import DatabaseReport, DatabaseRun
 from clickhouse_sim.rehearsal.outcome import Range
@@ -39,6 +39,8 @@ def summary(report: Report) -> str:
     if report.verdict is Verdict.NONE or report.with_steps is None:
         return " ".join(report.reasons)
     if report.verdict is Verdict.INCONCLUSIVE:
+        if all(case.is_cured for case in report.other_cases):
+            return "The steps end the stall in the simulator."
         return "\n".join(_open_questions(report))
     if report.verdict is Verdict.CURED:
         others = "".join(f", also if {case.otherwise}" for case in report.other_cases)
@@ -68,10 +70,10 @@ def print_rehearsal(report: Report, *, as_json: bool, with_details: bool) -> Non
         write(printable_json(json.dumps(_document(report), indent=2)) + "\n")
         return
     subject = f"{report.table}, given the confirmed facts" if report.confirmed else report.table
-    lines = _answer(report.safety, subject, report.steps)
     if report.safety.is_safe and not with_details:
-        _write_brief(lines, report.steps, _brief_verdict(report))
+        _write_brief([*_brief_verdict(report), *_answer(report.safety, subject, report.steps)], report.steps)
         return
+    lines = [f"{headline(report)}. {summary(report)}", *_answer(report.safety, subject, report.steps), ""]
     place = "" if report.zookeeper_path in ("", report.table) else f" ({report.zookeeper_path})"
     lines += [f"Table {report.table}{place}"]
     if report.without:
@@ -88,26 +90,28 @@ def print_rehearsal(report: Report, *, as_json: bool, with_details: bool) -> Non
             lines += ["", f"The remedy if {case.otherwise}:"]
             lines += _numbered(case.other_steps)
             lines += ["", f"With that ({case.other_run.verdict.replace('-', ' ')}):", *_run(case.other_run)]
-    write(printable("\n".join([*lines, "", f"{headline(report)}. {summary(report)}", ""])))
+    write(printable("\n".join([*lines, ""])))
 
 
 def print_database_rehearsal(report: DatabaseReport, *, as_json: bool, with_details: bool) -> None:
     if as_json:
-        write(printable_json(json.dumps({"exit_code": report.verdict.exit_code, **asdict(report)}, indent=2)) + "\n")
+        steps = [step.record() for step in report.steps]
+        document = {"exit_code": report.verdict.exit_code, **asdict(replace(report, steps=[])), "steps": steps}
+        write(printable_json(json.dumps(document, indent=2)) + "\n")
         return
     conclusion = {
         Verdict.CURED: f"CURED. The replicas follow the log and lose no rows with {counted(report.seeds, 'seed')}.",
         Verdict.HARMFUL: "ROWS LOST. The database no longer has rows of which no other copy is known.",
     }.get(report.verdict, f"{report.verdict.replace('-', ' ').upper()}.")
-    conclusion = " ".join([conclusion, *report.reasons])
-    lines = _answer(Safety(report.is_safe, report.safety_reasons), report.database, report.steps)
+    conclusion = " ".join([conclusion, *(each for each in report.reasons if each not in report.safety_reasons)])
+    answer = _answer(Safety(report.is_safe, report.safety_reasons), report.database, report.steps)
     if report.is_safe and report.with_intervention and not with_details:
         remaining = report.with_intervention.problems
-        _write_brief(
-            lines, report.steps, [f"{conclusion} It still has {listed(remaining)}." if remaining else conclusion]
-        )
+        if remaining:
+            conclusion += f" It still has {listed(remaining)}."
+        _write_brief([conclusion, *answer], report.steps)
         return
-    lines += [f"Database {report.database} ({report.zookeeper_path})"]
+    lines = [conclusion, *answer, "", f"Database {report.database} ({report.zookeeper_path})"]
     if report.without_intervention:
         lines += [
             "",
@@ -123,18 +127,18 @@ def print_database_rehearsal(report: DatabaseReport, *, as_json: bool, with_deta
             *_database_run(report.with_intervention),
             *_fields({"Assumed": [*report.assumptions]}),
         ]
-    write(printable("\n".join([*lines, "", conclusion, ""])))
+    write(printable("\n".join([*lines, ""])))
 
 
 def _answer(safety: Safety, subject: str, steps: Sequence[Step]) -> list[str]:
-    """Return the first lines of a report, which say whether the steps can be run."""
+    """Return the lines after the verdict, which say whether the steps can be run."""
     if not steps:
         return []
     if safety.is_safe:
-        return [f"SAFE TO RUN. The steps lose and duplicate no row of {subject}.", *safety.reasons]
+        return [f"The steps are safe to run: they lose and duplicate no row of {subject}."]
     if safety.is_safe is None:
-        return ["NOT KNOWN TO BE SAFE.", *(f"  {reason}" for reason in safety.reasons), ""]
-    return [" ".join(["DO NOT RUN.", *safety.reasons]), ""]
+        return ["The steps are not known to be safe:", *(f"  {reason}" for reason in safety.reasons)]
+    return [" ".join(["Do not run them.", *safety.reasons])]
 
 
 def _brief_verdict(report: Report) -> list[str]:
@@ -147,9 +151,9 @@ def _brief_verdict(report: Report) -> list[str]:
     return [f"{headline(report)}. {summary(report)}{error}"]
 
 
-def _write_brief(answer: list[str], steps: Sequence[Step], verdict: list[str]) -> None:
+def _write_brief(verdict: list[str], steps: Sequence[Step]) -> None:
     shown = _shortened(_numbered(steps), _STEPS_IN_BRIEF, "step")
-    lines = [*answer, *shown, "", *verdict, "Run `chsim check` after the steps. --details prints the whole report."]
+    lines = [*verdict, *shown, "", "Run `chsim check` after the steps. --details prints the whole report."]
     write(printable("".join(" ".join(line.splitlines()) + "\n" for line in lines)))
 
 
@@ -196,7 +200,7 @@ def _document(report: Report) -> dict[str, object]:
         "seeds": report.seeds,
         "is_reproduced": report.is_reproduced,
         "reasons": report.reasons,
-        "steps": list(map(asdict, report.steps)),
+        "steps": [step.record() for step in report.steps],
         "without_intervention": run(report.without),
         "with_intervention": run(report.with_steps),
         "confirmed": report.confirmed,
@@ -208,7 +212,7 @@ def _document(report: Report) -> dict[str, object]:
                 "is_cured_otherwise": case.is_cured,
                 "is_harmless_otherwise": case.run.is_harmless,
                 "otherwise": run(replace(case.run, assumptions=[])),
-                "other_steps": list(map(asdict, case.other_steps)),
+                "other_steps": [step.record() for step in case.other_steps],
                 "with_other_steps": run(case.other_run),
             }
             for case in report.other_cases

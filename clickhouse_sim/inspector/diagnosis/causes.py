@@ -173,9 +173,8 @@ def unavailable(table: Table, part: PartName) -> Cause:
     if table.node("replicas").gap or any(_may_hide_parts(table, replica) for replica in table.replicas):
         return Cause("unreadable", Verdict.UNKNOWN, "", "It may be on a replica whose znodes cannot be read.")
     if not names:
-        return Cause(
-            "part-lost", Verdict.STUCK, "", "No replica has it or a part that covers it.", values={"part": part}
-        )
+        root, values = "No replica has it or a part that covers it.", {"partition": part.partition_id}
+        return Cause("part-lost", Verdict.STUCK, "", root, values=values)
     state = f"has it, and {names[0]} is" if len(names) == 1 else "have it, and they are"
     return Cause("part-on-inactive-replica", Verdict.STUCK, names[0], f"Only {listed(names)} {state} not active.")
 

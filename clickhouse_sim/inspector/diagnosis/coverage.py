@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from enum import StrEnum
 
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity, finding
-from clickhouse_sim.inspector.diagnosis.remedies.advice import advice
+from clickhouse_sim.inspector.diagnosis.remedies.templates import advice
 from clickhouse_sim.inspector.model.failed_loads import LOAD_FAILED, failed_loads
 from clickhouse_sim.inspector.model.shards import send_queues
 from clickhouse_sim.inspector.model.table import ServerState, Table
@@ -44,7 +44,7 @@ def gaps(snapshot: Snapshot, tables: list[Table]) -> Iterator[Finding]:
     """Report the tables whose state the source should have shown and did not."""
 
     def unknown(kind: str, path: str, evidence: str) -> Finding:
-        return Finding(Severity.UNKNOWN, kind, "", path, "", evidence, *advice(kind))
+        return Finding(Severity.UNKNOWN, kind, "", path, "", evidence, advice(kind))
 
     for server in snapshot.servers:
         for name, reason in server.unread.items():
@@ -66,7 +66,7 @@ def gaps(snapshot: Snapshot, tables: list[Table]) -> Iterator[Finding]:
             evidence = (
                 f"{replica} is an active replica of {listed(names)}, but is on none of the servers that were read."
             )
-            yield Finding(Severity.UNKNOWN, "server-not-read", "", "", replica, evidence, *advice("server-not-read"))
+            yield Finding(Severity.UNKNOWN, "server-not-read", "", "", replica, evidence, advice("server-not-read"))
 
 
 def _not_loaded(snapshot: Snapshot, tables: list[Table]) -> Iterator[Finding]:
@@ -76,12 +76,12 @@ def _not_loaded(snapshot: Snapshot, tables: list[Table]) -> Iterator[Finding]:
             is_selected = not snapshot.scope or is_named([load.name], snapshot.scope)
             severity = Severity.ERROR if is_selected else Severity.UNKNOWN
             help_ = advice(LOAD_FAILED, load.name, replica=load.server)
-            yield Finding(severity, LOAD_FAILED, ".".join(load.name), "", load.server, load.evidence, *help_)
+            yield Finding(severity, LOAD_FAILED, ".".join(load.name), "", load.server, load.evidence, help_)
 
 
 def busy(evidence: str, table: str = "", path: str = "") -> Finding:
     """Return the finding for a comparison that changes have left without an answer."""
-    return Finding(Severity.UNKNOWN, "table-busy", table, path, "", evidence, *advice("table-busy"))
+    return Finding(Severity.UNKNOWN, "table-busy", table, path, "", evidence, advice("table-busy"))
 
 
 def _busy(snapshot: Snapshot, tables: list[Table]) -> Iterator[Finding]:

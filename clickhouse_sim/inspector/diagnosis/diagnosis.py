@@ -28,11 +28,11 @@ from clickhouse_sim.inspector.diagnosis.recovery.restores import (
     unregistered,
     unrestorable_databases,
 )
-from clickhouse_sim.inspector.diagnosis.remedies.advice import advice
-from clickhouse_sim.inspector.diagnosis.remedies.gate import Gate
+from clickhouse_sim.inspector.diagnosis.remedies.rule import Rule
+from clickhouse_sim.inspector.diagnosis.remedies.templates import advice
 from clickhouse_sim.inspector.diagnosis.replicas import replica_checks, table_checks, topology_checks
 from clickhouse_sim.inspector.diagnosis.root_causes import folded
-from clickhouse_sim.inspector.diagnosis.waits.explanations import Explanation, Question, explain, gated
+from clickhouse_sim.inspector.diagnosis.waits.explanations import Explanation, Question, explain
 from clickhouse_sim.inspector.diagnosis.waits.waits import Waits
 from clickhouse_sim.inspector.model.absence import explain_absences
 from clickhouse_sim.inspector.model.ddl import decode_databases, decode_queues
@@ -75,7 +75,7 @@ _PASSING = (
 
 
 class Diagnosis:
-    """Every remedy leaves it through the gate. `accepted` has the tokens of accepted directories in detached/."""
+    """Every remedy leaves it through the rule. `accepted` has the tokens of accepted directories in detached/."""
 
     def __init__(
         self, snapshot: Snapshot, stuck_after: float = STUCK_AFTER_SECONDS, accepted: Collection[str] = ()
@@ -85,13 +85,13 @@ class Diagnosis:
         self.ddl_queues = decode_queues(snapshot)
         self.databases = decode_databases(snapshot)
         explain_absences(snapshot, self.tables, [*self.ddl_queues, *self.databases])
-        self.gate = Gate(Inventory(snapshot, self.tables), self.databases)
-        self.waits = [Waits(table, stuck_after, self.gate) for table in self.tables]
+        self.rule = Rule(Inventory(snapshot, self.tables))
+        self.waits = [Waits(table, stuck_after, self.rule) for table in self.tables]
         problems = [
             *(each for queue in self.ddl_queues for each in queue_problems(queue, snapshot, stuck_after)),
             *(each for database in self.databases for each in database_problems(database, snapshot, stuck_after)),
         ]
-        self.restores = list(table_restores(self.gate.inventory).values())
+        self.restores = list(table_restores(self.rule).values())
         self.rebuilds = rebuilds(snapshot, self.tables, self.databases, self.ddl_queues, stuck_after)
         rejoins = {
             (missing.database.path, missing.replica.name): rebuild.of_database(missing).advice()
@@ -103,7 +103,7 @@ class Diagnosis:
             replace(with_stalled_table(problem, self.waits), remedy=rejoins.get((problem.path, problem.host)))
             for problem in problems
         ]
-        self._unregistered = list(unregistered(self.gate))
+        self._unregistered = list(unregistered(self.rule))
         not_found = {
             (found.zookeeper_path.rstrip("/"), found.replica)
             for found in self._unregistered
@@ -129,12 +129,12 @@ class Diagnosis:
         others = [each.explanation(question, self.snapshot.time) for each in self.ddl_problems]
         others += (each.explanation(question) for each in self.shard_problems)
         found = [each for waits in self.waits for each in explain(waits, question)]
-        found += (gated(each, self.gate) for each in others if each)
+        found += (each.reviewed(self.rule) for each in others if each)
         return sorted(found, key=lambda each: each.verdict.rank)
 
     def findings(self) -> list[Finding]:
         """Return the findings of each table, database and replica, the worst first. See also `root_causes`."""
-        return [gated(found, self.gate) for found in self._findings()]
+        return [found.reviewed(self.rule) for found in self._findings()]
 
     def _findings(self) -> list[Finding]:
         found = [
@@ -156,7 +156,7 @@ class Diagnosis:
         found += (
             gap for gap in gaps(self.snapshot, self.tables) if not (is_misnamed and gap.kind == "table-not-listed")
         )
-        restoring = {self.gate.inventory.path(restore.path) for restore in self.restores}  # that may attach the rows
+        restoring = {restore.path for restore in self.restores}  # that may attach the rows
         splits = (each for each in self.comparison.disasters if each.finding.kind == SPLIT_KEEPER)
         restoring.update(path for split in splits for path, _ in split.places)
         settled = (waits for waits in self.waits if waits.table.path not in restoring)
@@ -173,13 +173,13 @@ class Diagnosis:
         unshared = with_keepers_joined(self.comparison.disasters)
         disasters = [*(rebuild.disaster() for rebuild in self.rebuilds), *unshared]
         places = {place for disaster in disasters for place in disaster.places}
-        disasters += lost_znodes(self.gate, self.restores, self.databases)
+        disasters += lost_znodes(self.rule, self.restores, self.databases)
         own = {disaster.finding for disaster in self.comparison.disasters}
         others = [_as_symptom(found, places) for found in self._findings() if found not in own]
         roots = folded(others, self.snapshot, self.waits, disasters)
         shown = {(found.table, found.evidence) for found in roots}  # `folded` returns only disasters with symptoms
         roots += (head for head, _ in unshared if (head.table, head.evidence) not in shown)
-        return sorted((gated(found, self.gate) for found in roots), key=lambda found: found.severity.rank)
+        return sorted((found.reviewed(self.rule) for found in roots), key=lambda found: found.severity.rank)
 
     def _is_passing(self, finding: Finding) -> bool:
         return finding.kind in _PASSING and self.snapshot.is_unsettled(finding.zookeeper_path, finding.replica)
@@ -229,7 +229,7 @@ def source_findings(snapshot: Snapshot) -> Iterator[Finding]:
     """Report what could not be read outside the tables."""
 
     def unknown(kind: str, path: str, evidence: str) -> Finding:
-        return Finding(Severity.UNKNOWN, kind, "", path, "", evidence, *advice(kind))
+        return Finding(Severity.UNKNOWN, kind, "", path, "", evidence, advice(kind))
 
     for path, reason in snapshot.unsearched.items():
         yield unknown("unreadable", path, f"Cannot search {path} for tables: {reason}.")
@@ -237,6 +237,6 @@ def source_findings(snapshot: Snapshot) -> Iterator[Finding]:
         if server.error:
             kind, evidence = "server-unreachable", f"Cannot query {server.name}: {server.error}"
             help_ = advice("server-lists-nothing" if server.not_loaded else kind, replica=server.name)
-            yield Finding(Severity.UNKNOWN, kind, "", "", "", evidence, *help_, cause=(kind, server.name))
+            yield Finding(Severity.UNKNOWN, kind, "", "", "", evidence, help_, cause=(kind, server.name))
     if not snapshot.tables and not selected_states(snapshot):
         yield unknown("no-tables", "", "No replicated tables were found.")

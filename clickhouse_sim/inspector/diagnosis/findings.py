@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass, field
 from enum import StrEnum
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
-from clickhouse_sim.inspector.diagnosis.remedies.advice import Prose, table_advice
-from clickhouse_sim.inspector.diagnosis.remedies.steps import Alternative, Step
+from clickhouse_sim.inspector.diagnosis.remedies.advice import Advice, Advised
+from clickhouse_sim.inspector.diagnosis.remedies.templates import table_advice
 from clickhouse_sim.inspector.model.table import Table
 
 
@@ -41,11 +41,10 @@ class Symptom:
 
 
 @dataclass(frozen=True, slots=True)
-class Finding:
+class Finding(Advised):
     """The field names are those of the output. `kind` is a key of remedies/*.toml.
 
     `cause` is not output. It has the kind and the replica of the root cause, where they may differ from these.
-    Nor is `prose`, from which the gate writes `remedy` and `rows`.
     """
 
     severity: Severity
@@ -54,15 +53,12 @@ class Finding:
     zookeeper_path: str
     replica: str
     evidence: str
-    setting: str
-    remedy: str
-    risk: str
-    steps: tuple[Step, ...] = ()
-    alternatives: tuple[Alternative, ...] = ()
-    prose: Prose | None = None
+    advice: Advice = field(default_factory=Advice)
     also: tuple[Symptom, ...] = ()
     cause: tuple[str, str] | None = None
-    rows: str = ""
+
+    def record(self) -> dict[str, Any]:
+        return Advised.record(self) | {"also": list(map(asdict, self.also))}
 
 
 READ_ONLY_SHARD = ("", "")
@@ -79,7 +75,7 @@ class Disaster(NamedTuple):
 def finding(severity: Severity, kind: str, table: Table, replica: str, evidence: str, **values: object) -> Finding:
     """`values` fill in the kind's remedy."""
     return Finding(
-        severity, kind, table.name, table.path, replica, evidence, *table_advice(kind, table, replica, values)
+        severity, kind, table.name, table.path, replica, evidence, table_advice(kind, table, replica, values)
     )
 
 

@@ -8,13 +8,13 @@ from dataclasses import replace
 
 from clickhouse_sim.inspector.diagnosis.definitions.unshared_tables import SPLIT_KEEPER
 from clickhouse_sim.inspector.diagnosis.findings import READ_ONLY_SHARD, Disaster, Finding, Severity, Symptom
-from clickhouse_sim.inspector.diagnosis.recovery.rollbacks import OUTDATED, find_rollback, rollback_finding
+from clickhouse_sim.inspector.diagnosis.recovery.rollbacks import OUTDATED, find_rollback, rollback_findings
 from clickhouse_sim.inspector.diagnosis.recovery.wrong_macros import MISMATCH, by_server, table_mismatches
-from clickhouse_sim.inspector.diagnosis.remedies.advice import Option, steps_text
+from clickhouse_sim.inspector.diagnosis.remedies.advice import Alternative
 from clickhouse_sim.inspector.diagnosis.remedies.stops import STOP_KINDS
 from clickhouse_sim.inspector.diagnosis.shard_checks import refused_sends
 from clickhouse_sim.inspector.diagnosis.waits.waits import Waits
-from clickhouse_sim.inspector.model.hosts import LOOPBACK, host_of, labels
+from clickhouse_sim.inspector.model.hosts import LOOPBACK, host_of
 from clickhouse_sim.inspector.sources.snapshot import Snapshot
 
 _WAITS_FOR_REPLICA = ("part-on-inactive-replica", "part-move-replica-inactive")
@@ -99,14 +99,11 @@ class _Roots:
             self._disasters.setdefault(READ_ONLY_SHARD, head)
 
     def _add_rollbacks(self, snapshot: Snapshot, tables: Sequence[Waits]) -> None:
-        """Make one finding the root for all tables whose znodes are older than their disks."""
+        """Make its finding the root for each table whose znodes are older than its disks."""
         rollbacks = [rollback for waits in tables if (rollback := find_rollback(waits.table))]
-        if not rollbacks:
-            return
-        names = labels(snapshot)
-        head = rollback_finding(rollbacks, tables[0].gate, lambda state: names[state.server])
-        self._outdated = {rollback.table.path: head for rollback in rollbacks}
-        self._disasters.setdefault(READ_ONLY_SHARD, head)
+        if rollbacks:
+            self._outdated = rollback_findings(rollbacks, tables[0].rule)
+            self._disasters.setdefault(READ_ONLY_SHARD, next(iter(self._outdated.values())))
 
     def of(self, finding: Finding) -> Hashable:
         """Return a value that is equal for findings with one root cause. For a disaster, it is its finding."""
@@ -132,7 +129,7 @@ class _Roots:
         if kind in _OF_TABLE:
             return kind, finding.zookeeper_path
         if kind == "column-not-converted":  # the remedy names the column, and acts on all replicas
-            return kind, finding.zookeeper_path, tuple(each.steps[0].value for each in finding.alternatives)
+            return kind, finding.zookeeper_path, tuple(each.plan[0].value for each in finding.advice.options)
         return kind, place, finding.table
 
 
@@ -184,24 +181,17 @@ def _with_symptoms(head: Finding, symptoms: Sequence[Finding]) -> Finding:
 def _merged(group: Sequence[Finding]) -> Finding:
     """Add to the first finding the steps and alternatives that only the others have."""
     head, *others = group
-    if prose := head.prose:
-        steps = dict.fromkeys(step for finding in others if finding.kind in _ADDITIVE for step in finding.steps)
-        further = [step for step in steps if step not in head.steps]
-        if unlisted := [step for step in further if step.value not in prose.text]:
-            prose = prose._replace(text=f"{prose.text} Also: {steps_text(unlisted)}".lstrip())
-        elsewhere = [finding for finding in others if finding.zookeeper_path != head.zookeeper_path]
-        prose = prose._replace(options=tuple(_joined(option, elsewhere) for option in prose.options))
-        head = replace(head, remedy=prose.remedy, steps=(*head.steps, *further), prose=prose)
-    return _with_symptoms(head, others)
+    merged = head.advice.with_steps(step for finding in others if finding.kind in _ADDITIVE for step in finding.steps)
+    places = (other for other in others if other.zookeeper_path != head.zookeeper_path)
+    elsewhere = [choice for other in places for choice in other.alternatives]
+    merged = replace(merged, options=tuple(_joined(option, elsewhere) for option in merged.options))
+    return _with_symptoms(replace(head, advice=merged), others)
 
 
-def _joined(option: Option, others: Sequence[Finding]) -> Option:
+def _joined(option: Alternative, others: Sequence[Alternative]) -> Alternative:
     """Extend an alternative by the steps that other tables and databases have for its condition."""
     steps = list(option.steps)
-    for choice in (choice for finding in others for choice in finding.alternatives):
+    for choice in others:
         if steps and choice.condition == option.condition and not set(choice.steps) <= set(steps):
             steps += choice.steps
-    if len(steps) == len(option.steps):
-        return option
-    note = f"{option.note} The other tables and databases need such steps too, which --format jsonl lists."
-    return option._replace(steps=tuple(steps), note=note.lstrip())
+    return replace(option, plan=tuple(steps), most=min(option.most, len(option.steps))) if steps else option

@@ -8,7 +8,8 @@ from dataclasses import dataclass, replace
 
 from clickhouse_sim.inspector.diagnosis.causes import MERGE_PATIENCE, Verdict
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity
-from clickhouse_sim.inspector.diagnosis.remedies.advice import Advice, advice
+from clickhouse_sim.inspector.diagnosis.remedies.advice import Advice
+from clickhouse_sim.inspector.diagnosis.remedies.templates import advice
 from clickhouse_sim.inspector.diagnosis.waits.explanations import Explanation, Question
 from clickhouse_sim.inspector.diagnosis.wording import duration
 from clickhouse_sim.inspector.model.shards import Move, SendQueue
@@ -62,7 +63,7 @@ class ShardProblem:
             self.path,
             self.replica,
             self.evidence,
-            *self._advice(),
+            self._advice(),
             cause=self.cause,
         )
 
@@ -73,7 +74,7 @@ class ShardProblem:
         help_ = self._advice() if self.severity else Advice()
         verdict = _VERDICTS.get(self.severity, Verdict.STUCK)
         return Explanation(
-            verdict, self.kind, self._name, self.path, self.replica, [], [], int(self.age), self.evidence, *help_
+            verdict, self.kind, self._name, self.path, self.replica, [], [], int(self.age), self.evidence, help_
         )
 
     @property

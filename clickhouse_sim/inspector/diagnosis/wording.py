@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from clickhouse_sim.inspector.model.entries import DecodedEntry
 from clickhouse_sim.inspector.model.table import Mutation
+from clickhouse_sim.inspector.syntax import elements
 from replica.protocol.quoting import abbreviated
 
 _NOUNS = {"GET_PART": "fetch", "MERGE_PARTS": "merge", "MUTATE_PART": "part mutation", "": "entry"}
@@ -13,12 +14,13 @@ def label(entry: DecodedEntry) -> str:
     return f"{_NOUNS.get(entry.type, entry.type)} {entry.znode}"
 
 
+def mutation_text(mutation: Mutation) -> str:
+    """Return the commands as they were written. Current releases store each in parentheses, and old ones do not."""
+    return ", ".join(each[1:-1] if each[0] == "(" else each for each in elements(mutation.entry.commands) if each)
+
+
 def mutation_label(mutation: Mutation) -> str:
-    """Current releases store each command in parentheses, and old ones do not."""
-    commands = mutation.entry.commands.strip()
-    if commands.startswith("(") and commands.endswith(")"):
-        commands = commands[1:-1]
-    return f"{mutation.id} ({abbreviated(commands, 80)})"
+    return f"{mutation.id} ({abbreviated(mutation_text(mutation), 80)})"
 
 
 def entry_count(count: int) -> str:

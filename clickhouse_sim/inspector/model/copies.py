@@ -232,11 +232,6 @@ class Catalog:
             upstream += self._sources.get(table, set()).difference(upstream)
         return {reader.name for table in upstream for reader in self._readers.get(table, ())}
 
-    def beside(self, name: TableName, copy: Copy) -> Copy | None:
-        """Return the replicated table that a conversion has beside this copy."""
-        rows = (row for row in copy.report.rows["replicas"] if converted_from((row["database"], row["table"]), name))
-        return next((self.copies[row["database"], row["table"]][copy.report.name] for row in rows), None)
-
     def shard_tables(self) -> Iterator[ShardTable]:
         """Yield the selected tables that several servers of a shard have, unless they are local on purpose."""
         for name, by_server in sorted(self.copies.items()):
@@ -290,10 +285,6 @@ def is_inner(name: TableName) -> bool:
 
 def is_of_conversion(name: TableName) -> bool:
     return _OF_CONVERSION.search(name[1]) is not None
-
-
-def converted_from(name: TableName, original: TableName) -> bool:
-    return is_of_conversion(name) and (name[0], _OF_CONVERSION.sub("", name[1])) == original
 
 
 def plain_tables(report: ServerReport) -> set[TableName]:

@@ -126,6 +126,10 @@ class Replica:
     def has(self, part: PartName) -> bool:
         return part in self.registered or self.parts.containing(part) is not None
 
+    def has_finished(self, mutation: Mutation) -> bool:
+        is_reported_done = bool(self.server and self.server.mutations.get(mutation.id, {}).get("is_done"))
+        return is_reported_done or mutation.id <= (self.mutation_pointer or "")
+
     def reported(self, entry: DecodedEntry) -> Row | None:
         """Return the entry's row in system.replication_queue."""
         return self.server.queue.get(entry.znode) if self.server else None

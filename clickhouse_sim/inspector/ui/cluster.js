@@ -18,7 +18,7 @@ const remedyText = remedy => remedy.split("\n").map(line => line.startsWith("  "
 export function advice(item) {
   const facts = {
     Setting: item.setting && element("code", item.setting),
-    Risk: item.risk && element(item.risk === "None." ? "div" : "div.risk", item.risk),
+    Risk: item.risk && element("div.risk", item.risk),
     Remedy: item.remedy && remedyText(item.remedy),
     "Try it first": item.rehearsal && withProperties(element("pre.rehearsal", item.rehearsal),
       {title: "Runs this table's remedies in the simulator. Add credentials if the cluster needs them."}),

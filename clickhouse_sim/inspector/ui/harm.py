@@ -5,7 +5,6 @@ from __future__ import annotations
 import shlex
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import asdict
 from typing import NamedTuple
 
 from clickhouse_sim.inspector.diagnosis.causes import Cause, Verdict
@@ -135,7 +134,7 @@ def cause_group(members: Sequence[Harm], shown: int | None = None) -> Row:
         "total": len(members),
         "explains": Counter(own.kind for each in members for own in each.members if own.kind != first.kind),
         "rows": [
-            asdict(each.finding) | {"rehearsal": each.rehearsal, "caution": caution(each.finding.evidence)}
+            each.finding.record() | {"rehearsal": each.rehearsal, "caution": caution(each.finding.evidence)}
             for each in rows
         ],
     }

@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 from collections import defaultdict
 from collections.abc import Sequence
-from dataclasses import asdict
 
 from clickhouse_sim.inspector.diagnosis.causes import Verdict
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
@@ -45,7 +44,7 @@ def overview(diagnosis: Diagnosis, found: Sequence[Harm] | None = None) -> Row:
         "groups": cause_groups(found, shown=1),
         "tables": [_table_summary(each) | _problems(by_path[each.table.path]) for each in tables],
         "ddl": [ddl_summary(each) | _problems(by_path[each.path]) for each in ddl_logs(diagnosis)],
-        "findings": [asdict(each) for each in _by_severity(found) if each.zookeeper_path not in paths],
+        "findings": [each.record() for each in _by_severity(found) if each.zookeeper_path not in paths],
         **shard_lists(diagnosis),
         "unchecked": diagnosis.unchecked(),
         "limits": diagnosis.limits(),
@@ -74,7 +73,7 @@ def table_view(diagnosis: Diagnosis, cluster: Sequence[Harm], options: Sequence[
         "path": table.path,
         "name": table.name,
         "time": diagnosis.snapshot.time,
-        "findings": list(map(asdict, _by_severity(own))),
+        "findings": [each.record() for each in _by_severity(own)],
         "groups": cause_groups([*own, *general]),
         "limits": diagnosis.limits(),
         "log": {"total": len(table.log), "gap": table.node("log").gap, "rows": list(map(_entry, table.log[-ROWS:]))},
@@ -102,7 +101,7 @@ def entries_view(waits: Waits, replica: str, cause: str, query: str, page: int) 
         "replicas": [each.name for each in table.replicas],
         "causes": sorted({own.kind for wait in everything for own in wait.cause.separated}),
         "is_complete": table.is_complete,
-        "remedies": [asdict(each) for each in explanations if each.cause == cause and each.remedy],
+        "remedies": [each.record() for each in explanations if each.cause == cause and each.remedy],
         "entries": paged(kept, page, _wait),
     }
 

@@ -6,13 +6,14 @@ import importlib
 import pkgutil
 import re
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cache
 from pathlib import Path
 
 from clickhouse_sim.inspector.diagnosis.findings import Finding
-from clickhouse_sim.inspector.diagnosis.remedies.advice import KINDS, Advice, table_advice
-from clickhouse_sim.inspector.diagnosis.remedies.steps import Alternative, Step
+from clickhouse_sim.inspector.diagnosis.remedies.advice import Alternative
+from clickhouse_sim.inspector.diagnosis.remedies.steps import Step, Type
+from clickhouse_sim.inspector.diagnosis.remedies.templates import KINDS, table_advice
 from clickhouse_sim.inspector.diagnosis.waits.explanations import Explanation, Question
 from tests.support.incidents.site import Site
 
@@ -25,10 +26,10 @@ IN_THE_LOOP = {
 }
 """The kinds and conditions of the remedies that the pinned seeds of tests/remedies execute instead."""
 
-COMPARE_AFTERWARDS = "If you can compare the rows afterwards"
+LOOK = "To look at their rows"
+LET_RUN = "To let"
 DROP_DETACHED = "For each part whose rows the table has"
 _EXPECTED = re.compile(r"expect (at most )?([0-9,]+) rows? from SELECT count\(\) FROM default\.t on")
-_INSERTION = re.compile(r"run on the same server: (INSERT INTO [^;]+)")
 
 
 def lacks(feature: str) -> str:
@@ -44,8 +45,8 @@ def begins_as(template: str, condition: str) -> bool:
 class Incident:
     """`build` causes `kind`. Afterwards, every running replica must have exactly the keys `rows`.
 
-    `when` is the start of an alternative's condition, as the toml file or the gate has it. Without it, the first
-    choice runs. With `inserts`, the note's INSERT then adds that many rows from the side table.
+    `when` is the start of an alternative's condition, as the toml file or the rule has it. Without it, the first
+    choice runs. With `inserts`, the operator then adds that many rows from the side table.
     `replica` selects among several reports of the kind. `fills` are the values that an operator must supply, with
     the replica to act on as "replica". `then` is a kind that the risk announces, and whose remedy runs next;
     `then_when` is its `when`.
@@ -76,13 +77,13 @@ class Incident:
             site.sleep(site.retry_seconds)
         return _awaited(site, self.kind, self.replica, self.transient)
 
-    def plan(self, site: Site, found: Finding | Explanation | Advice) -> Alternative:
+    def plan(self, site: Site, found: Finding | Explanation) -> Alternative:
         if self.fills:
             (table,) = site.diagnosis().tables
-            found = table_advice(self.kind, table, self.fills["replica"], self.fills)
+            found = replace(found, advice=table_advice(self.kind, table, self.fills["replica"], self.fills))
         return chosen(found, self.when)
 
-    def steps(self, site: Site, found: Finding | Explanation | Advice) -> tuple[Step, ...]:
+    def steps(self, site: Site, found: Finding | Explanation) -> tuple[Step, ...]:
         return self.plan(site, found).steps
 
     def verify(self, site: Site) -> None:
@@ -96,7 +97,7 @@ class Incident:
                 plan = chosen(found, self.then_when)
                 site.execute(plan.steps)
             expected = _EXPECTED.search(plan.rows)
-            added = _insert_missing(site, found, plan) if self.inserts else 0
+            added = _insert_missing(site, plan) if self.inserts else 0
             assert added == self.inserts, f"the side tables had {added} further rows"
             self.assert_cured(site)
             if expected:
@@ -129,26 +130,24 @@ class Incident:
         assert found or not self.rows
 
 
-def chosen(found: Finding | Explanation | Advice, when: str = "") -> Alternative:
+def chosen(found: Finding | Explanation, when: str = "") -> Alternative:
     """Return the first choice, or the alternative whose condition starts with `when`."""
-    plans = [Alternative("", found.steps, rows=getattr(found, "rows", ""))]
+    plans = [found.advice.first]
     if when:
         plans = [each for each in found.alternatives if begins_as(when, each.condition)]
     assert any(plan.steps for plan in plans), f"no steps in: {found.remedy}"
     return plans[0]
 
 
-def _insert_missing(site: Site, found: Finding | Explanation, plan: Alternative) -> int:
-    """Run the note's INSERT for each side table, twice. Return the sum of what the comparisons have counted."""
-    (insertion,) = _INSERTION.findall(found.remedy)
+def _insert_missing(site: Site, plan: Alternative) -> int:
+    """Act as an operator who has looked at the side tables, and wants the rows that the table lacks."""
     added = 0
-    for step in (step for step in plan.steps if step.value.startswith("SELECT count()")):
+    for step in (step for step in plan.steps if step.type is Type.CREATE_TABLE):
         name = site.name_of(step.replica)
         site.settle()
-        added += int(site.sql(name, step.value)[0][0])
-        site.sql(name, insertion)
-        assert int(site.sql(name, step.value)[0][0]) == 0
-        site.sql(name, insertion)
+        missing = f"SELECT * FROM {'.'.join(step.table)} EXCEPT DISTINCT SELECT * FROM t"
+        added += int(site.sql(name, f"SELECT count() FROM ({missing})")[0][0])
+        site.sql(name, f"INSERT INTO t {missing}")
     return added
 
 
@@ -188,7 +187,7 @@ def untested() -> list[str]:
             continue
         tested = [each.when for each in incidents().values() if each.kind == kind]
         tested += (when for looped, when in IN_THE_LOOP if looped == kind)
-        # Any other condition is that of a first choice which the gate has refused.
+        # Any other condition is that of a first choice which the rule has refused.
         conditions = [each["when"] for each in keys.get("alternatives", ())]
         has_first = any(not any(_selects(when, condition) for condition in conditions) for when in tested)
         # conformance/clickhouse_18/test_ddl_queue.py executes these two.

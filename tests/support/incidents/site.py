@@ -11,7 +11,7 @@ from dataclasses import replace
 from typing import Any, TypeVar
 
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
-from clickhouse_sim.inspector.diagnosis.remedies.steps import MOVED_DIRECTORY, Action, Step
+from clickhouse_sim.inspector.diagnosis.remedies.steps import Action, Step, Type
 from clickhouse_sim.inspector.diagnosis.waits.explanations import Question
 from clickhouse_sim.inspector.sources.capture import Detail, capture
 from clickhouse_sim.inspector.sources.snapshot import ServerReport, Snapshot
@@ -216,13 +216,14 @@ class Site(ABC):
                     self.delete_znode(step.target)
                 case Action.REMOVE_PART:
                     self.remove_part(step.replica, step.target)
-                case Action.REPAIR if step.target == "detached-prefix":
-                    _, old, _, new, *_ = step.value.split()
-                    (self.folder(step.replica) / old).rename(self.folder(step.replica) / new)
-                case Action.REPAIR if step.target == "detached-copy":
-                    found, own = MOVED_DIRECTORY.search(step.value), self.folder(step.replica)
-                    side = own.parent.parent / found["table"].replace(".", "/")
-                    _copy(own / "detached" / found["old"], side / found["new"])
+                case Action.REPAIR if step.type in (Type.RENAME_DETACHED, Type.RETURN_DETACHED):
+                    own = self.folder(step.replica)
+                    target = own / "detached" if step.type is Type.RENAME_DETACHED else own
+                    (own / "detached" / step.name).rename(target / step.text)
+                case Action.REPAIR if step.type is Type.COPY_DETACHED:
+                    own = self.folder(step.replica)
+                    side = own.parent.parent / "/".join(step.table)
+                    _copy(own / "detached" / step.name, side / "detached" / step.text)
                 case Action.REPAIR:
                     self.repairs[step.target]()
                 case Action.WAIT:

@@ -2,19 +2,13 @@
 
 from __future__ import annotations
 
-import re
-
 from clickhouse_sim.access.redaction import HIDDEN
-from clickhouse_sim.inspector.diagnosis.remedies.advice import Sql
 from clickhouse_sim.inspector.model.database_servers import DatabaseServer
 from clickhouse_sim.inspector.model.ddl import Database, DatabaseReplica, Task
+from clickhouse_sim.inspector.syntax import words
 from replica.protocol.plurals import listed
-from replica.protocol.quoting import backquote_if_needed, string_literal
+from replica.protocol.quoting import string_literal
 
-_CREATES_OR_REMOVES = re.compile(r"(CREATE|ATTACH|DROP|DETACH) ")
-_FILLS = re.compile(r"CREATE (OR REPLACE )?TABLE .*\b(SELECT|CLONE)\b|.*\bPOPULATE\b", re.DOTALL)
-# UNKNOWN_TABLE, TABLE_ALREADY_EXISTS and CANNOT_GET_CREATE_TABLE_QUERY. Recovery does not help with other errors.
-_TABLES_DIFFER = (60, 57, 390)
 _RECOVERY_REFUSED = 571
 
 
@@ -25,25 +19,17 @@ def remedy_values(database: Database, replica: DatabaseReplica) -> dict[str, obj
     values: dict[str, object] = {
         "host": replica.host,
         "database": server.database if server else database.name,
+        "table": (server.database if server else database.name, ""),
         "other": peers[0].host if peers else None,
         "is_stopped": None if replica.is_running or replica.is_dropped else True,
         "may_be_gone": None if replica.is_running else True,
     }
     if server and server.is_complete:
-        values |= _recovery_values(database, replica, server)
+        if server.settings.get("check_consistency") not in ("0", "false"):
+            skipped = not_recovered(database, replica) or database.pending(replica)
+            values["skipped"] = listed(task.name for task in skipped)
         values |= _rejoin_values(database, replica, server, peers)
     return values
-
-
-def _recovery_values(database: Database, replica: DatabaseReplica, server: DatabaseServer) -> dict[str, object]:
-    """Name the entries that a forced recovery would pass: as `can_recover` if it is safe, or else as `skipped`."""
-    if server.settings.get("check_consistency") in ("0", "false"):
-        return {}
-    skipped = not_recovered(database, replica)
-    may_refuse = server.settings.get("max_broken_tables_ratio", "1").startswith("0")
-    is_safe = server.error_code in _TABLES_DIFFER and not (skipped or may_refuse)
-    names = listed(task.name for task in skipped or database.pending(replica))
-    return {"can_recover": names} if is_safe else {"skipped": names}
 
 
 def _rejoin_values(
@@ -57,12 +43,10 @@ def _rejoin_values(
     engine = _engine(server)
     if not can_rejoin or HIDDEN in engine or server.rows("detached_tables"):
         return {}
-    values: dict[str, object] = {"name": Sql(backquote_if_needed(server.database)), "engine": Sql(engine)}
-    if only_here := server.only_copies(peer.server for peer in peers if peer.server):
-        values["only_here"] = listed(only_here, len(only_here))
-    else:
-        values["has_no_own_rows"] = True
-    return values
+    only_here = server.only_copies(peer.server for peer in peers if peer.server)
+    if only_here:
+        return {"engine": engine, "only_here": listed(only_here, len(only_here))}
+    return {"engine": engine, "has_no_own_rows": True}
 
 
 def _engine(server: DatabaseServer) -> str:
@@ -76,9 +60,11 @@ def _engine(server: DatabaseServer) -> str:
 
 def not_recovered(database: Database, replica: DatabaseReplica) -> list[Task]:
     """Return the pending entries that may have an effect which recovery from the stored metadata lacks."""
-    return [
-        task
-        for task in database.pending(replica)
-        if replica.name.partition("|")[0] not in task.replicated
-        and (not _CREATES_OR_REMOVES.match(task.query) or _FILLS.match(task.query))
-    ]
+    pending = (task for task in database.pending(replica) if replica.name.partition("|")[0] not in task.replicated)
+    return [task for task in pending if not _only_defines(words(task.query))]
+
+
+def _only_defines(statement: list[str]) -> bool:
+    """Whether it creates or removes an object, and puts no rows into it."""
+    filling = {"SELECT", "CLONE"} if "TABLE" in statement[:4] else {"POPULATE"}
+    return statement[:1] in (["CREATE"], ["ATTACH"], ["DROP"], ["DETACH"]) and filling.isdisjoint(statement)

@@ -5,10 +5,12 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from typing import Any
 
 from clickhouse_sim.inspector.diagnosis.causes import Verdict
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity
-from clickhouse_sim.inspector.diagnosis.remedies.advice import Advice, advice
+from clickhouse_sim.inspector.diagnosis.remedies.advice import Advice
+from clickhouse_sim.inspector.diagnosis.remedies.templates import advice
 from clickhouse_sim.inspector.diagnosis.waits.explanations import Explanation, Question, explain
 from clickhouse_sim.inspector.diagnosis.waits.waits import Waits
 from clickhouse_sim.inspector.model.ddl import DdlLog, Task
@@ -32,14 +34,14 @@ class Problem:
     host: str
     evidence: str
     tasks: Sequence[Task] = ()
-    values: Mapping[str, object] = field(default_factory=dict)
+    values: Mapping[str, Any] = field(default_factory=dict)
     aliases: Sequence[str] = ()
     remedy: Advice | None = None
 
     def finding(self) -> Finding | None:
         if self.severity is None:
             return None
-        return Finding(self.severity, self.kind, "", self.path, self.host, self.evidence, *self._advice())
+        return Finding(self.severity, self.kind, "", self.path, self.host, self.evidence, self._advice())
 
     def explanation(self, question: Question, now: float) -> Explanation | None:
         names = [task.name for task in self.tasks if question.is_general or question.entry == task.name]
@@ -49,12 +51,12 @@ class Problem:
         age = max((now - task.time for task in self.tasks if task.name in names), default=0)
         verdict, help_ = (_VERDICTS[self.severity], self._advice()) if self.severity else (Verdict.WAITING, Advice())
         return Explanation(
-            verdict, self.kind, "", self.path, self.host, names, [], max(0, int(age)), self.evidence, *help_
+            verdict, self.kind, "", self.path, self.host, names, [], max(0, int(age)), self.evidence, help_
         )
 
     def _advice(self) -> Advice:
         task = self.tasks[0].name if self.tasks else None
-        return self.remedy or advice(self.kind, None, self.path, self.host, "", task=task, **self.values)
+        return self.remedy or advice(self.kind, path=self.path, replica=self.host, task=task, **self.values)
 
 
 def with_stalled_table(problem: Problem, tables: list[Waits]) -> Problem:

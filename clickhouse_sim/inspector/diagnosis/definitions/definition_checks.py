@@ -9,7 +9,7 @@ from itertools import combinations, product, zip_longest
 from clickhouse_sim.inspector.diagnosis.definitions.row_counts import READ_SECONDS
 from clickhouse_sim.inspector.diagnosis.facts.server_reasons import unix_time
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity
-from clickhouse_sim.inspector.diagnosis.remedies.advice import advice
+from clickhouse_sim.inspector.diagnosis.remedies.templates import advice
 from clickhouse_sim.inspector.model.copies import Catalog, Copy
 from clickhouse_sim.inspector.model.database_servers import replicated_databases
 from clickhouse_sim.inspector.model.ddl import Database, DdlLog
@@ -90,7 +90,7 @@ def different_definitions(catalog: Catalog, name: TableName, databases: Collecti
         for database in databases:
             if any(each.server and each.server.database == name[0] for each in database.replicas):
                 kind, evidence = "database-shards-differ", f"{evidence} A recovery may have skipped an ALTER."
-                return Finding(Severity.WARNING, kind, "", database.path, "", evidence, *advice(kind))
+                return Finding(Severity.WARNING, kind, "", database.path, "", evidence, advice(kind))
     return copy_finding(Severity.WARNING, "definitions-differ", name, odd, evidence)
 
 
@@ -98,9 +98,8 @@ def copy_finding(
     severity: Severity, kind: str, name: TableName, copy: Copy, evidence: str, **values: object
 ) -> Finding:
     path = copy.table.path if copy.table else copy.path
-    return Finding(
-        severity, kind, ".".join(name), path, copy.replica, evidence, *advice(kind, name, path, "", "", **values)
-    )
+    help_ = advice(kind, name, path, "", **values)
+    return Finding(severity, kind, ".".join(name), path, copy.replica, evidence, help_)
 
 
 def listed_hosts(catalog: Catalog, copies: Sequence[Copy]) -> str:

@@ -10,13 +10,13 @@ from collections import defaultdict
 from collections.abc import Iterator
 
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity
-from clickhouse_sim.inspector.diagnosis.remedies.advice import advice
-from clickhouse_sim.inspector.diagnosis.remedies.steps import Action, Step
+from clickhouse_sim.inspector.diagnosis.remedies.steps import Step, Type
+from clickhouse_sim.inspector.diagnosis.remedies.templates import advice
 from clickhouse_sim.inspector.model.copies import is_of_conversion
 from clickhouse_sim.inspector.model.database_servers import replicated_databases
 from clickhouse_sim.inspector.model.hosts import Layout, labels, responding
 from clickhouse_sim.inspector.model.table import Replica, Table
-from clickhouse_sim.inspector.sources.discovery import TableName, is_named, sql_name
+from clickhouse_sim.inspector.sources.discovery import TableName, is_named
 from clickhouse_sim.inspector.sources.snapshot import ServerReport, Snapshot
 from replica.protocol.plurals import listed
 
@@ -71,6 +71,6 @@ def _finding(name: TableName, servers: list[str]) -> Finding:
         f"The table is detached on {listed(servers)}, with no attached copy in the shard, and no znodes were "
         "found for it. Queries of it fail, as do inserts that a materialized view passes on to it."
     )
-    steps = [Step(Action.SQL, server, value=f"ATTACH TABLE {sql_name(name)}") for server in servers]
+    steps = [Step(Type.ATTACH_TABLE, server, name) for server in servers]
     help_ = advice(_KIND, name, attach=steps)
-    return Finding(Severity.UNKNOWN, _KIND, ".".join(name), "", servers[0], evidence, *help_)
+    return Finding(Severity.UNKNOWN, _KIND, ".".join(name), "", servers[0], evidence, help_)

@@ -13,10 +13,10 @@ from itertools import permutations
 
 from clickhouse_sim.inspector.diagnosis.definitions.definition_checks import copy_finding
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity, Symptom
-from clickhouse_sim.inspector.diagnosis.remedies.steps import Action, Step
+from clickhouse_sim.inspector.diagnosis.remedies.steps import Step, Type
 from clickhouse_sim.inspector.model.copies import NEW_SUFFIX, Catalog, Copy, is_inner, is_of_conversion
 from clickhouse_sim.inspector.model.database_servers import replicated_databases
-from clickhouse_sim.inspector.sources.discovery import TableName, sql_name
+from clickhouse_sim.inspector.sources.discovery import TableName
 from replica.protocol.plurals import counted, listed
 
 NAMES_DIFFER = "table-names-differ"
@@ -109,14 +109,14 @@ def _steps(catalog: Catalog, server: str, moves: dict[TableName, TableName]) -> 
     while moves:
         old = min(moves, key=lambda name: (moves[name] in taken, name))
         new = moves.pop(old)
-        one, other, spare = sql_name(old), sql_name(new), sql_name((old[0], old[1] + NEW_SUFFIX))
+        host, spare = catalog.hosts[server], (old[0], old[1] + NEW_SUFFIX)
         if new not in taken:
-            statement = f"RENAME TABLE {one} TO {other}"
+            yield Step(Type.RENAME_TABLE, host, old, other=new)
             taken ^= {old, new}
         elif is_atomic:
-            statement = f"EXCHANGE TABLES {one} AND {other}"
+            yield Step(Type.EXCHANGE_TABLES, host, old, other=new)
         else:
-            statement = f"RENAME TABLE {one} TO {spare}, {other} TO {one}, {spare} TO {other}"
+            for one, other in ((old, spare), (new, old), (spare, new)):
+                yield Step(Type.RENAME_TABLE, host, one, other=other)
         if (displaced := moves.pop(new, old)) != old:
             moves[old] = displaced
-        yield Step(Action.SQL, catalog.hosts[server], value=statement)

@@ -5,11 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
-from clickhouse_sim.inspector.diagnosis.definitions.conversions import Group
 from clickhouse_sim.inspector.model.copies import Copy, ShardTable
 from clickhouse_sim.inspector.model.hosts import macros
 from clickhouse_sim.inspector.sources.discovery import TableName
 from replica.protocol.plurals import counted, listed
+
+Group = list[Copy]
+"""Copies that replicate to each other, or one non-replicated copy."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,7 +25,7 @@ class Split:
     shard: ShardTable
     kept: Group  # the group that the others should join
     others: list[Group]
-    leaving: list[Group]  # those of `others` that use another Keeper, or have not finished returning from one
+    leaving: list[Group]  # those of `others` that use another Keeper
     hosts: Mapping[str, str]  # what to call each server
 
     def evidence(self, partitions: set[str]) -> str:
@@ -44,7 +46,7 @@ class Split:
         """Return a clause such as "r1 and r2 have it at /tables/t with 3 rows"."""
         copy = group[0]
         state = f"at {copy.path}" if copy.status else "as a non-replicated table"
-        if group in self.leaving and copy.status:
+        if group in self.leaving:
             state += " in another Keeper"
         if "parts" in copy.report.rows and (copy.status or copy.row):
             state += f" with {counted(copy.rows, 'row')}"
@@ -59,9 +61,7 @@ class Split:
 
     def _about_history(self) -> Iterator[str]:
         """Yield the sign of another Keeper or of an interrupted repair, if there is one."""
-        if self.leaving and not self.leaving[0][0].status:
-            yield "The steps that bring its server back from another Keeper were not finished."
-        elif self.leaving:
+        if self.leaving:
             names = listed(self._host(copy) for group in self.leaving for copy in group)
             yield f"It is writable on {names}, without a session in the znodes of {self._host(self.kept[0])}."
         elif self.kept[0].status and not self.others[-1][0].status:

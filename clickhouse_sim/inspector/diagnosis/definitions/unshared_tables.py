@@ -15,22 +15,21 @@ from collections.abc import Collection, Hashable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import permutations
 
-from clickhouse_sim.inspector.diagnosis.definitions.conversions import Conversion, Group
+from clickhouse_sim.inspector.diagnosis.definitions.conversions import Conversion
 from clickhouse_sim.inspector.diagnosis.definitions.misnamed_tables import NAMES_DIFFER
 from clickhouse_sim.inspector.diagnosis.definitions.row_counts import has_parts_of, lacking_partitions
 from clickhouse_sim.inspector.diagnosis.definitions.server_comparison import ServerComparison
-from clickhouse_sim.inspector.diagnosis.definitions.unshared_evidence import Split, listed_tables
+from clickhouse_sim.inspector.diagnosis.definitions.unshared_evidence import Group, Split, listed_tables
 from clickhouse_sim.inspector.diagnosis.findings import Disaster, Finding, Severity
-from clickhouse_sim.inspector.diagnosis.remedies.advice import advice, steps_text
-from clickhouse_sim.inspector.diagnosis.remedies.steps import Action, Step
-from clickhouse_sim.inspector.model.copies import Catalog, Copy, ShardTable, converted_from, plain_tables
+from clickhouse_sim.inspector.diagnosis.remedies.templates import advice
+from clickhouse_sim.inspector.model.copies import Catalog, Copy, ShardTable, plain_tables
 from clickhouse_sim.inspector.model.ddl import Database, DdlLog
 from clickhouse_sim.inspector.model.entries import decode_part
-from clickhouse_sim.inspector.model.hosts import table_names
 from clickhouse_sim.inspector.model.table import Table
 from clickhouse_sim.inspector.sources.discovery import TableName, sql_name
 from clickhouse_sim.inspector.sources.snapshot import Snapshot
 from clickhouse_sim.inspector.sources.system_tables import PART_HASH
+from replica.protocol.plurals import listed
 
 SPLIT_KEEPER = "replicas-on-different-keepers"
 
@@ -103,11 +102,7 @@ class Comparison:
             return
         if not others or self._is_changing(shard):
             return
-        leaving = [
-            group
-            for group in others
-            if self._is_on_other_keeper(group[0], kept[0]) or self._is_still_leaving(shard.name, group[0], kept[0])
-        ]
+        leaving = [group for group in others if self._is_on_other_keeper(group[0], kept[0])]
         split = Split(shard, kept, others, leaving, self._catalog.hosts)
         if problem := self._problem(split):
             yield Disaster(self._finding(split, problem), self._places(split))
@@ -131,16 +126,22 @@ class Comparison:
 
     def _finding(self, split: Split, problem: _Problem) -> Finding:
         """Return the finding, which names the first copy that has to change."""
-        name = split.shard.name
-        conversion = Conversion(self._catalog, split.shard, split.kept, split.others)
-        if split.leaving:
-            values, first = conversion.leaving_values(split.leaving), split.leaving[0][0]
-        else:
-            values, first = conversion.joining_values(), split.others[0][0]
+        name, first = split.shard.name, (split.leaving or split.others)[0][0]
+        choices: list[dict[str, object]] = []
+        obstacle = ""
+        for group in (split.kept, *(split.leaving or split.others)):
+            hosts, conversion = listed(map(self._host, group)), Conversion(self._catalog, split.shard, group)
+            if split.leaving:
+                others = (copy for own in (split.kept, *split.leaving) if own is not group for copy in own)
+                choices.append({"kept": hosts, "others": list(map(self._host, others))})
+            elif reason := conversion.obstacle():
+                obstacle = f"There are no steps to keep the rows of {hosts}, because {reason}."
+            else:
+                choices.append({"kept": hosts, "join": conversion.steps(), "old": conversion.old})
         path = first.table.path if first.table else first.path or split.kept[0].path
         evidence = split.evidence(problem.partitions) + problem.doubt
-        help_ = advice(problem.kind, name, path, self._host(first), "", **values)
-        return Finding(problem.severity, problem.kind, ".".join(name), path, first.replica, evidence, *help_)
+        help_ = advice(problem.kind, name, path, self._host(first), choices=choices, obstacle=obstacle)
+        return Finding(problem.severity, problem.kind, ".".join(name), path, first.replica, evidence, help_)
 
     def _places(self, split: Split) -> set[tuple[str, str]]:
         """Return the path and name of each replica whose other findings the split can explain."""
@@ -197,25 +198,8 @@ class Comparison:
         """Two groups with one path can also be two chroots of the Keeper that was read."""
         if not (copy.status and (copy.table or kept.table)):
             return False
-        return copy.path == kept.path or self._are_apart(copy, kept)
-
-    def _are_apart(self, copy: Copy, kept: Copy) -> bool:
-        return self._has_other_znodes(copy, copy.table) != self._has_other_znodes(kept, kept.table)
-
-    def _is_still_leaving(self, name: TableName, copy: Copy, kept: Copy) -> bool:
-        """Whether the steps have made the copy non-replicated, and stopped before their end.
-
-        Its original shows that while it is attached. Later, its old replica does, which the last step drops.
-        """
-        if copy.status or not kept.status:
-            return False
-        if original := self._catalog.beside(name, copy):
-            return self._are_apart(original, kept)
-        if not any(converted_from(detached, name) for detached in table_names(copy.report, "detached_tables")):
-            return False
-        if kept.table is None:  # the server that read the znodes has yet to change Keeper
-            return self._snapshot.is_from_sql and self._has_other_znodes(kept, None)
-        return any(replica.name == copy.replica and not replica.is_active for replica in kept.table.replicas)
+        is_apart = self._has_other_znodes(copy, copy.table) != self._has_other_znodes(kept, kept.table)
+        return copy.path == kept.path or is_apart
 
     def _is_changing(self, shard: ShardTable) -> bool:
         is_unsettled = any(self._snapshot.is_unsettled(copy.path, copy.replica) for copy in shard.copies)
@@ -280,30 +264,11 @@ class Comparison:
 
 
 def with_keepers_joined(disasters: Sequence[Disaster]) -> list[Disaster]:
-    """Merge the findings of split Keepers, because a server must release all its tables before it changes Keeper."""
+    """Merge the findings of split Keepers, because all tables of a server change Keeper together."""
     split = [disaster for disaster in disasters if disaster.finding.kind == SPLIT_KEEPER]
     if len(split) < 2:
         return list(disasters)
-    head = next((disaster.finding for disaster in split if not disaster.finding.steps), split[0].finding)
-    if head.steps and head.prose:
-        plan = _around_one_change([disaster.finding.steps for disaster in split])
-        head = replace(head, steps=tuple(plan), prose=head.prose._replace(text=steps_text(plan)))
+    head = split[0].finding
     head = replace(head, evidence=f"{head.evidence} {len(split) - 1:,} more tables or shards are split in this way.")
     places = {place for disaster in split for place in disaster.places}
     return [*(disaster for disaster in disasters if disaster not in split), Disaster(head, places)]
-
-
-def _around_one_change(plans: Sequence[Sequence[Step]]) -> list[Step]:
-    """Join plans that each have steps before a change of Keeper, the change, and maybe steps after it."""
-    before: list[Step] = []
-    after: list[Step] = []
-    changes: dict[str, Step] = {}
-    for plan in plans:
-        phase = before
-        for step in plan:
-            if step.action is Action.REPAIR:
-                changes.setdefault(step.replica, step)
-                phase = after
-            else:
-                phase.append(step)
-    return [*before, *changes.values(), *after]

@@ -1,85 +1,145 @@
-"""Every part of every table on every server, active or detached, with what is proven about its rows."""
+"""The parts of each replicated table on each server, with what is proven about their rows."""
 
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Hashable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
 from functools import cached_property
 
 from clickhouse_sim.inspector.diagnosis.facts.disks import has_unlisted_parts, has_unlisted_rows, unregistered_parts
 from clickhouse_sim.inspector.diagnosis.facts.parts import Part, Rows
 from clickhouse_sim.inspector.diagnosis.facts.rebuilt_queue import RebuiltQueue
-from clickhouse_sim.inspector.model.copies import plain_tables
-from clickhouse_sim.inspector.model.entries import decode_detached, decode_part, outermost
-from clickhouse_sim.inspector.model.hosts import host_of, labels, replica_name
+from clickhouse_sim.inspector.diagnosis.facts.server_reasons import unix_time
+from clickhouse_sim.inspector.model.entries import decode_detached, outermost
+from clickhouse_sim.inspector.model.hosts import Layout, host_of, labels, replica_name, responding, table_names
 from clickhouse_sim.inspector.model.ownership import is_taken_by_mistake
 from clickhouse_sim.inspector.model.servers import server_states
 from clickhouse_sim.inspector.model.table import Replica, ServerState, Table
-from clickhouse_sim.inspector.sources.discovery import TableName, sql_name
-from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport, Snapshot
+from clickhouse_sim.inspector.sources.discovery import TableName
+from clickhouse_sim.inspector.sources.snapshot import Row, Snapshot
 from clickhouse_sim.inspector.sources.system_tables import PART_HASH
-from replica.protocol.log_entry import MERGE_TYPES
 from replica.protocol.part_name import PartName
 
-Place = tuple[str, str]
-"""A server, and the name of a table there as SQL has it."""
 
-
-@dataclass(frozen=True, slots=True, eq=False)
+@dataclass(eq=False)
 class Holding:
-    """What one server has of one table. The holdings of one `group` replicate to each other, or once did.
+    """What one server has of one table. The holdings of one `path` replicate to each other, or once did.
 
-    `active` is what the znodes have registered if the disk was not read. `unregistered` are those of `active` that
-    the next start detaches, and `dropping` those that a pending drop removes. `planned` are the results of queued
-    merges and mutations. `detached` is None if it was not read.
+    `label` is what the steps call the server. `replica` has its znodes, if there are any, and `state` its rows of
+    system tables. `proof` says how far the names and checksums of the group can be trusted.
     """
 
-    place: Place
-    group: Hashable
-    replica: str = ""
-    active: tuple[Part, ...] = ()
-    detached: Mapping[str, Part] | None = field(default_factory=dict)
-    unregistered: frozenset[Part] = frozenset()
-    dropping: frozenset[Part] = frozenset()
-    planned: tuple[Part, ...] = ()
-    queue: RebuiltQueue | None = None
-    is_listed: bool = True  # whether `active` has every part on the disk
-    is_attached: bool = True
-    is_writable: bool = True
-    is_member: bool = False  # whether it has a replica in the znodes
-    is_lost: bool = False
-    is_forced: bool = False  # force_restore_data
-
-    @property
-    def can_be_writable(self) -> bool:
-        return self.is_member or not self.replica
-
-
-@dataclass
-class _Listing:
-    """The rows of system.parts for a holding."""
-
-    place: Place
+    server: str
     label: str
-    parts: dict[PartName, Row]
+    name: TableName
+    path: str
     state: ServerState | None = None
+    table: Table | None = None
     replica: Replica | None = None
+    proof: _Proof = field(init=False)
 
     @property
-    def is_writable(self) -> bool:
-        if self.state:
-            return not self.state.status["is_readonly"]
-        return self.replica is None or bool(self.replica.is_active)
+    def replica_name(self) -> str:
+        return self.replica.name if self.replica else self.state.replica if self.state else ""
+
+    @property
+    def listing(self) -> dict[PartName, Row]:
+        return (self.state.parts if self.state else None) or {}
+
+    @property
+    def is_working(self) -> bool:
+        return bool(self.replica and self.replica.is_working)
+
+    @property
+    def is_listed(self) -> bool:
+        """Whether `active` has every part on the disk."""
+        if self.replica:
+            return not has_unlisted_parts(self.replica)
+        return bool(self.state and self.proof.has_read(self.server) and not has_unlisted_rows(self.state, ()))
+
+    @property
+    def rows(self) -> int:
+        return sum(part.rows or 0 for part in self.active)
+
+    @property
+    def keeps_rows(self) -> bool:
+        """Whether count() stays the sum of the parts' rows, which merges, TTL and lightweight deletes can lower."""
+        row = self.state.definition if self.state else None
+        is_plain = row and row["engine"] == "ReplicatedMergeTree" and " TTL " not in row["create_table_query"]
+        return bool(is_plain) and not any(part["has_lightweight_delete"] for part in self.listing.values())
+
+    @cached_property
+    def queue(self) -> RebuiltQueue | None:
+        return RebuiltQueue(self.replica, self.table.snapshot.time) if self.replica and self.table else None
+
+    @cached_property
+    def active(self) -> tuple[Part, ...]:
+        """The parts in the order of their names. If the disk was not read, those that the znodes have registered."""
+        if self.replica and not (self.state and self.state.parts is not None):
+            names = sorted({*self.replica.parts, *self._unregistered_names})
+            return tuple(Part(name, self.proof.is_numbered(self, name)) for name in names)
+        active = outermost(name for name, row in self.listing.items() if row["active"])
+        sources = defaultdict(list)
+        for name in (name for name, row in self.listing.items() if not row["active"]):
+            sources[active.containing(name)].append(self._part(name))
+        return tuple(self._part(name, sources[name]) for name, row in sorted(self.listing.items()) if row["active"])
+
+    @cached_property
+    def unregistered(self) -> frozenset[Part]:
+        """The active parts that the next start detaches."""
+        return frozenset(part for part in self.active if part.name in self._unregistered_names)
+
+    @property
+    def registered(self) -> list[Part]:
+        return [part for part in self.active if part not in self.unregistered]
+
+    @property
+    def traces(self) -> Iterator[tuple[PartName, float]]:
+        """The names and times of its empty, outdated and detached parts, except the damaged ones."""
+        for name, row in self.listing.items():
+            if not (row["active"] and row["rows"]):
+                yield name, unix_time(row["modification_time"]) if row["active"] else 0
+        for row in (self.state.detached if self.state else None) or ():
+            reason, part = decode_detached(row["name"])
+            if part and "broken" not in reason:
+                yield part, unix_time(row["modification_time"])
+
+    @property
+    def directories(self) -> set[str]:
+        return {row["name"] for row in (self.state.detached if self.state else None) or ()}
+
+    @property
+    def taken_names(self) -> list[str]:
+        """The names of active parts that a directory in detached/ has too. A restore would attach that one."""
+        return sorted(self.directories & {row["name"] for row in self.listing.values() if row["active"]})
+
+    def expects(self, part: Part) -> bool:
+        """Whether a replica that clones this one keeps the part. Under a reused name, other rows may replace it."""
+        return bool(part.is_numbered and self.queue and self.queue.accounts_for(part.name))
+
+    @cached_property
+    def _unregistered_names(self) -> set[PartName]:
+        if self.table and self.replica and self.queue:
+            return unregistered_parts(self.table, self.replica, self.queue)
+        return set()
+
+    def _part(self, name: PartName, sources: Sequence[Part] = ()) -> Part:
+        row, checksum = self.listing[name], _checksum(self.listing[name])
+        identity = name.partition_id if self.proof.identifies(checksum) else name, checksum
+        time = unix_time(row["modification_time"])
+        return Part(name, self.proof.is_numbered(self, name), row["rows"], time, checksum, identity, tuple(sources))
 
 
 class Inventory:
-    """Built on first use, because most remedies move no rows."""
+    """The holdings are built on first use, because a healthy cluster needs none."""
 
     def __init__(self, snapshot: Snapshot, tables: Sequence[Table]) -> None:
         self.snapshot = snapshot
         self.tables = {table.path: table for table in tables}
         self.labels = labels(snapshot)
+        # Only the members of a local cluster have no URL.
+        self.local = frozenset(report.name for report in snapshot.servers if "://" not in report.name)
         self._replicas = {
             (state.server, state.table_name): (table, replica)
             for table in tables
@@ -98,232 +158,133 @@ class Inventory:
         return self._paths.get(reported.rstrip("/"), reported.rstrip("/"))
 
     def of(self, state: ServerState) -> Holding:
-        return self.holdings[state.server, sql_name(state.table_name)]
+        return next(holding for holding in self._by_server[state.server] if holding.name == state.table_name)
 
-    def only_copies(self, state: ServerState) -> list[str]:
+    def on_server(self, name: str, path: str) -> list[Holding]:
+        """Return the holdings of the server that a step calls `name`. Shards may use the same replica names."""
+        servers = self._servers.get(name, set())
+        own = servers.intersection(holding.server for holding in self.groups.get(self.path(path), ()))
+        return [holding for server in sorted(own or servers) for holding in self._by_server[server]]
+
+    def only_copies(self, state: ServerState) -> list[PartName]:
         """Return the replica's unregistered parts whose rows no other replica is proven to have."""
         own = self.of(state)
-        others = (self.holdings[place] for place in self.groups[own.group] if place != own.place)
-        rows = Rows(part for other in others for part in other.active if part not in other.unregistered)
-        return sorted(part.directory for part in own.unregistered - own.dropping if not rows.has(part))
+        others = (other for other in self.groups[own.path] if other.replica and other is not own)
+        rows = Rows(part for other in others for part in other.registered)
+        kept = (part for part in own.unregistered if not (own.queue and own.queue.dropper(part.name)))
+        return sorted(part.name for part in kept if not rows.has(part))
 
-    @cached_property
-    def keeping_rows(self) -> set[Place]:
-        """Where count() stays the sum of the parts' rows, which merges, TTL and lightweight deletes can lower."""
-        found = set()
-        for report in self.snapshot.servers:
-            parts = report.rows.get("parts", ())
-            masked = {(row["database"], row["table"]) for row in parts if row["has_lightweight_delete"]}
-            for row in report.rows.get("tables", ()):
-                name, engine = (row["database"], row["name"]), row["engine"].removeprefix("Replicated")
-                if engine == "MergeTree" and name not in masked and " TTL " not in row["create_table_query"]:
-                    found.add((report.name, sql_name(name)))
+    def unattached_peers(self, holding: Holding) -> dict[str, bool]:
+        """Return the other servers of the shard that may have the table detached, and whether that is certain."""
+        reports = {report.name: report for report in responding(self.snapshot)}
+        found = {}
+        for report in reports.values() if holding.server in reports else ():
+            is_lacking = all(other.name != holding.name or not other.state for other in self._by_server[report.name])
+            if is_lacking and self._layout.are_replicas(reports[holding.server], report):
+                is_detached = holding.name in table_names(report, "detached_tables")
+                if is_detached or "detached_tables" not in report.rows:
+                    found[self.labels[report.name]] = is_detached
         return found
 
-    @cached_property
-    def changed_by_start(self) -> list[Place]:
-        """The tables that a start of their server changes."""
-        return [
-            place
-            for place, own in self.holdings.items()
-            if own.unregistered or own.is_lost or not own.is_attached or own.is_writable != own.can_be_writable
-        ]
+    def unread_peers(self, holding: Holding) -> list[str]:
+        """Return the servers that may have parts of the table that were not read."""
+        unread = [self.labels[report.name] for report in self.snapshot.servers if "parts" not in report.rows]
+        return unread + list(self.unattached_peers(holding))
 
     @cached_property
-    def groups(self) -> dict[Hashable, list[Place]]:
-        found = defaultdict(list)
-        for place, holding in self.holdings.items():
-            found[holding.group].append(place)
-        return dict(found)
-
-    @cached_property
-    def holdings(self) -> dict[Place, Holding]:
-        groups: dict[Hashable, list[_Listing]] = defaultdict(list)
-        detached: dict[Place, dict[str, Part]] = defaultdict(dict)
-        for report in self.snapshot.servers:
-            for group, listing in self._listings(report):
-                groups[group].append(listing)
-            for row in report.rows.get("detached_parts", ()):
-                part = Part(row["name"], decode_detached(row["name"])[1], self.labels[report.name])
-                detached[report.name, sql_name((row["database"], row["table"]))][row["name"]] = part
-        places = {listing.place for listings in groups.values() for listing in listings}
+    def groups(self) -> dict[str, list[Holding]]:
+        """The holdings by path."""
+        groups: dict[str, list[Holding]] = defaultdict(list)
+        for state in (state for report in self.snapshot.servers for state in server_states(report)):
+            table, replica = self._replicas.get((state.server, state.table_name), (None, None))
+            path = table.path if table else self.path(state.status["zookeeper_path"])
+            label = self.labels[state.server]
+            groups[path].append(Holding(state.server, label, state.table_name, path, state, table, replica))
         read = {replica for _, replica in self._replicas.values()}
         for table in self.tables.values():
             for replica in (replica for replica in table.replicas if replica not in read):
-                name = sql_name(replica.table_name or ("", table.path))
-                server = self._server_of(table, replica)
-                place = (replica.path if (server, name) in places else server), name
-                places.add(place)
-                groups[table.path].append(_Listing(place, replica.name, {}, None, replica))
-
-        complete = {report.name for report in self.snapshot.servers if "detached_parts" in report.rows}
-        return {
-            holding.place: replace(
-                holding, detached=detached[holding.place] if holding.place[0] in complete else None
-            )
-            for group, listings in groups.items()
-            for holding in _Group(self, group, listings).holdings()
-        }
+                host, name = table.host(replica), replica.table_name or ("", table.path)
+                server = f"{host.host}:{host.port}" if host else replica.name
+                if replica.report:
+                    server = replica.report.name
+                label = self.labels.get(server, replica.name)
+                groups[table.path].append(Holding(server, label, name, table.path, None, table, replica))
+        for holdings in groups.values():
+            proof = _Proof(self.snapshot, holdings)
+            for holding in holdings:
+                holding.proof = proof
+        return dict(groups)
 
     @cached_property
-    def servers(self) -> dict[str, set[str]]:
-        """The servers that each name in a step can mean. Shards may use the same replica names."""
+    def _by_server(self) -> dict[str, list[Holding]]:
+        found = defaultdict(list)
+        for holding in (holding for holdings in self.groups.values() for holding in holdings):
+            found[holding.server].append(holding)
+        return found
+
+    @cached_property
+    def _servers(self) -> dict[str, set[str]]:
+        """The servers that each name in a step can mean."""
         found = defaultdict(set)
         for report in self.snapshot.servers:
-            for name in (replica_name(report), host_of(report)):
+            for name in (report.name, replica_name(report), host_of(report)):
                 found[name].add(report.name)
-        for (server, _), holding in self.holdings.items():
-            found[holding.replica].add(server)
-        return found | {report.name: found[report.name] | {report.name} for report in self.snapshot.servers}
+        for server, holdings in self._by_server.items():
+            for holding in holdings:
+                found[holding.replica_name].add(server)
+        return found
 
-    def _server_of(self, table: Table, replica: Replica) -> str:
-        if replica.report:
-            return replica.report.name
-        host = table.host(replica)
-        return f"{host.host}:{host.port}" if host else replica.name
-
-    def _listings(self, report: ServerReport) -> Iterator[tuple[Hashable, _Listing]]:
-        label = self.labels[report.name]
-        plain: dict[TableName, dict[PartName, Row]] = {name: {} for name in plain_tables(report)}
-        for row in report.rows.get("parts", ()):
-            if (row["database"], row["table"]) in plain and (part := decode_part(row["name"])):
-                plain[row["database"], row["table"]][part] = row
-        for name, parts in plain.items():
-            place = report.name, sql_name(name)
-            yield place, _Listing(place, label, parts)
-        for state in server_states(report):
-            listing = _Listing((report.name, sql_name(state.table_name)), label, state.parts or {}, state)
-            if registration := self._replicas.get((report.name, state.table_name)):
-                table, listing.replica = registration
-                yield table.path, listing
-            elif state.status["is_readonly"]:
-                yield self.path(state.status["zookeeper_path"]), listing
-            else:
-                yield ("another Keeper", state.status["zookeeper_path"]), listing
+    @cached_property
+    def _layout(self) -> Layout:
+        return Layout(self.snapshot)
 
 
-class _Group:
-    """Decides how far the part names of one group can be trusted."""
+class _Proof:
+    """How far the part names and checksums of one group can be trusted."""
 
-    def __init__(self, inventory: Inventory, group: Hashable, listings: list[_Listing]) -> None:
-        self._snapshot, self._group, self._listings = inventory.snapshot, group, listings
-        self._table = inventory.tables.get(group) if isinstance(group, str) else None
-        members = [listing for listing in listings if listing.replica]
-        others = [listing for listing in listings if not listing.replica]
-        # The members may have been restored, which renames parts. Then only a checksum identifies one.
-        self._may_be_renamed = bool(members and others)
-        self._reused = _reused_numbers(members) | _reused_numbers(others)
-        self._repeated = _repeated_checksums(members).union(*(_repeated_checksums([other]) for other in others))
-        # One checksum under two numbers, and on no server twice: one of them may have been restored before.
-        renamed = _repeated_checksums(others) - self._repeated
-        parts = (item for other in others for item in other.parts.items()) if renamed else ()
-        self._reused |= {name.partition_id for name, row in parts if row["rows"] and _checksum(row) in renamed}
-        if self._may_be_renamed:
-            self._repeated |= _awaited_checksums(members, others)
-        self._have_common_part = _have_common_part(members) or _have_common_part(others)
+    def __init__(self, snapshot: Snapshot, holdings: list[Holding]) -> None:
+        self._snapshot = snapshot
+        self._members = [holding for holding in holdings if holding.replica]
+        self._others = [holding for holding in holdings if not holding.replica]
 
-    def holdings(self) -> Iterator[Holding]:
-        for listing in self._listings:
-            if listing.replica and self._table:
-                yield self._member(listing, self._table, listing.replica)
-            else:
-                report = next(report for report in self._snapshot.servers if report.name == listing.place[0])
-                is_listed = "parts" in report.rows and not (listing.state and has_unlisted_rows(listing.state, ()))
-                replica = listing.state.replica if listing.state else ""
-                holding = Holding(listing.place, self._group, replica, self._active(listing, set()))
-                yield replace(holding, is_listed=is_listed, is_writable=listing.is_writable)
+    def has_read(self, server: str) -> bool:
+        return any(report.name == server and "parts" in report.rows for report in self._snapshot.servers)
 
-    def _member(self, listing: _Listing, table: Table, replica: Replica) -> Holding:
-        state, queue = listing.state, RebuiltQueue(replica, self._snapshot.time)
-        unregistered = unregistered_parts(table, replica, queue)
-        active = self._active(listing, {name for name in listing.parts if replica.has(name)})
-        if state is None or state.parts is None:
-            active = tuple(Part(str(name), name, listing.label) for name in sorted(unregistered))
-            active += tuple(self._registered(name, listing) for name in replica.parts)
-        return Holding(
-            listing.place,
-            self._group,
-            replica.name,
-            active,
-            unregistered=frozenset(part for part in active if part.name in unregistered),
-            dropping=frozenset(part for part in active if part.name and queue.dropper(part.name)),
-            planned=tuple(self._planned(listing, queue, active)),
-            queue=queue,
-            is_listed=not has_unlisted_parts(replica),
-            is_attached=state is not None,
-            is_writable=listing.is_writable,
-            is_member=True,
-            is_lost=replica.is_lost,
-        )
+    def is_numbered(self, holding: Holding, name: PartName) -> bool:
+        return bool(holding.replica and holding.replica.has(name)) and name.partition_id not in self._reused
 
-    def _registered(self, name: PartName, listing: _Listing) -> Part:
-        numbering = listing.place if name.partition_id in self._reused else self._group
-        return Part(str(name), name, listing.label, numbering=numbering, order=numbering)
+    def identifies(self, checksum: str) -> bool:
+        """The members may have been restored, which renames parts. Then a checksum alone identifies one."""
+        return bool(self._members and self._others) and checksum not in self._ambiguous
 
-    def _planned(self, listing: _Listing, queue: RebuiltQueue, active: tuple[Part, ...]) -> Iterator[Part]:
-        merges = [found.entry for found in queue.entries.values() if found.entry and found.type in MERGE_TYPES]
-        rows = Rows(active if merges else ())
-        for merge in merges:
-            if merge.new_part and all(rows.has(self._registered(name, listing)) for name in merge.source_parts):
-                rows.add(result := self._registered(merge.new_part, listing))
-                yield result
+    @cached_property
+    def _reused(self) -> set[str]:
+        """The partitions in which the members have different parts under the same block numbers."""
+        checksums: dict[PartName, str] = {}
+        found, largest = set(), outermost(name for member in self._members for name in member.listing)
+        for name, row in (item for member in self._members for item in member.listing.items()):
+            is_different = row["rows"] and checksums.setdefault(name, _checksum(row)) != _checksum(row)
+            if is_different or (row["active"] and not largest.containing(name)):
+                found.add(name.partition_id)
+        return found
 
-    def _active(self, listing: _Listing, registered: set[PartName]) -> tuple[Part, ...]:
-        def part(name: PartName, sources: Sequence[Part] = ()) -> Part:
-            row, checksum = listing.parts[name], _checksum(listing.parts[name])
-            is_unique = self._may_be_renamed and checksum not in self._repeated
-            identity = self._group, name.partition_id if is_unique else name, checksum
-            numbering: Hashable = listing.place
-            order: Hashable = listing.place
-            if name.partition_id not in self._reused:
-                if name in registered:
-                    numbering = order = self._group
-                if self._have_common_part:
-                    order = self._group if listing.replica else ("earlier znodes", self._group)
-            return Part(
-                row["name"], name, listing.label, row["rows"], checksum, identity, numbering, order, tuple(sources)
-            )
-
-        active = outermost(name for name, row in listing.parts.items() if row["active"])
-        sources = defaultdict(list)
-        for name in (name for name, row in listing.parts.items() if not row["active"]):
-            sources[active.containing(name)].append(part(name))
-        return tuple(part(name, sources[name]) for name, row in sorted(listing.parts.items()) if row["active"])
+    @cached_property
+    def _ambiguous(self) -> set[str]:
+        """The checksums of separate inserts with equal rows, and of parts that all members have yet to fetch."""
+        found = set()
+        for holdings in (self._members, *([other] for other in self._others)):
+            parts = (item for holding in holdings for item in holding.listing.items())
+            inserts = {(name.partition_id, name.min_block, _checksum(row)) for name, row in parts}
+            counts = Counter((partition, checksum) for partition, _, checksum in inserts)
+            found |= {checksum for (_, checksum), count in counts.items() if count > 1}
+        replicas = [member.replica for member in self._members if member.replica]
+        queued = {each.entry.new_part for own in replicas for each in (*own.queue, *own.uncopied) if each.entry}
+        for name, row in (item for other in self._others for item in other.listing.items()):
+            if name in queued and not any(own.has(name) for own in replicas):
+                found.add(_checksum(row))
+        return found
 
 
 def _checksum(row: Row) -> str:
     """ClickHouse 18.16 and old snapshots have no hash. There, the name and both sizes must agree."""
     return str(row[PART_HASH] or (row["name"], row["rows"], row["bytes_on_disk"]))
-
-
-def _reused_numbers(listings: list[_Listing]) -> set[str]:
-    """Return the partitions in which the servers have different parts under the same block numbers."""
-    checksums: dict[PartName, str] = {}
-    found, largest = set(), outermost(name for listing in listings for name in listing.parts)
-    for listing in listings:
-        for name, row in listing.parts.items():
-            is_different = row["rows"] and checksums.setdefault(name, _checksum(row)) != _checksum(row)
-            if is_different or (row["active"] and not largest.containing(name)):
-                found.add(name.partition_id)
-    return found
-
-
-def _have_common_part(listings: list[_Listing]) -> bool:
-    counts = Counter((name, _checksum(row)) for listing in listings for name, row in listing.parts.items())
-    return any(count > 1 for count in counts.values())
-
-
-def _repeated_checksums(listings: list[_Listing]) -> set[str]:
-    """Return the checksums of separate inserts with equal rows. The listings must have one numbering."""
-    parts = (item for listing in listings for item in listing.parts.items())
-    inserts = {(name.partition_id, name.min_block, _checksum(row)) for name, row in parts}
-    counts = Counter((partition, checksum) for partition, _, checksum in inserts)
-    return {checksum for (_, checksum), count in counts.items() if count > 1}
-
-
-def _awaited_checksums(members: list[_Listing], others: list[_Listing]) -> set[str]:
-    """Return those of the parts that all members have yet to fetch. An equal part of theirs is another insert."""
-    replicas = [member.replica for member in members if member.replica]
-    queued = {found.entry.new_part for own in replicas for found in (*own.queue, *own.uncopied) if found.entry}
-    parts = (item for other in others for item in other.parts.items())
-    return {_checksum(row) for name, row in parts if name in queued and not any(own.has(name) for own in replicas)}

@@ -19,7 +19,9 @@ from replica.protocol.plurals import counted
 from replica.protocol.quoting import abbreviated
 
 NO_SOURCE = "No active replica has"
+HEALING = "part-healing"
 STUCK_TRIES = 10
+_CLEANUP_SECONDS = 900  # three times the default of max_cleanup_delay_period
 _PROGRESS_PATIENCE = 6
 INTERSECTS = r"Part \S+( \(state \w+\))? intersects "
 
@@ -37,6 +39,7 @@ _THROTTLED = {
     "fetch-bandwidth": "throttled by network settings",
     "ttl-pool-full": "merges with TTL already executing",
     "other-replica-merges": "waiting for .+ to execute",
+    HEALING: "Waiting for the broken part to be removed",
 }
 _FAILING = {
     "part-already-on-disk": r"\(state (Active|Committed)\) already exists|DIRECTORY_ALREADY_EXISTS|Code: 84\b",
@@ -136,6 +139,9 @@ def _exception_kind(entry_type: str, exception: str) -> str:
 def with_age(table: Table, entry: DecodedEntry, row: Row, cause: Cause, stuck_after: float) -> Cause:
     """Add the age of a reason that the server has not renewed for long. A stopped queue keeps its last reason."""
     seconds = _seconds_since(table, entry, max(row["last_postpone_time"], row["last_attempt_time"]))
+    if cause.kind == HEALING:
+        is_overdue = table.age(entry.time) >= max(stuck_after, _CLEANUP_SECONDS)
+        return replace(cause, kind="postponed", verdict=Verdict.STUCK) if is_overdue else cause
     if row["is_currently_executing"] or seconds < stuck_after or own_failure(row):
         return cause
     root = (

@@ -13,14 +13,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity, finding
-from clickhouse_sim.inspector.diagnosis.remedies.advice import Sql
 from clickhouse_sim.inspector.diagnosis.waits.mutation_errors import converted_column
 from clickhouse_sim.inspector.diagnosis.waits.waits import Waits
 from clickhouse_sim.inspector.model.table import Mutation, Replica, Table
 from clickhouse_sim.inspector.sources.secrets import unescaped
 from clickhouse_sim.inspector.syntax import arguments, clauses, elements, leading_name, terms
 from replica.protocol.plurals import listed
-from replica.protocol.quoting import backquote_if_needed
 
 # Casts between these wrap around.
 _INTEGERS = {f"{sign}Int{bits}" for sign in ("", "U") for bits in (8, 16, 32, 64, 128, 256)}
@@ -88,7 +86,7 @@ def _finding(table: Table, replica: Replica, column: str, stored: list[str], dec
         severity, origin = Severity.UNKNOWN, f"The parts were probably attached after mutation {last.id}."
     else:
         severity, origin = Severity.WARNING, "A MODIFY COLUMN was killed or lost, or the parts were attached later."
-    values = {"column": Sql(backquote_if_needed(column)), "old type": Sql(stored[0]) if len(stored) == 1 else None}
+    values = {"column": column, "old type": stored[0] if len(stored) == 1 else None}
     return finding(severity, "column-not-converted", table, replica.name, f"{evidence} {origin}", **values)
 
 

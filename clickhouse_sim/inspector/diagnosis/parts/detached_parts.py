@@ -10,27 +10,32 @@ from __future__ import annotations
 import hashlib
 from collections import defaultdict
 from collections.abc import Collection, Iterator
+from itertools import count, groupby
+from operator import attrgetter
 from typing import NamedTuple
 
+from clickhouse_sim.access.redaction import HIDDEN
 from clickhouse_sim.inspector.diagnosis.facts.disks import changed_parts
 from clickhouse_sim.inspector.diagnosis.facts.missing_parts import may_be_dropped
 from clickhouse_sim.inspector.diagnosis.facts.parts import Part, Rows
 from clickhouse_sim.inspector.diagnosis.facts.server_reasons import unix_time
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity
-from clickhouse_sim.inspector.diagnosis.remedies.advice import advice
-from clickhouse_sim.inspector.diagnosis.remedies.side_tables import SideTable
-from clickhouse_sim.inspector.diagnosis.remedies.steps import Action, Step, renaming
+from clickhouse_sim.inspector.diagnosis.remedies.steps import Step, Type
+from clickhouse_sim.inspector.diagnosis.remedies.templates import advice
 from clickhouse_sim.inspector.diagnosis.waits.waits import Waits
+from clickhouse_sim.inspector.model.copies import Copy, plain_tables
 from clickhouse_sim.inspector.model.entries import decode_detached, decode_part, outermost
+from clickhouse_sim.inspector.model.hosts import labels
+from clickhouse_sim.inspector.model.ownership import definition_on
 from clickhouse_sim.inspector.model.table import Replica, Table
 from clickhouse_sim.inspector.sources.discovery import TableName, is_named, sql_name
 from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport, Snapshot
 from replica.protocol.part_name import PartName
 from replica.protocol.part_set import PartSet
-from replica.protocol.plurals import listed
-from replica.protocol.quoting import string_literal
+from replica.protocol.plurals import counted, listed
 
 _KIND = "rows-detached"
+_SIDE_DATABASE = "chsim_backup"
 _CLOCK_SKEW_SECONDS = 5
 # A registered part gets these prefixes when the replica fetches it again.
 _DAMAGED = ("broken", "broken-on-start", "covered-by-broken", "merge-not-byte-identical", "mutate-not-byte-identical")
@@ -51,10 +56,6 @@ class _Directory(NamedTuple):
     @property
     def name(self) -> str:
         return str(self.row["name"])
-
-    def alter(self, command: str, name: str, settings: str = "") -> Step:
-        statement = f"ALTER TABLE {sql_name(self.table)} {command} {string_literal(name)}{settings}"
-        return Step(Action.SQL, self.replica, value=statement)
 
 
 def _directories(report: ServerReport, replica: str, rows: list[Row], created: float = 0) -> Iterator[_Directory]:
@@ -110,7 +111,8 @@ def _is_explained(
     if found.reason in _DAMAGED:
         # A part that was lost is replaced by an empty one, which a later merge hides.
         has_lost_none = table.node("lost_part_count").data in (b"", b"0")
-        return bool(is_leaving or part in present or (has_lost_none and present.containing(part)))
+        is_refetched = part in waits.queues[replica].producers and any(table.holders(part))
+        return bool(is_leaving or is_refetched or part in present or (has_lost_none and present.containing(part)))
     if found.reason not in ("", "attaching"):
         return False
     # Only DETACH and SYSTEM RESTORE REPLICA leave no prefix. DETACH does so later, on every replica, and leaves a
@@ -148,7 +150,7 @@ def of_plain_tables(snapshot: Snapshot, accepted: Collection[str]) -> Iterator[F
             (row["database"], row["table"]) for row in report.rows.get("replicas", ()) if row["zookeeper_path"]
         }
         by_table = defaultdict(list)
-        for found in _directories(report, report.name, report.rows.get("detached_parts", [])):
+        for found in _directories(report, labels(snapshot)[report.name], report.rows.get("detached_parts", [])):
             is_selected = not snapshot.scope or is_named([found.table], snapshot.scope)
             if (
                 found.table not in replicated
@@ -164,58 +166,53 @@ def of_plain_tables(snapshot: Snapshot, accepted: Collection[str]) -> Iterator[F
 
 
 def _has_sources(active: PartSet, part: PartName | None) -> bool:
-    sources = (name for name in active.covered_by(part) if name != part) if part else ()
-    return Rows(Part("", name, "", numbering="own") for name in sources).has(Part("", part, "", numbering="own"))
+    """Whether the parts from which it was merged are active."""
+    sources = [Part(name, True) for name in active.covered_by(part) if name != part] if part else []
+    return part is not None and Rows(sources).has(Part(part, True))
 
 
 def _finding(table: str, path: str, found: list[_Directory], present: PartSet, accepted: Collection[str]) -> Finding:
-    holders = listed(sorted({directory.replica for directory in found}))
-    evidence = f"detached/ on {holders} has {listed(sorted({directory.name for directory in found}))}."
     suspects = (each for each in found if not each.may_be_outdated)
     uncovered = {each.name for each in suspects if not (each.part and present.containing(each.part))}
     if uncovered:
-        evidence += f" No active part covers {listed(sorted(uncovered))}, so the table may lack those rows."
+        doubt = f"No active part covers {listed(sorted(uncovered))}, so the table may lack those rows."
     else:
-        evidence += " A restart or a restore leaves outdated and empty parts there, but names do not prove that."
-    severity = Severity.WARNING if uncovered else Severity.UNKNOWN
+        doubt = "A restore or a restart leaves such copies, but names do not prove that the table has the rows."
+    evidence, severity = f"{_summary(found)} {doubt}", Severity.WARNING if uncovered else Severity.UNKNOWN
 
     names = sorted((directory.name, unix_time(directory.row["modification_time"])) for directory in found)
     token = hashlib.sha256(repr((table, path, names)).encode()).hexdigest()[:10]
     if token in accepted:
-        return Finding(
-            Severity.INFO, _KIND, table, path, found[0].replica, f"{evidence} They are accepted.", "", "", ""
-        )
-    drop = [each.alter("DROP DETACHED PART", each.name, " SETTINGS allow_drop_detached = 1") for each in found]
+        return Finding(Severity.INFO, _KIND, table, path, found[0].replica, f"{evidence} They are accepted.")
+    drop = [Step(Type.DROP_DETACHED, each.replica, each.table, each.name) for each in found]
     intact = [directory for directory in found if directory.part and "broken" not in directory.reason]
-    values = {"token": token, "drop": drop, "attach": _attaching(intact, found) or None} | _comparing(intact)
-    help_ = advice(_KIND, found[0].table, path, found[0].replica, "", **values)
-    return Finding(severity, _KIND, table, path, found[0].replica, evidence, *help_)
+    help_ = advice(_KIND, found[0].table, token=token, drop=drop, look=list(_loading(intact)) or None)
+    return Finding(severity, _KIND, table, path, found[0].replica, evidence, help_)
 
 
-def _attaching(intact: list[_Directory], found: list[_Directory]) -> list[Step]:
-    """Return the steps that attach one directory for each block number."""
-    largest = outermost(directory.part for directory in intact if directory.part)
-    taken = {(directory.replica, directory.name) for directory in found}
-    steps = []
-    for directory in sorted(intact, key=lambda directory: (directory.part, bool(directory.reason), directory.name)):
-        name = directory.name.removeprefix(f"{directory.reason}_").partition("_try")[0]
-        is_free = name == directory.name or (directory.replica, name) not in taken
-        if directory.part and is_free and largest.remove(directory.part):
-            if name != directory.name:
-                steps.append(renaming(directory.replica, sql_name(directory.table), directory.name, name))
-            steps.append(directory.alter("ATTACH PART", name))
-    return steps
+def _summary(found: list[_Directory]) -> str:
+    """Return a sentence such as "detached/ on r2 has 2 parts of partition 7: 7_0_0_0 and ignored_7_1_1_0."."""
+    names = sorted({directory.name for directory in found})
+    text = f"detached/ on {listed(sorted({each.replica for each in found}))} has {counted(len(names), 'part')}"
+    if partitions := sorted({each.part.partition_id for each in found if each.part}):
+        text += f" of partition {listed(partitions)}"
+    if reasons := sorted({each.reason for each in found} - {""}):
+        text += f", with the reason {listed(reasons)}"
+    return f"{text}: {listed(names)}."
 
 
-def _comparing(intact: list[_Directory]) -> dict[str, object]:
-    """Return the steps that load copies of the directories into a side table on each server."""
-    steps, sides = [], {}
-    for directory in intact:
-        if directory.replica not in sides:
-            sides[directory.replica] = SideTable(
-                directory.report, directory.replica, directory.table, may_overlap=True
-            )
-            steps += sides[directory.replica].creation()
-        steps += sides[directory.replica].loading(directory.name, str(directory.part))
-    steps += (side.comparison() for side in sides.values())
-    return {"compare": steps or None, "insertion": next((side.insertion for side in sides.values()), None)}
+def _loading(intact: list[_Directory]) -> Iterator[Step]:
+    """Yield the steps that load copies of the directories into a new non-replicated table on each server."""
+    for replica, own in groupby(intact, attrgetter("replica")):
+        first, *_ = directories = list(own)
+        # DDL in the table's own database may be replicated, or impossible.
+        names = ((_SIDE_DATABASE, f"{'_'.join(first.table)}_{number}") for number in count(1))
+        side = next(name for name in names if name not in plain_tables(first.report))
+        definition = Copy(first.report, definition_on(first.report, first.table)).definition
+        clauses = definition.keys + definition.settings if definition else ""  # recent releases copy them
+        text = f" AS {sql_name(first.table)} ENGINE = MergeTree{'' if HIDDEN in clauses else clauses}"
+        yield Step(Type.CREATE_DATABASE, replica, side)
+        yield Step(Type.CREATE_TABLE, replica, side, "TABLE", text)
+        for each in directories:
+            yield Step(Type.COPY_DETACHED, replica, side, each.name, str(each.part), other=first.table)
+            yield Step(Type.ATTACH_PART, replica, side, str(each.part))

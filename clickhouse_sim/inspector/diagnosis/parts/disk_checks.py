@@ -4,12 +4,11 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator
-from operator import attrgetter
 
 from clickhouse_sim.inspector.diagnosis.causes import Cause, Verdict
 from clickhouse_sim.inspector.diagnosis.facts.disks import absent_cause
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity, finding
-from clickhouse_sim.inspector.diagnosis.recovery.rollbacks import find_rollback, rollback_finding
+from clickhouse_sim.inspector.diagnosis.recovery.rollbacks import find_rollback, rollback_findings
 from clickhouse_sim.inspector.diagnosis.waits.waits import Waits
 from replica.protocol.part_name import PartName
 from replica.protocol.plurals import listed
@@ -19,7 +18,7 @@ def registration(waits: Waits) -> Iterator[Finding]:
     """Report where the disks and the znodes differ."""
     table = waits.table
     if rollback := find_rollback(table):
-        yield rollback_finding([rollback], waits.gate, attrgetter("replica"))
+        yield from rollback_findings([rollback], waits.rule).values()
         return
     for replica, disk in waits.disks.items():
         by_kind: dict[str, dict[PartName, Cause]] = defaultdict(dict)

@@ -9,17 +9,20 @@ from itertools import combinations
 from typing import NamedTuple
 
 from clickhouse_sim.inspector.diagnosis.causes import Verdict
+from clickhouse_sim.inspector.diagnosis.facts.server_reasons import unix_time
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity, finding
-from clickhouse_sim.inspector.diagnosis.remedies.advice import Sql
 from clickhouse_sim.inspector.diagnosis.remedies.remedy_values import (
     has_log_gap,
     is_recent_release,
     missing_part_values,
 )
+from clickhouse_sim.inspector.diagnosis.remedies.steps import Type
+from clickhouse_sim.inspector.diagnosis.remedies.stops import needed_starts
 from clickhouse_sim.inspector.diagnosis.waits.waits import Waits
 from clickhouse_sim.inspector.diagnosis.wording import duration
 from clickhouse_sim.inspector.model.table import Replica, Table
 from clickhouse_sim.inspector.sources.snapshot import name_of
+from clickhouse_sim.inspector.syntax import settings_of
 from replica.api.errors import ChecksumDoesntMatch, ClickHouseError
 from replica.protocol.log_entry import MERGE_TYPES
 from replica.protocol.part_name import PartName
@@ -33,6 +36,7 @@ _LIMITS = {
     "max_avg_part_size_for_too_many_parts": 2**30,
 }
 _OLD_LIMITS = {"parts_to_delay_insert": 150, "parts_to_throw_insert": 300, "max_avg_part_size_for_too_many_parts": 0}
+_MERGE_PAUSE_SECONDS = 60  # the default of max_merge_selecting_sleep_ms
 _LOSS_IS_NEWS_SECONDS = 86_400
 
 
@@ -63,14 +67,17 @@ def divergence(waits: Waits) -> Iterator[Finding]:
         each for each in table.replicas if each.is_complete and not each.is_lost and not has_log_gap(table, each)
     ]
     kept = {part: replica for replica in replicas for part in replica.parts if _is_settled(waits, replica, part)}
+    lacking: dict[Replica, dict[PartName, Replica]] = {}
     for replica in replicas:
         expected = (part for part in kept if part not in waits.disks[replica].unregistered)  # see disk_checks.py
         if missing := sorted(part for part in expected if not waits.queues[replica].accounts_for(part)):
-            holders = listed(sorted({kept[each].name for each in missing}))
-            evidence = f"{replica.name} lacks {listed(missing)}, present on {holders}, and has no entry to catch up."
-            places = {each: kept[each] for each in missing}
-            values = missing_part_values(table, waits.queues[replica], replica, places)
-            yield finding(Severity.ERROR, "part-missing", table, replica.name, evidence, **values)
+            lacking[replica] = {part: kept[part] for part in missing}
+    is_diverged = len(lacking) == len(replicas)
+    for replica, places in lacking.items():
+        holders = listed(sorted({holder.name for holder in places.values()}))
+        evidence = f"{replica.name} lacks {listed(places)}, present on {holders}, and has no entry to catch up."
+        values = missing_part_values(table, waits.queues[replica], replica, places, is_diverged=is_diverged)
+        yield finding(Severity.ERROR, "part-missing", table, replica.name, evidence, **values)
 
 
 def _is_settled(waits: Waits, replica: Replica, part: PartName) -> bool:
@@ -147,11 +154,28 @@ def _too_many_parts(waits: Waits, replica: Replica) -> Iterator[Finding]:
     evidence = f"{excess.clause}, so {replica.name} {effect}: {excess.setting} is {excess.limit:,}"
     if not server or server.setting(excess.setting) is None:
         evidence += " by the default of its release; the setting was not read"
-    values = {"limit": Sql(excess.setting), "raised": 2 * max(excess.limit, len(parts))}
+    values: dict[str, object] = {"limit": excess.setting, "raised": 2 * max(excess.limit, len(parts))}
+    if _is_merging(waits, replica):
+        evidence += ". Merges run, but inserts outrun them"
+    else:
+        values["starts"] = [step for step in needed_starts(table, replica.name) if step.type is not Type.START_MERGES]
+    own = settings_of(server.definition["create_table_query"]) if server and server.definition else {}
+    if throttles := [f"{name} = {value}" for name, value in own.items() if "merge" in name]:
+        evidence += f". The table sets {listed(throttles, 10)}"
     found = finding(excess.severity, "too-many-parts", table, replica.name, f"{evidence}.", **values)
     causes = (waits.cause(replica, entry) for entry in replica.queue if entry.type in MERGE_TYPES)
     stuck = next((cause for cause in causes if cause.verdict is Verdict.STUCK), None)
     yield replace(found, cause=(stuck.kind, stuck.replica)) if stuck else found
+
+
+def _is_merging(waits: Waits, replica: Replica) -> bool:
+    """No system table lists the stops, but a merge that runs or has just ended shows that there is none."""
+    server = replica.server
+    if server is None:
+        return False
+    merged = (unix_time(row["modification_time"]) for part, row in server.active_parts.items() if part.level)
+    is_running = any(not row["is_fetch"] for row in server.running.values())
+    return is_running or waits.table.age(max(merged, default=0)) < min(waits.stuck_after, _MERGE_PAUSE_SECONDS)
 
 
 class _Excess(NamedTuple):

@@ -6,30 +6,27 @@ a server without replicated tables or tables without a registration, and the nex
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
 from clickhouse_sim.access.redaction import HIDDEN
 from clickhouse_sim.inspector.diagnosis.findings import Disaster, Finding, Severity
-from clickhouse_sim.inspector.diagnosis.remedies.advice import Advice, advice
-from clickhouse_sim.inspector.diagnosis.remedies.remedy_values import has_log_gap, is_recent_release
-from clickhouse_sim.inspector.diagnosis.remedies.steps import Action, Step
+from clickhouse_sim.inspector.diagnosis.remedies.advice import Advice
+from clickhouse_sim.inspector.diagnosis.remedies.remedy_values import dropping_replica, has_log_gap, is_recent_release
+from clickhouse_sim.inspector.diagnosis.remedies.steps import Step, Type
+from clickhouse_sim.inspector.diagnosis.remedies.templates import advice
 from clickhouse_sim.inspector.model.copies import predates_plain_tables
 from clickhouse_sim.inspector.model.database_servers import replicated_databases
 from clickhouse_sim.inspector.model.ddl import Database, DatabaseReplica
+from clickhouse_sim.inspector.model.definitions import replication
 from clickhouse_sim.inspector.model.hosts import macros, table_names
 from clickhouse_sim.inspector.model.table import Replica, Table
 from clickhouse_sim.inspector.sources.discovery import TableName, sql_name
 from clickhouse_sim.inspector.sources.snapshot import Node, Row, ServerReport, Snapshot, Structure
-from clickhouse_sim.inspector.sources.targets import STRING
+from clickhouse_sim.inspector.syntax import arguments, clauses, leading_name, storage_clauses
 from replica.protocol.plurals import listed
 from replica.protocol.quoting import backquote_if_needed, string_literal
-
-_TABLE_ENGINE = re.compile(rf"( ENGINE = Replicated\w*MergeTree\()({STRING}), ({STRING})")
-_DATABASE_ENGINE = re.compile(rf"Replicated\({STRING}, ({STRING}), ({STRING})\)")
-_CREATE = re.compile(r"^CREATE (TABLE|MATERIALIZED VIEW) ")
 
 
 class MissingTable(NamedTuple):
@@ -88,11 +85,14 @@ class Rebuild:
     def advice(self) -> Advice:
         registered = [(missing, missing.replica) for missing in self.tables if missing.replica]
         has_gap = any(has_log_gap(missing.table, replica) for missing, replica in registered)
-        names = [missing.name for missing, _ in registered]
-        return advice(self.kind, names, "", self._host, "", has_whole_log=not has_gap or None, **self.values())
+        name = self._first_table().name if self.tables else None
+        found = advice(self.kind, name, "", self._host, has_whole_log=not has_gap or None, **self.values())
+        if self.kind == "table-detached" and found.first.plan:
+            return found.with_steps(self._attach(missing) for missing, _ in registered)
+        return found
 
     def values(self) -> dict[str, object]:
-        steps = [*self._preparations(), *self._drops(), *self._creations(), Step(Action.WAIT, self._host)]
+        steps = [*self._preparations(), *self._drops(), *self._creations(), Step(Type.WAIT, self._host)]
         values: dict[str, object] = {
             "rebuild" if self._is_safe() else "rebuild_if_gone": steps,
             "probe": self._probe(),
@@ -120,7 +120,7 @@ class Rebuild:
         return next((missing for missing in self.tables if missing.replica), self.tables[0])
 
     def _attach(self, missing: MissingTable) -> Step:
-        return _sql(self._host, f"ATTACH TABLE {sql_name(missing.name)}")
+        return Step(Type.ATTACH_TABLE, self._host, missing.name)
 
     @property
     def _host(self) -> str:
@@ -133,22 +133,18 @@ class Rebuild:
         for missing in self.databases:
             if missing.replica:
                 host = self.server_names.get(missing.member.name, missing.peer.host)
-                replica, database = string_literal(missing.replica.name), backquote_if_needed(missing.name)
-                yield _sql(host, f"SYSTEM DROP DATABASE REPLICA {replica} FROM DATABASE {database}")
+                yield Step(Type.DROP_DATABASE_REPLICA, host, (missing.name, ""), missing.replica.name)
         databases = {missing.name for missing in self.databases}
         yield from dict.fromkeys(
             self._drop(each, each.replica, each.name[0] in databases) for each in self.tables if each.replica
         )
 
     def _drop(self, missing: MissingTable, replica: Replica, is_whole_database: bool) -> Step:
-        if not is_recent_release(replica):  # 18.16 has no SYSTEM DROP REPLICA
-            return Step(Action.DELETE_ZNODE, target=replica.path)
-        statement = f"SYSTEM DROP REPLICA {string_literal(replica.name)} FROM"
-        if not (peer := next((peer for peer in missing.peers if peer.is_working), None)):
-            return _sql(self._host, f"{statement} ZKPATH {string_literal(missing.table.path)}")
-        name = peer.table_name or missing.name
-        source = f"DATABASE {backquote_if_needed(name[0])}" if is_whole_database else f"TABLE {sql_name(name)}"
-        return _sql(self._on(peer), f"{statement} {source}")
+        peer = next((peer for peer in missing.peers if peer.is_working), None)
+        if not peer and is_recent_release(replica):
+            return Step(Type.DROP_REPLICA_AT_PATH, self._host, name=replica.name, path=missing.table.path)
+        database, table = (peer and peer.table_name) or missing.name
+        return dropping_replica(replica, self._on(peer or replica), (database, "" if is_whole_database else table))
 
     @property
     def _tables_to_create(self) -> list[MissingTable]:
@@ -162,7 +158,7 @@ class Rebuild:
         """
         names = [*(missing.name for missing in self._tables_to_create), *self.views, *map(name_in, self.distributed)]
         for database in sorted({name[0] for name in names} - {"default"}):
-            yield _sql(self._host, f"CREATE DATABASE IF NOT EXISTS {backquote_if_needed(database)}")
+            yield Step(Type.CREATE_DATABASE, self._host, (database, ""))
         yield from (self._copy(name_in(row), row["create_table_query"]) for row in self.distributed)
 
     def _creations(self) -> Iterator[Step]:
@@ -183,39 +179,38 @@ class Rebuild:
         return next((row for row in views if name in (f".inner_id.{row['uuid']}", f".inner.{row['name']}")), None)
 
     def _copy(self, name: TableName, query: str, hint: str = "") -> Step:
-        if _CREATE.match(query) and HIDDEN not in query:
-            return _sql(self._host, _CREATE.sub(r"\g<0>IF NOT EXISTS ", query))
+        for noun in ("TABLE", "MATERIALIZED VIEW"):
+            if query.startswith(f"CREATE {noun} ") and HIDDEN not in query:
+                _, rest = leading_name(query.removeprefix(f"CREATE {noun} "))
+                return Step(Type.CREATE_TABLE, self._host, name, noun, f" {rest}")
         reason = "has strings that this report hides" if query else "was not read"
-        text = (
-            f"create {sql_name(name)} on {self._host} with the result of SHOW CREATE TABLE on another server{hint}."
-        )
-        return Step(Action.REPAIR, self._host, "table-definition", f"{text} Its definition {reason}.")
+        text = f"with the result of SHOW CREATE TABLE on another server{hint}. Its definition {reason}."
+        return Step(Type.CREATE_BY_HAND, self._host, name, text=text)
 
     def _create_table(self, missing: MissingTable, view: Row | None = None) -> Step:
         """A path with {uuid} is written out, because the new table gets another UUID."""
         if missing.name in table_names(self.report, "detached_tables"):
             return self._attach(missing)
-        name = missing.replica.name if missing.replica else self.name
+        path, name = map(string_literal, (missing.table.path, missing.replica.name if missing.replica else self.name))
         definitions = (peer.server.definition for peer in missing.peers if peer.server and peer.server.definition)
-        row = view or next(definitions, None)
-
-        def own(found: re.Match[str]) -> str:
-            path = string_literal(missing.table.path) if "{uuid}" in found[2] or "{" not in found[2] else found[2]
-            return f"{found[1]}{path}, {found[3] if '{' in found[3] else string_literal(name)}"
-
-        query, count = _TABLE_ENGINE.subn(own, row["create_table_query"] if row else "", 1)
-        hint = f", but with the path {string_literal(missing.table.path)} and the replica name {string_literal(name)}"
-        return self._copy(name_in(view) if view else missing.name, query if count else "", hint)
+        row, query = view or next(definitions, None), ""
+        if row and (given := replication(row["create_table_query"])):
+            has_own_path = "{" in given[0] and "{uuid}" not in given[0]
+            own = given[0] if has_own_path else path, given[1] if "{" in given[1] else name
+            engine = storage_clauses(row["create_table_query"])["ENGINE ="]
+            query = row["create_table_query"].replace(engine, engine.replace(", ".join(given), ", ".join(own), 1), 1)
+        hint = f", but with the path {path} and the replica name {name}"
+        return self._copy(name_in(view) if view else missing.name, query, hint)
 
     def _create_database(self, missing: MissingDatabase) -> Step:
         shard = macros(self.report).get("shard", missing.peer.name.partition("|")[0])
         names = missing.replica.name.split("|", 1) if missing.replica else [shard, self.name]
-        found = _DATABASE_ENGINE.match(missing.engine)
-        given = found.groups() if found else ("", "")
-        arguments = (text if "{" in text else string_literal(own) for text, own in zip(given, names, strict=True))
-        settings = missing.engine[found.end() :] if found and HIDDEN not in missing.engine else ""
-        engine = f"Replicated({string_literal(missing.database.path)}, {', '.join(arguments)}){settings}"
-        return _sql(self._host, f"CREATE DATABASE {backquote_if_needed(missing.name)} ENGINE = {engine}")
+        given = [*arguments(missing.engine)[1:], "", ""]
+        own = (text if "{" in text else string_literal(name) for text, name in zip(given, names, strict=False))
+        engine = f"Replicated({string_literal(missing.database.path)}, {', '.join(own)})"
+        if (settings := clauses(missing.engine, "SETTINGS").get("SETTINGS")) and HIDDEN not in settings:
+            engine += f" SETTINGS {settings}"
+        return Step(Type.JOIN_DATABASE, self._host, (missing.name, ""), text=engine)
 
     def of_database(self, missing: MissingDatabase) -> Rebuild:
         """Return the part of this rebuild that concerns one database, with the names that its findings use."""
@@ -227,8 +222,8 @@ class Rebuild:
         """Report what is missing and no longer registered. The rest has findings as an inactive replica."""
 
         def finding(what: str, table: str, path: str, part: Rebuild) -> Finding:
-            evidence = f"{self.report.name} does not have {what}, although another replica of its shard does."
-            return Finding(Severity.WARNING, "table-missing", table, path, self.name, evidence, *part.advice())
+            evidence = f"{self._host} does not have {what}, although another replica of its shard does."
+            return Finding(Severity.WARNING, "table-missing", table, path, self.name, evidence, part.advice())
 
         alone = Rebuild(self.snapshot, self.report, self.name)
         for database in (missing for missing in self.databases if not missing.replica):
@@ -254,7 +249,7 @@ class Rebuild:
         elif self.databases:
             path = self.databases[0].database.path
         severity = Severity.WARNING if self.kind == "table-missing" else Severity.ERROR
-        found = Finding(severity, self.kind, table, path, self.name, self._evidence(blocked), *self.advice())
+        found = Finding(severity, self.kind, table, path, self.name, self._evidence(blocked), self.advice())
         return Disaster(found, self._places(blocked))
 
     def _evidence(self, blocked: list[str]) -> str:
@@ -285,10 +280,6 @@ class Rebuild:
         return places
 
 
-def _sql(replica: str, statement: str) -> Step:
-    return Step(Action.SQL, replica, value=statement)
-
-
 def name_in(row: Row) -> TableName:
     return row["database"], row["name"]
 
@@ -317,5 +308,5 @@ def rebuild_values(table: Table, replica: Replica) -> dict[str, object]:
     if in_replicated_database(table.snapshot, missing.name):
         has_database = missing.name[0] in replicated_databases(replica.report)
         state = "has_replicated_database" if has_database else "is_in_replicated_database"
-        return {"probe": f"SHOW CREATE TABLE {sql_name(missing.name)}", state: True}
+        return {"probe": f"SHOW CREATE TABLE {sql_name(missing.name)}", state: True, "database": missing.name[0]}
     return Rebuild(table.snapshot, replica.report, replica.name, [missing]).values()

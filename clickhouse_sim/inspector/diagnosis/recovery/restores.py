@@ -2,38 +2,29 @@
 
 from __future__ import annotations
 
-import re
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
-from typing import Any
+from dataclasses import replace
 
 from clickhouse_sim.inspector.diagnosis.causes import reported_reason
-from clickhouse_sim.inspector.diagnosis.facts.inventory import Inventory
 from clickhouse_sim.inspector.diagnosis.findings import READ_ONLY_SHARD, Disaster, Finding, Severity
+from clickhouse_sim.inspector.diagnosis.recovery.restore_plans import Restore, by_remedy, restore_values
 from clickhouse_sim.inspector.diagnosis.recovery.rollbacks import find_rollback
 from clickhouse_sim.inspector.diagnosis.recovery.without_znodes import reported_problems
 from clickhouse_sim.inspector.diagnosis.recovery.wrong_macros import by_server, database_mismatches, table_mismatches
-from clickhouse_sim.inspector.diagnosis.remedies.advice import advice
-from clickhouse_sim.inspector.diagnosis.remedies.gate import Gate
-from clickhouse_sim.inspector.diagnosis.remedies.restore_order import (
-    Naming,
-    TableRestore,
-    UnattachedPeers,
-    restore_values,
-)
-from clickhouse_sim.inspector.diagnosis.remedies.steps import Action, Step
+from clickhouse_sim.inspector.diagnosis.remedies.rule import Rule
+from clickhouse_sim.inspector.diagnosis.remedies.steps import Step, Type
+from clickhouse_sim.inspector.diagnosis.remedies.templates import advice
 from clickhouse_sim.inspector.model.database_servers import may_replicate_ddl
 from clickhouse_sim.inspector.model.ddl import Database, DatabaseReplica
 from clickhouse_sim.inspector.model.hosts import responding
 from clickhouse_sim.inspector.model.servers import selected_states
 from clickhouse_sim.inspector.model.table import ServerState, Table
-from clickhouse_sim.inspector.sources.discovery import is_below, sql_name
+from clickhouse_sim.inspector.sources.discovery import is_below
 from clickhouse_sim.inspector.sources.snapshot import Snapshot, Structure
+from clickhouse_sim.inspector.syntax import arguments, unquoted
 from replica.protocol.plurals import listed
-from replica.protocol.quoting import backquote_if_needed
 from replica.storage.parts.file_names import escape_for_file_name
-
-_DATABASE_PATH = re.compile(r"Replicated\('(/[^'{]*)'")
 
 
 def _unregistered_states(snapshot: Snapshot, tables: list[Table]) -> Iterator[ServerState]:
@@ -63,64 +54,50 @@ def _is_hidden(snapshot: Snapshot, tables: list[Table], path: str) -> bool:
     return any(is_below(path, prefix) for prefix in hidden)
 
 
-def table_restores(inventory: Inventory) -> dict[str, TableRestore]:
-    """Return them by path. One read-only replica shows that the others have lost their znodes too."""
+def table_restores(rule: Rule) -> dict[str, Restore]:
+    """Return them by the path that servers report. One read-only replica shows that the others have no znodes too."""
+    inventory = rule.inventory
     snapshot, tables = inventory.snapshot, list(inventory.tables.values())
     by_path: dict[str, list[ServerState]] = defaultdict(list)
     for state in _unregistered_states(snapshot, tables):
         by_path[state.status["zookeeper_path"]].append(state)
-    peers = UnattachedPeers(snapshot)
-    # Such a replica is newer than the backup. RESTORE REPLICA would replace its rows by the older ones.
+    # Such a replica is newer than the backup, and is restored with the others.
     outdated = {table.path for table in tables if table.path in by_path and find_rollback(table)}
     return {
-        path: TableRestore(inventory, path, states, path.rstrip("/") in snapshot.tables, peers.possible(states[0]))
+        path: Restore(rule, inventory.path(path), list(map(inventory.of, states)))
         for path, states in by_path.items()
         if path and any(state.status["is_readonly"] for state in states) and not _is_hidden(snapshot, tables, path)
         if path not in outdated
     }
 
 
-def _table_values(restores: Sequence[TableRestore], gate: Gate, name_of: Naming) -> dict[str, Any]:
-    """While a replica is unread, the first choice is to make it readable."""
-    if known := [restore for restore in restores if restore.is_order_known]:
-        return restore_values((([], restore) for restore in known), gate, name_of)
-    preparation = [Step(Action.START, report.name) for report in gate.inventory.snapshot.servers if report.is_down]
-    for restore in restores:
-        attach = f"ATTACH TABLE {sql_name(restore.states[0].table_name)}"
-        preparation += [Step(Action.SQL, name, value=attach) for name in restore.unattached]
-    doubtful = [step for restore in restores for step in restore.steps(name_of)]
-    return {"restore": list(dict.fromkeys(preparation)) or None, "restore_if_all_read": doubtful}
-
-
-def unregistered(gate: Gate) -> Iterator[Finding]:
+def unregistered(rule: Rule) -> Iterator[Finding]:
     """Report the tables of servers that have no znodes here.
 
     A server can stay writable for a while after its znodes are deleted. From here, that looks the same as a table
     in another ZooKeeper, or one that was created after the znodes were read.
     """
-    snapshot, tables = gate.inventory.snapshot, list(gate.inventory.tables.values())
+    snapshot, tables = rule.inventory.snapshot, list(rule.inventory.tables.values())
     yield from (mismatch.finding() for mismatch in table_mismatches(snapshot, tables))
-    restores = table_restores(gate.inventory)
-    plans = {path: _table_values([restore], gate, lambda state: state.replica) for path, restore in restores.items()}
+    plans = {path: restore_values([restore]) for path, restore in table_restores(rule).items()}
     for state in _unregistered_states(snapshot, tables):
         name, path, replica = state.table_name, state.status["zookeeper_path"], state.replica
-        absent = f"{path}/replicas/{replica} was not found"
+        host, absent = rule.inventory.labels[state.server], f"{path}/replicas/{replica} was not found"
         if state.status["is_readonly"] and not path:
-            severity, kind, replica = Severity.ERROR, "table-not-loaded", state.server
-            evidence = f"The table is read-only on {state.server}.{reported_reason(state)}"
+            severity, kind, replica = Severity.ERROR, "table-not-loaded", host
+            evidence = f"The table is read-only on {host}.{reported_reason(state)}"
         elif _is_hidden(snapshot, tables, path):
-            yield from reported_problems(state)
+            yield from reported_problems(state, host)
             continue
         elif state.status["is_readonly"]:
             severity, kind = Severity.ERROR, "znodes-missing"
-            evidence = f"The table is read-only on {state.server}, and {absent}."
+            evidence = f"The table is read-only on {host}, and {absent}."
         else:
             severity, kind = Severity.UNKNOWN, "replica-not-found"
-            evidence = f"{state.server} has the table {'.'.join(name)}, but {absent}."
-        values = {"replicates_ddl": may_replicate_ddl(snapshot, name[0]), **plans.get(path, {})}
-        yield Finding(
-            severity, kind, ".".join(name), path, replica, evidence, *advice(kind, name, path, replica, "", **values)
-        )
+            evidence = f"{host} has the table {'.'.join(name)}, but {absent}."
+        is_ddl_replicated = may_replicate_ddl(snapshot, name[0])
+        help_ = advice(kind, name, path, replica, replicates_ddl=is_ddl_replicated, **plans.get(path, {}))
+        yield Finding(severity, kind, ".".join(name), path, replica, evidence, help_)
 
 
 def database_steps(
@@ -152,20 +129,17 @@ def database_steps(
 
 def _restoring(replicas: Sequence[DatabaseReplica], name_of: Callable[[DatabaseReplica], str]) -> list[Step]:
     names = ((name_of(replica), replica.server.database) for replica in replicas if replica.server)
-    return [
-        Step(Action.SQL, host, value=f"SYSTEM RESTORE DATABASE REPLICA {backquote_if_needed(name)}")
-        for host, name in names
-    ]
+    return [Step(Type.RESTORE_DATABASE, host, (name, "")) for host, name in names]
 
 
 def _restoring_from(
     database: Database, first: DatabaseReplica, name_of: Callable[[DatabaseReplica], str]
 ) -> list[Step]:
     """Return the steps with which `first` decides the tables. Znodes that exist would decide instead."""
-    steps = [Step(Action.DELETE_ZNODE, target=database.path)] if database.unknown_tables else []
+    steps = [Step(Type.DELETE_ZNODES, path=database.path)] if database.unknown_tables else []
     steps += _restoring([first], name_of)
     for replica in database.replicas:  # it notices at its start that it has lost its znodes
-        steps += [Step(Action.STOP, name_of(replica)), Step(Action.START, name_of(replica))]
+        steps += [Step(Type.STOP_SERVER, name_of(replica)), Step(Type.START_SERVER, name_of(replica))]
     return steps + _restoring(
         [other for other in database.dropped if other is not first] + database.replicas, name_of
     )
@@ -184,56 +158,52 @@ def unrestorable_databases(snapshot: Snapshot) -> Iterator[Finding]:
     servers: dict[str, list[str]] = defaultdict(list)
     for report in (report for report in responding(snapshot) if "database_replicas" not in report.rows):
         for row in report.rows.get("databases", ()):
-            if found := _DATABASE_PATH.match(row["engine_full"]):
-                servers[found[1].rstrip("/")].append(report.name)
+            path = unquoted(next(iter(arguments(row["engine_full"])), ""))
+            if row["engine_full"].startswith("Replicated(") and path.startswith("/") and "{" not in path:
+                servers[path.rstrip("/")].append(report.name)
     for path, names in servers.items():
         if not any(known.endswith(path) or path.endswith(known) for known in snapshot.paths(Structure.DATABASE)):
             kind, evidence = "database-znodes-missing", f"{path} was not found, although {listed(names)} use it."
-            yield Finding(Severity.ERROR, kind, "", path, "", evidence, *advice(kind, path=path))
+            yield Finding(Severity.ERROR, kind, "", path, "", evidence, advice(kind, path=path))
 
 
-def lost_znodes(gate: Gate, restores: Sequence[TableRestore], databases: list[Database]) -> Iterator[Disaster]:
-    """Yield one finding for all that must be restored. Tables go first, or a database may create them empty."""
+def lost_znodes(rule: Rule, restores: Sequence[Restore], databases: list[Database]) -> Iterator[Disaster]:
+    """Yield one finding for all that can be restored, and one for each table that needs a decision.
+
+    Tables go first, or a database may create them empty.
+    """
     yield from by_server(database_mismatches(databases))
     databases = [database for database in databases if database.dropped]
-    if not (restores or databases):
-        return
-    names = gate.inventory.labels
-
-    def server_of(state: ServerState) -> str:
-        return names[state.server]
 
     def host_of(replica: DatabaseReplica) -> str:
-        return names[replica.member.name] if replica.member else replica.host
+        return rule.inventory.labels[replica.member.name] if replica.member else replica.host
 
-    places = {
-        (database.path, replica.name): host_of(replica) for database in databases for replica in database.dropped
-    }
-    places |= {(restore.path, state.replica): server_of(state) for restore in restores for state in restore.states}
-    evidence = _lost_evidence(restores, databases, sorted(set(places.values())), server_of)
     rejoins, choices = database_steps(databases, host_of)
-    if restores:
-        plan = _table_values(restores, gate, server_of)
-        if all(restore.is_order_known for restore in restores) and not plan["restore_and_compare"]:
-            plan["restore"] = [*(plan["restore"] or ()), *rejoins]
-        kind, path, first = "znodes-missing", restores[0].path, restores[0].in_order[0]
-        help_ = advice(kind, first.table_name, path, server_of(first), "", **plan)
-        head = Finding(Severity.ERROR, kind, ".".join(first.table_name), path, first.replica, evidence, *help_)
-    else:
-        kind, path, replica = "database-replica-dropped", databases[0].path, databases[0].dropped[0]
+    places = {(database.path, each.name): host_of(each) for database in databases for each in database.dropped}
+    if databases and not restores:
+        kind, path, replica = "database-replica-dropped", databases[0].path, databases[0].dropped[0].name
+        evidence = _lost_evidence([], databases, places)
         help_ = advice(kind, restore=rejoins or None, choices=choices)
-        head = Finding(Severity.ERROR, kind, "", path, replica.name, evidence, *help_)
-    yield Disaster(head, {*places, READ_ONLY_SHARD})
+        yield Disaster(Finding(Severity.ERROR, kind, "", path, replica, evidence, help_), {*places, READ_ONLY_SHARD})
+    for group in by_remedy(restores):
+        places |= {(each.path, each.replica_name): each.label for restore in group for each in restore.outside}
+        values, first = restore_values(group), max(group[0].outside, key=lambda holding: holding.rows)
+        help_ = advice("znodes-missing", first.name, first.path, first.label, **values)
+        if all(restore.is_read and restore.first_choice for restore in restores):
+            help_ = replace(help_, first=replace(help_.first, plan=help_.first.plan + tuple(rejoins)))
+        name, evidence = ".".join(first.name), _lost_evidence(group, databases, places)
+        head = Finding(Severity.ERROR, "znodes-missing", name, first.path, first.replica_name, evidence, help_)
+        yield Disaster(head, {*places, READ_ONLY_SHARD})
+        places, databases = {}, []
 
 
-def _lost_evidence(
-    restores: Sequence[TableRestore], databases: list[Database], servers: list[str], server_of: Naming
-) -> str:
+def _lost_evidence(restores: Sequence[Restore], databases: list[Database], places: dict[tuple[str, str], str]) -> str:
     """Name what has lost its znodes, how the copies of the first tables compare, and what a restore would move."""
-    lost = list(dict.fromkeys(".".join(restore.states[0].table_name) for restore in restores))
+    lost = list(dict.fromkeys(".".join(restore.outside[0].name) for restore in restores))
     lost += (f"the database {database.name}" for database in databases)
-    comparisons = list(filter(None, (restore.comparison(server_of) for restore in restores)))
-    is_everywhere = all({*map(server_of, restore.states)} == {*servers} for restore in restores)
+    comparisons = list(filter(None, (restore.comparison() for restore in restores)))
+    servers = sorted(set(places.values()))
+    is_everywhere = all(len(restore.outside) == len(servers) for restore in restores)
     where = listed(servers) if is_everywhere else f"one or more of {listed(servers)}"
     sentences = [f"There are no znodes for {listed(lost)} on {where}.", *comparisons[:3]]
     for database in databases:

@@ -10,25 +10,15 @@ from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from clickhouse_sim.inspector.diagnosis.facts.disks import changed_parts, has_unlisted_parts, has_unlisted_rows
-from clickhouse_sim.inspector.diagnosis.facts.inventory import Inventory
+from clickhouse_sim.inspector.diagnosis.facts.disks import changed_parts, has_unlisted_rows
 from clickhouse_sim.inspector.diagnosis.facts.missing_parts import may_be_dropped
 from clickhouse_sim.inspector.diagnosis.facts.rebuilt_queue import RebuiltQueue
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity
-from clickhouse_sim.inspector.diagnosis.remedies.advice import advice
-from clickhouse_sim.inspector.diagnosis.remedies.gate import Gate
-from clickhouse_sim.inspector.diagnosis.remedies.remedy_values import dropping_znodes
-from clickhouse_sim.inspector.diagnosis.remedies.restore_order import (
-    Naming,
-    TableRestore,
-    UnattachedPeers,
-    restore_values,
-)
-from clickhouse_sim.inspector.diagnosis.remedies.steps import Action, Step
-from clickhouse_sim.inspector.model.hosts import labels
+from clickhouse_sim.inspector.diagnosis.recovery.restore_plans import Restore, by_remedy, restore_values
+from clickhouse_sim.inspector.diagnosis.remedies.rule import Rule
+from clickhouse_sim.inspector.diagnosis.remedies.templates import advice
 from clickhouse_sim.inspector.model.ownership import is_taken_by_mistake
-from clickhouse_sim.inspector.model.table import Replica, ServerState, Table
-from clickhouse_sim.inspector.sources.discovery import sql_name
+from clickhouse_sim.inspector.model.table import Replica, Table
 from replica.protocol.part_name import PartName
 from replica.protocol.plurals import counted, listed
 
@@ -64,28 +54,11 @@ class Rollback:
         places = listed(f"{parts} on {listed(names)}" for parts, names in holders.items())
         return f"The znodes of {self.table.name} are older than its disks: no replica has registered {places}."
 
-    def restore(self, inventory: Inventory, peers: UnattachedPeers) -> TableRestore | None:
-        """Return the restore that follows the drop; None unless the parts of all replicas are known already."""
-        replicas, states = self.table.replicas, self._states
-        if len(inventory.groups[self.table.path]) != len(states) or len(states) != len(replicas):
-            return None
-        if peers.possible(states[0]) or any(map(has_unlisted_parts, replicas)):
-            return None
-        restore = TableRestore(inventory, self.table.path, states, False, [])
-        return restore if restore.is_order_known else None
-
-    def without_restore(self, drops: list[Step], peers: UnattachedPeers) -> list[Step]:
-        """Return the steps after which every server lists its parts. An interruption can leave a table detached."""
-        names, steps = labels(self.table.snapshot), []
-        registered = {names[replica.report.name] for replica in self.table.replicas if replica.report}
-        for state in self._states[:1]:
-            attach = f"ATTACH TABLE {sql_name(state.table_name)}"
-            steps = [Step(Action.SQL, name, value=attach) for name in peers.certain(state) if name not in registered]
-        return [*steps, *drops, *(Step(Action.START, each.name) for each in self.table.replicas if each.on_disk)]
-
-    @property
-    def _states(self) -> list[ServerState]:
-        return [replica.server for replica in self.table.replicas if replica.server]
+    def restore(self, rule: Rule) -> Restore:
+        """A replica that was added after the backup has no znodes, and may have the most rows."""
+        path = self.table.path
+        outside = [each for each in rule.inventory.groups[path] if not each.replica]
+        return Restore(rule, path, outside, self.ahead)
 
 
 def find_rollback(table: Table) -> Rollback | None:
@@ -116,29 +89,23 @@ def _is_half_dropped(table: Table) -> bool:
     return has_read_only and stat.cversion > stat.num_children
 
 
-def rollback_values(rollbacks: Sequence[Rollback], gate: Gate, name_of: Naming) -> dict[str, object]:
-    """Return the values of one remedy for all these tables."""
-    peers, plans, unfinished = UnattachedPeers(gate.inventory.snapshot), [], []
-    for rollback in rollbacks:
-        drops = dropping_znodes(rollback.table, name_of, last=rollback.ahead)
-        if restore := rollback.restore(gate.inventory, peers):
-            plans.append((drops, restore))
-        else:
-            unfinished += rollback.without_restore(drops, peers)
-    values = restore_values(plans, gate, name_of)
-    return values | {"restore": [*(values["restore"] or ()), *unfinished] or None}
-
-
-def rollback_finding(rollbacks: Sequence[Rollback], gate: Gate, name_of: Naming) -> Finding:
-    table, replica = rollbacks[0].table, next(iter(rollbacks[0].ahead))
-    evidence = rollbacks[0].evidence
-    names = (rollback.table.name for rollback in rollbacks[1:])
-    if others := listed(dict.fromkeys(f"{name} in another shard" if name == table.name else name for name in names)):
-        evidence += f" So are those of {others}."
-    help_ = advice(
-        OUTDATED, replica.table_name, table.path, replica.name, "", **rollback_values(rollbacks, gate, name_of)
-    )
-    return Finding(Severity.ERROR, OUTDATED, table.name, table.path, replica.name, evidence, *help_)
+def rollback_findings(rollbacks: Sequence[Rollback], rule: Rule) -> dict[str, Finding]:
+    """Return the finding for the path of each table. Those that need no decision have the same one."""
+    restores = {rollback.restore(rule): rollback for rollback in rollbacks}
+    found: dict[str, Finding] = {}
+    for group in by_remedy(list(restores)):
+        first, *others = map(restores.__getitem__, group)
+        table, replica, sentences = first.table, next(iter(first.ahead)), [first.evidence]
+        if others:
+            names = [other.table.name for other in others]
+            names = [f"{name} in another shard" if name == table.name else name for name in names]
+            sentences.append(f"So are those of {listed(dict.fromkeys(names))}.")
+        if group[0].is_diverged:
+            sentences.append(group[0].comparison())
+        help_ = advice(OUTDATED, replica.table_name, table.path, replica.name, **restore_values(group))
+        finding = Finding(Severity.ERROR, OUTDATED, table.name, table.path, replica.name, " ".join(sentences), help_)
+        found |= {restore.path: finding for restore in group}
+    return found
 
 
 def _parts_ahead(table: Table, replica: Replica) -> list[PartName]:

@@ -12,21 +12,21 @@ from collections.abc import Iterator
 from clickhouse_sim.inspector.diagnosis.causes import Verdict, reported_reason
 from clickhouse_sim.inspector.diagnosis.facts.server_reasons import reported_cause
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity
-from clickhouse_sim.inspector.diagnosis.remedies.advice import advice
+from clickhouse_sim.inspector.diagnosis.remedies.templates import advice
 from clickhouse_sim.inspector.diagnosis.wording import entry_count
 from clickhouse_sim.inspector.model.table import ServerState
 from replica.protocol.quoting import abbreviated
 
 
-def reported_problems(state: ServerState) -> Iterator[Finding]:
-    for kind, evidence in _problems(state):
+def reported_problems(state: ServerState, host: str) -> Iterator[Finding]:
+    for kind, evidence in _problems(state, host):
         name, path = ".".join(state.table_name), state.status["zookeeper_path"]
-        yield Finding(Severity.ERROR, kind, name, path, state.replica, evidence, *advice("znodes-not-read"))
+        yield Finding(Severity.ERROR, kind, name, path, state.replica, evidence, advice("znodes-not-read"))
 
 
-def _problems(state: ServerState) -> Iterator[tuple[str, str]]:
+def _problems(state: ServerState, host: str) -> Iterator[tuple[str, str]]:
     if state.status["is_readonly"]:
-        evidence = f"The table is read-only on {state.server}.{reported_reason(state)}"
+        evidence = f"The table is read-only on {host}.{reported_reason(state)}"
         if state.status["is_session_expired"]:
             evidence += " The server has no ZooKeeper session."
         yield "replica-readonly", evidence

@@ -12,12 +12,13 @@ from dataclasses import dataclass
 from itertools import starmap
 
 from clickhouse_sim.inspector.diagnosis.findings import Disaster, Finding, Severity
-from clickhouse_sim.inspector.diagnosis.remedies.advice import Sql, advice
+from clickhouse_sim.inspector.diagnosis.remedies.steps import Step, Type
+from clickhouse_sim.inspector.diagnosis.remedies.templates import advice
 from clickhouse_sim.inspector.model.ddl import Database
 from clickhouse_sim.inspector.model.hosts import macros
 from clickhouse_sim.inspector.model.ownership import definition_on, is_owner, is_taken_by_mistake, macros_for
 from clickhouse_sim.inspector.model.table import Replica, Table
-from clickhouse_sim.inspector.sources.discovery import TableName, sql_name
+from clickhouse_sim.inspector.sources.discovery import TableName
 from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport, Snapshot, name_of
 from replica.protocol.plurals import listed
 
@@ -53,16 +54,17 @@ class Mismatch:
 
     def values(self, others: Sequence[Mismatch] = ()) -> dict[str, object]:
         """Return those of one remedy for this and `others` of the same server."""
-        tables = [(Sql(sql_name(each.table)), each.ignored) for each in (self, *others) if each.table]
+        tables = [(each.table, each.ignored) for each in (self, *others) if each.table]
         right = {name: value for each in (*others, self) for name, value in each.right.items()}
         return {
             "server": self.server,
             "macros": listed(f"{name} to {value}" for name, value in right.items()),
             "is_certain": not self.doubt or None,
             "address": self.doubt,
-            "tables": [table for table, _ in tables],
+            "restarts": [Step(Type.RESTART_REPLICA, self.server, table) for table, _ in tables],
+            "restores": [Step(Type.RESTORE_REPLICA, self.server, table) for table, _ in tables],
             "renames": [
-                f"detached/{name} to {name.removeprefix(_IGNORED)} in the directory of {table}"
+                Step(Type.RETURN_DETACHED, self.server, table, name, name.removeprefix(_IGNORED))
                 for table, names in tables
                 for name in names
             ],
@@ -73,8 +75,8 @@ class Mismatch:
         if names := listed(".".join(other.table) for other in others if other.table):
             evidence += f" The same holds for {names}."
         path, replica = self.registered
-        help_ = advice(MISMATCH, None, path, replica, "", **self.values(others))
-        return Finding(Severity.ERROR, MISMATCH, ".".join(self.table or ()), path, replica, evidence, *help_)
+        help_ = advice(MISMATCH, None, path, replica, **self.values(others))
+        return Finding(Severity.ERROR, MISMATCH, ".".join(self.table or ()), path, replica, evidence, help_)
 
 
 def mismatch_of(table: Table, replica: Replica) -> Mismatch | None:

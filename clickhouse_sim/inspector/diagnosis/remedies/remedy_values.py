@@ -3,24 +3,23 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection
 from itertools import chain
-from operator import attrgetter
 
 from clickhouse_sim.inspector.diagnosis.facts.missing_parts import blocks_in, may_be_dropped
 from clickhouse_sim.inspector.diagnosis.facts.rebuilt_queue import RebuiltQueue, with_full_range
-from clickhouse_sim.inspector.diagnosis.remedies.steps import Action, Step
+from clickhouse_sim.inspector.diagnosis.remedies.steps import Step, Type
 from clickhouse_sim.inspector.model.copies import is_inner
 from clickhouse_sim.inspector.model.database_servers import may_replicate_ddl
 from clickhouse_sim.inspector.model.hosts import labels
 from clickhouse_sim.inspector.model.ownership import definition_on, macros_for
-from clickhouse_sim.inspector.model.table import Replica, ServerState, Table, own_setting
-from clickhouse_sim.inspector.sources.discovery import sql_name
+from clickhouse_sim.inspector.model.table import Replica, Table, own_setting
+from clickhouse_sim.inspector.sources.discovery import TableName
 from clickhouse_sim.inspector.sources.snapshot import name_of
+from clickhouse_sim.inspector.syntax import settings_of
 from replica.protocol.part_name import PartName
 from replica.protocol.part_set import PartSet
 from replica.protocol.plurals import listed
-from replica.protocol.quoting import string_literal
 
 # What ClickHouse creates directly below a table's path (StorageReplicatedMergeTree.cpp), except zero-copy locks.
 _TABLE_CHILDREN = re.compile(
@@ -130,18 +129,6 @@ def mutation_limits_at_zero(table: Table) -> list[str]:
     return _set_to_zero(table, ("max_replicated_merges_in_queue", "max_replicated_mutations_in_queue"))
 
 
-def _fullest(table: Table, name: str) -> str:
-    """Return the replica with the most rows, or with the most block numbers unless all rows were read."""
-    is_read = all(replica.server and replica.server.parts is not None for replica in table.replicas)
-
-    def size(replica: Replica) -> int:
-        if is_read and replica.server:
-            return sum(row["rows"] for row in replica.server.active_parts.values())
-        return blocks_in(replica.parts)
-
-    return max(table.replicas, key=size).name if table.replicas else name
-
-
 def _older_version(table: Table, name: str) -> list[int] | None:
     """Cloning copies the definition only from a source with a higher version (`cloneMetadataIfNeeded`).
 
@@ -157,18 +144,18 @@ def _older_version(table: Table, name: str) -> list[int] | None:
     return [lowest - 1] if lowest and own == lowest and are_current else None
 
 
-def _detaching_unregistered(table: Table, name: str) -> list[str]:
+def _detaching_unregistered(table: Table, name: str) -> list[Step]:
     """With force_restore_data, a current server keeps such parts active. It detaches them if this limit allows."""
     replica = next((each for each in table.replicas if each.name == name and is_recent_release(each)), None)
     if not (replica and replica.table_name):
         return []
-    target, ratio = sql_name(replica.table_name), "replicated_max_ratio_of_wrong_parts"
+    target, ratio = replica.table_name, "replicated_max_ratio_of_wrong_parts"
     definition = replica.server.definition if replica.server else None
-    own = re.search(rf"\b{ratio} = '?[0-9.]+'?", definition["create_table_query"] if definition else "")
+    own = settings_of(definition["create_table_query"] if definition else "").get(ratio, "")
     return [
-        f"ALTER TABLE {target} MODIFY SETTING {ratio} = 1",
-        f"SYSTEM RESTART REPLICA {target}",
-        f"ALTER TABLE {target} {f'MODIFY SETTING {own[0]}' if own else f'RESET SETTING {ratio}'}",
+        Step(Type.MODIFY_SETTING, name, target, ratio, "1"),
+        Step(Type.RESTART_REPLICA, name, target),
+        Step(Type.MODIFY_SETTING if own else Type.RESET_SETTING, name, target, ratio, own),
     ]
 
 
@@ -205,69 +192,45 @@ def _all_stopped(table: Table, _: str) -> list[str] | None:
     return [replica.name for replica in table.replicas]
 
 
-def dropping_znodes(
-    table: Table, name_of: Callable[[ServerState], str] = attrgetter("replica"), last: Collection[Replica] = ()
-) -> list[Step]:
+def dropping_replica(replica: Replica, host: str, table: TableName) -> Step:
+    """Return the step that removes a replica's znodes, from another replica. 18.16 has no SYSTEM DROP REPLICA."""
+    if is_recent_release(replica):
+        return Step(Type.DROP_REPLICA if table[1] else Type.DROP_REPLICAS, host, table, replica.name)
+    return Step(Type.DELETE_REPLICA, name=replica.name, path=replica.path.rpartition("/replicas/")[0])
+
+
+def dropping_znodes(table: Table, order: Callable[[Replica], tuple[bool, ...]] = lambda _: ()) -> list[Step]:
     """Return the steps that remove all znodes of the table, and leave it read-only with every part on its disks.
 
-    A detached table shows nothing of its disk, so the replicas leave one at a time. After an interruption, the next
-    check then sees either those in `last`, which show why the znodes must go, or those that have left.
+    A detached table shows nothing of its disk, so the replicas leave one at a time, in `order`. After an
+    interruption, the next check sees either the last ones, which show why the znodes must go, or those that left.
     """
-    running = [replica for replica in table.replicas if replica.is_running]
-    running.sort(key=lambda replica: replica in last)
-    statements = _Statements(table, name_of)
-    path, name = reported_path(table), table.table_name
+    running = sorted((replica for replica in table.replicas if replica.is_running), key=order)
+    path, name, hosts = reported_path(table), table.table_name, labels(table.snapshot)
+
+    def on(replica: Replica, step: Type, subject: str = "") -> Step:
+        server = replica.server.server if replica.server else replica.report.name if replica.report else ""
+        host = hosts.get(server, replica.name)
+        if step is Type.DROP_REPLICA_AT_PATH:
+            return Step(step, host, name=subject, path=path)
+        return Step(step, host, replica.table_name or name, subject)
+
     # In a Replicated database, DETACH acts on all servers. A view's inner table is detached only with the view.
     if not (running and path and name) or may_replicate_ddl(table.snapshot, name[0]) or is_inner(name):
-        attached = [replica for replica in running if not replica.is_detached]
-        restarts = statements.for_table(attached, "SYSTEM RESTART REPLICA")
-        return [Step(Action.DELETE_ZNODE, target=table.path), *restarts]
+        restarts = (on(replica, Type.RESTART_REPLICA) for replica in running if name and not replica.is_detached)
+        return [Step(Type.DELETE_ZNODES, path=table.path), *restarts]
 
     # A replica would replace a part by an empty one once the last replica that has it is dropped.
-    steps = statements.for_table(_lacking_parts(table, running[1:]), "SYSTEM STOP FETCHES")
-    for replica in running[:-1]:
-        steps += statements.leaving(replica, [replica], path)
-    stopped = [replica for replica in table.replicas if not replica.is_running]
-    return steps + statements.leaving(running[-1], [*stopped, running[-1]], path)
-
-
-def _lacking_parts(table: Table, replicas: list[Replica]) -> list[Replica]:
-    """Return those of the replicas that are working and lack a part which another one has."""
     parts = {part for replica in table.replicas for part in replica.parts}
-    return [replica for replica in replicas if replica.is_working and not all(map(replica.has, parts))]
-
-
-class _Statements:
-    """Builds the SQL steps for the replicas of one table. `name_of` gives what to call a server that has rows."""
-
-    def __init__(self, table: Table, name_of: Callable[[ServerState], str]) -> None:
-        self._name_of = name_of
-        self._labels = labels(table.snapshot)
-
-    def for_table(self, replicas: Iterable[Replica], verb: str) -> list[Step]:
-        """Return the statement for each replica, with the name that the table has there."""
-        return [
-            self._on(replica, f"{verb} {sql_name(replica.table_name)}") for replica in replicas if replica.table_name
-        ]
-
-    def leaving(self, replica: Replica, dropped: list[Replica], path: str) -> list[Step]:
-        """Return the steps in which a replica detaches the table, drops the znodes of `dropped` and attaches it."""
-        steps = []
+    lacking = (replica for replica in running[1:] if replica.is_working and not all(map(replica.has, parts)))
+    steps = [on(replica, Type.STOP_ACTION, "FETCHES") for replica in lacking]
+    for replica in running:
         if not replica.is_detached:
-            steps += self.for_table([replica], "DETACH TABLE")
-        for other in dropped:
-            statement = f"SYSTEM DROP REPLICA {string_literal(other.name)} FROM ZKPATH {string_literal(path)}"
-            steps.append(self._on(replica, statement))
-        return steps + self.for_table([replica], "ATTACH TABLE")
-
-    def _on(self, replica: Replica, statement: str) -> Step:
-        if replica.server:
-            host = self._name_of(replica.server)
-        elif replica.report:
-            host = self._labels[replica.report.name]
-        else:
-            host = replica.name
-        return Step(Action.SQL, host, value=statement)
+            steps.append(on(replica, Type.DETACH_TABLE))
+        stopped = [other for other in table.replicas if not other.is_running] if replica is running[-1] else []
+        steps += (on(replica, Type.DROP_REPLICA_AT_PATH, other.name) for other in (*stopped, replica))
+        steps.append(on(replica, Type.ATTACH_TABLE))
+    return steps
 
 
 def reported_path(table: Table) -> str:
@@ -279,11 +242,14 @@ def reported_path(table: Table) -> str:
 
 
 def missing_part_values(
-    table: Table, queue: RebuiltQueue, replica: Replica, holders: dict[PartName, Replica]
+    table: Table, queue: RebuiltQueue, replica: Replica, holders: dict[PartName, Replica], *, is_diverged: bool
 ) -> dict[str, object]:
-    """Return the values for parts that `replica` lacks and has no entry for. `holders` has a replica for each."""
+    """Return the values for parts that `replica` lacks and has no entry for. `holders` has a replica for each.
+
+    If the table `is_diverged`, the others lack parts of this replica too, and fetching would join their rows.
+    """
     can_fetch = _can_fetch_all(queue, replica, holders)
-    condition = "can_fetch_if_kept" if _may_revive_rows(table, replica, holders) else "can_fetch"
+    condition = "can_fetch_if_kept" if is_diverged or _may_revive_rows(table, replica, holders) else "can_fetch"
     names, znodes = [], []
     for part, holder in holders.items():
         path = holder.registered[part]
@@ -322,9 +288,7 @@ def _may_revive_rows(table: Table, replica: Replica, parts: Collection[PartName]
 
 
 TABLE_VALUES: dict[str, Callable[[Table, str], object]] = {
-    "replicas": lambda table, _: [each.name for each in table.replicas],
     "active": lambda table, _: _peers(table, "") or None,
-    "pullers": lambda table, _: [replica.name for replica in table.replicas if may_pull_log(table, replica)],
     "any": lambda table, name: next(iter(_peers(table, "")), name),  # for a statement that acts on all replicas
     "inactive": lambda table, _: [
         each.name for each in table.replicas if each.is_active is False and not each.is_running
@@ -335,14 +299,9 @@ TABLE_VALUES: dict[str, Callable[[Table, str], object]] = {
     "if_old": lambda table, name: [
         each.name for each in table.replicas if each.name == name and not is_recent_release(each)
     ],
-    "if_recent": lambda table, name: [
-        each.name for each in table.replicas if each.name == name and is_recent_release(each)
-    ],
     "is_registered": lambda table, _: True,
-    "fullest": _fullest,
     "merge_limits": lambda table, _: _set_to_zero(table, _MERGE_LIMITS),
     "mutation_limits": lambda table, _: mutation_limits_at_zero(table),
-    "not_fullest": lambda table, name: [each.name for each in table.replicas if each.name != _fullest(table, name)],
     "peers": lambda table, name: _peers(table, name) or None,
     "recent_peers": lambda table, name: _peers_by_age(table, name, is_recent=True) if _peers(table, name) else None,
     "old_peers": lambda table, name: _peers_by_age(table, name, is_recent=False),

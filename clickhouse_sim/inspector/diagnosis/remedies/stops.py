@@ -7,7 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from clickhouse_sim.inspector.diagnosis.remedies.pending import released_commands
 from clickhouse_sim.inspector.diagnosis.remedies.remedy_values import is_recent_release, may_pull_log
+from clickhouse_sim.inspector.diagnosis.remedies.steps import STARTS, Step
 from clickhouse_sim.inspector.model.table import Replica, Table
 from replica.api.commands import Action
 from replica.protocol.log_entry import MERGE_TYPES, PART_PRODUCING_TYPES, LogEntry, MergeType
@@ -30,16 +32,19 @@ def startable_actions(table: Table) -> Iterator[tuple[str, Action]]:
         yield from ((replica.name, action) for action in actions)
 
 
-def needed_actions(table: Table, *first: str) -> list[tuple[str, Action]]:
-    """Return the actions that pending work needs, each with the replica that performs it.
+def needed_starts(table: Table, *first: str) -> Iterator[Step]:
+    """Yield a SYSTEM START for each action that pending work needs, unless that could release a command.
 
     This covers every replica, beginning with those in `first`: SYSTEM STOP is often run on several servers, and
     recent work does not show it yet.
     """
-    working = [replica for replica in table.replicas if replica.is_working]
-    working.sort(key=lambda replica: replica.name not in first)
+    working = {replica.name: replica for replica in table.replicas if replica.is_working}
     startable = set(startable_actions(table))
-    return list(dict.fromkeys(need for replica in working for need in _needs(table, replica) if need in startable))
+    for replica in sorted(working.values(), key=lambda replica: replica.name not in first):
+        for name, action in filter(startable.__contains__, _needs(table, replica)):
+            step = Step(STARTS[action], name, working[name].table_name)
+            if step.table and not any(released_commands(table, working[name], step.effect)):
+                yield step
 
 
 def _needs(table: Table, replica: Replica) -> Iterator[tuple[str, Action]]:

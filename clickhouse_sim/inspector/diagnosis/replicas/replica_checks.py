@@ -6,9 +6,11 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from clickhouse_sim.inspector.diagnosis.causes import Verdict, replica_cause
+from clickhouse_sim.inspector.diagnosis.facts.server_reasons import HEALING
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity, finding
 from clickhouse_sim.inspector.diagnosis.recovery.rollbacks import OUTDATED
 from clickhouse_sim.inspector.diagnosis.recovery.wrong_macros import MISMATCH
+from clickhouse_sim.inspector.diagnosis.remedies.advice import Advice
 from clickhouse_sim.inspector.diagnosis.remedies.remedy_values import has_log_gap, log_end
 from clickhouse_sim.inspector.diagnosis.waits.explanations import cause_advice, explained_causes, sentence
 from clickhouse_sim.inspector.diagnosis.waits.waits import Waits
@@ -54,8 +56,8 @@ def availability(waits: Waits) -> Iterator[Finding]:
             if reason.kind != cause.kind:  # the remedy for a read-only table depends on the reason
                 if reason.kind not in (OUTDATED, MISMATCH):  # other checks report these
                     yield finding(Severity.ERROR, reason.kind, table, replica.name, reason.root, **reason.values)
-                state = replace(state, remedy=f"See the finding {reason.kind}.", risk="", steps=(), alternatives=())
-                state = replace(state, prose=None, cause=(reason.kind, replica.name))
+                pointer = Advice(before=f"See the finding {reason.kind}.")
+                state = replace(state, advice=pointer, cause=(reason.kind, replica.name))
             yield state
 
 
@@ -107,27 +109,21 @@ def lag(waits: Waits) -> Iterator[Finding]:
             )
             found = finding(Severity.WARNING, "replica-lagging", waits.table, replica.name, evidence)
             cause = waits.cause(replica, oldest)
-            yield found if cause.verdict is Verdict.WAITING else replace(found, cause=(cause.kind, cause.replica))
+            is_reported = cause.verdict is not Verdict.WAITING or cause.kind == HEALING
+            yield replace(found, cause=(cause.kind, cause.replica)) if is_reported else found
 
 
 def queues(waits: Waits) -> Iterator[Finding]:
     elsewhere = {*_REPORTED_ELSEWHERE, *(cause.kind for cause in waits.unavailable.values() if cause)}
     for each, cause in explained_causes(waits):
-        if each.entries and each.verdict is not Verdict.WAITING and each.cause not in elsewhere:
-            severity = Severity.ERROR if each.verdict is Verdict.STUCK else Severity.UNKNOWN
-            severity = Severity.WARNING if each.cause == "running-too-long" else severity
-            evidence = f"{each.explanation} This affects {entry_count(len(each.entries))}."
-            help_ = each.setting, each.remedy, each.risk, each.steps, each.alternatives, each.prose
-            yield Finding(
-                severity,
-                each.cause,
-                each.table,
-                each.zookeeper_path,
-                each.replica,
-                evidence,
-                *help_,
-                cause=(cause.kind, cause.replica),
-            )
+        if not each.entries or each.cause in elsewhere or (each.verdict is Verdict.WAITING and each.cause != HEALING):
+            continue
+        severity = Severity.ERROR if each.verdict is Verdict.STUCK else Severity.UNKNOWN
+        if each.cause in ("running-too-long", HEALING):
+            severity = Severity.WARNING
+        evidence = f"{each.explanation} This affects {entry_count(len(each.entries))}."
+        found = Finding(severity, each.cause, each.table, each.zookeeper_path, each.replica, evidence, each.advice)
+        yield replace(found, cause=(cause.kind, cause.replica))
 
 
 def mutations(waits: Waits) -> Iterator[Finding]:
@@ -138,17 +134,9 @@ def mutations(waits: Waits) -> Iterator[Finding]:
         for mutation in progress.unfinished:
             if (cause := waits.mutation_cause(replica, mutation)).verdict is Verdict.STUCK:
                 evidence = f"{sentence(replica, mutation, cause)} Parts to do: {progress.parts_to_do(mutation):,}."
+                found = finding(Severity.ERROR, "mutation-stuck", waits.table, replica.name, evidence)
                 help_ = cause_advice(waits.table, replica, cause)
-                yield Finding(
-                    Severity.ERROR,
-                    "mutation-stuck",
-                    waits.table.name,
-                    waits.table.path,
-                    replica.name,
-                    evidence,
-                    *help_,
-                    cause=(cause.kind, cause.replica),
-                )
+                yield replace(found, advice=help_, cause=(cause.kind, cause.replica))
                 break
 
 

@@ -81,9 +81,10 @@ def quorums(waits: Waits) -> Iterator[Finding]:
     for quorum in table.quorums:
         part, required = quorum.status.part, quorum.status.required
         if waits.is_overdue(quorum.time) and _is_gone(waits, part):
-            znode = f"{table.path}/quorum/{'status' if quorum.is_sequential else f'parallel/{part}'}"
+            znode = "status" if quorum.is_sequential else f"parallel/{part}"
             evidence = [
-                f"{znode} waits for part {part}, which no replica has or will fetch, as after a DROP PARTITION.",
+                f"{table.path}/quorum/{znode} waits for part {part}, which no replica has or will fetch, as after a "
+                "DROP PARTITION."
             ]
             if quorum.is_sequential:
                 evidence.append("Every insert with insert_quorum_parallel = 0 is rejected.")

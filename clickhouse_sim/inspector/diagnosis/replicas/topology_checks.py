@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity, finding
-from clickhouse_sim.inspector.diagnosis.remedies.advice import advice
+from clickhouse_sim.inspector.diagnosis.remedies.templates import advice
 from clickhouse_sim.inspector.diagnosis.waits.waits import Waits
-from clickhouse_sim.inspector.model.hosts import replica_name
+from clickhouse_sim.inspector.model.hosts import labels, replica_name
 from clickhouse_sim.inspector.sources.snapshot import Snapshot
 
 _LEAST_FREE_BYTES = 16 * 2**20  # a part reserves at least 1 MiB
@@ -23,7 +23,7 @@ def free_space(snapshot: Snapshot) -> Iterator[Finding]:
     for error in dict.fromkeys(report.unread.get("disks", "") for report in snapshot.servers):
         if "CANNOT_STATVFS" in error:  # the disk is not marked as broken, and fails the query for all servers
             evidence = f"A server cannot get the size of one of its disks: {error}"
-            yield Finding(Severity.ERROR, "disk-broken", "", "", "", evidence, *advice("disk-broken"))
+            yield Finding(Severity.ERROR, "disk-broken", "", "", "", evidence, advice("disk-broken"))
     for report in snapshot.servers:
         for row in report.rows.get("disks", ()):
             if row["is_broken"] == 1:
@@ -35,8 +35,6 @@ def free_space(snapshot: Snapshot) -> Iterator[Finding]:
             else:
                 continue
             name = replica_name(report)
-            evidence = (
-                f"The disk {row['name']} of {report.name} {state}, so inserts, merges and fetches that write to it "
-                "fail."
-            )
-            yield Finding(severity, kind, "", "", name, evidence, *advice(kind, replica=name))
+            host = labels(snapshot)[report.name]
+            evidence = f"The disk {row['name']} of {host} {state}, so inserts, merges and fetches fail there."
+            yield Finding(severity, kind, "", "", name, evidence, advice(kind, replica=name))

@@ -5,14 +5,12 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
-from typing import TypeVar
 
 from clickhouse_sim.inspector.diagnosis.causes import Cause, Verdict
-from clickhouse_sim.inspector.diagnosis.findings import Finding
-from clickhouse_sim.inspector.diagnosis.remedies.advice import Advice, Prose, steps_text, table_advice
-from clickhouse_sim.inspector.diagnosis.remedies.gate import Gate
-from clickhouse_sim.inspector.diagnosis.remedies.steps import Alternative, Step
-from clickhouse_sim.inspector.diagnosis.remedies.stops import STOP_KINDS, needed_actions
+from clickhouse_sim.inspector.diagnosis.remedies.advice import Advice, Advised
+from clickhouse_sim.inspector.diagnosis.remedies.steps import Type
+from clickhouse_sim.inspector.diagnosis.remedies.stops import STOP_KINDS, needed_starts
+from clickhouse_sim.inspector.diagnosis.remedies.templates import table_advice
 from clickhouse_sim.inspector.diagnosis.waits.waits import Waits
 from clickhouse_sim.inspector.diagnosis.wording import label, mutation_label
 from clickhouse_sim.inspector.model.entries import DecodedEntry
@@ -40,7 +38,7 @@ class Question:
 
 
 @dataclass(frozen=True, slots=True)
-class Explanation:
+class Explanation(Advised):
     """The entries and mutations of one replica that share a cause. The field names are those of the output."""
 
     verdict: Verdict
@@ -52,39 +50,20 @@ class Explanation:
     mutations: list[str]
     age_seconds: int
     explanation: str
-    setting: str
-    remedy: str
-    risk: str
-    steps: tuple[Step, ...] = ()
-    alternatives: tuple[Alternative, ...] = ()
-    prose: Prose | None = None  # see `Finding`
-    rows: str = ""
+    advice: Advice
 
 
 _Wait = tuple[DecodedEntry | Mutation | None, Cause]
-_Report = TypeVar("_Report", Finding, Explanation)
 _EVERYTHING = Question()
-
-
-def gated(report: _Report, gate: Gate) -> _Report:
-    """Return it as it may be shown: steps that the gate refuses are an alternative, and each has its risk."""
-    if not (report.steps or report.alternatives):
-        return replace(report, prose=None)
-    prose = (report.prose or Prose(text=steps_text(report.steps)))._replace(steps=report.steps)
-    prose = prose.reviewed(lambda steps: gate.review(steps, report.zookeeper_path))
-    alternatives = prose.alternatives
-    return replace(
-        report, remedy=prose.remedy, steps=prose.steps, alternatives=alternatives, rows=prose.rows, prose=None
-    )
 
 
 def explain(waits: Waits, question: Question = _EVERYTHING) -> list[Explanation]:
     """Return the explanations, the worst first. An entry with several causes is in the explanation of each."""
-    return [gated(explanation, waits.gate) for explanation, _ in explained_causes(waits, question)]
+    return [explanation.reviewed(waits.rule) for explanation, _ in explained_causes(waits, question)]
 
 
 def explained_causes(waits: Waits, question: Question = _EVERYTHING) -> list[tuple[Explanation, Cause]]:
-    """As `explain`, with one of the causes of each explanation. These have yet to pass the gate."""
+    """As `explain`, with one of the causes of each explanation. These have yet to pass the rule."""
     groups: dict[tuple[Replica, str, str], list[_Wait]] = defaultdict(list)
     for replica in waits.table.replicas:
         if question.replica in (None, replica.name):
@@ -107,8 +86,10 @@ def cause_advice(table: Table, replica: Replica, cause: Cause, *alike: Cause) ->
     """Return one remedy for `cause` and the causes `alike`, which have the same kind and replica."""
     cases = ({"mutation": each.mutation, **each.values} for each in (cause, *alike))
     distinct = {repr(case): case for case in cases}
-    starts = needed_actions(table, replica.name, cause.replica) if cause.kind in STOP_KINDS else ()
-    return table_advice(cause.kind, table, cause.replica, *distinct.values(), starts=starts)
+    found = table_advice(cause.kind, table, cause.replica, *distinct.values())
+    if cause.kind in STOP_KINDS and found.first.plan:
+        return found.with_steps(needed_starts(table, replica.name, cause.replica))
+    return found
 
 
 def _waits(waits: Waits, replica: Replica, question: Question) -> Iterator[_Wait]:
@@ -128,9 +109,8 @@ def _explanation(table: Table, replica: Replica, group: list[_Wait]) -> Explanat
     )
     subjects = [subject for subject, _ in group if subject]
     help_ = cause_advice(table, replica, cause, *(each for _, each in group if each.verdict is cause.verdict))
-    if cause.verdict is Verdict.WAITING and help_.prose and help_.remedy and not help_.remedy.startswith("Wait"):
-        prose = help_.prose._replace(before=f"If this persists: {help_.prose.before}".rstrip())
-        help_ = help_._replace(remedy=prose.remedy, prose=prose)
+    if cause.verdict is Verdict.WAITING and any(step.type is not Type.WAIT for step in help_.first.plan):
+        help_ = replace(help_, before=f"If this persists: {help_.before}".rstrip())
     return Explanation(
         cause.verdict,
         cause.kind,
@@ -141,5 +121,5 @@ def _explanation(table: Table, replica: Replica, group: list[_Wait]) -> Explanat
         [each.id for each in subjects if isinstance(each, Mutation)],
         int(max((table.age(each.time) for each in subjects), default=0)),
         sentence(replica, example, cause),
-        *help_,
+        help_,
     )

@@ -5,18 +5,17 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 
-from clickhouse_sim.inspector.diagnosis.remedies.advice import Sql
+from clickhouse_sim.inspector.diagnosis.wording import mutation_text
 from clickhouse_sim.inspector.model.table import Mutation, Replica, Table
+from clickhouse_sim.inspector.syntax import clauses
 from replica.protocol.log_entry import EntryType, LogEntry
-from replica.protocol.quoting import backquote_if_needed
 
 _NAME = r"(?:`([^`]+)`|(\w+))"
 _CONVERSION = re.compile(rf"(?:Cannot convert column |FUNCTION _?CAST\((?:__table[0-9]+\.)?){_NAME}")
-_TYPES = re.compile(r"Cannot convert column \S+ from (.+?) to ")
+_TYPES = re.compile(r"Cannot convert column (?:`[^`]+`|\S+) from (.+?) to ")
 _CALL = re.compile(r"FUNCTION (\w+)\((.*?)\) ->")
 _INPUT = re.compile(rf"(?:^|, )(?:__table[0-9]+\.)?(?!\d){_NAME} ::")
 _CONVERTS = re.compile(r"\b(MODIFY COLUMN|MATERIALIZE|UPDATE|_?CAST)\b|::", re.IGNORECASE)
-_CONDITION = re.compile(r"\(?(?:DELETE|UPDATE (.+?)) WHERE (.+)", re.DOTALL)
 # The mutation may be valid, and succeeds when the cause is gone.
 _ENVIRONMENTAL = re.compile(
     r"MEMORY_LIMIT_EXCEEDED|[Mm]emory limit|CANNOT_ALLOCATE_MEMORY|TIMEOUT_EXCEEDED|KEEPER_EXCEPTION|ABORTED|S3_ERROR"
@@ -97,19 +96,17 @@ def is_beside_killed(table: Table, mutation: Mutation) -> bool:
 
 def has_old_type(columns: str, types: Mapping[str, object]) -> bool:
     """Whether the column was changed back after the exception. `types` are from `type_values`."""
-    column, old = str(types.get("column", "")).strip("`"), types.get("old type")
+    column, old = types.get("column"), types.get("old type")
     return bool(old) and f"`{column}` {old}\n" in columns.replace("\t", "\n")
 
 
 def trial(mutation: Mutation) -> str:
     """Return a condition that evaluates the expressions of a single DELETE or UPDATE, or ""."""
-    commands = mutation.entry.commands.strip()
-    if commands.startswith("(") and commands.endswith(")"):
-        commands = commands[1:-1]
-    found = _CONDITION.fullmatch(commands)
-    if not found or commands.count(" WHERE ") > 1:
+    text = mutation_text(mutation)
+    command, condition = (clauses(text, "WHERE").get(key, "") for key in ("", "WHERE"))
+    if not condition or text.count(" WHERE ") > 1:
         return ""
-    return found[2] if found[1] is None else f"({found[2]}) AND NOT ignore({found[1]})"
+    return condition if command == "DELETE" else f"({condition}) AND NOT ignore({command.removeprefix('UPDATE ')})"
 
 
 def type_values(replica: Replica, columns: str, exception: str) -> dict[str, object]:
@@ -120,4 +117,4 @@ def type_values(replica: Replica, columns: str, exception: str) -> dict[str, obj
     old = {name for name in stored if f"`{column}` {name}\n" not in columns.replace("\t", "\n")}
     if found := _TYPES.search(exception):
         old = {found[1]}
-    return {"column": Sql(backquote_if_needed(column)), "old type": Sql(old.pop()) if len(old) == 1 else None}
+    return {"column": column, "old type": old.pop() if len(old) == 1 else None}

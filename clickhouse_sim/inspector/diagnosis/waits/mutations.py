@@ -37,7 +37,7 @@ class MutationProgress:
     def __init__(self, table: Table, replica: Replica) -> None:
         self._table = table
         self._replica = replica
-        self.unfinished = [mutation for mutation in table.mutations if not self._is_done(mutation)]
+        self.unfinished = [mutation for mutation in table.mutations if not replica.has_finished(mutation)]
         self._versions: dict[str, list[int]] = defaultdict(list)
         self._parts: dict[str, list[PartName]] = defaultdict(list)  # in the order of `_versions`
         self._entries: dict[str, list[tuple[int, DecodedEntry]]] = defaultdict(list)
@@ -45,11 +45,6 @@ class MutationProgress:
         self._last_progress = table.node(f"replicas/{replica.name}/mutation_pointer").stat.mtime / 1000
         if self.unfinished:
             self._index()
-
-    def _is_done(self, mutation: Mutation) -> bool:
-        server = self._replica.server
-        is_reported_done = bool(server and server.mutations.get(mutation.id, {}).get("is_done"))
-        return is_reported_done or mutation.id <= (self._replica.mutation_pointer or "")
 
     def _index(self) -> None:
         for part in sorted(self._replica.parts, key=lambda each: each.data_version):
@@ -193,9 +188,10 @@ def _remedy_for_suspects(
     if len(suspected) == 1:
         culprit = suspected[0]
         if not alters and not is_beside_killed(table, culprit):
-            return {"killed": culprit.id, "retyped": []}
+            return {"killed": culprit.id, "retyped": [], "retyping": "."}
         if alters and types.get("old type"):  # killing it keeps the new type, so the steps restore the old one
-            return {"killed": culprit.id, "retyped": [types["column"]], **types}
+            retyping = ": there, '007' comes back as '7'. Set a changed DEFAULT again."
+            return {"killed": culprit.id, "retyped": [types["column"]], "retyping": retyping, **types}
     trials = [
         {"mutation": mutation.id, "trial": trial(mutation) or "<its condition and values>"}
         for mutation in suspected
@@ -211,10 +207,10 @@ def lock_cause(table: Table, lock: Lock, stuck_after: float) -> Cause:
         holder = f"Session {lock.session % 2**64:#x}"
         if owner:
             holder += f" of {owner}"
-        values = {"holder": owner, "persistent": []}
+        values: dict[str, object] = {"holder": owner, "persistent": []}
     else:
         owner, holder = "", "A persistent znode"
-        values = {"holder": [], "persistent": lock.path}
+        values = {"holder": [], "persistent": lock.path.rpartition("/block_numbers/")[2]}
     root = (
         f"{holder} has held block number {lock.number} of partition {lock.partition} for "
         f"{duration(table.age(lock.time))}. No merge can span it, and later mutations cannot finish."

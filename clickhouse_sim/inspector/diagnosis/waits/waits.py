@@ -17,6 +17,7 @@ from clickhouse_sim.inspector.diagnosis.facts.disks import Disk, absent_cause, r
 from clickhouse_sim.inspector.diagnosis.facts.inventory import Inventory
 from clickhouse_sim.inspector.diagnosis.facts.rebuilt_queue import RebuiltQueue
 from clickhouse_sim.inspector.diagnosis.facts.server_reasons import (
+    HEALING,
     is_postponed_silently,
     lacks_source,
     reported_cause,
@@ -25,7 +26,7 @@ from clickhouse_sim.inspector.diagnosis.facts.server_reasons import (
     with_age,
 )
 from clickhouse_sim.inspector.diagnosis.recovery.read_only import why_unavailable
-from clickhouse_sim.inspector.diagnosis.remedies.gate import Gate
+from clickhouse_sim.inspector.diagnosis.remedies.rule import Rule
 from clickhouse_sim.inspector.diagnosis.waits.alter_order import AlterOrder
 from clickhouse_sim.inspector.diagnosis.waits.log_copying import uncopied_cause
 from clickhouse_sim.inspector.diagnosis.waits.mutation_errors import converted_column
@@ -50,15 +51,15 @@ _NO_HOLDER = ("part-lost", "part-on-inactive-replica", "part-on-no-disk")
 class Waits:
     """The causes for one table. An entry older than `stuck_after` seconds is overdue."""
 
-    def __init__(self, table: Table, stuck_after: float, gate: Gate | None = None) -> None:
+    def __init__(self, table: Table, stuck_after: float, rule: Rule | None = None) -> None:
         self.table = table
-        self.gate = gate or Gate(Inventory(table.snapshot, [table]))
+        self.rule = rule or Rule(Inventory(table.snapshot, [table]))
         self.stuck_after = stuck_after
         self.queues = {replica: RebuiltQueue(replica, table.snapshot.time) for replica in table.replicas}
         self.mutations = {replica: MutationProgress(table, replica) for replica in table.replicas}
         self.disks = {replica: Disk(table, replica, queue, stuck_after) for replica, queue in self.queues.items()}
         self.unavailable = {
-            replica: why_unavailable(table, replica, queue, self.gate) for replica, queue in self.queues.items()
+            replica: why_unavailable(table, replica, queue, self.rule) for replica, queue in self.queues.items()
         }
         self.failed_quorums = frozenset(table.node("quorum/failed_parts").children)
         self.zero_copy = ZeroCopyLocks(table, stuck_after)
@@ -225,7 +226,7 @@ class Waits:
 
     def unregistered_cause(self, replica: Replica, root: str, verdict: Verdict) -> Cause:
         """Return the cause for parts that are on the disk without a znode. Its remedy detaches all of them."""
-        if unique := replica.server and self.gate.inventory.only_copies(replica.server):
+        if unique := replica.server and self.rule.inventory.only_copies(replica.server):
             root += (
                 f" No other replica is proven to have the rows of {listed(unique)}. {replica.name} serves them until "
                 "its next restart."
@@ -328,7 +329,7 @@ def _overrules(derived: Cause, reported: Cause | None) -> bool:
     """Return whether a cause in the znodes explains the wait better than the server's report does."""
     if reported is None:
         return True
-    is_symptom = reported.kind == "postponed" or lacks_source(reported)
+    is_symptom = reported.kind in ("postponed", HEALING) or lacks_source(reported)
     return is_symptom or derived.kind in DATA_IS_MISSING
 
 

@@ -6,8 +6,7 @@ from tests.support.incidents.cases.rollbacks import like_clickhouse, without_err
 from tests.support.incidents.registry import incident
 from tests.support.inspected import get, mutate
 
-# "If you can run all steps without a break", or "If you have a backup" on 18.16, which does not list detached/.
-WITH_CARE = "If you "
+WITH_CARE = "If inserts into partition"
 
 
 def enqueue(site, replica, text):

@@ -1,13 +1,12 @@
 """Mutations that fail or do not finish."""
 
-from clickhouse_sim.inspector.diagnosis.remedies.advice import Sql
 from clickhouse_sim.simulation.scenarios.sql import wait
 from tests.support.cluster import ROOT
 from tests.support.incidents.cases.replicas import without_servers
-from tests.support.incidents.registry import incident, lacks
+from tests.support.incidents.registry import LET_RUN, incident, lacks
 
 NO_KILL = lacks("KILL MUTATION")
-OLD_TYPE = {"replica": "r1", "changes": [{"mutation": "0000000000"}], "column": Sql("v"), "old type": Sql("String")}
+OLD_TYPE = {"replica": "r1", "changes": [{"mutation": "0000000000"}], "column": "v", "old type": "String"}
 
 
 @incident("mutation-failing", [1, 2], when="If that is not possible", not_on_18=NO_KILL)
@@ -29,13 +28,13 @@ def killed_conversion(site):
     site.sql("r1", "KILL MUTATION WHERE table = 't'")
 
 
-@incident("no-leader", [2], not_on_18=lacks("MODIFY SETTING"))
+@incident("no-leader", [2], not_on_18=lacks("MODIFY SETTING"), when=LET_RUN)
 def no_replica_may_lead(site):
     site.filled(replicated_can_become_leader=0)
     site.sql("r1", "ALTER TABLE t DELETE WHERE k = 1")
 
 
-@incident("mutation-not-assigned", [2], not_on_18="18.16 assigns mutations while merges are stopped")
+@incident("mutation-not-assigned", [2], not_on_18="18.16 assigns mutations while merges are stopped", when=LET_RUN)
 def merges_stopped_everywhere(site):
     site.filled()
     for name in site.running:

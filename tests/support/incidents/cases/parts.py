@@ -28,7 +28,7 @@ def skipped_inserts(site):
     site.start("r2")
 
 
-@incident("part-missing", [1, 2, 3, 4], replica="r1", then="part-missing")
+@incident("part-missing", [1, 2, 3, 4], replica="r1", then="part-missing", when="If no DROP")
 def each_skipped_an_insert(site):
     """Cloning either replica would detach a row."""
     stopped_server(site)
@@ -106,7 +106,7 @@ def quorum_without_its_second_replica(site):
 
 
 @incident("too-many-parts", list(range(12)))
-@incident("too-many-parts", list(range(12)), when="If merges were not", not_on_18=lacks("MODIFY SETTING"))
+@incident("too-many-parts", list(range(12)), when="If inserts cannot wait", not_on_18=lacks("MODIFY SETTING"))
 def unmerged_parts(site):
     site.create("r1", parts_to_throw_insert=12)
     site.sql("r1", "SYSTEM STOP MERGES default.t")

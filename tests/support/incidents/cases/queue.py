@@ -5,7 +5,7 @@ import signal
 
 from clickhouse_sim.simulation.world.network import NetworkConditions
 from replica.definition.metadata.settings import ServerSettings
-from tests.support.incidents.registry import incident, lacks
+from tests.support.incidents.registry import LET_RUN, incident, lacks
 
 NO_QUOTA = "the test cannot limit the disk of a real server"
 
@@ -41,7 +41,7 @@ def stopped_merges(site):
     site.optimize()
 
 
-@incident("ttl-merges-stopped", [2], not_on_18=lacks("TTL"))
+@incident("ttl-merges-stopped", [2], not_on_18=lacks("TTL"), when=LET_RUN)
 def stopped_ttl_merges(site):
     site.create(clauses=f"TTL toDateTime({int(site.now()) + 20} + (k - 1) * 1000000)")
     site.sql("r2", "SYSTEM STOP TTL MERGES default.t")

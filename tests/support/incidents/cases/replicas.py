@@ -7,7 +7,7 @@ import pytest
 from benchmarks.processes import NotMeasured
 from clickhouse_sim.inspector.diagnosis.replicas import table_checks
 from tests.support.cluster import ROOT
-from tests.support.incidents.registry import incident, lacks
+from tests.support.incidents.registry import LET_RUN, LOOK, incident, lacks
 
 NO_DROP_REPLICA = lacks("SYSTEM DROP REPLICA")
 ONLY_CHSIM = "only a chsim server reports a table that it cannot load in system.replicas"
@@ -233,7 +233,7 @@ def missed_alter(site):
     site.start("r2")
 
 
-@incident("alter-missing", [1, 2], not_on_18=NO_METADATA_VERSION)
+@incident("alter-missing", [1, 2], not_on_18=NO_METADATA_VERSION, when=LET_RUN)
 def mutation_of_a_missed_alter(site):
     site.filled()
     site.stop("r2")
@@ -259,7 +259,7 @@ def table_znodes_deleted(site):
     site.start("r1")
 
 
-@incident("rows-detached", [1, 2, 3], when="For each part whose rows the table lacks", not_on_18=NO_RESTORE)
+@incident("rows-detached", [1, 2, 3], when=LOOK, inserts=1, not_on_18=NO_RESTORE)
 def emptiest_replica_restored_first(site):
     stopped_server(site)
     site.stop("r1")
@@ -289,7 +289,14 @@ def queue_znode_deleted(site):
     site.start("r2")
 
 
-@incident("znodes-missing", [1, 2, 3], when="If shared znodes", fills={"replica": "r2"}, not_on_18=NO_RESTORE)
+@incident(
+    "znodes-missing",
+    [1, 2, 3],
+    when="If shared znodes",
+    fills={"replica": "r2"},
+    then="znodes-missing",
+    not_on_18=NO_RESTORE,
+)
 def log_znode_deleted(site):
     site.filled()
     site.stop("r1")

@@ -6,7 +6,7 @@ from benchmarks.processes import NotMeasured
 from replica.api.errors import ClickHouseError
 from tests.support.incidents.cases.queue import reworded, stopped_ttl_merges
 from tests.support.incidents.cases.replicas import append_entry
-from tests.support.incidents.registry import incident, lacks
+from tests.support.incidents.registry import LET_RUN, incident, lacks
 
 
 @incident("replica-address-shared", [1, 2, 3])
@@ -34,7 +34,7 @@ def dropped_before_its_quorum(site):
     site.insert("r1", 4)
 
 
-@incident("ttl-slots-leaked", [2], not_on_18=lacks("TTL"))
+@incident("ttl-slots-leaked", [2], not_on_18=lacks("TTL"), when=LET_RUN)
 def miscounted_ttl_merges(site):
     """SYSTEM STOP stands in for the counter: a restart of the server ends both."""
     stopped_ttl_merges(site)

@@ -2,7 +2,7 @@
 
 from tests.support.cluster import ROOT
 from tests.support.incidents.cases.replicas import NO_RESTORE
-from tests.support.incidents.registry import COMPARE_AFTERWARDS, incident
+from tests.support.incidents.registry import incident
 
 BOTH = "r1", "r2"
 
@@ -50,7 +50,7 @@ def lagging_replica_restored_before_a_merged_one(site):
     restore(site, "r1")
 
 
-@missing([1, 2, 3, 4, 5], when=COMPARE_AFTERWARDS, inserts=3)
+@missing([1, 2, 3, 4, 5], when="If the rows on r2 are right")
 def lagging_replica_restored_and_no_sources_left(site):
     r1_lags(site, old_parts_lifetime=1)
     merge(site, "r2")
@@ -59,7 +59,7 @@ def lagging_replica_restored_and_no_sources_left(site):
     restore(site, "r1")
 
 
-@missing([10, 11, 20, 21, 22])
+@missing([10, 20, 21, 22], when="If the rows on r2 are right")
 def second_loss_of_znodes(site):
     """After the first restore, detached/ on r2 has 2_0_1_1. A later merge there takes the same name."""
     site.create(clauses="PARTITION BY intDiv(k, 10)")

@@ -3,10 +3,10 @@
 from clickhouse_sim.inspector.sources.recheck import changed_znodes
 from tests.support.cluster import ROOT
 from tests.support.incidents.cases.replicas import NO_RESTORE
-from tests.support.incidents.registry import COMPARE_AFTERWARDS, incident, lacks
+from tests.support.incidents.registry import LOOK, incident, lacks
 
 ALL = list(range(1, 8))
-COUNT, ATTACH = "If you want to count the rows", "For each part whose rows the table lacks"
+R1, R2 = "If the rows on r1 are right", "If the rows on r2 are right"
 NO_LIST = lacks("system.detached_parts")
 
 
@@ -112,7 +112,7 @@ def only_a_mutation_since(site):
     restore(restart=False)
 
 
-@outdated([*ALL, 8, 9])
+@outdated([*ALL, 8, 9], when=R1, then="rows-detached", then_when=LOOK, inserts=1)
 def each_replica_lacks_rows(site):
     restore = grown(site)
     for name in ("r1", "r2"):
@@ -135,20 +135,20 @@ def one_replica_is_as_old_as_the_backup(site):
     lagging(site)
 
 
-@outdated([*ALL, 8], when=COMPARE_AFTERWARDS, inserts=1)
+@outdated(ALL, when=R2)
 def block_number_used_again(site):
     """all_2_2_0 has the row 8 on r1, and the row 3 on r2."""
     lagging(site)
     site.insert("r1", 8)
 
 
-@outdated([*ALL, 8], when=COMPARE_AFTERWARDS, inserts=5)
+@outdated([1, 2, 8], when=R1)
 def reused_block_number_was_merged(site):
     block_number_used_again(site)
     site.optimize()
 
 
-@outdated(ALL, then="znodes-missing")
+@outdated(ALL)
 def replica_added_since(site):
     site.filled("r1")
     restore = backup(site)
@@ -171,7 +171,7 @@ def unlisted_parts_on_one_replica(site):
     like_clickhouse(site)
 
 
-@outdated([*ALL, 8], then="rows-detached", then_when=COUNT, inserts=1)
+@outdated([*ALL, 8], then="rows-detached", then_when=LOOK, inserts=1)
 def one_replica_has_detached_its_only_copy(site):
     site.filled()
     restore = backup(site)
@@ -203,11 +203,11 @@ def disks_of_stopped_servers_are_read(site):
     site.edits.append(edit)
 
 
-def detached(rows, when=COUNT, **options):
+def detached(rows, when=LOOK, **options):
     return incident("rows-detached", rows, when=when, not_on_18=NO_LIST, **options)
 
 
-@detached([1, 2, 3], when=ATTACH)
+@detached([1, 2, 3], inserts=1)
 def few_rows_since(site):
     """The servers start, because the share of unexpected rows is below replicated_max_ratio_of_wrong_parts."""
     site.filled()

@@ -1,6 +1,7 @@
 """Tables that the servers of a shard do not replicate to each other, and the steps that make them replicas."""
 
 import re
+from functools import partial
 
 from benchmarks.zookeeper import ZooKeeper
 from tests.support.cluster import ROOT
@@ -8,8 +9,7 @@ from tests.support.incidents.reference_site import Keeper
 from tests.support.incidents.registry import incident
 
 NOT_REPLICATED, OTHER_PATHS = "table-not-replicated", "replicas-on-different-paths"
-DISJOINT, CONTAINED = "If no insert went to more than one", "If {kept} received every insert"
-EQUAL = "If equal rows on different servers are copies"
+R1, R2 = "If the rows on r1 are right", "If the rows on r2 are right"
 
 
 def separate(site, engine="MergeTree", clauses="", **paths):
@@ -26,31 +26,31 @@ def fill(site, **keys):
         site.sql(name, "INSERT INTO t VALUES " + ", ".join(f"({key}, 'v{key}')" for key in own))
 
 
-@incident(NOT_REPLICATED, [1, 2, 3, 4, 5, 6], when=EQUAL)
+@incident(NOT_REPLICATED, [1, 3, 4, 5], when=R2)
 def overlapping_rows(site):
     separate(site, clauses="PARTITION BY k % 2", r1=None, r2=None, r3=None)
     fill(site, r1=[1, 2, 3], r2=[3, 4, 5, 1], r3=[4, 6])
 
 
-@incident(NOT_REPLICATED, [1, 1, 2], when=DISJOINT)
+@incident(NOT_REPLICATED, [1, 2], when=R1)
 def equal_rows_of_two_inserts(site):
     separate(site, r1=None, r2=None)
     fill(site, r1=[1, 2], r2=[1])
 
 
-@incident(NOT_REPLICATED, [1, 2, 3], when=CONTAINED)
+@incident(NOT_REPLICATED, [1, 2, 3], when=R1)
 def sums_that_one_server_missed(site):
     separate(site, "SummingMergeTree", r1=None, r2=None)
     fill(site, r1=[1, 2, 3], r2=[1])
 
 
-@incident(NOT_REPLICATED, [1, 2, 3, 4], when=EQUAL)
+@incident(NOT_REPLICATED, [1, 2], when=R1)
 def half_converted(site):
     separate(site, r1=ROOT, r2=None)
     fill(site, r1=[1, 2], r2=[2, 3, 4])
 
 
-@incident(NOT_REPLICATED, [1, 2, 3], when=EQUAL)
+@incident(NOT_REPLICATED, [1, 2], when=R1)
 def created_without_replication_after_a_lost_volume(site):
     site.filled()
     site.stop("r2")
@@ -59,30 +59,30 @@ def created_without_replication_after_a_lost_volume(site):
     fill(site, r2=[3])
 
 
-@incident(NOT_REPLICATED, [1, 2])
+@incident(NOT_REPLICATED, [1, 2], when=R1)
 def rows_on_one_server(site):
     separate(site, r1=None, r2=None)
     fill(site, r1=[1, 2])
 
 
-@incident(OTHER_PATHS, [1, 2])
+@incident(OTHER_PATHS, [1, 2], when=R1)
 def empty_table_on_another_path(site):
     separate(site, r1=ROOT, r2=f"{ROOT}2")
     fill(site, r1=[1, 2])
 
 
-@incident(OTHER_PATHS, [1, 2, 2, 3, 4], when=DISJOINT)
+@incident(OTHER_PATHS, [1, 2], when="If the rows on r2 and r3 are right")
 def one_of_three_on_another_path(site):
     separate(site, r1=f"{ROOT}2", r2=ROOT, r3=ROOT)
     fill(site, r1=[2, 3, 4], r2=[1, 2])
 
 
-@incident(OTHER_PATHS, [1, 2, 3, 4], when=EQUAL)
-def copies_on_another_path(site):
+@incident(OTHER_PATHS, [2, 3, 4], when=R1)
+def the_odd_one_has_the_right_rows(site):
     one_of_three_on_another_path(site)
 
 
-@incident(OTHER_PATHS, [1, 2], when=CONTAINED)
+@incident(OTHER_PATHS, [1, 2], when=R1)
 def sums_on_another_path(site):
     separate(site, "SummingMergeTree", r1=ROOT, r2=f"{ROOT}2")
     fill(site, r1=[1, 2], r2=[1])
@@ -99,6 +99,11 @@ def use_second_zookeeper(site):
     return lambda: config.write_text(right)
 
 
+def use_same_root(site):
+    (file,) = (site.cluster.folder / "r2" / "metadata" / "default").glob("t.*")
+    file.write_text(file.read_text().replace("/other", ""))
+
+
 def hide_other_root(snapshot):
     """The model has one coordinator, so the paths below /other stand in for a second one."""
     snapshot.nodes = {path: node for path, node in snapshot.nodes.items() if not path.startswith("/other")}
@@ -108,13 +113,13 @@ def hide_other_root(snapshot):
         row["zookeeper_path"] = row["zookeeper_path"].removeprefix("/other")
 
 
-@incident("replicas-on-different-keepers", [1, 2, 3], then=NOT_REPLICATED, then_when=EQUAL)
+@incident("replicas-on-different-keepers", [1, 2], when=R1, then="znodes-missing", then_when=R1)
 def two_keepers(site):
     if site.is_real:
         correct = use_second_zookeeper(site)
         separate(site, r1=ROOT, r2=ROOT)
     else:
-        correct = list
+        correct = partial(use_same_root, site)
         site.edits.append(hide_other_root)
         separate(site, r1=ROOT, r2=f"/other{ROOT}")
     fill(site, r1=[1, 2], r2=[2, 3])
