@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import re
 from collections import Counter
 from collections.abc import Collection, Iterator
@@ -12,13 +13,14 @@ import click
 from clickhouse_sim.cli.actions.origin import Origin, even_without_keeper, require_replica
 from clickhouse_sim.cli.actions.znode_queues import unread_notes, unregistered_notes
 from clickhouse_sim.cli.output.diagnoses import print_explanations, print_findings
-from clickhouse_sim.cli.output.messages import narrate
+from clickhouse_sim.cli.output.messages import narrate, reporting_if_slow
 from clickhouse_sim.cli.output.render import Renderer
 from clickhouse_sim.cli.output.screen import write
 from clickhouse_sim.inspector.diagnosis.coverage import gaps
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity, exit_code
 from clickhouse_sim.inspector.diagnosis.remedies.cautions import caution
+from clickhouse_sim.inspector.diagnosis.replicas.retry_checks import window_note
 from clickhouse_sim.inspector.diagnosis.waits.explanations import Explanation, Question
 from clickhouse_sim.inspector.diagnosis.wording import entry_count
 from clickhouse_sim.inspector.model.copies import Catalog
@@ -27,11 +29,13 @@ from clickhouse_sim.inspector.model.entries import decode_part
 from clickhouse_sim.inspector.model.servers import selected_states
 from clickhouse_sim.inspector.model.shards import send_queues, sharded_tables
 from clickhouse_sim.inspector.model.table import Table
-from clickhouse_sim.inspector.sources.capture import Detail
+from clickhouse_sim.inspector.sources.capture import Detail, capture_ids
 from clickhouse_sim.inspector.sources.selection import only_selected
-from clickhouse_sim.inspector.sources.snapshot import Snapshot, Structure
+from clickhouse_sim.inspector.sources.snapshot import Snapshot, Structure, is_path
 from clickhouse_sim.inspector.sources.snapshot_file import save, snapshot_lines
 from replica.protocol.plurals import counted, listed
+
+_UNASKED_READ_SECONDS = 10  # for the deduplication ids, without --retry-within
 
 
 def write_snapshot(table: str | None, output: Path, origin: Origin) -> None:
@@ -183,16 +187,36 @@ def _pending_work(diagnosis: Diagnosis) -> str:
 
 
 def run_check(
-    table: str | None, stuck_after: float, origin: Origin, renderer: Renderer, accepted: Collection[str] = ()
+    table: str | None,
+    stuck_after: float,
+    origin: Origin,
+    renderer: Renderer,
+    accepted: Collection[str] = (),
+    retry_within: float | None = None,
 ) -> int:
     """Return the exit code."""
     with even_without_keeper(lambda: origin.capture(table, Detail.DIAGNOSIS)) as snapshot:
-        return _check(Diagnosis(snapshot, stuck_after, accepted), renderer)
+        shows_window = bool(snapshot.tables) and (retry_within is not None or _names_one_table(snapshot, table))
+        if shows_window and not origin.snapshot:
+            most = math.inf if retry_within else origin.rate * _UNASKED_READ_SECONDS
+            with reporting_if_slow("Reading the deduplication ids."):
+                origin.source().read(lambda reader: capture_ids(reader, snapshot, most))
+        return _check(Diagnosis(snapshot, stuck_after, accepted, retry_within), renderer, shows_window)
 
 
-def _check(diagnosis: Diagnosis, renderer: Renderer) -> int:
+def _names_one_table(snapshot: Snapshot, table: str | None) -> bool:
+    """A name selects all shards of the table."""
+    if table and is_path(table):
+        return snapshot.tables == [table.rstrip("/") or "/"]
+    return bool(table) and not snapshot.named_database
+
+
+def _check(diagnosis: Diagnosis, renderer: Renderer, shows_window: bool) -> int:
     findings = diagnosis.root_causes()
     print_findings(findings, renderer)
+    if shows_window:
+        for table in diagnosis.tables:
+            narrate(window_note(table))
     for note in [*diagnosis.limits(), *_shard_notes(diagnosis), *_unchecked_notes(diagnosis)]:
         narrate(note)
     if not findings and (pending := _pending_work(diagnosis)):

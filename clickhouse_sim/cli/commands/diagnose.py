@@ -66,27 +66,51 @@ def why(
     show_why(table, question_of(replica, entry, part, mutation), stuck_after, origin, renderer)
 
 
+def _seconds(context: click.Context, parameter: click.Parameter, text: str | None) -> float | None:
+    from clickhouse_sim.verify.parameters import BadValue, seconds_of
+
+    try:
+        return None if text is None else seconds_of(text)
+    except BadValue as error:
+        raise click.BadParameter(str(error)) from None
+
+
 @click.command()
 @table_argument
+@click.option(
+    "--retry-within",
+    metavar="DURATION",
+    callback=_seconds,
+    help="Report a deduplication window of TABLE that covers less than this, such as 90s, 5m or 1h30m.",
+)
 @_stuck_after
 @_accept
 @source_options
 @output_format
 def check(
-    table: str | None, stuck_after: float, accepted: tuple[str, ...], origin: Origin, renderer: Renderer
+    table: str | None,
+    retry_within: float | None,
+    stuck_after: float,
+    accepted: tuple[str, ...],
+    origin: Origin,
+    renderer: Renderer,
 ) -> None:
     """Check the health of replicated tables.
 
     \b
     chsim check
+    chsim check flights --retry-within 10m
     chsim check /clickhouse/tables --zookeeper zk1:2181 --format jsonl
 
     TABLE is the name of a table or Replicated database, or a znode path. Exits with 0 if healthy, 1 if something is
-    wrong, and 3 if nothing is known to be wrong but something could not be checked.
+    wrong, and 3 if nothing is known to be wrong but something could not be checked. For a named table, it also
+    shows for how long a retried insert is still deduplicated.
     """
     from clickhouse_sim.cli.actions.diagnose import run_check
 
-    raise click.exceptions.Exit(run_check(table, stuck_after, origin, renderer, accepted))
+    if retry_within and not table:
+        raise click.UsageError("--retry-within needs a TABLE, because it reads every deduplication id.")
+    raise click.exceptions.Exit(run_check(table, stuck_after, origin, renderer, accepted, retry_within))
 
 
 @click.command()

@@ -30,7 +30,7 @@ from clickhouse_sim.inspector.diagnosis.recovery.restores import (
 )
 from clickhouse_sim.inspector.diagnosis.remedies.rule import Rule
 from clickhouse_sim.inspector.diagnosis.remedies.templates import advice
-from clickhouse_sim.inspector.diagnosis.replicas import replica_checks, table_checks, topology_checks
+from clickhouse_sim.inspector.diagnosis.replicas import replica_checks, retry_checks, table_checks, topology_checks
 from clickhouse_sim.inspector.diagnosis.root_causes import folded
 from clickhouse_sim.inspector.diagnosis.waits.explanations import Explanation, Question, explain
 from clickhouse_sim.inspector.diagnosis.waits.waits import Waits
@@ -78,9 +78,14 @@ class Diagnosis:
     """Every remedy leaves it through the rule. `accepted` has the tokens of accepted directories in detached/."""
 
     def __init__(
-        self, snapshot: Snapshot, stuck_after: float = STUCK_AFTER_SECONDS, accepted: Collection[str] = ()
+        self,
+        snapshot: Snapshot,
+        stuck_after: float = STUCK_AFTER_SECONDS,
+        accepted: Collection[str] = (),
+        retry_within: float | None = None,
     ) -> None:
         self.snapshot, self._accepted = snapshot, accepted
+        self._retry_within = retry_within
         self.tables = decode_tables(snapshot)
         self.ddl_queues = decode_queues(snapshot)
         self.databases = decode_databases(snapshot)
@@ -162,6 +167,8 @@ class Diagnosis:
         settled = (waits for waits in self.waits if waits.table.path not in restoring)
         found += (each for waits in settled for each in detached_parts.of_replicas(waits, self._accepted))
         found += detached_parts.of_plain_tables(self.snapshot, self._accepted)
+        if self._retry_within:
+            found += retry_checks.short_windows(self.snapshot, self.tables, self._retry_within)
         found += topology_checks.free_space(self.snapshot)
         has_others = self.has_ddl or self.send_queues or self.comparison.has_plain_tables
         found += (each for each in source_findings(self.snapshot) if each.kind != "no-tables" or not has_others)

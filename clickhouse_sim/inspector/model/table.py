@@ -61,10 +61,10 @@ class ServerState:
 
     def setting(self, name: str) -> int | None:
         """Return the effective value of a numeric table setting."""
-        own = own_setting(self.definition, name)
-        if own is None and self.defaults.get(name, "").isdecimal():
-            return int(self.defaults[name])
-        return own
+        if self.definition and name in settings_of(self.definition["create_table_query"]):
+            return own_setting(self.definition, name)  # None if it is a string, which a snapshot hides
+        default = self.defaults.get(name, "")
+        return int(default) if default.isdecimal() else None
 
 
 def own_setting(definition: Row | None, name: str) -> int | None:

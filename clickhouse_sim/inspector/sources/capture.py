@@ -83,6 +83,20 @@ async def capture(
     return snapshot
 
 
+async def capture_ids(reader: Reader, snapshot: Snapshot, most: float) -> None:
+    """Add the deduplication ids of the snapshot's tables, unless they are more than `most`. Raises SessionLost."""
+    paths = [child_of(table, name) for table in snapshot.tables for name in ID_DIRECTORIES]
+    directories = {path: snapshot.nodes[path] for path in paths if path in snapshot.nodes}
+    total = sum(node.stat.num_children for node in directories.values())
+    copy = _Capture(reader, snapshot.nodes, Detail.EVERYTHING)
+    for path, node in directories.items():
+        if total > most:
+            node.gap = f"{total:,} ids take long at this --rate; --retry-within reads them anyway"
+        else:
+            await copy.tree(path)
+    snapshot.link()
+
+
 async def locate(
     reader: Reader, scope: str, detail: Detail, servers: Iterable[ServerReport] = (), roots: Sequence[str] = ()
 ) -> Snapshot:

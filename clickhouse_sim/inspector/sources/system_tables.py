@@ -88,7 +88,11 @@ DEFINITIONS = {"databases": "name", "tables": "database"}
 """Each has the column that names the database."""
 SHARD_MACROS = ("shard", "layer", "cluster", "installation")
 """The replicas of a shard agree in these."""
+WINDOW_SETTINGS = ("replicated_deduplication_window", "replicated_deduplication_window_seconds")
+ASYNC_WINDOW_SETTINGS = (f"{WINDOW_SETTINGS[0]}_for_async_inserts", f"{WINDOW_SETTINGS[1]}_for_async_inserts")
 _LIMITS = (
+    *WINDOW_SETTINGS,
+    *ASYNC_WINDOW_SETTINGS,
     "parts_to_delay_insert",
     "parts_to_throw_insert",
     "max_parts_in_total",
