@@ -26,9 +26,10 @@ _VERDICTS = {Severity.UNKNOWN: Verdict.UNKNOWN, None: Verdict.WAITING}
 _MANY_ERRORS = 10  # about a minute of backoff
 _MANY_FILES = 1000  # a queue that keeps up has a few
 _READ_ONLY = re.compile(r"\bCode: 242\b")
+_PARTITION_LIMIT = "Too many partitions for single INSERT block"
 # The errors with which a shard refuses a send, and the findings that explain each.
 _REFUSALS = {
-    r"\bCode: 252\b": ("too-many-parts",),
+    r"\bCode: 252\b(?!.*Too many partitions)": ("too-many-parts",),
     r"\bCode: 243\b|No space left on device": ("disk-full",),
     r"\bCode: 60\b|There is no table": ("table-definition-missing", "table-missing", "table-detached"),
     r"Cannot convert column|Cannot parse": ("mutation-failing", "mutation-killed"),  # after MODIFY COLUMN
@@ -82,7 +83,10 @@ class ShardProblem:
         return ".".join(self.table or [self.path])
 
     def _advice(self) -> Advice:
-        return advice(self.kind, self.table, self.path, self.replica, is_stopped=not self.is_running or None)
+        kind = self.kind
+        if kind == "send-queue-failing" and _PARTITION_LIMIT in self.evidence:
+            kind = "send-queue-partition-limit"
+        return advice(kind, self.table, self.path, self.replica, is_stopped=not self.is_running or None)
 
 
 def queue_problems(queue: SendQueue) -> Iterator[ShardProblem]:
@@ -106,7 +110,8 @@ def queue_problems(queue: SendQueue) -> Iterator[ShardProblem]:
         yield problem(least, "send-queue-stopped", f"{held} Its sends are stopped.")
     if row["last_exception"]:
         severity = Severity.ERROR if row["error_count"] >= _MANY_ERRORS else least
-        reason = abbreviated(" ".join(row["last_exception"].split()), 400)
+        error = row["last_exception"].partition(" Large number of partitions")[0]  # general advice follows
+        reason = abbreviated(" ".join(error.split()), 400)
         failed = f"After {counted(row['error_count'], 'failure')}, the last error is: {reason}"
         cause = ("replica-readonly", "") if _READ_ONLY.search(row["last_exception"]) else None
         yield replace(problem(severity, "send-queue-failing", f"{held} {failed}"), cause=cause)

@@ -81,6 +81,7 @@ CLICKHOUSE_COLUMNS: dict[str, dict[str, type]] = {
         **dict.fromkeys(("shard_num", "replica_num", "port", "is_local", "internal_replication"), int),
     },
     "merge_tree_settings": _SETTING,  # for releases without replicated_merge_tree_settings
+    "errors": {"last_error_message": str, "last_error_time": str},  # only NO_REPLICA_HAS_PART
     "parts_columns": {**_NAME, "column": str, "type": str},  # the distinct rows of active parts
 }
 REQUIRED = ("replicas", "replication_queue")

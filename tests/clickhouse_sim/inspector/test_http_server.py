@@ -115,7 +115,7 @@ def test_parts_are_read_cheaply():
     assert (rows["parts"][0]["rows"], [each["table"] for each in rows["detached_parts"]]) == (7, ["t", "plain"])
     assert any("system.detached_parts WHERE database != 'system'" in each for each in connection.queries)
     assert any("system.parts WHERE engine LIKE '%MergeTree' AND database" in each for each in connection.queries)
-    assert not any("zookeeper_exception" in each or "errors" in each for each in connection.queries)
+    assert not any("zookeeper_exception" in each or "METADATA_MISMATCH" in each for each in connection.queries)
 
 
 def test_parts_that_are_refused_too_many_or_of_a_renamed_table_are_not_empty(monkeypatch):

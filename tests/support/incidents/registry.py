@@ -185,6 +185,8 @@ def untested() -> list[str]:
             continue
         if kind == "too-many-broken-parts":  # conformance/clickhouse_26/test_failed_loads.py executes these
             continue
+        if kind == "send-queue-partition-limit":  # conformance/clickhouse_26/test_send_queues.py executes these
+            continue
         tested = [each.when for each in incidents().values() if each.kind == kind]
         tested += (when for looped, when in IN_THE_LOOP if looped == kind)
         # Any other condition is that of a first choice which the rule has refused.

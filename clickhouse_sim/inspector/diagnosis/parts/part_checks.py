@@ -37,6 +37,7 @@ _LIMITS = {
 }
 _OLD_LIMITS = {"parts_to_delay_insert": 150, "parts_to_throw_insert": 300, "max_avg_part_size_for_too_many_parts": 0}
 _MERGE_PAUSE_SECONDS = 60  # the default of max_merge_selecting_sleep_ms
+_LOSS_AFTER_ERROR_SECONDS = 600  # twice the longest backoff of a failed fetch
 _LOSS_IS_NEWS_SECONDS = 86_400
 
 
@@ -139,8 +140,34 @@ def part_counts(waits: Waits) -> Iterator[Finding]:
         evidence = (
             f"The table has lost {counted(int(lost), 'part')} since it was created, the last {duration(age)} ago."
         )
+        evidence += "".join(f" {sentence}" for sentence in _named_losses(table, counter.stat.mtime / 1000))
         is_recent = age < _LOSS_IS_NEWS_SECONDS and not table.snapshot.is_time_estimated
         yield finding(Severity.WARNING if is_recent else Severity.INFO, "parts-were-lost", table, "", evidence)
+
+
+def _named_losses(table: Table, last_loss: float) -> Iterator[str]:
+    """Quote the servers' errors about parts that no replica has, if they fit this table's last loss.
+
+    system.errors keeps only the last such message of each server, and it does not name the table.
+    """
+    reports = {report.name: report for report in table.snapshot.servers}
+    named = set()
+    for replica in table.replicas:
+        if not replica.server:
+            continue
+        for row in reports[replica.server.server].rows.get("errors", ()):
+            message = row["last_error_message"].partition(" (cannot execute ")[0]
+            part = next(filter(None, map(PartName.try_parse, message.split())), None)
+            is_of_loss = abs(unix_time(row["last_error_time"]) - last_loss) < _LOSS_AFTER_ERROR_SECONDS
+            if part and part not in named and is_of_loss and _may_be_lost(table, part):
+                named.add(part)
+                yield f'system.errors on {replica.name} names one in partition {part.partition_id}: "{message}".'
+
+
+def _may_be_lost(table: Table, part: PartName) -> bool:
+    """The server puts an empty part in the place of a lost one."""
+    own = (replica.server.parts.get(part) for replica in table.replicas if replica.server and replica.server.parts)
+    return part.partition_id in table.node("block_numbers").children and not any(row and row["rows"] for row in own)
 
 
 def _too_many_parts(waits: Waits, replica: Replica) -> Iterator[Finding]:

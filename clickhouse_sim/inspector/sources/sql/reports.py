@@ -138,12 +138,13 @@ class _Reading:
 
     def reports(self) -> list[ServerReport]:
         for table in CLICKHOUSE_COLUMNS:
-            if table in self._request.system_tables:
+            if table in self._request.system_tables and table != "errors":
                 self._read(table)
         if "parts" in self._request.system_tables:
             self._drop_parts_of_renamed_tables()
             self._add_reasons()
             self._add_row_counts()
+            self._add_missing_part_errors()
         return [
             replace(server_report(name, tables), unread=self._unread[name]) for name, tables in self._servers.items()
         ]
@@ -311,6 +312,12 @@ class _Reading:
             counts = {(row["database"], row["name"]): row["total_rows"] for row in rows}
             for row in self._servers[name].get("tables", ()):
                 row["total_rows"] = counts.get((row["database"], row["name"]))
+
+    def _add_missing_part_errors(self) -> None:
+        """Outside its log, a server names a lost part only here."""
+        columns = "last_error_message, toString(last_error_time, 'UTC') AS last_error_time"
+        for name, rows in _optional(self._route, columns, "errors", " WHERE name = 'NO_REPLICA_HAS_PART'").items():
+            self._servers[name]["errors"] = rows
 
 
 def _add_load_errors(candidates: dict[TableName, Row], errors: list[Row]) -> None:
