@@ -9,7 +9,7 @@ import pytest
 from clickhouse_sim.cli.actions.origin import Origin
 from clickhouse_sim.cli.actions.ui import source_options
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
-from clickhouse_sim.inspector.diagnosis.remedies.advice import KINDS
+from clickhouse_sim.inspector.diagnosis.remedies.templates import KINDS
 from clickhouse_sim.inspector.sources.snapshot_file import load, save
 from clickhouse_sim.inspector.sources.source import RecordedSource
 from clickhouse_sim.inspector.ui.documents import Documents
@@ -86,11 +86,11 @@ def test_each_exchanged_table_has_the_remedy_for_both():
         ("Cannot open the file", False),
     ],
 )
-def test_the_terminal_has_the_warning_and_the_risk_first(tmp_path, command, error, is_harmful):
+def test_the_terminal_has_the_warning_first(tmp_path, command, error, is_harmful):
     save(Tree().behind(num_tries=50, last_exception=error).snapshot(), tmp_path / "snapshot")
     text = chsim(command, "--snapshot", tmp_path / "snapshot", "--format", "pretty").stdout
     fields = re.findall(r"^  (Warning|Evidence|Why|Risk|Remedy):", text, re.MULTILINE)
-    assert fields == ["Warning"] * is_harmful + ["Why" if command == "why" else "Evidence", "Risk", "Remedy"]
+    assert fields == ["Warning"] * is_harmful + ["Why" if command == "why" else "Evidence", "Remedy"]
 
 
 def test_the_kinds_that_risk_rows_exist():
@@ -185,8 +185,8 @@ def test_a_cluster_without_findings_still_has_its_limits():
     assert "Only znodes were read for r1 and r2" in overview["limits"][0]
 
 
-def test_the_remedy_beside_a_queue_has_passed_the_gate():
+def test_the_remedy_beside_a_queue_has_passed_the_rule():
     tree = Tree().parts("r1", "all_1_1_0").stop("r1").put("replicas/r1/is_lost", "1")
     (remedy,) = documents(tree).entries("/tables/01/t", cause="replica-lost")["remedies"]
-    assert remedy["steps"] == ()
-    assert "all_1_1_0 on r1" in remedy["alternatives"][0]["risk"]
+    assert remedy["steps"] == []
+    assert "on r1 (all_1_1_0)" in remedy["alternatives"][0]["risk"]
