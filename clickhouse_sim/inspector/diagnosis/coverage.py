@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator
+from dataclasses import replace
 from enum import StrEnum
 
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity, finding
@@ -50,7 +51,8 @@ def gaps(snapshot: Snapshot, tables: list[Table]) -> Iterator[Finding]:
         for name, reason in server.unread.items():
             if name != "metrics":  # they only refine the reason for a wait
                 evidence = f"Cannot read system.{name} on {server.name}: {reason.rstrip('.')}."
-                yield unknown("system-table-unreadable", "", evidence)
+                cause = ("disk-broken", "") if name == "disks" else None  # see `free_space`
+                yield replace(unknown("system-table-unreadable", "", evidence), cause=cause)
     scope = snapshot.scope or "/"
     for path in snapshot.paths(Structure.SHARED_MERGE_TREE):
         if is_below(path, scope) or is_named([("", name_of(path))], scope.rpartition(".")[2]):
