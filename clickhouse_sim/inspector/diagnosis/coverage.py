@@ -151,6 +151,7 @@ def unchecked(snapshot: Snapshot) -> list[str]:
     return [
         *_skipped_structures(snapshot),
         *_unrecorded_structures(snapshot),
+        *(f"{path}, which was created during the check" for path in snapshot.newer),
         *_unread_servers(snapshot),
         *_unread_system_tables(snapshot),
         *_skipped_send_queues(snapshot),

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 from dataclasses import replace
 
-from clickhouse_sim.inspector.diagnosis import shard_checks
 from clickhouse_sim.inspector.diagnosis.causes import STUCK_AFTER_SECONDS
 from clickhouse_sim.inspector.diagnosis.coverage import busy, gaps, unchecked
 from clickhouse_sim.inspector.diagnosis.databases.database_checks import database_problems
@@ -32,6 +31,7 @@ from clickhouse_sim.inspector.diagnosis.remedies.rule import Rule
 from clickhouse_sim.inspector.diagnosis.remedies.templates import advice
 from clickhouse_sim.inspector.diagnosis.replicas import replica_checks, retry_checks, table_checks, topology_checks
 from clickhouse_sim.inspector.diagnosis.root_causes import folded
+from clickhouse_sim.inspector.diagnosis.shards import move_checks, send_queue_checks
 from clickhouse_sim.inspector.diagnosis.waits.explanations import Explanation, Question, explain
 from clickhouse_sim.inspector.diagnosis.waits.waits import Waits
 from clickhouse_sim.inspector.model.absence import explain_absences
@@ -120,8 +120,8 @@ class Diagnosis:
         moves = list(map(unfinished_moves, self.tables))
         self.moves = [each for own in moves for each in own]
         self.shard_problems = [
-            *(each for queue in self.send_queues for each in shard_checks.queue_problems(queue)),
-            *(each for own in moves for each in shard_checks.move_problems(own, self.tables, stuck_after)),
+            *(each for queue in self.send_queues for each in send_queue_checks.queue_problems(queue)),
+            *(each for own in moves for each in move_checks.move_problems(own, self.tables, stuck_after)),
         ]
 
     @property

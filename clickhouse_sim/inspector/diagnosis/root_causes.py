@@ -12,7 +12,7 @@ from clickhouse_sim.inspector.diagnosis.recovery.rollbacks import OUTDATED, find
 from clickhouse_sim.inspector.diagnosis.recovery.wrong_macros import MISMATCH, by_server, table_mismatches
 from clickhouse_sim.inspector.diagnosis.remedies.advice import Alternative
 from clickhouse_sim.inspector.diagnosis.remedies.stops import STOP_KINDS
-from clickhouse_sim.inspector.diagnosis.shard_checks import refused_sends
+from clickhouse_sim.inspector.diagnosis.shards.send_queue_checks import refused_sends
 from clickhouse_sim.inspector.diagnosis.waits.waits import Waits
 from clickhouse_sim.inspector.model.hosts import LOOPBACK, host_of
 from clickhouse_sim.inspector.sources.snapshot import Snapshot

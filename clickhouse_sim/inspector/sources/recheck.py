@@ -161,6 +161,11 @@ def _uncovered(names: set[str], others: Collection[str]) -> set[str]:
     return {name for name in names if not ((part := PartName.try_parse(name)) and is_covered(part))}
 
 
+def known_tables(snapshot: Snapshot) -> set[str]:
+    """Return the path of every table that the znodes or a server have."""
+    return {*snapshot.tables, *snapshot.unsettled, *_replica_rows(snapshot.servers)}
+
+
 def suspect_tables(snapshot: Snapshot) -> list[str]:
     """Return the tables that look as one does while it is created or dropped, which takes several steps."""
     paths, rows = set(snapshot.tables), _replica_rows(snapshot.servers)

@@ -92,6 +92,7 @@ class Snapshot:
     is_partial: bool = False
     changed: list[str] | None = None  # None if the znodes were read only once
     unsettled: list[str] = field(default_factory=list)  # the result of `unsettled_znodes`
+    newer: list[str] = field(default_factory=list)  # the changing tables that were created after the first read
     is_from_sql: bool = False
     targets: set[tuple[str, str]] = field(default_factory=set)  # the result of `named_targets`; not stored
 
@@ -111,7 +112,7 @@ class Snapshot:
             is_restarted = parts is not None and not parts.gap  # otherwise its parts are unreadable
             if is_restarted or name_of(path) in ("metadata_version", "columns"):
                 found.add(path)
-        return {_OF_REPLICA.sub("", path) or "/" for path in found}
+        return {_OF_REPLICA.sub("", path) or "/" for path in found}.difference(self.newer)
 
     @property
     def named_database(self) -> str | None:

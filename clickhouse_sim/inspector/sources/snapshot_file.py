@@ -39,6 +39,7 @@ def snapshot_lines(snapshot: Snapshot) -> Iterator[bytes]:
         "is_partial": snapshot.is_partial,
         "changed": snapshot.changed,
         "unsettled": snapshot.unsettled,
+        "newer": snapshot.newer,
         "is_from_sql": snapshot.is_from_sql,
         "servers": [asdict(server) for server in snapshot.servers],
     }
@@ -140,6 +141,7 @@ def _own(header: Row, content: Iterable[Any]) -> Snapshot:
         is_partial=bool(header.get("is_partial", True)),
         changed=None if header.get("changed") is None else sorted(map(str, header["changed"])),
         unsettled=list(map(str, header.get("unsettled", ()))),
+        newer=list(map(str, header.get("newer", ()))),
         is_from_sql=bool(header.get("is_from_sql")),
     )
     _add_nodes(snapshot, content)

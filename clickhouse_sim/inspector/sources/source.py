@@ -14,6 +14,7 @@ from clickhouse_sim.inspector.sources.discovery import databases_named, is_below
 from clickhouse_sim.inspector.sources.readers import PacedReader, Reader, SnapshotReader
 from clickhouse_sim.inspector.sources.recheck import (
     changed_znodes,
+    known_tables,
     registrations,
     suspect_tables,
     unsettled_znodes,
@@ -87,9 +88,13 @@ class LiveSource:
         """Return the first snapshot in which everything can be compared, or else the last one."""
         if detail < Detail.DIAGNOSIS:
             return self._snapshot(scope, detail)
+        existing = None
         for _ in range(_MOST_READS):
             snapshot = self._snapshot(scope, detail)
             snapshot.unsettled = self._unsettled(snapshot)
+            if existing is None:
+                existing = known_tables(snapshot)
+            snapshot.newer = sorted(snapshot.busy_tables - existing)
             if not (snapshot.busy_tables or any(RENAMED in server.unread.values() for server in snapshot.servers)):
                 break
         return snapshot

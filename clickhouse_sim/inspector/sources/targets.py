@@ -1,16 +1,12 @@
-"""The tables in which a Distributed table or a materialized view keeps its rows."""
+"""Where a Distributed table or a materialized view keeps its rows, and a Replicated database its znodes."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 
 from clickhouse_sim.inspector.sources.discovery import TableName, is_named
-from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport
-from clickhouse_sim.inspector.syntax import clauses, engine_of, leading_name, storage_clauses, unquoted
-
-STRING = r"'(?:[^'\\]|\\.)*'"
-NAME = rf"(?:{STRING}|`(?:[^`\\]|\\.)*`|\w+)"
-"""Patterns for a literal and for a name in a statement that a server has formatted."""
+from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport, is_path
+from clickhouse_sim.inspector.syntax import arguments, clauses, engine_of, leading_name, storage_clauses, unquoted
 
 
 def distributed_target(row: Row) -> tuple[str, TableName] | None:
@@ -20,6 +16,12 @@ def distributed_target(row: Row) -> tuple[str, TableName] | None:
         return None
     cluster, database, table = map(unquoted, given[:3])
     return cluster, (database or row["database"], table)
+
+
+def database_path(row: Row) -> str:
+    """Return the path for a row of system.databases, with its macros; "" unless it is a Replicated database."""
+    path = unquoted(next(iter(arguments(row["engine_full"])), ""))
+    return path if row["engine_full"].startswith("Replicated(") and is_path(path) else ""
 
 
 def stated_target(query: str) -> TableName | None:

@@ -4,7 +4,7 @@ import pytest
 
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity
-from clickhouse_sim.inspector.diagnosis.shard_checks import refused_sends
+from clickhouse_sim.inspector.diagnosis.shards.send_queue_checks import refused_sends
 from clickhouse_sim.inspector.diagnosis.waits.explanations import Question
 from clickhouse_sim.inspector.sources.snapshot import ServerReport, Snapshot
 from clickhouse_sim.inspector.sources.system_tables import server_report

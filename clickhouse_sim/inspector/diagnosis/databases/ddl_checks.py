@@ -6,7 +6,6 @@ Each host executes the tasks that list it in order, one at a time unless pool_si
 
 from __future__ import annotations
 
-import re
 from collections import defaultdict
 from collections.abc import Iterator
 
@@ -17,14 +16,13 @@ from clickhouse_sim.inspector.diagnosis.wording import duration
 from clickhouse_sim.inspector.model.ddl import DdlQueue, Status, Task
 from clickhouse_sim.inspector.model.hosts import report_of
 from clickhouse_sim.inspector.sources.snapshot import Snapshot
+from clickhouse_sim.inspector.syntax import clauses, leading_name
 from replica.protocol.plurals import listed
 from replica.protocol.quoting import abbreviated
 
 _TASK_LIFETIME = 7 * 86400  # the default of task_max_lifetime; expired tasks stay until the next statement
 # The host already was in the state that the statement asks for: the object exists, or it does not.
 _NOTHING_TO_DO = {"CREATE": (57, 82, 387, 493, 609), "DROP": (60, 81, 192, 511)}
-_CLUSTER = re.compile(r"\bON CLUSTER (\S+)")
-_OPTIONAL = re.compile(r" IF (NOT )?EXISTS\b| ON CLUSTER \S+")
 
 
 def queue_problems(queue: DdlQueue, snapshot: Snapshot, stuck_after: float) -> Iterator[Problem]:
@@ -198,7 +196,11 @@ def _unresolved(host: str, missed: list[Task], tasks: list[Task]) -> list[Task]:
 
 def _effect(task: Task) -> object:
     """Two statements with hidden strings may differ in them."""
-    return task.target or (task.name if HIDDEN in task.query else _OPTIONAL.sub("", task.query))
+    if task.target or HIDDEN in task.query:
+        return task.target or task.name
+    stated = clauses(task.query, "IF NOT EXISTS", "IF EXISTS", "ON CLUSTER")
+    texts = (leading_name(text)[1] if keyword == "ON CLUSTER" else text for keyword, text in stated.items())
+    return " ".join(filter(None, texts))
 
 
 def _is_dropped_everywhere(task: Task) -> bool:
@@ -213,8 +215,8 @@ def _succeeded(task: Task) -> list[str]:
 
 
 def _cluster(task: Task) -> str:
-    found = _CLUSTER.search(task.query)
-    return found[1].strip("'`") if found else task.name
+    name, _ = leading_name(clauses(task.query, "ON CLUSTER").get("ON CLUSTER", ""))
+    return ".".join(name) or task.name
 
 
 def _error(status: Status) -> str:

@@ -22,7 +22,7 @@ from clickhouse_sim.inspector.model.servers import selected_states
 from clickhouse_sim.inspector.model.table import ServerState, Table
 from clickhouse_sim.inspector.sources.discovery import is_below
 from clickhouse_sim.inspector.sources.snapshot import Snapshot, Structure
-from clickhouse_sim.inspector.syntax import arguments, unquoted
+from clickhouse_sim.inspector.sources.targets import database_path
 from replica.protocol.plurals import listed
 from replica.storage.parts.file_names import escape_for_file_name
 
@@ -158,8 +158,7 @@ def unrestorable_databases(snapshot: Snapshot) -> Iterator[Finding]:
     servers: dict[str, list[str]] = defaultdict(list)
     for report in (report for report in responding(snapshot) if "database_replicas" not in report.rows):
         for row in report.rows.get("databases", ()):
-            path = unquoted(next(iter(arguments(row["engine_full"])), ""))
-            if row["engine_full"].startswith("Replicated(") and path.startswith("/") and "{" not in path:
+            if (path := database_path(row)).startswith("/") and "{" not in path:
                 servers[path.rstrip("/")].append(report.name)
     for path, names in servers.items():
         if not any(known.endswith(path) or path.endswith(known) for known in snapshot.paths(Structure.DATABASE)):

@@ -228,7 +228,9 @@ class _TableReview:
         ]
         for holding in self._followers:
             if lacking := lacking_parts(holding, best):
-                sentences.append(f"{holding.label} gets {counted_rows(lacking)} in partition {_partitions(lacking)}.")
+                gain = f"{holding.label} gets {counted_rows(lacking)} in partition {_partitions(lacking)}"
+                replaced = holding.rows + sum(part.rows or 0 for part in lacking) - best.rows
+                sentences.append(f"{gain}, in place of {replaced:,} of its own." if replaced > 0 else f"{gain}.")
         return " ".join(sentences)
 
 

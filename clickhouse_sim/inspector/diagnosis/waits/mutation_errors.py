@@ -7,7 +7,7 @@ from collections.abc import Mapping
 
 from clickhouse_sim.inspector.diagnosis.wording import mutation_text
 from clickhouse_sim.inspector.model.table import Mutation, Replica, Table
-from clickhouse_sim.inspector.syntax import clauses
+from clickhouse_sim.inspector.syntax import clauses, words
 from replica.protocol.log_entry import EntryType, LogEntry
 
 _NAME = r"(?:`([^`]+)`|(\w+))"
@@ -15,7 +15,7 @@ _CONVERSION = re.compile(rf"(?:Cannot convert column |FUNCTION _?CAST\((?:__tabl
 _TYPES = re.compile(r"Cannot convert column (?:`[^`]+`|\S+) from (.+?) to ")
 _CALL = re.compile(r"FUNCTION (\w+)\((.*?)\) ->")
 _INPUT = re.compile(rf"(?:^|, )(?:__table[0-9]+\.)?(?!\d){_NAME} ::")
-_CONVERTS = re.compile(r"\b(MODIFY COLUMN|MATERIALIZE|UPDATE|_?CAST)\b|::", re.IGNORECASE)
+_CONVERTING = ("MODIFY", "MATERIALIZE", "UPDATE", "CAST", "_CAST")
 # The mutation may be valid, and succeeds when the cause is gone.
 _ENVIRONMENTAL = re.compile(
     r"MEMORY_LIMIT_EXCEEDED|[Mm]emory limit|CANNOT_ALLOCATE_MEMORY|TIMEOUT_EXCEEDED|KEEPER_EXCEPTION|ABORTED|S3_ERROR"
@@ -67,24 +67,29 @@ def _converting(column: str, pending: list[Mutation], applied: list[Mutation], e
     A new column type takes effect at once, so its MODIFY COLUMN also makes earlier mutations and merges fail. If no
     mutation converts the column, that MODIFY COLUMN was killed, and the result is empty.
     """
-    named = [mutation for mutation in pending if _mentions(mutation, rf"{re.escape(column)}(?!\w)")]
-    found = [mutation for mutation in named if mutation in applied and _CONVERTS.search(mutation.entry.commands)]
+    named = [mutation for mutation in pending if _mentions(mutation, column)]
+    found = [mutation for mutation in named if mutation in applied and _may_convert(mutation)]
     found += (mutation for mutation in named if mutation not in applied and mutation.entry.alter_version >= 0)
     if old := _TYPES.search(exception):
-        changes_back = rf"^\(?MODIFY COLUMN `?{re.escape(column)}`? {re.escape(old[1])}\)?$"
-        return [mutation for mutation in found if not re.match(changes_back, mutation.entry.commands.strip())]
+        changing_back = ["MODIFY", "COLUMN", column, *words(old[1])]
+        return [mutation for mutation in found if words(mutation_text(mutation)) != changing_back]
     return found
+
+
+def _may_convert(mutation: Mutation) -> bool:
+    return "::" in mutation.entry.commands or any(_mentions(mutation, word) for word in _CONVERTING)
 
 
 def _calling(function: str, arguments: str, applied: list[Mutation]) -> list[Mutation]:
     """Return the mutations that mention the function and every column among its arguments."""
-    columns = (rf"{re.escape(quoted or plain)}(?!\w)" for quoted, plain in _INPUT.findall(arguments))
-    patterns = [rf"{function}\(", *columns]
-    return [mutation for mutation in applied if all(_mentions(mutation, pattern) for pattern in patterns)]
+    names = [function, *(quoted or plain for quoted, plain in _INPUT.findall(arguments))]
+    return [mutation for mutation in applied if all(_mentions(mutation, name) for name in names)]
 
 
-def _mentions(mutation: Mutation, pattern: str) -> bool:
-    return bool(re.search(rf"(?<!\w){pattern}", mutation.entry.commands, re.IGNORECASE))
+def _mentions(mutation: Mutation, name: str) -> bool:
+    """The name of a Nested column may be written as its components."""
+    found = {piece for word in words(mutation.entry.commands) for piece in word.lower().split(".")}
+    return found.issuperset(name.lower().split("."))
 
 
 def is_beside_killed(table: Table, mutation: Mutation) -> bool:

@@ -18,13 +18,13 @@ from clickhouse_sim.inspector.sources.sql.queries import ACCESS_DENIED, Connecti
 from clickhouse_sim.inspector.sources.sql.reports import Request, read_reports
 from clickhouse_sim.inspector.sources.sql.routes import Route, SingleRoute, find_routes
 from clickhouse_sim.inspector.sources.sql.znodes import Run, SqlZnodes
+from clickhouse_sim.inspector.sources.targets import database_path
 from replica.api.errors import NetworkError
 
 T = TypeVar("T")
 
 _SURVEYED = ("replicas", "database_replicas", "databases")
 _DEFAULT_ROOT = "/clickhouse"  # the DDL queue and most tables are below it, even if no server reports them
-_DATABASE_PATH = re.compile(r"Replicated\('((?:\w+:)?/[^']*)'")
 
 
 class SqlSource:
@@ -153,8 +153,8 @@ def _database_paths(reports: list[ServerReport], names: set[str] | None = None) 
     for report in reports:
         found = [(row["database"], row["zookeeper_path"]) for row in report.rows.get("database_replicas", ())]
         for row in report.rows.get("databases", ()):
-            if engine := _DATABASE_PATH.match(row["engine_full"]):
-                known, macro, _ = engine[1].partition("{")
+            if path := database_path(row):
+                known, macro, _ = path.partition("{")
                 found.append((row["name"], parent_of(known) if macro else known))
         paths += [path for name, path in found if names is None or name in names]
     return paths

@@ -1,0 +1,1 @@
+"""Checks of rows on their way between shards."""
