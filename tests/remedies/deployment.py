@@ -25,7 +25,7 @@ from replica.api.commands import DeduplicateInsert, InsertOptions
 from replica.api.errors import ClickHouseError
 from replica.protocol.topology import Topology
 from replica.server.service.server import ServerConfig
-from replica.storage.parts.file_names import FETCH_PREFIX, table_folder
+from replica.storage.parts.file_names import FETCH_PREFIX
 from replica.storage.runtime.environment import Environment
 from tests.remedies.finals import History
 from tests.remedies.shortcuts import RememberingViews
@@ -135,7 +135,6 @@ class Deployment(ShardedCluster):
         drawn = tape.choose("database", (False, True))
         self.with_rows = [TABLE, IN_DATABASE] if with_database or (with_database is None and drawn) else [TABLE]
         self.unshared: set[TableName] = set()  # their copies do not receive each other's mutations
-        self.with_copied_inserts: set[TableName] = set()  # unshared, but an insert has reached several copies
         self.rarely_written: list[TableName] = []  # the workload, the faults and the probes leave them alone
         self.moved_away: dict[str, list[tuple[tuple[str, bytes], ...]]] = defaultdict(list)  # the files of parts
         self.is_keeper_restored = False
@@ -189,12 +188,6 @@ class Deployment(ShardedCluster):
             await self.world.stop(server)
         self.start(server)
         await self.server(server).started.wait()
-
-    def move_away(self, server: str, table: TableName, directory: str) -> None:
-        """Take a directory out of a table's, and keep its files. Raises OSError."""
-        image, path = self.world.images[server], f"{table_folder(*table)}/{directory}"
-        self.moved_away[server].append(tuple(image.read_folder(path).items()))
-        image.remove(path)
 
     async def create(self) -> None:
         statements = [f"CREATE TABLE t {COLUMNS} {replicated('t')} {KEYS}"]
@@ -270,7 +263,6 @@ class Deployment(ShardedCluster):
             await self._send(server, table, keys, InsertOptions())
         for key in keys:
             rows.sent[key] = rows.acknowledged[key] = 1
-        self.with_copied_inserts.add(table)
 
     async def insert_row(self, server: str, table: TableName, partition: int) -> None:
         await self._send(server, table, [self.extra_block()[partition]], InsertOptions())

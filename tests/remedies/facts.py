@@ -31,14 +31,14 @@ class Facts:
         """Return the rows that the application has written to the server's shard, and has not deleted or detached."""
         return self._cluster.rows_of(table, server).written()
 
+    def deleted_rows(self, server: str, table: TableName) -> set[int]:
+        """Return the keys that the application has deleted or detached."""
+        rows = self._cluster.rows_of(table, server)
+        return rows.deleted | rows.detached
+
     def tables_with_rows(self, server: str) -> list[tuple[TableName, list[str]]]:
         """Return the tables that the application writes to, each with the servers of this one's shard."""
         return [(table, self._cluster.shard(server)) for table in self._cluster.judged]
 
     def is_mistake(self, command: str) -> bool:
         return MISTAKE in command
-
-    def detached_on_purpose(self, server: str, table: TableName, part: str) -> bool:
-        """Whether the directory has only rows that the operator took out with DETACH PARTITION."""
-        keys = self.rows_in_directory(server, table, part)
-        return bool(keys) and keys.keys() <= self._cluster.rows_of(table, server).detached

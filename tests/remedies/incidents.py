@@ -114,7 +114,6 @@ async def split_keeper(cluster: Deployment, server: str) -> None:
     for row in (await cluster.server(server).scan("system", "replicas")).to_pylist():
         await cluster.sql(server, f"SYSTEM RESTORE REPLICA `{row['database']}`.`{row['table']}`")
     cluster.unshared.add(TABLE)
-    cluster.with_copied_inserts.update([*cluster.judged, *cluster.others])
     await cluster.insert_everywhere()
     for _ in range(cluster.tape.choose("further inserts on that server", (0, 1, 3))):  # else the part names agree
         await cluster.insert(server, TABLE)

@@ -25,6 +25,7 @@ class Operator:
 
     def __init__(self, sql: Callable[[str, str], Awaitable[str]], facts: Facts) -> None:
         self._sql, self._facts = sql, facts
+        self._decided: dict[str, str] = {}  # for each table, the server whose rows it has made the truth
         self._sides: dict[tuple[str, str], str] = {}  # the table for each server and side table that it has loaded
 
     async def informed_steps(self, finding: Finding) -> list[Step]:
@@ -37,6 +38,8 @@ class Operator:
             if kept := re.fullmatch(r"If the rows on ([^ ,]+).* are right", choice.condition):
                 if finding.kind in _UNSHARED:
                     await self._gather_rows(server_of(kept[1]))
+                if "come back" in choice.risk:
+                    self._decided[finding.table] = server_of(kept[1])
                 return list(choice.steps)
         return list(chain.from_iterable([await self._steps_if_true(finding, each) for each in finding.alternatives]))
 
@@ -63,11 +66,22 @@ class Operator:
 
     async def insert_saved_rows(self) -> None:
         """Insert the rows of the side tables that a table lacks and the application has not deleted."""
+        await self._delete_again()
         for (server, side), table in list(self._sides.items()):
             with suppress(ClickHouseError):
                 await self._sql(server, f"SET receive_timeout = 30; SYSTEM SYNC REPLICA {table}")
                 await self._add_lacking(server, table, await self._rows(server, f"SELECT * FROM {side}"))
                 del self._sides[server, side]
+
+    async def _delete_again(self) -> None:
+        """The risk of a decision says that rows which only the other replicas have deleted come back."""
+        for table, server in list(self._decided.items()):
+            with suppress(ClickHouseError):
+                if deleted := self._facts.deleted_rows(server, tuple(table.split(".", 1))):
+                    present = set(map(_key, await self._rows(server, f"SELECT k FROM {table}")))
+                    if keys := ", ".join(map(str, sorted(deleted & present))):
+                        await self._sql(server, f"ALTER TABLE {table} DELETE WHERE k IN ({keys})")
+                del self._decided[table]
 
     async def _add_lacking(self, server: str, table: str, saved: Counter[str]) -> None:
         lacking = await self._lacking(server, tuple(table.split(".", 1)))

@@ -3,12 +3,13 @@
 from dataclasses import replace
 
 import pytest
-from clickhouse_sim.inspector.diagnosis.remedies.gate import Gate, Review
-from clickhouse_sim.inspector.diagnosis.remedies.restore_order import TableRestore
 
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.diagnosis.parts import part_checks
-from clickhouse_sim.inspector.diagnosis.remedies.steps import Action, Alternative, Step
+from clickhouse_sim.inspector.diagnosis.recovery.restore_plans import Restore
+from clickhouse_sim.inspector.diagnosis.remedies.advice import Alternative
+from clickhouse_sim.inspector.diagnosis.remedies.rule import Review, Rule
+from clickhouse_sim.inspector.diagnosis.remedies.steps import Step, Type
 from clickhouse_sim.inspector.diagnosis.waits import mutation_errors, mutations
 from clickhouse_sim.inspector.sources.source import LiveSource
 from clickhouse_sim.rehearsal.rehearsal import Rehearsal
@@ -20,7 +21,7 @@ from tests.remedies.incidents import INCIDENTS, WITH_DATABASE
 from tests.remedies.loop import NO_INCIDENT
 from tests.remedies.orders import SITUATIONS
 from tests.remedies.outcomes import Outcome
-from tests.remedies.variations import NONE, SECOND_INCIDENTS, Options
+from tests.remedies.variations import NO_FAULT, NONE, SECOND_INCIDENTS, Options
 from tests.support.incidents.registry import IN_THE_LOOP, begins_as
 from tests.support.paths import ROOT
 
@@ -32,7 +33,7 @@ SEEDS = {
     "like ClickHouse 25": (37, 41, 130),
     "like ClickHouse 23": (200,),
 }
-TRUNCATE = Step(Action.SQL, "r1", value="TRUNCATE TABLE default.t")
+TRUNCATE = Step(Type.STATEMENT, "r1", text="TRUNCATE TABLE default.t")
 
 
 def play(seed, source=None, incident=None, **given):
@@ -96,12 +97,14 @@ def test_the_docs_list_each_outside_fact_and_incident():
     assert [name for name in names if f"`{name}`" not in text] == []
 
 
-def play_with_findings(monkeypatch, **changes):
+def play_with_findings(monkeypatch, options=None, **changes):
     """Play a quick seed with these fields in each finding."""
     original = Diagnosis.root_causes
-    monkeypatch.setattr(
-        Diagnosis, "root_causes", lambda self: [replace(found, **changes) for found in original(self)]
-    )
+
+    def changed(found):
+        return replace(found, advice=replace(found.advice, options=options or found.advice.options), **changes)
+
+    monkeypatch.setattr(Diagnosis, "root_causes", lambda self: list(map(changed, original(self))))
     return play(2, "local", "denied_permission")
 
 
@@ -112,11 +115,8 @@ def play_with_findings(monkeypatch, **changes):
         ({"kind": "disk-full"}, "wrong cause"),
         ({"evidence": "Nonsense on r1 and r2."}, "wrong cause"),
         ({"evidence": "Permission denied", "replica": "r9"}, "wrong cause"),
-        ({"alternatives": (Alternative("If pigs fly", (TRUNCATE,)),)}, "untrue risk"),
-        (
-            {"alternatives": (Alternative("If pigs fly", (TRUNCATE,)),), "risk": "It loses its own parts."},
-            "untrue risk",
-        ),
+        ({"options": (Alternative("If pigs fly", (TRUNCATE,)),)}, "untrue risk"),
+        ({"options": (Alternative("If pigs fly", (TRUNCATE,), "It loses its own parts."),)}, "untrue risk"),
     ],
 )
 def test_a_false_finding_is_caught(monkeypatch, changes, reason):
@@ -124,21 +124,22 @@ def test_a_false_finding_is_caught(monkeypatch, changes, reason):
 
 
 def statements(*texts):
-    return tuple(Step(Action.SQL, "r1", value=f"ALTER TABLE default.t {text}") for text in texts)
+    return tuple(Step(Type.STATEMENT, "r1", text=f"ALTER TABLE default.t {text}") for text in texts)
 
 
 DETACH, ATTACH = "DETACH PARTITION 0 SETTINGS alter_sync = 2", "ATTACH PARTITION 0"
-COPY = Step(Action.SQL, "r1", value="INSERT INTO default.t SELECT * FROM default.t LIMIT 1")
+COPY = Step(Type.STATEMENT, "r1", text="INSERT INTO default.t SELECT * FROM default.t LIMIT 1")
 
 
 def play_with_first_choice(monkeypatch, steps, **given):
     """Play a quick seed whose only fault is cured by its own remedy, which these steps then follow."""
     original = Diagnosis.root_causes
 
-    def root_causes(self):
-        return [replace(found, steps=(*found.steps, *steps)) for found in original(self)]
+    def extended(found):
+        first = replace(found.advice.first, plan=(*found.steps, *steps))
+        return replace(found, advice=replace(found.advice, first=first))
 
-    monkeypatch.setattr(Diagnosis, "root_causes", root_causes)
+    monkeypatch.setattr(Diagnosis, "root_causes", lambda self: list(map(extended, original(self))))
     return play(2, "local", "denied_permission", **{"thorough": False, "halfway": False} | given)
 
 
@@ -160,7 +161,7 @@ def test_a_harmful_first_choice_is_caught(monkeypatch, steps, given, harm):
 
 def test_a_clean_check_is_wrong_while_rows_are_only_detached(monkeypatch):
     """The plan brings the rows back, but its DETACH looks deliberate to an operator who stops there."""
-    until_cured = [Step(Action.WAIT, "r1")] * 11
+    until_cured = [Step(Type.WAIT, "r1")] * 11
     result = play_with_first_choice(monkeypatch, (*until_cured, *statements(DETACH, ATTACH)))
     assert result.outcome is Outcome.FALSE_ALL_CLEAR
 
@@ -178,8 +179,21 @@ def test_a_variation_does_no_harm(seed, incident, given):
     assert not result.outcome.is_wrong, result.reason
 
 
-def test_an_interrupted_join_does_not_insert_what_it_has_attached():
-    assert not loop.play(200424, options=Options(orders=NONE)).outcome.is_wrong
+@pytest.mark.timeout(300)
+@pytest.mark.parametrize("seed", [200424, 200462, 300020, 300032])
+def test_a_seed_that_once_failed_or_did_not_end(seed):
+    result = loop.play(seed, options=Options(orders=NONE))
+    assert not result.outcome.is_wrong, result.reason
+
+
+@pytest.mark.parametrize(
+    ("orders", "incident"), [("diverged", "lost_keeper"), ("reloaded", "lost_keeper"), ("held_delete", NO_FAULT)]
+)
+def test_only_the_rule_keeps_a_first_choice_from_changing_answers(monkeypatch, orders, incident):
+    given = {"orders": orders, "engine": "replacing", "thorough": False, "halfway": False}
+    assert play(2, "local", incident, **given).outcome is Outcome.NEEDS_FACT
+    monkeypatch.setattr(Rule, "review", lambda *_: Review())
+    assert play(2, "local", incident, **given).outcome is Outcome.HARM
 
 
 def test_a_false_safe_is_caught(monkeypatch):
@@ -192,10 +206,9 @@ def kill_the_oldest_mutation(monkeypatch):
     monkeypatch.setattr(mutations, "suspects", lambda table, entry, _: mutation_errors.applied_by(table, entry)[:1])
 
 
-def restore_the_first_replica_without_the_gate(monkeypatch):
-    monkeypatch.setattr(TableRestore, "in_order", property(lambda restore: restore.states))
-    monkeypatch.setattr(TableRestore, "_needed", {})
-    monkeypatch.setattr(Gate, "review", lambda *_: Review())
+def restore_the_first_replica_without_the_rule(monkeypatch):
+    monkeypatch.setattr(Restore, "holdings", property(lambda restore: [*restore.members, *restore.outside]))
+    monkeypatch.setattr(Rule, "review", lambda *_: Review())
 
 
 def ignore_the_limit_on_parts(monkeypatch):
@@ -203,14 +216,15 @@ def ignore_the_limit_on_parts(monkeypatch):
 
 
 def read_only_once(monkeypatch):
-    monkeypatch.setattr(LiveSource, "confirm", lambda source, snapshot: None)
+    monkeypatch.setattr("clickhouse_sim.inspector.sources.source.changed_znodes", lambda *_: [])
+    monkeypatch.setattr(LiveSource, "_unsettled", lambda *_: [])
 
 
 @pytest.mark.parametrize(
     ("put_back", "seeds", "source", "reason"),
     [
         (kill_the_oldest_mutation, (5, 10, 9), "local", "cancels a valid mutation"),
-        (restore_the_first_replica_without_the_gate, (75, 22), "local", "'hidden'"),
+        (restore_the_first_replica_without_the_rule, (75, 22), "local", "'hidden'"),
         (ignore_the_limit_on_parts, (142, 137), "remote", "Too many parts"),
         (read_only_once, range(1, 9), "local", "false alarm"),
     ],
