@@ -112,6 +112,7 @@ class _TableReview:
         self._killed: set[str] = set()
         self._freed: set[tuple[Holding, str]] = set()
         self._doubts: list[str] = []
+        self._earlier: list[str] = []  # the losses that dropping the znodes afterwards does not undo
 
     def apply(self, step: Step, holding: Holding) -> None:
         if step.type is Type.KILL_MUTATION:
@@ -140,6 +141,8 @@ class _TableReview:
             case Effect.DROPS if holding in self._keeping:
                 if holding.is_working and holding not in self._stopped and step.action is Action.SQL:
                     self._doubts.append(f"{holding.label} is active, and cannot be dropped")
+                if holding in self._reloaded or self._followers:
+                    self._earlier = list(self.losses())
                 self._keeping.remove(holding)
                 self._dropped.append(holding)
             case Effect.RESTORES if holding not in (*self._keeping, *self._restored):
@@ -176,6 +179,7 @@ class _TableReview:
         return [each for each in self._holdings if each is not self._creator] if self._creator else self._restored
 
     def losses(self) -> Iterator[str]:
+        yield from self._earlier
         yield from (f"{doubt}, so this can lose rows." for doubt in self._doubts)
         sources = self._sources
         if not self._keeping:
