@@ -1,4 +1,4 @@
-"""A replicated table that tracks each row, to judge the safety gate. It shares no logic with the inspector.
+"""A replicated table that tracks each row, to judge the safety rule. It shares no logic with the inspector.
 
 A row is the number of its insert and a value. Only values reach the checksums, so separate inserts can look equal.
 """
@@ -7,13 +7,14 @@ import re
 from collections import Counter
 from copy import deepcopy
 from dataclasses import dataclass, field
+from datetime import UTC, datetime
 from hashlib import md5
 from itertools import combinations, count
 from typing import NamedTuple
 
 from clickhouse_sim.inspector.sources.snapshot import Snapshot
 from clickhouse_sim.inspector.sources.system_tables import PART_HASH, server_report
-from tests.support.inspected import NOW, Tree, get, header
+from tests.support.inspected import NOW, OLD, Tree, get, header
 
 PATH = "/tables/01/t"
 PARTITIONS = ("1", "2")
@@ -55,11 +56,12 @@ def _partitioned(server):
 
 @dataclass
 class Server:
-    """`active` and `outdated` map names to rows, and `detached` directories to rows."""
+    """`active` and `outdated` map names to rows, `detached` directories to rows, and `written` names to times."""
 
     active: dict = field(default_factory=dict)
     outdated: dict = field(default_factory=dict)
     detached: dict = field(default_factory=dict)
+    written: dict = field(default_factory=dict)
     is_running: bool = True
     is_attached: bool = True
     is_read_only: bool = False
@@ -93,6 +95,7 @@ class Table:
         self.blocks = Counter()
         self.deleted = set()  # by a mutation or DETACH in the history
         self.inserts = 0
+        self.time = NOW - OLD
         self.has_reused_numbers = False
 
     def works(self, replica):
@@ -109,6 +112,8 @@ class Table:
         server.outdated |= {own: server.active.pop(own) for own in list(server.active) if name.covers(own)}
         server.outdated.pop(name, None)
         server.active[name] = rows
+        self.time += 1
+        server.written[name] = f"{datetime.fromtimestamp(self.time, UTC):%F %T}"
         member.parts = {own for own in member.parts if not name.covers(own)} | {name}
         return True
 
@@ -306,7 +311,7 @@ class Table:
     def has_twins(self):
         """Whether two replicas each have an insert that the other lacks, with equal rows, under reassigned names.
 
-        This is the gate's documented limit: no checksum tells those from copies.
+        This is the rule's documented limit: no checksum tells those from copies.
         """
         if not self.has_reused_numbers:
             return False
@@ -367,6 +372,7 @@ class Table:
             "parts": [
                 own
                 | {"name": str(name), "active": name in server.active, "rows": len(rows), PART_HASH: _checksum(rows)}
+                | {"modification_time": server.written[name]}
                 for name, rows in (server.outdated | server.active).items()
             ],
         }

@@ -30,7 +30,9 @@ def rehearsed(name, *options):
 def test_the_failing_mutation_is_killed_and_not_the_valid_one_before_it():
     """https://github.com/ClickHouse/ClickHouse/issues/11611"""
     (found,) = check("delete-then-bad-modify")
-    assert statements(found) == [
+    (option,) = (each for each in found["alternatives"] if each["condition"] == "To let it run")
+    assert (found["steps"], "mutation 0000000000: DELETE" in found["remedy"]) == ([], True)
+    assert statements(option) == [
         ("r1", "KILL MUTATION WHERE database = 'default' AND table = 'k' AND mutation_id = '0000000001'"),
         ("r1", "ALTER TABLE default.k MODIFY COLUMN v String"),
     ]
@@ -76,7 +78,9 @@ def test_rows_that_a_restore_left_in_detached_are_reported():
     (found,) = check("keeper-lost-after-restore", "ev")
     assert (found["kind"], found["severity"]) == ("rows-detached", "warning")
     assert "No active part covers all_1_1_0" in found["evidence"]
-    assert ("r2", "ALTER TABLE default.ev ATTACH PART 'all_1_1_0'") in statements(found["alternatives"][1])
+    assert ("r2", "ALTER TABLE chsim_backup.default_ev_1 ATTACH PART 'all_1_1_0'") in statements(
+        found["alternatives"][0]
+    )
     (copies,) = check("keeper-lost-after-restore", "shop.a")  # the restore has renamed the part on r1
     assert (copies["kind"], copies["steps"]) == ("rows-detached", [])
 
@@ -89,7 +93,7 @@ def test_a_server_that_exits_at_startup_is_pointed_to_its_log():
         ("", "/clickhouse/tables/01/pc/replicas/o2/flags/force_restore_data"),
         ("o2", "start"),
     ]
-    assert "force_restore_data moves" in found["risk"]
+    assert ("move to detached/" in forced["risk"], found["risk"]) == (True, "")
 
 
 def test_a_table_that_was_created_during_the_read_is_no_finding():

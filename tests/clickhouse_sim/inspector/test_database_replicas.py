@@ -6,7 +6,7 @@ from functools import cache
 
 import pytest
 
-from clickhouse_sim.inspector.diagnosis.remedies.advice import KINDS
+from clickhouse_sim.inspector.diagnosis.remedies.templates import KINDS
 from clickhouse_sim.inspector.sources.capture import Detail, capture
 from clickhouse_sim.inspector.sources.snapshot_file import load, save
 from clickhouse_sim.simulation.scenarios.sql import in_greenlet, start_ddl_workers, wait

@@ -1,13 +1,13 @@
 """Each kind of broken table gets its cause, and ordinary work gets no finding."""
 
 import random
-import re
 
 import pytest
 
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.diagnosis.findings import exit_code
-from clickhouse_sim.inspector.diagnosis.remedies.advice import KINDS, advice
+from clickhouse_sim.inspector.diagnosis.remedies.steps import Effect, Type
+from clickhouse_sim.inspector.diagnosis.remedies.templates import KINDS, advice
 from clickhouse_sim.inspector.sources.snapshot_file import save
 from tests.support.inspected import HEAD, Tree, alter, chsim, get, header, merge, mutate, records
 from tests.support.paths import ROOT
@@ -266,7 +266,7 @@ def test_entries_are_grouped_under_their_root():
         "r2 waits for merge queue-0000000001, which needs part all_1_1_0. Only r1 has it, and r1 is not active."
     )
     assert found.entries == ["queue-0000000000", "queue-0000000001"]
-    assert found.remedy.endswith("SYSTEM DROP REPLICA 'r1' FROM TABLE db.t")
+    assert found.remedy.endswith("SYSTEM DROP REPLICA 'r1' FROM TABLE db.t;")
 
 
 def test_the_selection_rules_find_an_overlap_with_running_work():
@@ -355,7 +355,7 @@ def test_an_entry_that_is_too_new_for_a_server_is_not_blamed_on_stopped_pulls():
     error = "Cannot read the log entry in /tables/01/t/log/log-0000000000, so later entries are blocked"
     tree = Tree(age=1).put("log/log-0000000000", get("all_0_0_0"))
     (found,) = tree.report("r2", "replicas", last_queue_update_exception=error).why(replica="r2")
-    assert (found.verdict, found.cause, "upgrade r2" in found.remedy) == ("stuck", "log-entry-rejected", True)
+    assert (found.verdict, found.cause, "upgrade r2" in found.remedy.lower()) == ("stuck", "log-entry-rejected", True)
 
 
 def test_an_unknown_entry_type_does_not_hide_other_entries():
@@ -371,13 +371,19 @@ def test_a_server_is_matched_with_its_own_shard_below_a_chroot():
     assert [table.replicas[1].server is not None for table in tables] == [True, False]
 
 
-@pytest.mark.parametrize("kind", KINDS)
-def test_a_remedy_that_can_cost_rows_says_so(kind):
-    _, remedy, risk, *_ = advice(kind)
-    if re.search(r"DROP REPLICA|RESTORE REPLICA|is_lost|clones|\b(drop|recreate|delete)\b", remedy):
-        assert re.search("loses|lose rows|detach|miss the rows", risk)
-    if "RESTORE REPLICA" in remedy:
-        assert "the most data" in remedy
+def test_a_choice_with_a_step_that_can_change_answers_has_a_risk():
+    def can_change_answers(step):
+        return isinstance(step, dict) and Type[step["do"]].effect in effects
+
+    effects = (Effect.DECIDES, Effect.DROPS, Effect.FORCES, Effect.LOSES, Effect.TRUSTS, Effect.RESTORES)
+    risks = [
+        (kind, choice.get("risk") or ("steps" not in keys and keys.get("risk")))
+        for kind, keys in KINDS.items()
+        for choice in (keys, *keys.get("alternatives", ()))
+        if any(can_change_answers(step) and "SETTING" not in step["do"] for step in choice.get("steps", ()))
+    ]
+    assert risks
+    assert [kind for kind, risk in risks if not risk] == []
 
 
 def test_a_read_only_replica_is_shown_with_its_reason():
@@ -387,8 +393,7 @@ def test_a_read_only_replica_is_shown_with_its_reason():
 
 
 def test_remedies_quote_names():
-    assert advice("replica-inactive", ("d b", "t`;"), "/t", "r'1").remedy.endswith(r"'r\'1' FROM TABLE `d b`.`t\`;`")
-    assert all(bool(each.remedy) == bool(each.risk) for each in map(advice, KINDS))
+    assert advice("replica-inactive", ("d b", "t`;"), "/t", "r'1").remedy.endswith(r"'r\'1' FROM TABLE `d b`.`t\`;`;")
 
 
 def test_damaged_znodes_never_raise():

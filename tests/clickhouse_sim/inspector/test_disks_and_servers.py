@@ -58,7 +58,7 @@ def two_parts(**options):
         ("real-replaced-part-called-lost", "merges-stopped mutation-stuck", "r2 reports", "START MERGES"),
         ("real-executing-never-overdue", "running-too-long", "began 28 s ago", "stop"),
         ("real-duplicate-data-part", "part-already-on-disk", "all_0_0_0", "force_restore_data"),
-        ("modern-metadata-version-zero", "metadata-version-stale", "r2 is 0", "metadata_version', value='2'"),
+        ("modern-metadata-version-zero", "metadata-version-stale", "r2 is 0", "metadata_version', 'value': '2'"),
         ("modern-readonly-intersecting-queue", "parts-intersect replica-readonly", "LOGICAL_ERROR", "is_lost"),
         ("model-readonly-unexpected-parts", "replica-readonly", "read-only", "force_restore_data"),
         ("modern-mutation-waits-for-ghost-part", "mutation-stuck", "1 part: all_0_0_0", "START MERGES"),
@@ -71,7 +71,7 @@ def test_recorded_case(name, expected, text, step):
     assert {each.kind for each in found} - {"replica-lagging"} == set(expected.split())
     first = next(each for each in found if each.kind == expected.split()[0])
     assert text in first.evidence
-    assert step in repr((first.steps, first.alternatives))
+    assert step in repr(first.record())
 
 
 def test_an_old_snapshot_has_no_parts_and_a_new_one_keeps_them(tmp_path):

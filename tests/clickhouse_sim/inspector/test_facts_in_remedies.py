@@ -58,7 +58,10 @@ def failing(exception, killed=None, column_type="UInt8"):
     ],
 )
 def test_only_a_mutation_that_the_exception_identifies_is_killed(exception, endings):
-    steps = failing(exception).steps
+    """The other two mutations wait for it, so the steps are an option."""
+    found = failing(exception)
+    steps = [step for option in found.alternatives if option.condition.startswith("To let") for step in option.steps]
+    assert found.steps == ()
     assert [step.value[-len(ending) :] for step, ending in zip(steps, endings, strict=True)] == endings
 
 
@@ -192,7 +195,7 @@ def test_a_definition_with_hidden_strings_is_not_printed():
 def test_a_replica_with_the_only_copy_of_a_part_is_dropped_only_if_its_disk_is_gone():
     (found,) = causes(emptied(Tree().parts("r2", "all_1_1_0").stop("r2")))[:1]
     assert (found.steps, found.alternatives[0].condition) == ((), "If its disk is gone")
-    assert "all_1_1_0 on r2" in found.alternatives[0].risk
+    assert "on r2 (all_1_1_0)" in found.alternatives[0].risk
 
 
 def test_a_server_without_its_volume_is_not_healthy_while_its_old_session_lasts():
@@ -251,42 +254,38 @@ def blocks(part):
 
 
 @pytest.mark.parametrize(
-    ("r1", "r2", "expected"),
+    ("r1", "r2"),
     [
-        ("all_0_0_0", "all_0_1_1 [all_0_0_0]", ["r2"]),
-        ("all_0_0_0 all_1_1_0", "all_0_0_0_2 all_1_1_0_2 [all_0_0_0] [all_1_1_0]", ["r2"]),
-        ("all_0_0_0 all_1_1_0", "all_0_0_0 all_2_2_0", ["r1", "r2 all_2_2_0"]),
-        ("all_0_5_1 a_0_0_0", "all_6_6_0 a_0_0_0", ["r1", "r2 all_6_6_0"]),
-        ("a_0_1_1 [a_0_0_0] b_0_0_0", "a_0_0_0 b_0_1_1 [b_0_0_0]", ["r1 b_0_0_0", "r1", "r2 b_0_1_1"]),
+        ("all_0_0_0", "all_0_1_1 [all_0_0_0]"),
+        ("all_0_0_0 all_1_1_0", "all_0_0_0_2 all_1_1_0_2 [all_0_0_0] [all_1_1_0]"),
     ],
 )
-def test_the_restore_keeps_each_row_once(r1, r2, expected):
-    """Expected are the parts that are moved away, the first replica, and the parts that are attached."""
+def test_the_replica_that_is_ahead_is_restored_first(r1, r2):
     (found,) = causes(without_znodes(r1=r1, r2=r2))
-    removed = [f"{step.replica} {step.target}" for step in found.steps if step.action == "remove-part"]
-    first = next(step.replica for step in found.steps if "RESTORE" in step.value)
-    attached = [f"{step.replica} {step.value.split(chr(39))[1]}" for step in found.steps if "ATTACH" in step.value]
-    assert [*removed, first, *attached] == expected
+    assert [step.replica for step in found.steps if "RESTORE" in step.value] == ["r2", "r1"]
 
 
 @pytest.mark.parametrize(
-    ("r1", "r2", "saved"),
+    ("r1", "r2"),
     [
-        ("all_0_0_0", "all_0_1_1", ["r1 all"]),
-        ("all_0_0_0", "all_0_1_1 [all_0_0_0:other]", ["r1 all"]),
-        ("all_0_0_0 all_1_1_0", "all_0_0_0_2 all_1_1_0_2", ["r2 all"]),
-        ("all_0_0_0 all_1_1_0", "all_0_0_0 all_1_1_0:other", ["r2 all"]),
-        ("all_0_5_1", "all_6_6_0", ["r2 all"]),  # no common part shows that the numbers are from the same znodes
-        ("a_0_1_1 b_0_0_0", "a_0_0_0 b_0_1_1", ["r2 a", "r2 b"]),
+        ("all_0_0_0", "all_0_1_1"),
+        ("all_0_0_0", "all_0_1_1 [all_0_0_0:other]"),
+        ("all_0_0_0 all_1_1_0", "all_0_0_0_2 all_1_1_0_2"),
+        ("all_0_0_0 all_1_1_0", "all_0_0_0 all_1_1_0:other"),
+        ("all_0_0_0 all_1_1_0", "all_0_0_0 all_2_2_0"),
+        ("all_0_5_1", "all_6_6_0"),
+        ("a_0_1_1 b_0_0_0", "a_0_0_0 b_0_1_1"),
+        ("a_0_1_1 [a_0_0_0] b_0_0_0", "a_0_0_0 b_0_1_1 [b_0_0_0]"),
     ],
 )
-def test_a_restore_without_proof_keeps_the_other_partitions_in_a_side_table(r1, r2, saved):
+def test_a_restore_without_proof_has_an_option_for_each_replica(r1, r2):
     (found,) = causes(without_znodes(r1=r1, r2=r2))
-    (fallback,) = found.alternatives[:1]
-    assert (found.steps, fallback.condition) == ((), "If you can compare the rows afterwards")
-    assert "gives up" in fallback.risk
-    saving = [step for step in fallback.steps if "chsim_backup.db_t_1 REPLACE PARTITION" in step.value]
-    assert [f"{step.replica} {step.value.split(chr(39))[1]}" for step in saving] == saved
+    assert found.steps == ()
+    options = sorted(found.alternatives, key=lambda option: option.condition)
+    for name, option in zip(("r1", "r2"), options, strict=True):
+        first = next(step.replica for step in option.steps if "RESTORE" in step.value)
+        assert (option.condition, first) == (f"If the rows on {name} are right", name)
+        assert "gives up" in option.risk
 
 
 def test_a_release_that_cannot_restore_a_database_is_told_so():

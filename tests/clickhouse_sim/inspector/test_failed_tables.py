@@ -20,7 +20,7 @@ def test_a_table_without_znodes_that_is_not_loaded():
     (found,) = tree.check()
     assert (found.severity, found.kind, found.table, found.replica) == ("error", "table-not-loaded", "db.p", "r1")
     assert "p.json is corrupted" in found.evidence
-    assert found.remedy.endswith("so it can lose or duplicate rows. Run on r1: DROP TABLE db.p SYNC")
+    assert found.remedy.endswith("This deletes its rows on that server.\nRun on r1:\n  DROP TABLE db.p SYNC;")
 
 
 def test_a_queue_that_cannot_be_loaded():

@@ -11,6 +11,7 @@ from datetime import UTC, datetime
 import pytest
 
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
+from clickhouse_sim.inspector.diagnosis.remedies.steps import Type
 from clickhouse_sim.inspector.diagnosis.waits.explanations import Question
 from clickhouse_sim.inspector.sources.snapshot_file import load, save
 from clickhouse_sim.inspector.sources.system_tables import server_report
@@ -19,7 +20,8 @@ from replica.protocol.topology import Topology
 from tests.support.cluster import _Servers, play
 from tests.support.incidents import requested_detach
 from tests.support.incidents.cases import macros, rollbacks
-from tests.support.incidents.registry import DROP_DETACHED, chosen
+from tests.support.incidents.cases.unshared import R1, R2
+from tests.support.incidents.registry import DROP_DETACHED, LOOK, chosen
 from tests.support.incidents.site import ModelSite
 from tests.support.inspected import NOW, Tree, chsim
 from tests.support.paths import ROOT
@@ -32,7 +34,8 @@ def recorded(name):
 
 
 def attached(steps):
-    return [step.value.split("'")[1] for step in steps if "ATTACH PART" in step.value]
+    """Return the parts that the steps attach to a side table."""
+    return [step.name for step in steps if step.type is Type.ATTACH_PART and step.table[0] == "chsim_backup"]
 
 
 def test_a_rollback_is_one_finding_without_force_restore_data():
@@ -48,10 +51,7 @@ def test_a_rollback_is_one_finding_without_force_restore_data():
 def test_every_detached_block_is_offered_whatever_the_active_parts_are_called(name):
     (found,) = recorded(name)
     assert (found.severity, found.kind, found.steps) == ("warning", "rows-detached", ())
-    assert {f"202601_{n}_{n}_0" for n in range(2, 12)} < set(attached(chosen(found, rollbacks.COUNT).steps))
-    attaching = chosen(found, rollbacks.ATTACH)
-    assert attached(attaching.steps) == ["202601_0_9_2", "202601_10_10_0", "202601_11_11_0"]
-    assert "duplicates the rows of 3 parts" in attaching.risk
+    assert {f"202601_{n}_{n}_0" for n in range(2, 12)} < set(attached(chosen(found, LOOK).steps))
 
 
 def test_a_rollback_promises_all_rows():
@@ -60,10 +60,11 @@ def test_a_rollback_promises_all_rows():
     assert "expect 1,200 rows from SELECT count() FROM default.ro" in found.rows
 
 
-def test_an_interrupted_restore_attaches_the_parts_that_the_first_replica_lacks():
+def test_an_interrupted_restore_starts_again_from_the_replica_with_all_rows():
     (found,) = recorded("incidents/restore-crash")
-    assert attached(found.steps) == [f"202601_{n}_{n}_0" for n in (1, 2, 3)]
-    assert "now has 100 rows on r1 and 400 rows on r2. Afterwards, expect 400 rows" in found.rows
+    plan = chosen(found, "" if found.steps else "If the rows on r2")
+    assert [step.replica for step in plan.steps if step.type is Type.RESTORE_REPLICA] == ["r2", "r1"]
+    assert ("400 rows on r2 and 100 rows on r1" in found.evidence, "expect 400 rows" in plan.rows) == (True, True)
 
 
 def test_rows_that_a_restore_has_left_out_are_no_all_clear():
@@ -72,12 +73,10 @@ def test_rows_that_a_restore_has_left_out_are_no_all_clear():
     assert "No active part covers 202601_1_1_0, 202601_2_2_0 and 202601_3_3_0" in found.evidence
 
 
-def test_tables_with_equal_rows_are_joined_only_under_a_condition():
+def test_unshared_tables_have_an_option_for_each_server():
     (found,) = recorded("incidents/plain-events")
-    disjoint, equal = found.alternatives
     assert (found.kind, found.steps) == ("table-not-replicated", ())
-    assert ("duplicates 200 rows" in disjoint.risk, "expect 600 rows" in disjoint.rows) == (True, True)
-    assert ("loses any of 200 rows" in equal.risk, "expect at most 600 rows" in equal.rows) == (True, True)
+    assert sorted(each.condition for each in found.alternatives) == [R1, R2]
 
 
 def test_accepted_directories_end_the_finding_until_they_change(tmp_path):
@@ -208,9 +207,9 @@ def test_constructed(name):
     )
 
 
-def test_a_part_that_may_be_lost_has_steps_to_attach_it():
+def test_a_part_that_may_be_lost_has_steps_to_read_it():
     (found,) = Diagnosis(TREES["merged since it was detached on both"][0].snapshot()).root_causes()
-    assert attached(chosen(found, rollbacks.ATTACH).steps) == ["all_1_1_0"]
+    assert attached(chosen(found, LOOK).steps) == ["all_1_1_0"] * 2
 
 
 # --- the model ---------------------------------------------------------------------------------------------------

@@ -5,8 +5,8 @@ import tomllib
 
 import pytest
 
-from clickhouse_sim.inspector.diagnosis.remedies.advice import KINDS, advice
-from clickhouse_sim.inspector.diagnosis.remedies.steps import Action, Step
+from clickhouse_sim.inspector.diagnosis.remedies.steps import Step, Type
+from clickhouse_sim.inspector.diagnosis.remedies.templates import KINDS, advice
 from clickhouse_sim.inspector.sources.snapshot_file import save
 from replica.protocol.znodes import Host
 from tests.support.inspected import HEAD, Tree, chsim, get, mutate, records
@@ -14,7 +14,7 @@ from tests.support.paths import ROOT
 
 
 def templates(remedy):
-    return () if isinstance(remedy.get("steps"), str) else remedy.get("steps", ())
+    return [step for step in remedy.get("steps", ()) if not isinstance(step, str)]
 
 
 def ahead(*replicas):
@@ -103,18 +103,18 @@ def test_safe_steps_are_offered(kind):
 def test_without_znodes_the_remedy_is_to_restore_the_connection():
     found = advice("znodes-not-read")
     assert found.remedy.startswith("Restore the connection to Keeper")
-    assert (found.steps, "Do not restore, drop or recreate a replica" in found.risk) == ((), True)
+    assert (found.first.steps, "Do not restore, drop or recreate a replica" in found.first.risk) == ((), True)
 
 
 @pytest.mark.parametrize("name", UNSAFE)
 def test_unsafe_steps_are_withheld(name):
     for each in reports(UNSAFE[name], name.split()[0]):
-        assert (each.steps, "There is no safe remedy" in each.remedy) == ((), True)
+        assert (each.steps, "There is no safe remedy" in each.remedy) == ((), not each.advice.options)
 
 
 def test_a_replica_that_has_only_begun_to_clone_is_not_made_the_source():
     (found,) = all_lost().remove("replicas/r1/parts/all_0_0_0").check()
-    assert found.steps[0] == Step(Action.SET_ZNODE, "", "/tables/01/t/replicas/r2/is_lost", "0")
+    assert found.steps[0] == Step(Type.UNMARK_LOST, name="r2", path="/tables/01/t")
 
 
 def test_a_statement_has_the_name_of_the_table_on_its_replica_and_quotes_it():
@@ -122,17 +122,17 @@ def test_a_statement_has_the_name_of_the_table_on_its_replica_and_quotes_it():
     tree.put("replicas/r1/host", Host("r1", 9009, 9000, "a b", "t`", "http").to_text())
     (found,) = tree.check()
     statement = r"SYSTEM DROP REPLICA 'r\'{2}' FROM TABLE `a b`.`t\``"
-    assert found.alternatives[-1].steps == (Step(Action.SQL, "r1", "", statement),)
+    assert [(step.replica, step.value) for step in found.alternatives[-1].steps] == [("r1", statement)]
 
 
 def test_an_unknown_value_gives_a_placeholder_and_no_steps():
     found = advice("fetches-stopped", None, "/t", "r1")
-    assert (found.remedy, found.steps) == ("Run on r1: SYSTEM START FETCHES <table>", ())
+    assert (found.remedy, found.first.steps) == ("Run on r1:\n  SYSTEM START FETCHES <table>;", ())
 
 
 def test_a_long_list_is_shortened_only_in_the_text():
     (found,) = Tree().put("block_numbers/all").parts("r1", *(f"all_{n}_{n}_0" for n in range(1, 101))).check()
-    assert (len(found.steps), "95 more such steps" in found.remedy, len(found.remedy) < 1200) == (101, True, True)
+    assert (len(found.steps), "lists the other 95" in found.remedy, len(found.remedy) < 1200) == (101, True, True)
 
 
 def test_the_output_has_the_steps(tmp_path):
@@ -146,16 +146,16 @@ def test_the_output_has_the_steps(tmp_path):
     }
     assert json.dumps(steps) in chsim("check", "--snapshot", file, "--format", "tsv").stdout
     lines = [each.strip() for each in chsim("check", "--snapshot", file, "--format", "pretty").stdout.splitlines()]
-    assert "(3) Start r2." in lines
+    assert "3. Start r2." in lines
 
 
 def test_the_files_have_only_known_keys_and_define_each_kind_once():
     files = (ROOT / "clickhouse_sim/inspector/diagnosis/remedies").glob("*.toml")
     assert sorted(kind for file in files for kind in tomllib.loads(file.read_text())) == sorted(KINDS)
     for kind, keys in KINDS.items():
-        texts = {"setting", "before", "collect", "note", "risk", "unless_safe"}
+        texts = {"setting", "before", "collect", "note", "risk", "when"}
         assert set(keys) <= {*texts, "needs", "steps", "alternatives"}, kind
-        assert "collect" in keys or "needs" not in keys, kind
+        assert "needs" not in keys or "collect" in keys or "alternatives" in keys, kind
         for remedy in (keys, *keys.get("alternatives", ())):
-            assert remedy is keys or set(remedy) <= {"when", "needs", "each", "steps", "note", "most"}, kind
-            assert all(set(step) <= {"action", "replica", "target", "value"} for step in templates(remedy)), kind
+            assert remedy is keys or set(remedy) <= {"when", "needs", "each", "steps", "risk", "note", "most"}, kind
+            assert all(set(step) <= {"do", "on", "name", "text"} for step in templates(remedy)), kind

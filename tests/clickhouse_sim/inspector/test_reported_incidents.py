@@ -20,7 +20,7 @@ FOLDER = ROOT / "tests/data/inspector/reported"
 # The kind of each finding, the cause first; a part of its evidence; a part of its remedy.
 REPORTED = {
     # https://github.com/ClickHouse/ClickHouse/issues/80946, on 18.16
-    "shard-macro": (["replicas-on-different-paths"], "r2 has it at /clickhouse/tables/02/t", "no safe remedy"),
+    "shard-macro": (["replicas-on-different-paths"], "r2 has it at /clickhouse/tables/02/t", "There are no steps"),
     # https://github.com/ClickHouse/ClickHouse/issues/8473, on 18.16
     "same-host": (["replica-address-shared"], "r1 and r2 announce", "interserver_http_host"),
     # https://github.com/ClickHouse/ClickHouse/issues/9946, on 18.16
@@ -32,7 +32,7 @@ REPORTED = {
     # https://github.com/ClickHouse/ClickHouse/issues/21333, in the model
     "always-fetch": (["wait-cycle"], "none of them makes it", "SETTING always_fetch_merged_part = 0"),
     # https://github.com/ClickHouse/ClickHouse/issues/24092, constructed
-    "ttl-slots": (["ttl-slots-leaked"], "has no TTL merge", "(1) Stop r2. (2) Start r2."),
+    "ttl-slots": (["ttl-slots-leaked"], "has no TTL merge", "1. Stop r2."),
     # https://github.com/ClickHouse/ClickHouse/issues/39512, constructed
     "database-dead-replica": (["database-replica-inactive"], "s|2", "DATABASE REPLICA 's|2' FROM ZKPATH '/db'"),
     # https://github.com/ClickHouse/ClickHouse/issues/89693, constructed

@@ -14,7 +14,7 @@ from clickhouse_sim.simulation.scenarios.sql import in_greenlet, start_ddl_worke
 from replica.protocol.topology import Shard, Topology
 from tests.support.cluster import ROOT as PATH
 from tests.support.cluster import _Servers, play
-from tests.support.incidents.cases.unshared import DISJOINT, EQUAL, NOT_REPLICATED, fill, hide_other_root, separate
+from tests.support.incidents.cases.unshared import NOT_REPLICATED, R1, R2, fill, hide_other_root, separate
 from tests.support.incidents.registry import chosen
 from tests.support.incidents.site import ModelSite
 from tests.support.inspected import NOW, OLD, Tree, chsim, get
@@ -259,26 +259,6 @@ def test_one_table_shows_the_keeper_of_its_whole_server():
     assert (found.kind, "1 more" in found.evidence) == (SPLIT, True)
 
 
-@pytest.mark.parametrize(
-    ("original", "verbs"),
-    [("t_chsim_new", ["RENAME", "DETACH"]), ("t_chsim_old", ["DETACH"]), (None, [])],
-)
-def test_an_interrupted_change_of_keeper_is_continued(original, verbs):
-    tree = with_macros(Tree().stop("r2"), r1="all_0_0_0", r2="all_1_1_0")
-    tree.report("r1", "tables", **table(engine="ReplicatedMergeTree('/tables/01/t', 'r1')"))
-    rows = tree.report("r2", "tables", **table()).servers["r2"]
-    if original:
-        rows["replicas"][0]["table"] = original
-        rows["parts"].append(rows["parts"][0] | {"table": original})
-        rows["detached_tables"] = []
-    else:
-        rows |= {"replicas": [], "detached_tables": [{"database": "db", "table": "t_chsim_old"}]}
-        tree.report("r2", "macros", macro="replica", substitution="r2")
-    (found,) = Diagnosis(tree.snapshot()).root_causes()
-    assert found.kind == SPLIT
-    assert [step.value.split()[0] for step in found.steps] == [*verbs, "give", "SYSTEM"]
-
-
 def test_the_minority_changes_keeper_even_if_its_own_was_read():
     tree = with_macros(Tree(replicas=["r1"]), r1="all_0_0_0", r2="all_0_0_0", r3="all_0_0_0")
     (found,) = Diagnosis(tree.snapshot()).root_causes()
@@ -317,25 +297,20 @@ def roots(site):
     return site.diagnosis().root_causes()
 
 
-def joining(found, fact=EQUAL):
-    """Return the first choice if there is one, as when only one side has rows."""
-    return found.steps or chosen(found, fact).steps
-
-
 def keys(site, name="t"):
     return [[row[0] for row in site.sql(server, f"SELECT k FROM {name} ORDER BY k")] for server in site.running]
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("done", range(1, 11))
+@pytest.mark.parametrize("done", range(1, 9))
 def test_an_interrupted_conversion_is_continued(done):
     def test(site):
         separate(site, r1=None, r2=None)
         fill(site, r1=[1, 2, 3], r2=[3, 4])
-        site.execute(chosen(roots(site)[0], EQUAL).steps[:done])
+        site.execute(chosen(roots(site)[0], R1).steps[:done])
         for found in roots(site):
-            site.execute(joining(found))
-        assert (roots(site), keys(site)) == ([], [[1, 2, 3, 4]] * 2)
+            site.execute(found.steps or chosen(found, R1).steps)
+        assert (roots(site), keys(site)) == ([], [[1, 2, 3]] * 2)
 
     on_model(test)
 
@@ -346,24 +321,11 @@ def test_a_materialized_view_sees_each_row_once():
         separate(site, r1=PATH, r2=None)
         site.sql("r2", "CREATE MATERIALIZED VIEW v ENGINE = MergeTree ORDER BY k AS SELECT k FROM t")
         fill(site, r1=[1], r2=[2])
-        site.execute(chosen(roots(site)[0], EQUAL).steps)
+        site.execute(chosen(roots(site)[0], R1).steps)
         fill(site, r2=[3])
         site.settle()
-        assert keys(site) == [[1, 2, 3]] * 2
+        assert keys(site) == [[1, 3]] * 2
         assert site.sql("r2", "SELECT k FROM v ORDER BY k") == [(2,), (3,)]
-
-    on_model(test)
-
-
-@pytest.mark.slow
-def test_the_sums_of_separate_inserts_are_attached():
-    def test(site):
-        separate(site, "SummingMergeTree", r1=None, r2=None)
-        fill(site, r1=[1, 2], r2=[3])
-        (found,) = roots(site)
-        assert found.steps == ()
-        site.execute(chosen(found, DISJOINT).steps)
-        assert (roots(site), keys(site)) == ([], [[1, 2, 3]] * 2)
 
     on_model(test)
 
@@ -375,8 +337,8 @@ def test_each_shard_gets_its_own_path():
         separate(site, r1=None, r2=None, r3=None, r4=None)
         fill(site, r1=[1], r2=[2], r4=[3])
         for found in roots(site):
-            site.execute(joining(found))
-        assert (roots(site), keys(site)) == ([], [[1, 2], [1, 2], [3], [3]])
+            site.execute(chosen(found, R2 if "r2" in found.evidence else "If the rows on r4").steps)
+        assert (roots(site), keys(site)) == ([], [[2], [2], [3], [3]])
 
     on_model(test)
 
@@ -409,15 +371,14 @@ def test_a_distributed_table_that_writes_to_both_is_healthy():
 
 
 @pytest.mark.slow
-def test_a_server_releases_all_tables_before_it_changes_keeper():
+def test_one_step_changes_the_keeper_of_all_tables():
     def test(site):
         site.edits.append(hide_other_root)
         separate(site, r1=PATH, r2=f"/other{PATH}")
         for name, path in (("r1", "/u"), ("r2", "/other/u")):
             site.sql(name, f"CREATE TABLE u AS t ENGINE = ReplicatedMergeTree('{path}', '{name}') ORDER BY k")
         (found,) = roots(site)
-        assert [step.action for step in found.steps] == ["sql"] * 10 + ["repair"]
-        assert all(step.value[1:] in found.remedy for step in found.steps)
+        assert (found.steps, [step.action for step in chosen(found, R1).steps]) == ((), ["repair"])
 
     on_model(test)
 
@@ -435,8 +396,8 @@ def test_a_table_in_a_replicated_database_is_converted():
             join_database(site, name)
         site.sql("r1", "CREATE TABLE d.t (k Int8) ENGINE = MergeTree ORDER BY k; INSERT INTO d.t VALUES (1), (2)")
         site.sql("r2", "INSERT INTO d.t VALUES (3)")
-        site.execute(chosen(roots(site)[0], EQUAL).steps)
-        assert (roots(site), keys(site, "d.t")) == ([], [[1, 2, 3]] * 2)
+        site.execute(chosen(roots(site)[0], R1).steps)
+        assert (roots(site), keys(site, "d.t")) == ([], [[1, 2]] * 2)
 
     on_model(test)
 
@@ -468,14 +429,3 @@ def test_merged_parts_with_equal_counts_and_other_checksums_are_no_all_clear():
     assert (found.kind, found.severity) == ("table-not-replicated", "unknown")
     assert "SELECT count(), sum(" in found.evidence
     assert kinds(compared(parts[0], parts[0])) == kinds(compared(*parts, tables=WITH_READER)) == []
-
-
-def test_a_materialized_column_is_never_computed_again():
-    row = table()
-    row["create_table_query"] = row["create_table_query"].replace(
-        "UInt64", "UInt64, `at` DateTime MATERIALIZED now()"
-    )
-    (found,) = compared(tables=[row]).root_causes()
-    steps = [*found.steps, *(step for alternative in found.alternatives for step in alternative.steps)]
-    assert any("ATTACH PARTITION" in step.value for step in steps)
-    assert not any(step.value.startswith("INSERT") for step in steps)

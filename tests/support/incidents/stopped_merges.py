@@ -1,6 +1,7 @@
 """One SYSTEM STOP MERGES with different work behind it, and the statement that must be advised first."""
 
 from clickhouse_sim.inspector.diagnosis.waits.explanations import Question
+from tests.support.incidents.registry import LET_RUN, chosen
 
 CURE = "SYSTEM START MERGES default.t"
 DELETE = "ALTER TABLE t DELETE WHERE k = 1"
@@ -63,7 +64,9 @@ def assert_the_first_statement_cures(site, build):
     with site.stack:
         build(site)
         found = site.until(settled_reports, lambda: str(reports()))
-        assert {(each.steps[0].replica, each.steps[0].value) for each in found} == {("r2", CURE)}, found
-        assert all(each.remedy.startswith(f"Run on r2: {CURE}; If that is not enough") for each in found)
-        site.execute(found[0].steps[:1])
+        is_held = build is not merge  # the others have a DELETE, which only the operator may release
+        assert all(bool(each.steps) != is_held for each in found), found
+        firsts = [chosen(each, LET_RUN if is_held else "").steps[0] for each in found]
+        assert {(step.replica, step.value) for step in firsts} == {("r2", CURE)}, found
+        site.execute(firsts[:1])
         site.until(lambda: reports() == ([], []), lambda: str(reports()))
