@@ -126,7 +126,7 @@ def test_every_command_works_through_a_load_balancer(cluster, balancer, tmp_path
     assert [(entry["replica"], entry["told_by"]) for entry in run("queue", table)] == [("r2", "replica")]
     assert [entry["type"] for entry in run("log", table)] == ["GET_PART"]
     assert run("znodes", "get", f"/tables/{table}/replicas/r2/log_pointer")[0]["data"] == "1"
-    assert chsim("rehearse", table, "--seeds", 1, "--clickhouse", url).stdout.startswith("SAFE TO RUN")
+    assert "The steps are safe to run" in chsim("rehearse", table, "--seeds", 1, "--clickhouse", url).stdout
     run("snapshot", table, "-o", tmp_path / "s")
     assert [found["kind"] for found in records("check", "--snapshot", tmp_path / "s")] == ["fetches-stopped"]
     assert all("readonly=2&max_execution_time=20" in request for request in requests)

@@ -104,9 +104,9 @@ def test_a_table_that_was_created_during_the_read_is_no_finding():
 @pytest.mark.parametrize(
     ("name", "options", "verdict"),
     [
-        ("delete-then-bad-modify", [], "cured"),
+        ("delete-then-bad-modify", [], "inconclusive"),  # it lets the DELETE run
         ("delete-then-bad-modify", ["--sql", "KILL MUTATION WHERE mutation_id = '0000000000'"], "not-cured"),
-        ("power-cut-undone-truncate", ["tr", "--confirm=remaining-parts"], "cured"),
+        ("power-cut-undone-truncate", ["tr", "--confirm=remaining-parts"], "inconclusive"),  # it gives up rows
         ("lost-volume-database", [], "cured"),
         ("keeper-lost", ["ev", "--confirm=remaining-parts", "--confirm=parts-to-fetch"], "cured"),
         ("keeper-lost", ["ev", "--replica=r1", "--sql=SYSTEM RESTORE REPLICA ev"], "not-cured"),

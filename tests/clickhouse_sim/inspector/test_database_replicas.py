@@ -109,15 +109,15 @@ def attach_and_truncate(site):
     site.ddl("TRUNCATE TABLE d.m")
 
 
-# The builder, the kind, whether the remedy is the alternative, and the verdict on the first choice.
+# The builder, the kind, whether the remedy is the alternative, and the verdict on the proposed steps.
 CASES = {
     "down": (down, "database-replica-inactive", False, "inconclusive"),
     "gone": (down, "database-replica-inactive", True, None),
     "lost": (lost, "database-replica-lost", False, "no-verdict"),
     "lost and gone": (lost, "database-replica-lost", True, None),
-    "attach": (attach, "database-entry-failing", False, "cured"),
+    "attach": (attach, "database-entry-failing", True, "inconclusive"),
     "truncate": (attach_and_truncate, "database-entry-failing", True, "no-verdict"),
-    "refused": (refused, "database-recovery-failing", False, "cured"),
+    "refused": (refused, "database-recovery-failing", True, "inconclusive"),
     "refused with rows": (lambda site: refused(site, own_rows=True), "database-recovery-failing", True, "no-verdict"),
     "dropped": (dropped, "database-replica-dropped", False, "cured"),
     "dropped with rows": (unfetched, "database-replica-dropped", False, "cured"),
@@ -177,9 +177,9 @@ def test_remedy(case, file):
 
 def test_every_remedy_is_executed():
     remedies = {
-        (kind, index)
+        (kind, "when" in remedy)
         for kind, keys in KINDS.items()
-        for index, remedy in enumerate([keys, *keys.get("alternatives", ())])
+        for remedy in (keys, *keys.get("alternatives", ()))
         if kind.startswith("database-") and "steps" in remedy
     }
     assert remedies == {case[1:3] for case in CASES.values()}
@@ -212,7 +212,8 @@ def test_a_cause_outside_the_snapshot_gets_no_steps_and_no_verdict(file):
     snapshot = load(file)
     snapshot.servers[-1].rows["database_replicas"][0]["zookeeper_exception"] = "Code: 243. No space"
     save(snapshot, file)
-    assert [row["steps"] for row in records("check", "--snapshot", file)] == [[]]
+    found = [row for row in records("check", "--snapshot", file) if row["kind"] == "database-entry-failing"]
+    assert [(row["steps"], row["alternatives"]) for row in found] == [([], [])]
     assert "cannot reproduce" in rehearsed(file, "--sql", REJOIN)["reasons"][0]
     snapshot.servers = []
     save(snapshot, file)
@@ -295,7 +296,6 @@ def test_no_remedy_detaches_a_table_on_every_server():
     finding = on_site(test)
     assert "RESTORE REPLICA" in finding.remedy
     assert "DETACH" not in finding.remedy
-    assert "acts on every server" in finding.risk
 
 
 def test_detached_parts_that_were_set_aside_are_reported():

@@ -484,7 +484,9 @@ def test_a_shard_without_znodes_is_not_taken_for_one_that_is_down(site):
 @on_model
 def test_a_replica_that_is_newer_than_the_backup_does_not_clone(site):
     rollbacks.replica_added_since(site)
-    assert not any("RESTORE" in step.value for each in site.diagnosis().findings() for step in each.steps)
+    (steps,) = (each.steps for each in site.diagnosis().findings() if each.steps)
+    order = [(step.type, step.replica) for step in steps]
+    assert order.index((Type.DROP_REPLICA_AT_PATH, "r1")) < order.index((Type.RESTORE_REPLICA, "r2"))
 
 
 @on_model

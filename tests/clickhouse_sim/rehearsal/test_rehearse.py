@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from clickhouse_sim.inspector.diagnosis.remedies.steps import Action, Step
+from clickhouse_sim.inspector.diagnosis.remedies.steps import Step, Type
 from clickhouse_sim.inspector.sources.snapshot import ServerReport, Snapshot
 from clickhouse_sim.inspector.sources.snapshot_file import save
 from clickhouse_sim.rehearsal.rehearsal import Rehearsal
@@ -22,6 +22,8 @@ FETCHES_STOPPED = {
 }
 
 R1_IS_INTACT = {("table-at-start", "r1"), ("stored-parts", "r1")}
+DROP_R1 = "SYSTEM DROP REPLICA 'r1' FROM TABLE t"
+KEEPS_ROWS = "MATERIALIZE INDEX i"
 REATTACH = "ALTER TABLE solo DETACH PARTITION tuple(); ALTER TABLE solo ATTACH PARTITION {}"
 
 
@@ -44,10 +46,12 @@ def ranges(report, kind, run="with_intervention"):
     return [(each["partition"], each["first_block"], each["last_block"]) for each in report[run][kind]]
 
 
-def conditions(report):
+def conditions(report, *, can_change_answers=False):
     """Return the unknown facts without which the steps are no cure."""
     found = {(each["kind"], each["replica"]) for each in report["unknown_facts"] if not each["is_cured_otherwise"]}
-    assert (report["verdict"], report["exit_code"]) == (("inconclusive", 3) if found else ("cured", 0))
+    is_open = found or can_change_answers
+    assert (report["verdict"], report["exit_code"]) == (("inconclusive", 3) if is_open else ("cured", 0))
+    assert not can_change_answers or "can change the answers" in " ".join(report["safety_reasons"])
     return found
 
 
@@ -92,7 +96,7 @@ def test_the_disk_of_a_stopped_local_replica_is_known(rehearse, on_disk, lost):
 
 
 def test_a_disk_matters_only_if_no_other_replica_has_its_rows(rehearse):
-    drop = ("--sql", "SYSTEM DROP REPLICA 'r1'")
+    drop = ("--sql", DROP_R1)
     assert conditions(rehearse(Tree().stop("r1"))) == {("table-at-start", "r1")}
     assert conditions(rehearse(Tree().stop("r1"), *drop)) == {("loaded-parts", "r2")}
     assert not conditions(
@@ -111,7 +115,7 @@ def test_a_cure_that_needs_an_empty_detached_directory_is_inconclusive(rehearse,
     assert fact["otherwise"]["added"]
     clear = "ALTER TABLE solo DROP DETACHED PARTITION tuple() SETTINGS allow_drop_detached = 1"
     report = rehearse(case, "--sql", f"{clear}; {sql}")
-    assert (conditions(report), report["with_intervention"]["assumptions"]) == (set(), [])
+    assert (conditions(report, can_change_answers=True), report["with_intervention"]["assumptions"]) == (set(), [])
 
 
 def test_the_terminal_shows_the_other_case_and_the_query():
@@ -120,10 +124,10 @@ def test_the_terminal_shows_the_other_case_and_the_query():
     assert all(each in result.stdout for each in ("INCONCLUSIVE", "Added:", "run on r1: SELECT name, reason FROM"))
 
 
-def test_a_listed_detached_directory_settles_the_cure(rehearse):
+def test_a_listed_detached_directory_leaves_no_unknown_fact(rehearse):
     tree = Tree(replicas=("r1",)).parts("r1", "all_1_1_0").queue("r1", get("all_0_1_1"))
     tree.put("block_numbers/7", cversion=2).report("r1", "detached_parts", name="7_0_0_0", partition_id="7")
-    assert not conditions(rehearse(tree))
+    assert not conditions(rehearse(tree), can_change_answers=True)
 
 
 def test_a_part_to_attach_and_a_definition_are_unknown(rehearse):
@@ -170,12 +174,18 @@ def test_a_statement_that_fails_is_not_a_cure(rehearse):
 
 
 @pytest.mark.parametrize(
-    "name", ["real-duplicate-data-part", "modern-metadata-version-zero", "modern-merge-out-of-memory"]
+    ("name", "verdict"),
+    [
+        ("real-duplicate-data-part", "inconclusive"),  # its parts were not read
+        ("modern-metadata-version-zero", "cured"),
+        ("modern-merge-out-of-memory", "cured"),
+    ],
 )
-def test_state_that_a_restart_would_reset_is_restored(rehearse, name):
+def test_state_that_a_restart_would_reset_is_restored(rehearse, name, verdict):
     case = CASES / f"{name}.jsonl.gz"
     assert rehearse(case, "--sql", "SYSTEM START MERGES")["verdict"] == "not-cured"
-    assert rehearse(case)["verdict"] == "cured"
+    report = rehearse(case)
+    assert (report["verdict"], report["with_intervention"]["problems"]) == (verdict, [])
 
 
 def test_a_partition_value_is_evaluated_with_the_real_key(rehearse):
@@ -207,7 +217,7 @@ def test_the_remedy_of_one_stop_starts_all_that_it_may_hide(rehearse):
 
 
 def test_a_stop_is_also_suspected_on_a_replica_whose_work_is_recent(rehearse):
-    tree = Tree(age=0).behind(**FETCHES_STOPPED).mutation()
+    tree = Tree(age=0).behind(**FETCHES_STOPPED).mutation(commands=KEEPS_ROWS)
     report = rehearse(tree)
     assert report["verdict"] == "cured"
     steps = {(step["replica"], step["value"]) for step in report["steps"]}
@@ -229,13 +239,12 @@ def test_steps_that_create_work_depend_on_the_stops_of_an_idle_replica(rehearse)
 
 
 @pytest.mark.parametrize("has_merge", [False, True])
-def test_starting_the_merges_of_another_replica_warns_of_deleted_rows(has_merge):
+def test_the_merges_of_another_replica_are_started_if_it_has_one(has_merge):
     tree = Tree().behind(**FETCHES_STOPPED)
     if has_merge:
         tree.queue("r1", merge("all_0_0_0", "all_1_1_0", "all_0_1_1"))
     found = next(found for found in tree.why() if found.cause == "fetches-stopped")
     assert (("r1", "SYSTEM START MERGES db.t") in {(step.replica, step.value) for step in found.steps}) == has_merge
-    assert ("can delete rows" in found.risk) == has_merge
 
 
 def test_sends_are_not_started_on_a_release_that_would_stop_them():
@@ -292,7 +301,7 @@ def test_the_only_copy_of_a_part_to_fetch(rehearse, is_damaged, has_other_copy, 
 def test_dropping_a_replica_relies_on_the_files_of_the_last_one(rehearse, is_damaged, replicas, exit_code):
     tree = Tree(replicas=("r1", "r2", "r3")[:replicas]).stop("r1")
     snapshot = with_verified(tree, "r2", "all_0_0_0", is_damaged)
-    report = rehearse(snapshot, "--sql", "SYSTEM DROP REPLICA 'r1'", confirm=["loaded-parts"])
+    report = rehearse(snapshot, "--sql", DROP_R1, confirm=["loaded-parts"])
     lost = [("all", 0, 0)] if exit_code == 1 else []
     assert (report["exit_code"], ranges(report, "lost")) == (exit_code, lost)
     queries = [("r2", "CHECK TABLE db.t PART 'all_0_0_0'", False)] if exit_code == 3 else []
@@ -312,7 +321,7 @@ def test_a_restart_does_not_vouch_for_the_copy_that_a_recreated_replica_fetches(
     [
         (Tree().behind(**FETCHES_STOPPED), (), "harm no intact row"),
         (stranded("all_1_1_0"), (), "harm no intact row"),
-        (Tree().stop("r1"), ("--sql", "SYSTEM DROP REPLICA 'r1'"), "Find out before you run the steps"),
+        (Tree().stop("r1"), ("--sql", DROP_R1), "Find out before you run the steps"),
     ],
 )
 def test_the_printed_options_settle_an_inconclusive_rehearsal(tmp_path, tree, arguments, advice):
@@ -320,7 +329,7 @@ def test_the_printed_options_settle_an_inconclusive_rehearsal(tmp_path, tree, ar
     command = ("rehearse", "--snapshot", file, "--seeds", 1, "--details", *arguments)
     result = chsim(*command)
     assert (result.exit_code, advice in result.stdout) == (3, True)
-    options = result.stdout.rpartition("repeat the rehearsal with ")[2].split()
+    options = result.stdout.rpartition("repeat the rehearsal with ")[2].splitlines()[0].split()
     result = chsim(*command, *options)
     assert (result.exit_code, "Confirmed:" in result.stdout) == (0, True)
 
@@ -333,13 +342,13 @@ def test_a_confirmation_applies_to_its_replica_only(rehearse):
 def test_each_start_is_proposed_once(rehearse):
     tree = Tree().behind(**FETCHES_STOPPED).parts("r2", "all_2_2_0").queue("r1", get("all_2_2_0"), **FETCHES_STOPPED)
     tree.queue("r2", mutate("all_0_0_0", "all_0_0_0_5"), postpone_reason="merges and mutations are cancelled now")
-    report = rehearse(tree.mutation())
+    report = rehearse(tree.mutation(commands=KEEPS_ROWS))
     steps = [(each["replica"], each["value"]) for each in report["steps"]]
     assert (report["verdict"], len(steps), len(set(steps))) == ("cured", 10, 10)
 
 
 def test_a_repeated_start_hides_no_proposed_step(rehearse, monkeypatch):
-    start, fetch = Step(Action.START, "r1"), Step(Action.SQL, "r2", value="SYSTEM START FETCHES db.t")
+    start, fetch = Step(Type.START_SERVER, "r1"), Step(Type.START_FETCHES, "r2", ("db", "t"))
     monkeypatch.setattr(Rehearsal, "proposed_steps", lambda self: [fetch, start, fetch])
     tree = Tree().parts("r1", "all_1_1_0").stop("r1").queue("r2", get("all_1_1_0"))
     report = rehearse(tree, "--start", "r1", "--start", "r1")
@@ -370,7 +379,14 @@ def test_a_full_disk_survives_a_restart_but_another_exception_may_not(rehearse):
     assert rehearse(other, "--sql", "SYSTEM START FETCHES")["verdict"] == "not-cured"
 
 
-@pytest.mark.parametrize(("where", "verdict"), [("command LIKE '%throwIf%'", "cured"), ("is_done", "not-cured")])
+@pytest.mark.parametrize(
+    ("where", "verdict"),
+    [
+        ("database = 'db' AND table = 't'", "cured"),
+        ("command LIKE '%throwIf%'", "inconclusive"),  # it can match the mutations of other tables
+        ("is_done", "not-cured"),
+    ],
+)
 def test_kill_mutation_selects_by_the_real_command(rehearse, where, verdict):
     tree = Tree(replicas=("r1",)).mutation(commands="DELETE WHERE throwIf(k)")
     tree.queue("r1", mutate("all_0_0_0", "all_0_0_0_5"), last_exception="Value passed to throwIf", **FAILED)
@@ -460,7 +476,7 @@ def test_a_fetch_that_a_stop_has_cancelled_is_not_a_failure(rehearse):
 
 
 def test_a_mutation_that_has_just_begun_to_fail_keeps_failing(rehearse):
-    tree = Tree(age=0).behind(**FETCHES_STOPPED).mutation()
+    tree = Tree(age=0).behind(**FETCHES_STOPPED).mutation(commands=KEEPS_ROWS)
     tree.queue("r1", mutate("all_0_0_0", "all_0_0_0_5"), last_exception="Value passed to throwIf", num_tries=2)
     assert rehearse(tree, "--sql", "SYSTEM START FETCHES", "--replica", "r2")["verdict"] == "not-cured"
 
@@ -476,7 +492,8 @@ def test_steps_and_entries_of_old_releases_are_translated(rehearse):
 
 
 def test_a_lock_is_held_until_its_server_stops(rehearse):
-    tree = Tree().put("block_numbers/all/block-0000000001", "/tables/01/t/temp/x", ephemeral_owner=2).mutation()
+    tree = Tree().put("block_numbers/all/block-0000000001", "/tables/01/t/temp/x", ephemeral_owner=2)
+    tree.mutation(commands=KEEPS_ROWS)
     assert rehearse(tree, "--sql", "SYSTEM RESTART REPLICA t", "--replica", "r2")["verdict"] == "not-cured"
     assert rehearse(tree)["verdict"] == "cured"
 
@@ -509,7 +526,7 @@ def test_no_verdict_for_a_statement_that_needs_the_real_data(rehearse, sql):
 
 
 def test_no_verdict_if_znodes_cannot_be_read(rehearse):
-    report = rehearse(stranded("all_1_1_0").deny("replicas/r1/parts"), "--sql", "SYSTEM DROP REPLICA 'r1'")
+    report = rehearse(stranded("all_1_1_0").deny("replicas/r1/parts"), "--sql", DROP_R1)
     assert (report["verdict"], report["with_intervention"]) == ("no-verdict", None)
 
 

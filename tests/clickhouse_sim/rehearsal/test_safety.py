@@ -1,11 +1,12 @@
 """When `chsim rehearse` says that steps are safe to run, and how briefly."""
 
 import json
+import re
 
 import pytest
 
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
-from clickhouse_sim.inspector.diagnosis.remedies.steps import Action, Step
+from clickhouse_sim.inspector.diagnosis.remedies.steps import Step, Type
 from clickhouse_sim.inspector.sources.snapshot import Snapshot
 from clickhouse_sim.inspector.sources.snapshot_file import load, save
 from clickhouse_sim.rehearsal.rehearsal import rehearsals_of
@@ -16,6 +17,8 @@ pytestmark = pytest.mark.slow
 
 CASES = ROOT / "tests/data/inspector"
 STOPPED = {"postpone_reason": "because fetches are cancelled now", "last_postpone_time": "2023-11-14 22:10:00"}
+DECIDES = "can change the answers"
+SAFE = "The steps are safe to run"
 DROP_R1 = "SYSTEM DROP REPLICA 'r1' FROM TABLE t"
 
 
@@ -61,7 +64,7 @@ def lost_with_own_part():
         (stranded(), DROP_R1, False, "lose rows"),
         (stopped(), "TRUNCATE TABLE t", False, "lose rows"),
         (Tree().stop("r1"), DROP_R1, None, "if r2 lacks parts"),
-        (lost_with_own_part(), None, None, "only r1 has"),
+        (lost_with_own_part(), None, None, "on r1 (all_1_1_0)"),
         # Without a reproduced stall, only the kind of a step can prove it.
         (with_counts(1, 1), "SYSTEM SYNC REPLICA t", True, ""),
         (with_counts(1, 1), "SYSTEM RESTART REPLICA t", None, "not stalled"),
@@ -71,19 +74,19 @@ def lost_with_own_part():
         (stopped().deny("mutations"), "SYSTEM SYNC REPLICA t", None, "cannot be read"),
         (stopped().deny("log"), None, None, "cannot be read"),
         # The runs do not show what these do.
-        (stopped(), "ALTER TABLE t DELETE WHERE 1", None, "values in the rows"),
-        (stopped(), "SYSTEM RESTART REPLICAS", None, "other tables"),
-        (stopped(), "KILL MUTATION WHERE 1", None, "other tables"),
-        (stopped(), "SYSTEM START FETCHES ON CLUSTER default t", None, "ON CLUSTER"),
-        (stopped(), "CHECK TABLE t", None, "can detach parts"),
+        (stopped(), "ALTER TABLE t DELETE WHERE 1", None, DECIDES),
+        (stopped(), "SYSTEM RESTART REPLICAS", None, DECIDES),
+        (stopped(), "KILL MUTATION WHERE 1", None, DECIDES),
+        (stopped(), "SYSTEM START FETCHES ON CLUSTER default t", None, DECIDES),
+        (stopped(), "CHECK TABLE t", None, DECIDES),
         (
             stopped(),
             "ALTER TABLE t DROP DETACHED PART 'all_7_7_0' SETTINGS allow_drop_detached = 1",
             None,
-            "detached/",
+            DECIDES,
         ),
-        (stopped(), "ALTER TABLE t MODIFY SETTING max_suspicious_broken_parts = 1000", None, "setting"),
-        (stopped().put("metadata", "mode: 5\n"), "OPTIMIZE TABLE t FINAL", None, "engine or TTL"),
+        (stopped(), "ALTER TABLE t MODIFY SETTING max_suspicious_broken_parts = 1000", None, DECIDES),
+        (stopped().put("metadata", "mode: 5\n"), "OPTIMIZE TABLE t FINAL", None, DECIDES),
         (
             stopped().mutation().stop("r1").parts("r2", "all_0_0_0_5"),
             "KILL MUTATION WHERE database = 'db' AND table = 't'",
@@ -91,10 +94,15 @@ def lost_with_own_part():
             "not known to fail",
         ),
         # A stop may hold back a wrong deletion.
-        (stopped().mutation(), "SYSTEM START MERGES t", None, "on purpose: mutation 0000000000"),
+        (stopped().mutation(), "SYSTEM START MERGES t", None, "mutation 0000000000: DELETE"),
         (stopped().put("metadata", "ttl: d\n"), "SYSTEM START TTL MERGES t", None, "TTL"),
-        (stopped().queue("r2", f"{HEAD}drop\n7_0_9_999999999\n"), "SYSTEM START REPLICATION QUEUES t", None, "drop"),
-        (stopped().mutation(), "SYSTEM START FETCHES t", True, "as requested by mutation 0000000000"),
+        (
+            stopped().queue("r2", f"{HEAD}drop\nall_0_0_999999999\n"),
+            "SYSTEM START REPLICATION QUEUES t",
+            None,
+            "DROP",
+        ),
+        (stopped().mutation(), "SYSTEM START FETCHES t", None, "mutation 0000000000: DELETE"),
     ],
 )
 def test_the_answer(rehearse, tree, sql, is_safe, reason):
@@ -112,31 +120,43 @@ def test_a_killed_mutation_is_not_said_to_delete_rows(rehearse):
 
 
 def test_a_forced_restore_needs_the_parts_on_the_server(rehearse):
-    assert "were not read" in rehearse(CASES / "real-duplicate-data-part.jsonl.gz").splitlines()[1]
+    assert "Not all parts of" in rehearse(CASES / "real-duplicate-data-part.jsonl.gz")
 
 
 def test_a_safe_report_is_short_whatever_the_steps(rehearse):
-    arguments = stopped().mutation(), "--sql", "SYSTEM START\nFETCHES t;" * 30
+    arguments = stopped(), "--sql", "SYSTEM START\nFETCHES t;" * 30
     lines = rehearse(*arguments).splitlines()
-    assert (lines[0].startswith("SAFE TO RUN."), len(lines) <= 15) == (True, True)
+    assert (any(line.startswith(SAFE) for line in lines), len(lines) <= 15) == (True, True)
     details = rehearse(*arguments, "--details")
-    assert (details.startswith("SAFE TO RUN."), "  30. run on" in details) == (True, True)
+    assert (SAFE in details, "  30. run on" in details) == (True, True)
 
 
-def test_the_other_answers_come_first_too(rehearse):
-    assert rehearse(stranded(), "--sql", DROP_R1).startswith("DO NOT RUN. The steps lose rows.")
-    assert rehearse(Tree().stop("r1"), "--sql", DROP_R1).startswith("NOT KNOWN TO BE SAFE.")
+@pytest.mark.parametrize(
+    ("tree", "sql", "exit_code", "verdict", "answer"),
+    [
+        (stopped(), "SYSTEM RESTART REPLICA t", 0, "CURED", SAFE),
+        (stopped(), "SYSTEM RESTART REPLICAS", 3, "INCONCLUSIVE", "not known to be safe"),
+        (stranded(), DROP_R1, 1, "ROWS LOST", "Do not run them."),
+    ],
+)
+def test_one_verdict_comes_first_and_gives_the_exit_code(tmp_path, tree, sql, exit_code, verdict, answer):
+    save(tree.snapshot(), file := tmp_path / "snapshot.jsonl")
+    facts = (f"--confirm={fact}" for fact in ("parts-to-fetch", "remaining-parts", "other-stops"))
+    result = chsim("rehearse", "--snapshot", file, "--seeds", 1, "--sql", sql, *facts)
+    verdicts = re.findall("CURED|INCONCLUSIVE|NO VERDICT|ROWS LOST|SAFE|DO NOT RUN", result.stdout)
+    assert (result.exit_code, verdicts, answer in result.stdout) == (exit_code, [verdict], True)
+    assert result.stdout.startswith(verdict)
 
 
 def test_steps_for_too_many_parts_are_safe_without_a_verdict(rehearse):
     text = rehearse(CASES / "incidents/too-many-parts-300.jsonl.gz")
-    assert (text.startswith("SAFE TO RUN."), "NO VERDICT" in text) == (True, True)
+    assert (text.startswith("NO VERDICT"), SAFE in text) == (True, True)
 
 
 def test_a_change_of_macros_gets_no_verdict():
     (rehearsal,) = rehearsals_of(Diagnosis(stranded().snapshot()))
-    report = rehearsal.run([Step(Action.REPAIR, "r1", "macro-mismatch", "set shard = 01.")], 1)
-    assert (report.verdict, report.safety.is_safe) == ("no-verdict", None)
+    report = rehearsal.run([Step(Type.REPAIR, "r1", name="macro-mismatch", text="set shard = 01.")], 1)
+    assert report.verdict == "no-verdict"
 
 
 @pytest.mark.parametrize(
@@ -162,8 +182,8 @@ def test_after_a_rollback_the_first_remedy_keeps_the_rows_and_a_forced_restore_l
     assert (report.verdict, report.safety.is_safe) == ("cured", True)
     forced = []
     for replica in rehearsal.waits.table.replicas:
-        forced.append(Step(Action.SET_ZNODE, replica.name, f"{replica.path}/flags/force_restore_data"))
-        forced.append(Step(Action.SQL, replica.name, value="SYSTEM RESTART REPLICA default.ro"))
+        forced.append(Step(Type.FORCE_RESTORE, name=replica.name, path=rehearsal.waits.table.path))
+        forced.append(Step(Type.RESTART_REPLICA, replica.name, ("default", "ro")))
     report = rehearsal.run(forced, 1)
     assert (report.verdict, report.safety.is_safe) == ("rows-lost-or-duplicated", False)
 
@@ -179,10 +199,10 @@ def test_a_snapshot_without_znodes_is_refused(tmp_path):
 def test_a_database(rehearse):
     case = CASES / "incidents/lost-volume-database.jsonl.gz"
     lines = rehearse(case).splitlines()
-    assert (lines[0].startswith("SAFE TO RUN."), len(lines) <= 15) == (True, True)
+    assert (any(line.startswith(SAFE) for line in lines), len(lines) <= 15) == (True, True)
     for sql, reason in [
-        ("DROP DATABASE IF EXISTS shop", "files of the other copies"),
-        ("SYSTEM RESTART REPLICA shop.a", "queues of the tables"),
+        ("DROP DATABASE IF EXISTS shop", DECIDES),
+        ("SYSTEM RESTART REPLICA shop.a", DECIDES),
         ("TRUNCATE TABLE shop.a", "cannot be rehearsed"),
     ]:
         replica = "01|r2" if sql.startswith("DROP") else "01|r1"

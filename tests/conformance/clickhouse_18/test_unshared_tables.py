@@ -29,8 +29,8 @@ def test_a_write_to_one_replica_is_found_and_cured(tmp_path):
         r2.query("INSERT INTO t VALUES (0, 51)")
         (found,) = check("--stuck-after", 0)
         assert (found["kind"], found["severity"]) == ("table-not-replicated", "warning")
-        assert found["steps"] == []  # only the operator knows whether equal rows are copies
-        (choice,) = (each for each in found["alternatives"] if each["condition"].startswith("If equal rows"))
+        assert found["steps"] == []  # only the operator knows which rows are right
+        (choice,) = (each for each in found["alternatives"] if each["condition"] == "If the rows on r2 are right")
         for step in choice["steps"]:
             cluster.servers[step["replica"]].query(step["value"])
         assert [server.query("SELECT count(), uniqExact(k) FROM t") for server in (r1, r2)] == ["52\t52"] * 2

@@ -93,7 +93,7 @@ def kill_conversion(pair, new_type="UInt64"):
 def cure(pair, condition):
     (found,) = diagnosis(pair).root_causes()
     (choice,) = (each for each in found.alternatives if each.condition == condition)
-    assert (found.steps, choice.risk) == ((), "")
+    assert (found.steps, "rewrites the column" in found.risk) == ((), True)
     for step in choice.steps:
         pair[0].query(step.value)
     settle(pair)
