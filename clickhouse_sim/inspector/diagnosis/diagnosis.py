@@ -242,7 +242,8 @@ def source_findings(snapshot: Snapshot) -> Iterator[Finding]:
         yield unknown("unreadable", path, f"Cannot search {path} for tables: {reason}.")
     for server in snapshot.servers:
         if server.error:
-            kind, evidence = "server-unreachable", f"Cannot query {server.name}: {server.error}"
+            known = "".join(f" ({row['replica']})" for row in server.not_loaded[:1] if row["replica"])
+            kind, evidence = "server-unreachable", f"Cannot query {server.name}{known}: {server.error}"
             help_ = advice("server-lists-nothing" if server.not_loaded else kind, replica=server.name)
             yield Finding(Severity.UNKNOWN, kind, "", "", "", evidence, help_, cause=(kind, server.name))
     if not snapshot.tables and not selected_states(snapshot):

@@ -1,6 +1,7 @@
 """Reading the model through one server: what is queried, and what is reported if a query fails."""
 
 import asyncio
+from itertools import count
 
 import pytest
 
@@ -132,6 +133,16 @@ async def test_a_replica_that_restarts_during_the_read_is_read_again(pair, resta
             wait(pair.settled())
 
     assert [found.kind for found in await Reading(pair, restart).findings()] == expected
+
+
+async def test_tables_that_are_created_during_the_check_do_not_keep_it_from_an_answer(pair):
+    numbers = count()
+
+    def create(select):
+        if "system.parts)" in select:
+            wait(pair.sql(replicated(f"new{next(numbers)}"), "r2"))
+
+    assert "table-busy" not in [found.kind for found in await Reading(pair, create).findings()]
 
 
 @pytest.mark.parametrize(

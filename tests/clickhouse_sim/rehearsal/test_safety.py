@@ -120,7 +120,7 @@ def test_a_killed_mutation_is_not_said_to_delete_rows(rehearse):
 
 
 def test_a_forced_restore_needs_the_parts_on_the_server(rehearse):
-    assert "Not all parts of" in rehearse(CASES / "real-duplicate-data-part.jsonl.gz")
+    assert "Not all parts on" in rehearse(CASES / "real-duplicate-data-part.jsonl.gz")
 
 
 def test_a_safe_report_is_short_whatever_the_steps(rehearse):

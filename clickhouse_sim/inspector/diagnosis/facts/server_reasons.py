@@ -105,7 +105,7 @@ def reported_cause(replica: str, entry_type: str, row: Row, is_overdue: bool) ->
     if not text:
         return None
 
-    shown = abbreviated(text.strip().partition("\n")[0], 400).rstrip(".")
+    shown = abbreviated(text.strip().partition("\n")[0].partition(", Stack trace")[0], 400).rstrip(".")
     root = f"{replica} reports: {shown}."
     if stopped:
         return Cause(stopped, Verdict.STUCK, replica, root, server_text=text)

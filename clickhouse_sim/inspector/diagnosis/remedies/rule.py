@@ -123,7 +123,7 @@ class _TableReview:
             self._lost.add(holding)  # it has failed to load, so any of its parts may be broken
             self._dropped.append(holding)
         elif step.effect in _NEEDS_PARTS and not holding.is_listed:
-            self._doubts.append(f"Not all parts of {self._name} on {holding.label} were read")
+            self._doubts.append(f"Not all parts on {holding.label} were read")
         match step.effect:
             case Effect.NONE:
                 self._freed.add((holding, step.name))

@@ -102,7 +102,7 @@ class Type(Enum):
     REMOVE_PART = Action.REMOVE_PART, Effect.DECIDES, "", "{name}"
     RENAME_DETACHED = Action.REPAIR, Effect.NONE, _RENAME + " to detached/{text}" + _FOLDER + ".", "detached-prefix"
     RETURN_DETACHED = Action.REPAIR, Effect.NONE, _RENAME + " to {text}" + _FOLDER + ".", "detached-prefix"
-    COPY_DETACHED = Action.REPAIR, Effect.NONE, _COPY + _FOLDER + ", with cp -al.", "detached-copy"
+    COPY_DETACHED = Action.REPAIR, Effect.NONE, _COPY + _FOLDER + ", with mkdir -p and cp -al.", "detached-copy"
 
     MARK_LOST = Action.SET_ZNODE, Effect.LOSES, "1", _ZNODES + "/is_lost"
     UNMARK_LOST = Action.SET_ZNODE, Effect.TRUSTS, "0", _ZNODES + "/is_lost"
