@@ -121,7 +121,7 @@ class Holding:
     @cached_property
     def _unregistered_names(self) -> set[PartName]:
         """A server that has taken the replica by mistake has the parts of another, which do not count here."""
-        if self.table and self.replica and self.queue and self.replica.server is self.state:
+        if self.table and self.replica and self.queue and (self.state or not self.replica.server):
             return unregistered_parts(self.table, self.replica, self.queue)
         return set()
 
