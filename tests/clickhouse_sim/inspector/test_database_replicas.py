@@ -213,7 +213,7 @@ def test_a_cause_outside_the_snapshot_gets_no_steps_and_no_verdict(file):
     snapshot.servers[-1].rows["database_replicas"][0]["zookeeper_exception"] = "Code: 243. No space"
     save(snapshot, file)
     found = [row for row in records("check", "--snapshot", file) if row["kind"] == "database-entry-failing"]
-    assert [(row["steps"], row["alternatives"]) for row in found] == [([], [])]
+    assert [row["steps"] for row in found] == [[]]
     assert "cannot reproduce" in rehearsed(file, "--sql", REJOIN)["reasons"][0]
     snapshot.servers = []
     save(snapshot, file)

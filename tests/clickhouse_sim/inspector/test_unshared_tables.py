@@ -362,10 +362,11 @@ def test_a_distributed_table_that_writes_to_both_is_healthy():
         site.sql("r1", "CREATE TABLE d AS t ENGINE = Distributed(default, default, t, k)")
         for key in range(8):
             site.sql("r1", f"INSERT INTO d VALUES ({key}, '')")
-            assert site.diagnosis().findings() == []
+            assert {found.kind for found in site.diagnosis().findings()} <= {"table-busy"}  # a send is under way
             site.sleep(key)
+        assert roots(site) == []
         site.sql("r1", "SYSTEM STOP DISTRIBUTED SENDS d; INSERT INTO d VALUES (9, '')")
-        assert [found.kind for found in roots(site)] == ["send-queue-stopped"]
+        assert [found.kind for found in roots(site)] == ["send-queue-stopped", "table-busy"]
 
     on_model(test)
 

@@ -56,7 +56,8 @@ class Conversion:
                     return f"{copy.path} also has the replica {replica.name}, which is unread or in another shard"
         if len({_replica(copy) if copy in self._joining else copy.replica for copy in copies}) < len(copies):
             return "two of the servers have the same replica name"
-        if any(copy.path != self._path() for copy in self._staged.values() if copy.report.name in servers):
+        staged = filter(None, (self._staged.get(copy.report.name) for copy in self._joining))
+        if any(copy.path != self._path() for copy in staged):
             return f"{sql_name(self._new)} exists with another path"
         return ""
 
