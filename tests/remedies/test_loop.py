@@ -87,7 +87,7 @@ def test_a_pinned_seed_is_cured(seed):
 def test_the_inner_table_of_a_view_changes_keeper():
     result = play(38, "like ClickHouse 25", "split_keeper")
     assert (result.outcome, result.is_clean) == (Outcome.NEEDS_FACT, True), result.reason
-    assert any("RESTORE REPLICA default.`.inner" in line for line in result.log)
+    assert any("replicas-on-different-keepers default..inner" in line for line in result.log)
 
 
 def test_the_docs_list_each_outside_fact_and_incident():

@@ -151,7 +151,10 @@ class Diagnosis:
         found += filter(None, (each.finding() for each in self.ddl_problems))
         found += filter(None, (each.finding() for each in self.shard_problems))
         found += (disaster.finding for disaster in self.comparison.disasters)
-        found += (busy(evidence, ".".join(name)) for name, evidence in sorted(self.comparison.busy.items()))
+        # A statement that is stuck leaves the copies different, and has a finding.
+        stuck = {each.table for each in found if each.severity is Severity.ERROR and not self._is_passing(each)}
+        changing = {".".join(name): evidence for name, evidence in sorted(self.comparison.busy.items())}
+        found += (busy(evidence, name) for name, evidence in changing.items() if stuck.isdisjoint((name, "")))
         found += self._unregistered
         found += detached_everywhere(self.snapshot, self.tables)
         found += unrestorable_databases(self.snapshot)

@@ -11,7 +11,7 @@ from coordinator.api import Stat
 
 NO_STAT = Stat(0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0)
 NOT_RECORDED = "not in the snapshot"
-RENAMED = "a table was renamed, dropped or restarted during the query"
+RENAMED = "a table was renamed or replaced during the query"
 
 _AUXILIARY = re.compile(r"([\w-]+):(/.*)?", re.DOTALL)
 _OF_REPLICA = re.compile(r"/replicas/[^/]+(/metadata_version|/columns)?$")

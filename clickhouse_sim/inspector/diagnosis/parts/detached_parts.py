@@ -185,7 +185,7 @@ def _finding(table: str, path: str, found: list[_Directory], present: PartSet, a
     if token in accepted:
         return Finding(Severity.INFO, _KIND, table, path, found[0].replica, f"{evidence} They are accepted.")
     drop = [Step(Type.DROP_DETACHED, each.replica, each.table, each.name) for each in found]
-    intact = [directory for directory in found if directory.part and "broken" not in directory.reason]
+    intact = [directory for directory in found if directory.part and not directory.reason.startswith("broken")]
     help_ = advice(_KIND, found[0].table, token=token, drop=drop, look=list(_loading(intact)) or None)
     return Finding(severity, _KIND, table, path, found[0].replica, evidence, help_)
 

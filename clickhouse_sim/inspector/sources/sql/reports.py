@@ -271,11 +271,18 @@ class _Reading:
         return f"DISTINCT {columns}" if table == "parts_columns" else columns
 
     def _drop_parts_of_renamed_tables(self) -> None:
-        """The name of a table that was renamed or restarted meanwhile may have no parts, or those of another."""
+        """The name of a table that was renamed meanwhile may have the parts of another. One that is gone has none."""
         if not any("parts" in tables for tables in self._servers.values()):
             return
         for name, rows in self._rows("replicas", self._conditions("replicas") or []).items():
-            if _placements(self._servers[name]["replicas"]) - _placements(rows):
+            names, paths = set(map(_name, rows)), {row["zookeeper_path"] for row in rows}
+            left = [
+                row
+                for row in self._servers[name]["replicas"]
+                if _name(row) in names or row["zookeeper_path"] in paths
+            ]
+            self._servers[name]["replicas"] = left
+            if _placements(left) - _placements(rows):
                 del self._servers[name]["parts"]
                 self._unread[name]["parts"] = RENAMED
 
