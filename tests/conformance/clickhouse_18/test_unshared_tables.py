@@ -4,6 +4,7 @@ import json
 
 import pytest
 
+from benchmarks.processes import wait_until
 from replica.protocol.topology import Shard, Topology
 from tests.conformance.clickhouse_18.shards import real_shards
 from tests.support.inspected import chsim
@@ -24,7 +25,8 @@ def test_a_write_to_one_replica_is_found_and_cured(tmp_path):
         cluster.everywhere("CREATE TABLE everywhere AS t ENGINE = Distributed(default, default, t, k)")
         for first in range(0, 50, 10):
             r1.query(f"INSERT INTO everywhere SELECT toDate(0), number + {first} FROM numbers(10)")
-            assert check() == []
+            assert {found["kind"] for found in check()} <= {"table-busy"}  # a send may be under way
+        wait_until(lambda: check() == [])
         r1.query("INSERT INTO everywhere VALUES (0, 50)", {"insert_distributed_sync": 1})
         r2.query("INSERT INTO t VALUES (0, 51)")
         (found,) = check("--stuck-after", 0)
