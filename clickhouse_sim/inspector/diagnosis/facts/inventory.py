@@ -52,6 +52,11 @@ class Holding:
         return bool(self.replica and self.replica.is_working)
 
     @property
+    def is_taken(self) -> bool:
+        """Whether another server uses the replica's znodes, so that the unregistered parts are on that one."""
+        return bool(self.replica and self.replica.server and self.replica.server.server != self.server)
+
+    @property
     def is_listed(self) -> bool:
         """Whether `active` has every part on the disk."""
         if self.replica:
@@ -120,8 +125,7 @@ class Holding:
 
     @cached_property
     def _unregistered_names(self) -> set[PartName]:
-        """A server that has taken the replica by mistake has the parts of another, which do not count here."""
-        if self.table and self.replica and self.queue and (self.state or not self.replica.server):
+        if self.table and self.replica and self.queue:
             return unregistered_parts(self.table, self.replica, self.queue)
         return set()
 

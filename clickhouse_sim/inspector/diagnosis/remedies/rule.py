@@ -129,6 +129,8 @@ class _TableReview:
                 self._freed.add((holding, step.name))
             case Effect.STOPS:
                 self._stopped.add(holding)
+            case Effect.RELOADS if holding.is_taken:
+                self._stopped.discard(holding)
             case Effect.RELOADS | Effect.FORCES:
                 self._stopped.discard(holding)
                 self._reloaded.add(holding)
