@@ -26,7 +26,7 @@ def test_a_write_to_one_replica_is_found_and_cured(tmp_path):
         for first in range(0, 50, 10):
             r1.query(f"INSERT INTO everywhere SELECT toDate(0), number + {first} FROM numbers(10)")
             assert {found["kind"] for found in check()} <= {"table-busy"}  # a send may be under way
-        wait_until(lambda: check() == [])
+        wait_until(lambda: check() == [], "the sends end", 90)
         r1.query("INSERT INTO everywhere VALUES (0, 50)", {"insert_distributed_sync": 1})
         r2.query("INSERT INTO t VALUES (0, 51)")
         (found,) = check("--stuck-after", 0)
