@@ -1,5 +1,6 @@
 """Tables that the servers of a shard do not replicate to each other, and the steps that make them replicas."""
 
+import json
 import re
 from functools import partial
 
@@ -101,7 +102,9 @@ def use_second_zookeeper(site):
 
 def use_same_root(site):
     (file,) = (site.cluster.folder / "r2" / "metadata" / "default").glob("t.*")
-    file.write_text(file.read_text().replace("/other", ""))
+    definition = json.loads(file.read_text().replace("/other", ""))
+    del definition["checksum"]  # an edited file must have none
+    file.write_text(json.dumps(definition))
 
 
 def hide_other_root(snapshot):
