@@ -124,7 +124,7 @@ class Operator:
         elif address := re.match(r"If (\S+) is the server that had the address (\S+)", condition):
             holds = server_of(await self._sql(server_of(address[1]), "SELECT hostName()")) == server_of(address[2])
         else:
-            holds = condition.startswith(_CONSENT)
+            holds = condition.startswith(_CONSENT) or condition.endswith("has some rows that are needed")
         return alternative.steps if holds else ()
 
     async def _succeeds(self, server: str, query: str) -> bool:

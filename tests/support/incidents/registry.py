@@ -20,7 +20,8 @@ from tests.support.incidents.site import Site
 Builder = Callable[[Site], object]
 
 IN_THE_LOOP = {
-    *(("disk-full", ""), ("send-queue-stopped", ""), ("mutation-failing", ""), ("mutation-failing", "If SELECT")),
+    *(("disk-full", ""), ("send-queue-stopped", "")),
+    *(("mutation-failing", "To let"), ("mutation-failing", "If SELECT")),
     *(("table-definition-missing", ""), ("table-definition-missing", "If its disk is gone")),
     *(("parts-were-lost", "If the lost rows"), ("server-unreachable", "If it is down")),
 }

@@ -9,6 +9,12 @@ NO_KILL = lacks("KILL MUTATION")
 OLD_TYPE = {"replica": "r1", "changes": [{"mutation": "0000000000"}], "column": "v", "old type": "String"}
 
 
+@incident("mutation-failing", [1, 2], not_on_18=NO_KILL)
+def failing_delete(site):
+    site.filled()
+    site.sql("r1", "ALTER TABLE t DELETE WHERE throwIf(k > 0)")
+
+
 @incident("mutation-failing", [1, 2], when="If that is not possible", not_on_18=NO_KILL)
 def valid_mutation_out_of_memory(site):
     site.filled()
