@@ -18,7 +18,7 @@ from clickhouse_sim.inspector.diagnosis.definitions.unshared_tables import (
     with_keepers_joined,
 )
 from clickhouse_sim.inspector.diagnosis.facts.inventory import Inventory
-from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity
+from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity, exit_code
 from clickhouse_sim.inspector.diagnosis.parts import column_types, detached_parts, disk_checks, part_checks
 from clickhouse_sim.inspector.diagnosis.recovery.missing_tables import rebuilds
 from clickhouse_sim.inspector.diagnosis.recovery.restores import (
@@ -152,7 +152,7 @@ class Diagnosis:
         found += filter(None, (each.finding() for each in self.shard_problems))
         found += (disaster.finding for disaster in self.comparison.disasters)
         # A statement that is stuck leaves the copies different, and has a finding.
-        stuck = {each.table for each in found if each.severity is Severity.ERROR and not self._is_passing(each)}
+        stuck = {each.table for each in found if exit_code([each]) == 1 and not self._is_passing(each)}
         changing = {".".join(name): evidence for name, evidence in sorted(self.comparison.busy.items())}
         found += (busy(evidence, name) for name, evidence in changing.items() if stuck.isdisjoint((name, "")))
         found += self._unregistered

@@ -38,15 +38,15 @@ NOT_EXPRESSED["too-many-parts:unmerged_parts:alternative"] = (
 """The builders and incidents that cannot run on the reference."""
 
 OTHER_KINDS = {
-    "mutation-not-assigned:merges_stopped_everywhere": "merges-stopped",  # it assigns mutations during a stop
-    "ttl-merges-stopped:stopped_ttl_merges": "merges-stopped",  # it gives no reason for either stop
-    "alter-missing:mutation_of_a_missed_alter": "metadata-differs",  # it sets metadata_version at startup
+    "merges_stopped_everywhere": "merges-stopped",  # it assigns mutations during a stop
+    "stopped_ttl_merges": "merges-stopped",  # it gives no reason for either stop
+    "mutation_of_a_missed_alter": "metadata-differs",  # it sets metadata_version at startup
 }
 """What the inspector reports instead on 26.11. The remedy must still cure the incident."""
 
 UNLISTED_PARTS = {
     *("one_replica_is_as_old_as_the_backup", "block_number_used_again", "reused_block_number_was_merged"),
-    "one_replica_has_detached_its_only_copy",
+    *("one_replica_has_detached_its_only_copy", "each_replica_lacks_rows"),
 }
 """A table that fails to attach lists no unexpected parts, so the operator must first decide that they are needed."""
 
@@ -56,13 +56,19 @@ EXPRESSED = [name for name, each in incidents().items() if not {name, each.build
 def on_the_reference(incident):
     def build_and_drop_znodes(site):
         first = replace(incident, kind="too-many-unexpected-parts", when="If only {replica}")
+        if incident.build.__name__ == "each_replica_lacks_rows":  # both fail to attach, which shows the rollback
+            first = replace(incident, when="")
         site.execute(first.steps(site, first.arise(site)))
 
+    if incident.build.__name__ == "one_replica_has_detached_its_only_copy":  # that looks like the trace of a drop
+        incident = replace(incident, when="If the rows on r2")
     if incident.build.__name__ in UNLISTED_PARTS:
         return replace(incident, kind="znodes-missing", build=build_and_drop_znodes)
     if incident.build.__name__ == "started_without_znodes_of_parts":  # likewise, nothing proves that r1 has them
         return replace(incident, when="If another replica")
-    return replace(incident, kind=OTHER_KINDS.get(incident.name, incident.kind))
+    if incident.build.__name__ == "mutation_of_a_missed_alter":  # no mutation waits there
+        incident = replace(incident, when="")
+    return replace(incident, kind=OTHER_KINDS.get(incident.build.__name__, incident.kind))
 
 
 @pytest.mark.parametrize("name", EXPRESSED)

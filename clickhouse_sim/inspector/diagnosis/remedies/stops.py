@@ -5,7 +5,7 @@ No table lists the stops in force, and an entry reports only the first one that 
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from clickhouse_sim.inspector.diagnosis.remedies.pending import released_commands
 from clickhouse_sim.inspector.diagnosis.remedies.remedy_values import is_recent_release, may_pull_log
@@ -32,18 +32,24 @@ def startable_actions(table: Table) -> Iterator[tuple[str, Action]]:
         yield from ((replica.name, action) for action in actions)
 
 
-def needed_starts(table: Table, *first: str) -> Iterator[Step]:
-    """Yield a SYSTEM START for each action that pending work needs, unless that could release a command.
+def needed_starts(table: Table, *first: str, plan: Sequence[Step] = ()) -> Iterator[Step]:
+    """Yield a SYSTEM START for each action that pending work needs, unless it releases more than `plan` does.
 
     This covers every replica, beginning with those in `first`: SYSTEM STOP is often run on several servers, and
     recent work does not show it yet.
     """
     working = {replica.name: replica for replica in table.replicas if replica.is_working}
     startable = set(startable_actions(table))
+
+    def released(step: Step) -> set[str]:
+        return {command.name for command in released_commands(table, working[step.replica], step.effect)}
+
+    starts = (step for step in plan if step.type in STARTS.values() and step.replica in working)
+    chosen = {name for step in starts for name in released(step)}
     for replica in sorted(working.values(), key=lambda replica: replica.name not in first):
         for name, action in filter(startable.__contains__, _needs(table, replica)):
             step = Step(STARTS[action], name, working[name].table_name)
-            if step.table and not any(released_commands(table, working[name], step.effect)):
+            if step.table and released(step) <= chosen:
                 yield step
 
 

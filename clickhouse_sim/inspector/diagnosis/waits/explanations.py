@@ -88,7 +88,7 @@ def cause_advice(table: Table, replica: Replica, cause: Cause, *alike: Cause) ->
     distinct = {repr(case): case for case in cases}
     found = table_advice(cause.kind, table, cause.replica, *distinct.values())
     if cause.kind in STOP_KINDS and found.first.plan:
-        return found.with_steps(needed_starts(table, replica.name, cause.replica))
+        return found.with_steps(needed_starts(table, replica.name, cause.replica, plan=found.first.plan))
     return found
 
 
