@@ -151,10 +151,10 @@ class Diagnosis:
         found += filter(None, (each.finding() for each in self.ddl_problems))
         found += filter(None, (each.finding() for each in self.shard_problems))
         found += (disaster.finding for disaster in self.comparison.disasters)
-        # A statement that is stuck leaves the copies different, and has a finding.
+        # An ALTER that is stuck leaves the copies different, and has a finding for the table.
         stuck = {each.table for each in found if exit_code([each]) == 1 and not self._is_passing(each)}
         changing = {".".join(name): evidence for name, evidence in sorted(self.comparison.busy.items())}
-        found += (busy(evidence, name) for name, evidence in changing.items() if stuck.isdisjoint((name, "")))
+        found += (busy(evidence, name) for name, evidence in changing.items() if name not in stuck)
         found += self._unregistered
         found += detached_everywhere(self.snapshot, self.tables)
         found += unrestorable_databases(self.snapshot)

@@ -122,7 +122,9 @@ def test_parts_that_are_refused_too_many_or_of_a_renamed_table_are_not_empty(mon
     assert Connection(replicas=[replica()], parts=[]).rows()["parts"] == []
     assert {"parts", "detached_parts"}.isdisjoint(Connection(replicas=[replica()]).rows())
     assert "parts" not in Connection(replicas=[replica()], parts=time_out).rows()
-    assert "parts" not in Connection(replicas=[[replica("u")], [replica()]].pop, parts=[]).rows()
+    assert "parts" not in Connection(replicas=[[replica() | {"table": "u"}], [replica()]].pop, parts=[]).rows()
+    dropped = Connection(replicas=[[], [replica()]].pop, parts=[]).rows()
+    assert (dropped["replicas"], dropped["parts"]) == ([], [])
     monkeypatch.setattr(reports, "MOST_ROWS", 1)
     assert "parts" not in Connection(replicas=[replica()], parts=[PART, PART]).rows()
 
