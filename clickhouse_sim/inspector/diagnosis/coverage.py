@@ -117,7 +117,9 @@ def _not_checked(state: ServerState, report: ServerReport) -> list[_Check]:
     covered = set()
     if state.parts is not None:
         covered.add(_Check.DISK)
-    if state.column_types or not any(row["rows"] for row in state.active_parts.values()):
+    # A table that was asked for and has no types was emptied between the two queries.
+    was_asked = report.too_large is not None and state.table_name[1] not in report.too_large
+    if state.column_types or was_asked or not any(row["rows"] for row in state.active_parts.values()):
         covered.add(_Check.COLUMN_TYPES)
     if state.detached is not None:
         covered.add(_Check.DETACHED)

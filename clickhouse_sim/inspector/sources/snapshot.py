@@ -65,6 +65,7 @@ class ServerReport:
     on_disk: list[Row] = field(default_factory=list)
     verified: list[Row] = field(default_factory=list)
     not_loaded: list[Row] = field(default_factory=list)
+    too_large: list[str] | None = None  # the names that were left out of system.parts_columns, if that is recorded
 
 
 @dataclass(slots=True)

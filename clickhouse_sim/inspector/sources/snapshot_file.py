@@ -128,6 +128,7 @@ def _own(header: Row, content: Iterable[Any]) -> Snapshot:
                     {key: str(row[key]) for key in ("database", "table", "error", "replica")}
                     for row in each.get("not_loaded", ())
                 ],
+                too_large=None if each.get("too_large") is None else list(map(str, each["too_large"])),
             )
             for each in header["servers"]
         ],

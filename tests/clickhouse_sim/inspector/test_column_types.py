@@ -1,5 +1,7 @@
 """Parts that keep an old column type. conformance/clickhouse_26/test_column_types.py has the real cases."""
 
+from dataclasses import replace
+
 import pytest
 
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
@@ -82,6 +84,15 @@ def test_a_table_whose_types_were_left_out_is_unknown():
     (found,) = tree.check()
     assert (found.severity, found.kind) == ("unknown", "table-too-large")
     assert "chsim check db.t" in found.remedy
+
+
+@pytest.mark.parametrize(("too_large", "expected"), [(["t"], ["unknown"]), (["other"], []), ([], [])])
+def test_a_table_that_was_emptied_between_two_queries_is_not_too_large(too_large, expected):
+    tree = Tree().report("r1", "parts", name="all_0_0_0", active=1, rows=1)
+    tree.servers["r1"]["parts_columns"] = []
+    snapshot = tree.snapshot()
+    snapshot.servers = [replace(server, too_large=too_large) for server in snapshot.servers]
+    assert [found.severity for found in Diagnosis(snapshot).findings()] == expected
 
 
 def test_an_entry_that_still_fails_is_reported_once():

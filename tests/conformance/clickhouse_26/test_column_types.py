@@ -137,17 +137,21 @@ def test_a_pending_mutation_is_silent(pair, change):
     assert KIND not in [kind for _, kind in kinds(pair)]
 
 
-def test_an_alter_between_the_znodes_and_the_parts_is_silent(pair, monkeypatch):
+@pytest.mark.parametrize(("alters", "expected"), [(1, []), (100, [("unknown", "table-busy")])])
+def test_an_alter_between_the_znodes_and_the_parts_is_read_again(pair, monkeypatch, alters, expected):
+    left = iter(range(alters))
+
     async def capture_and_alter(*arguments, **options):
         snapshot = await capture(*arguments, **options)
-        pair[0].query("ALTER TABLE db.t MODIFY COLUMN s String")
-        settle(pair)
+        if next(left, None) is not None:
+            pair[0].query("ALTER TABLE db.t MODIFY COLUMN s String")
+            settle(pair)
         return snapshot
 
     create(pair, "UInt64", "1")
     capture = source.capture
     monkeypatch.setattr(source, "capture", capture_and_alter)
-    assert kinds(pair) == []
+    assert kinds(pair) == expected
 
 
 def attach_after_alter(pair, old, settings=""):

@@ -135,6 +135,7 @@ class _Reading:
         self._request = request
         self._servers: dict[str, dict[str, list[Row]]] = {name: {} for name in route.names}
         self._unread: dict[str, dict[str, str]] = {name: {} for name in route.names}  # see `ServerReport`
+        self._too_large: list[str] = []
 
     def reports(self) -> list[ServerReport]:
         for table in CLICKHOUSE_COLUMNS:
@@ -146,7 +147,8 @@ class _Reading:
             self._add_row_counts()
             self._add_missing_part_errors()
         return [
-            replace(server_report(name, tables), unread=self._unread[name]) for name, tables in self._servers.items()
+            replace(server_report(name, tables), unread=self._unread[name], too_large=self._too_large)
+            for name, tables in self._servers.items()
         ]
 
     def _read(self, table: str) -> None:
@@ -199,6 +201,7 @@ class _Reading:
                     return None
                 conditions += ["engine LIKE 'Replicated%'", "active", "`rows` > 0", "name NOT LIKE 'patch-%'"]
                 if not names and (skipped := self._too_large_for_types()):
+                    self._too_large = sorted(skipped)
                     conditions.append(f"NOT ({among('`table`', skipped)})")
         return conditions
 
