@@ -17,7 +17,7 @@ from clickhouse_sim.inspector.sources.discovery import TableName
 from clickhouse_sim.inspector.syntax import unquoted, words
 from clickhouse_sim.sql.mutations import KillMutations
 from clickhouse_sim.sql.session import Session
-from clickhouse_sim.sql.show import CheckTable, Question
+from clickhouse_sim.sql.show import Question
 from clickhouse_sim.sql.statements import Statement, parse_script
 from replica.api import commands
 from replica.api.errors import ClickHouseError
@@ -80,7 +80,7 @@ def typed(step: Step, table: Table, name: TableName, printed: Collection[Step]) 
 
 def _step_of(statement: Statement, table: Table, name: TableName) -> Step | None:
     if isinstance(statement, Question):
-        return None if isinstance(statement, CheckTable) else Step(Type.QUERY)  # a check detaches broken parts
+        return None if isinstance(statement, commands.CheckTable) else Step(Type.QUERY)  # a check detaches broken parts
     if isinstance(statement, KillMutations):
         return _kill(statement, table, name)
     if isinstance(statement, commands.DropReplica) and statement.zookeeper_path.rstrip("/") == table.path:
