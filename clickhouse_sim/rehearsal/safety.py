@@ -23,7 +23,7 @@ from replica.api import commands
 from replica.api.errors import ClickHouseError
 from replica.protocol.plurals import listed
 
-_QUIET = (Effect.NONE, Effect.UNBLOCKS, Effect.RESUMES, Effect.MERGES)
+_QUIET = (Effect.NONE, Effect.JOINS, Effect.UNBLOCKS, Effect.RESUMES, Effect.MERGES)
 _TYPES: dict[type, Type] = {
     commands.SyncReplica: Type.SYNC_REPLICA,
     commands.RestartReplica: Type.RESTART_REPLICA,
@@ -79,8 +79,10 @@ def typed(step: Step, table: Table, name: TableName, printed: Collection[Step]) 
 
 
 def _step_of(statement: Statement, table: Table, name: TableName) -> Step | None:
+    if isinstance(statement, commands.CheckTable):  # it detaches broken parts
+        return None
     if isinstance(statement, Question):
-        return None if isinstance(statement, commands.CheckTable) else Step(Type.QUERY)  # a check detaches broken parts
+        return Step(Type.QUERY)
     if isinstance(statement, KillMutations):
         return _kill(statement, table, name)
     if isinstance(statement, commands.DropReplica) and statement.zookeeper_path.rstrip("/") == table.path:

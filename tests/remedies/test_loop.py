@@ -196,6 +196,11 @@ def test_only_the_rule_keeps_a_first_choice_from_changing_answers(monkeypatch, o
     assert play(2, "local", incident, **given).outcome is Outcome.HARM
 
 
+def test_a_rebuilt_replica_does_not_run_a_delete_that_the_others_hold_back():
+    result = loop.play(900115)
+    assert not result.outcome.is_wrong, result.reason
+
+
 def test_a_false_safe_is_caught(monkeypatch):
     monkeypatch.setattr(Rehearsal, "proposed_steps", lambda self: [TRUNCATE])
     monkeypatch.setattr(Rehearsal, "_safety", lambda self, report, by_runs: Safety(True))

@@ -195,6 +195,13 @@ def test_a_failing_mutation_is_killed_unless_a_delete_waits_behind_it():
     assert options(found)["To cancel mutation 0000000001"] == [kill(1)]
 
 
+@pytest.mark.parametrize("creation", [Type.CREATE_TABLE, Type.CREATE_BY_HAND])
+def test_a_new_replica_would_run_the_delete_that_the_others_hold(creation):
+    (command,) = review(held("DELETE WHERE k > 600"), creation).commands
+    assert command.name == "mutation 0000000000"
+    assert review(held("MATERIALIZE INDEX i"), creation).is_safe
+
+
 def test_a_restart_would_lift_the_stop_that_holds_a_delete():
     tree = Tree().mutation().remove("replicas/r1/parts/all_0_0_0").parts("r1", "all_0_0_0_5")
     tree.put("replicas/r1/mutation_pointer", "0000000000")

@@ -20,6 +20,7 @@ from clickhouse_sim.inspector.diagnosis.facts.lag import lacking_parts, may_have
 from clickhouse_sim.inspector.diagnosis.facts.parts import Part, Rows, counted_rows
 from clickhouse_sim.inspector.diagnosis.remedies.pending import Command, released_commands
 from clickhouse_sim.inspector.diagnosis.remedies.steps import Action, Effect, Step, Type
+from clickhouse_sim.inspector.model.copies import is_inner
 from replica.protocol.plurals import listed
 
 _MOST_TABLES = 10
@@ -80,6 +81,8 @@ class Rule:
     def _subjects(self, step: Step, path: str) -> list[Holding]:
         """Return the replicas of tables on which the step acts."""
         inventory = self.inventory
+        if step.effect is Effect.JOINS:
+            return self._joined(step, path)
         if step.path:
             found = inventory.groups.get(inventory.path(step.path), [])
         else:
@@ -93,6 +96,20 @@ class Rule:
                 return found
             found = [peer for holding in found for peer in inventory.groups[holding.path]]
         return [holding for holding in found if step.name in ("", holding.replica_name)]
+
+    def _joined(self, step: Step, path: str) -> list[Holding]:
+        """Return the replicas of the tables that the step creates, in every shard unless `path` names one."""
+        database, table = step.table or ("", "")
+        is_view = step.name == "MATERIALIZED VIEW"
+        found = [
+            holding
+            for holdings in self.inventory.groups.values()
+            for holding in holdings
+            if holding.name[0] == database
+            and (table in ("", holding.name[1]) or (is_view and is_inner(holding.name)))
+        ]
+        own = {holding.name for holding in found if holding.path == path}
+        return [holding for holding in found if holding.path == path or holding.name not in own]
 
 
 class _TableReview:
@@ -119,6 +136,10 @@ class _TableReview:
             self._killed.add(f"mutation {step.name}")
         if step.effect in _RELEASING:
             self._release(step.effect, holding)
+        elif step.effect is Effect.JOINS:
+            self._release(Effect.UNBLOCKS, holding)
+        elif step.effect is Effect.DROPS and holding.replica and holding.replica.report:
+            self._release(Effect.UNBLOCKS, holding)  # a Replicated database then creates the table again
         if step.effect is Effect.FORCES and holding.replica and holding.replica.absence:
             self._lost.add(holding)  # it has failed to load, so any of its parts may be broken
             self._dropped.append(holding)
@@ -162,6 +183,8 @@ class _TableReview:
 
     def _restore(self, holding: Holding) -> None:
         if self._keeping:
+            for member in self._keeping:  # the new replica has none of their stops
+                self._release(Effect.UNBLOCKS, member)
             self._restored.append(holding)
             return
         self._creator, self._keeping = holding, [holding]

@@ -29,6 +29,7 @@ class Effect(Enum):
     NONE = auto()
     STOPS = auto()  # the replica stops working
     UNBLOCKS = auto()  # the replica catches up
+    JOINS = auto()  # the server gets a new replica, which has none of the stops of the others
     RESUMES = auto()  # it lifts a stop, with which an operator may hold back a command
     MERGES = auto()  # as RESUMES, and merges delete the rows whose TTL has expired
     RELOADS = auto()  # the table starts again: its stops end, and its unregistered parts are detached
@@ -82,8 +83,8 @@ class Type(Enum):
     DROP_REPLICAS = Action.SQL, Effect.DROPS, "SYSTEM DROP REPLICA {name_literal} FROM DATABASE {database}"
     DETACH_TABLE = Action.SQL, Effect.STOPS, "DETACH TABLE {table}"
     ATTACH_TABLE = Action.SQL, Effect.RELOADS, "ATTACH TABLE {table}"
-    CREATE_TABLE = Action.SQL, Effect.NONE, "CREATE {name} IF NOT EXISTS {table}{text}"  # or a view
-    CREATE_BY_HAND = Action.REPAIR, Effect.NONE, "create {table} on {replica} {text}", "table-definition"
+    CREATE_TABLE = Action.SQL, Effect.JOINS, "CREATE {name} IF NOT EXISTS {table}{text}"  # or a view
+    CREATE_BY_HAND = Action.REPAIR, Effect.JOINS, "create {table} on {replica} {text}", "table-definition"
     DROP_TABLE = Action.SQL, Effect.DECIDES, "DROP TABLE {table} SYNC"
     RENAME_TABLE = Action.SQL, Effect.DECIDES, "RENAME TABLE {table} TO {other}"
     EXCHANGE_TABLES = Action.SQL, Effect.DECIDES, "EXCHANGE TABLES {table} AND {other}"
@@ -118,7 +119,7 @@ class Type(Enum):
     DELETE_ZNODES = Action.DELETE_ZNODE, Effect.DROPS, "", "{path}"  # of a table or a database
 
     CREATE_DATABASE = Action.SQL, Effect.NONE, "CREATE DATABASE IF NOT EXISTS {database}"
-    JOIN_DATABASE = Action.SQL, Effect.NONE, "CREATE DATABASE {database} ENGINE = {text}"
+    JOIN_DATABASE = Action.SQL, Effect.JOINS, "CREATE DATABASE {database} ENGINE = {text}"
     SYNC_DATABASE = Action.SQL, Effect.NONE, "SYSTEM SYNC DATABASE REPLICA {database}"
     RESTORE_DATABASE = Action.SQL, Effect.NONE, "SYSTEM RESTORE DATABASE REPLICA {database}"
     DROP_DATABASE_REPLICA = Action.SQL, Effect.NONE, _DROP_DATABASE_REPLICA + "DATABASE {database}"
