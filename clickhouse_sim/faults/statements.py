@@ -12,8 +12,8 @@ from clickhouse_sim.faults.held_requests import await_release, lose_client
 from clickhouse_sim.faults.injector import Injector, fires_at_statements
 from clickhouse_sim.sql.dispatch import is_read_only
 from clickhouse_sim.sql.insert import InsertStatement
+from clickhouse_sim.sql.lexer import tokens
 from clickhouse_sim.sql.request import StatementObserver
-from clickhouse_sim.sql.script import tokens
 from clickhouse_sim.sql.servers import Servers
 from clickhouse_sim.sql.session import ContextChange
 from clickhouse_sim.sql.statements import Parsed

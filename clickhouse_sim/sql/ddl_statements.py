@@ -20,12 +20,13 @@ from clickhouse_sim.sql.database.entries import compile_entry
 from clickhouse_sim.sql.ddl.functions import stored_functions
 from clickhouse_sim.sql.dispatch import Dispatcher
 from clickhouse_sim.sql.implied import logged_table
+from clickhouse_sim.sql.lexer import tokens
 from clickhouse_sim.sql.optimize import Optimization
 from clickhouse_sim.sql.progress import Summary
 from clickhouse_sim.sql.queued_statement import DATABASE_SETTING, PEERS_SETTING
 from clickhouse_sim.sql.request import run_insert
 from clickhouse_sim.sql.results import PendingInsert
-from clickhouse_sim.sql.script import StatementText, tokens
+from clickhouse_sim.sql.script import StatementText
 from clickhouse_sim.sql.servers import Servers
 from clickhouse_sim.sql.session import Session
 from clickhouse_sim.sql.statements import Parsed, parse_statement

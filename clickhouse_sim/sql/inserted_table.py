@@ -9,7 +9,8 @@ from __future__ import annotations
 from itertools import islice
 
 from clickhouse_sim.sql.context import Context
-from clickhouse_sim.sql.script import split_script, tokens
+from clickhouse_sim.sql.lexer import tokens
+from clickhouse_sim.sql.script import split_script
 from replica.api.commands import ColumnDefinition, CreateMemoryTable, CreateTable
 from replica.api.errors import BadArguments, SqlSyntaxError, UnknownStorage
 from replica.definition.metadata.shadow_table import KEY_SETTINGS, normalised

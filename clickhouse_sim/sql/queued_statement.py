@@ -10,8 +10,8 @@ from clickhouse_sim.sql.context import Context, name_at
 from clickhouse_sim.sql.ddl.create import DerivedCreate
 from clickhouse_sim.sql.ddl.entities import without_values
 from clickhouse_sim.sql.ddl.tables import copy_structure, set_columns
+from clickhouse_sim.sql.lexer import tokens
 from clickhouse_sim.sql.references import identifier
-from clickhouse_sim.sql.script import tokens
 from clickhouse_sim.sql.servers import Replica
 from clickhouse_sim.sql.statements import Parsed
 from replica.api.errors import NotImplementedInModel, UnknownFormatVersion

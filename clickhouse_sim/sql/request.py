@@ -16,11 +16,12 @@ from clickhouse_sim.sql.cancellation import Cancellation
 from clickhouse_sim.sql.ddl.functions import stored_functions
 from clickhouse_sim.sql.dispatch import Dispatcher, is_read_only
 from clickhouse_sim.sql.insert import ClientBlocks
+from clickhouse_sim.sql.lexer import tokens
 from clickhouse_sim.sql.progress import Progress, Summary
 from clickhouse_sim.sql.query.result import QueryResult
 from clickhouse_sim.sql.query_settings import amount
 from clickhouse_sim.sql.results import HostStatuses, PendingInsert
-from clickhouse_sim.sql.script import StatementText, is_insert, next_statement, tokens
+from clickhouse_sim.sql.script import StatementText, is_insert, next_statement
 from clickhouse_sim.sql.servers import BlockSink, Servers
 from clickhouse_sim.sql.session import ContextChange, Session, checked_changes
 from clickhouse_sim.sql.statements import Parsed, parse_statement

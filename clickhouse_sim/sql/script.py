@@ -8,24 +8,17 @@ from __future__ import annotations
 
 import re
 import textwrap
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass
 from itertools import accumulate, pairwise
 
 from clickhouse_sim.access.redaction import without_passwords
-from replica.api.errors import BadQueryParameter, SqlSyntaxError, UnknownQueryParameter
+from clickhouse_sim.sql.lexer import tokens
+from replica.api.errors import BadQueryParameter, UnknownQueryParameter
 from replica.definition.sql_engine.engine import connect
 from replica.definition.sql_engine.syntax import parse, walk
 from replica.protocol.quoting import backquote
 
-_QUOTED = r"""'(?>[^'\\]++|\\.|'')*+'|`(?>[^`\\]++|\\.|``)*+`|"(?>[^"\\]++|\\.|"")*+\""""
-_TOKEN = re.compile(
-    r"(?P<comment>(?:--|//|#[ !])[^\n]*|\ufeff)"
-    r"|(?P<parameter>\{\s*[\w$]+\s*:\s*[A-Za-z](?>[^{}']|'(?>[^'\\]|\\.)*+')*+\})"
-    rf"|{_QUOTED}|\$(?P<tag>\w*)\$.*?\$(?P=tag)\$|(?P<open>/\*|['`\"])|[\w$]+|\S",
-    re.DOTALL,
-)
-_COMMENT_MARK = re.compile(r"/\*|\*/")
 _BEFORE_DATA = re.compile(r"[ \t\r]*\n?")
 _JSON_DATA = re.compile(r'(?>[^";]++|"(?>[^"\\]++|\\.)*+"?)*+', re.DOTALL)
 _BEFORE_NAME = ("INTO", "TABLE", ".")
@@ -53,31 +46,6 @@ class StatementText:
         if " " not in text[:_BEGINNING]:
             return text[:_BEGINNING]
         return textwrap.shorten(text, _BEGINNING, placeholder=" …")
-
-
-def tokens(text: str, position: int = 0) -> Iterator[re.Match[str]]:
-    """Yield the tokens other than comments. Raises SqlSyntaxError for an unclosed quote or comment."""
-    while token := _TOKEN.search(text, position):
-        position = token.end()
-        if token["open"]:
-            position = _end_of_comment(token)
-        elif not token["comment"]:
-            yield token
-
-
-def _end_of_comment(opening: re.Match[str]) -> int:
-    text, start, depth = opening.string, opening.start(), 0
-    is_comment = opening[0] == "/*"
-    if is_comment:
-        for mark in _COMMENT_MARK.finditer(text, start):
-            depth += 1 if mark[0] == "/*" else -1
-            if depth == 0:
-                return mark.end()
-    line, column = text.count("\n", 0, start) + 1, start - text.rfind("\n", 0, start)
-    raise SqlSyntaxError(
-        f"a {'comment' if is_comment else 'quote'} ({opening[0]}) is opened at line {line}, column {column}, "
-        "and never closed"
-    )
 
 
 def next_statement(text: str, position: int = 0) -> tuple[str, int, str]:

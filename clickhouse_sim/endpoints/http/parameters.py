@@ -11,7 +11,7 @@ from aiohttp import BodyPartReader, web
 from aiohttp.http import HttpProcessingError
 
 from clickhouse_sim.access.credentials import DEFAULT_USER, Credentials
-from clickhouse_sim.sql.script import tokens
+from clickhouse_sim.sql.lexer import tokens
 from clickhouse_sim.sql.temporary.external import ExternalTable
 from replica.api.errors import (
     AuthenticationFailed,

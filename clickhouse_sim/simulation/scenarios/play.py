@@ -25,8 +25,8 @@ from clickhouse_sim.simulation.world.loop import SimulatedLoop, SimulationError
 from clickhouse_sim.simulation.world.marks import Mark
 from clickhouse_sim.simulation.world.tape import Tape
 from clickhouse_sim.sql.context import CLI
+from clickhouse_sim.sql.lexer import tokens
 from clickhouse_sim.sql.query_settings import insert_options
-from clickhouse_sim.sql.script import tokens
 from clickhouse_sim.sql.session import Session
 from clickhouse_sim.sql.statements import parse_statements
 from clickhouse_sim.sql.view_select import ViewEngine

@@ -9,7 +9,7 @@ import re
 from itertools import groupby
 
 from clickhouse_sim.access.redaction import HIDDEN
-from clickhouse_sim.sql.script import tokens
+from clickhouse_sim.sql.lexer import tokens
 from replica.api.commands.entities import (
     ROLE,
     AlterEntities,
