@@ -2,7 +2,6 @@
 
 import asyncio
 import re
-import shutil
 from urllib.request import ProxyHandler, build_opener
 
 import pytest
@@ -90,7 +89,7 @@ def test_a_broken_disk_is_an_error(tmp_path, is_checked):
     with replicas(tmp_path, 1, config, inspector_user()) as (server,):
         server.query(CREATE)
         assert kinds(snapshot(server)) == []
-        shutil.rmtree(disk)
+        disk.rename(tmp_path / "removed")  # in one step, because the server keeps writing a file into it
         disk.touch()
         wait_until(lambda: ("disks" in snapshot(server).servers[0].rows) == is_checked, "the disk is checked", 30)
         assert kinds(snapshot(server)) == [("error", "disk-broken")]
