@@ -51,8 +51,11 @@ class Conversion:
         if is_inner(self._shard.name):
             return "it belongs to a materialized view, which must be created again"
         for copy in copies:
-            for replica in copy.table.replicas if copy.table else ():
-                if replica.server.server not in servers if replica.server else copy in self._joining:
+            if copy.table is None:
+                continue
+            for replica in copy.table.replicas:
+                is_in_other_shard = replica.server and replica.server.server not in servers
+                if is_in_other_shard or (replica.server is None and copy in self._joining):
                     return f"{copy.path} also has the replica {replica.name}, which is unread or in another shard"
         if len({_replica(copy) if copy in self._joining else copy.replica for copy in copies}) < len(copies):
             return "two of the servers have the same replica name"
@@ -79,8 +82,10 @@ class Conversion:
 
     def _stale_replica_drops(self) -> Iterator[Step]:
         """A server's earlier replica at the kept path would refuse the new one."""
+        if self._source.table is None:
+            return
         names = set(map(_replica, self._joining))
-        for replica in self._source.table.replicas if self._source.table else ():
+        for replica in self._source.table.replicas:
             if replica.name in names and not (replica.is_active or replica.server):
                 yield dropping_replica(replica, self._host(self._source), self._shard.name)
 

@@ -182,8 +182,10 @@ class Inventory:
     def unattached_peers(self, holding: Holding) -> dict[str, bool]:
         """Return the other servers of the shard that may have the table detached, and whether that is certain."""
         reports = {report.name: report for report in responding(self.snapshot)}
+        if holding.server not in reports:
+            return {}
         found = {}
-        for report in reports.values() if holding.server in reports else ():
+        for report in reports.values():
             is_lacking = all(other.name != holding.name or not other.state for other in self._by_server[report.name])
             if is_lacking and self._layout.are_replicas(reports[holding.server], report):
                 is_detached = holding.name in table_names(report, "detached_tables")

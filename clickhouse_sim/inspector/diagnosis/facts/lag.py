@@ -1,4 +1,4 @@
-"""Tell lag from a drop, for a replica without znodes that lacks rows of another.
+"""Distinguish lag from a drop, for a replica without znodes that lacks rows of another.
 
 The replica lags only if the parts that it lacks are newer than all that it has, and it has no trace of them. A drop
 of the very newest rows that has left no trace looks like lag.

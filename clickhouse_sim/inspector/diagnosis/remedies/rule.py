@@ -220,9 +220,12 @@ class _TableReview:
                 f"This gives up {counted_rows(parts)} of {self._name} on {holding.label} "
                 f"({listed(part.name for part in parts)}), unless another replica has them."
             )
-        for holding in self._followers if sources else ():
-            lacking = lacking_parts(holding, _fullest(sources))
-            if holding not in leaving and may_have_dropped(holding, _fullest(sources)):
+        if not sources:
+            return
+        best = _fullest(sources)
+        for holding in self._followers:
+            if holding not in leaving and may_have_dropped(holding, best):
+                lacking = lacking_parts(holding, best)
                 yield (
                     f"{holding.label} lacks {counted_rows(lacking)} in partition {_partitions(lacking)} of "
                     f"{self._name}. If it has dropped them, they come back."
