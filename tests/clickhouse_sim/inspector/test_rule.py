@@ -178,6 +178,7 @@ def test_merges_are_started_unless_a_ttl_has_expired(expiry, is_held):
     found = cause(tree.queue("r1", merge("all_0_0_0", "all_1_1_0", "all_0_1_1"), **STOPPED).snapshot())
     assert (bool(found.steps), LET_RUN in options(found)) == (not is_held, is_held)
     assert ("db.t: TTL d + toIntervalDay(1)" in found.remedy) == is_held
+    assert review(tree, Type.CREATE_TABLE).is_safe == (not is_held)  # a new replica has no stop
 
 
 def failing(commands, exception):

@@ -35,7 +35,7 @@ def released_commands(table: Table, replica: Replica, effect: Effect) -> Iterato
     so the step that lifts it releases all that are pending on its replica.
     """
     members = [each for each in table.replicas if not each.is_lost]
-    is_lifting = effect is not Effect.UNBLOCKS
+    is_lifting = effect not in (Effect.UNBLOCKS, Effect.JOINS)
     for mutation in table.mutations:
         done = [each.name for each in members if each.has_finished(mutation)]
         waiting = [each for each in members if each.name not in done and _changes_rows(mutation, each)]
@@ -45,7 +45,8 @@ def released_commands(table: Table, replica: Replica, effect: Effect) -> Iterato
     for dropped, text in drops.get(replica, {}).items():
         if is_lifting or all(dropped in own for own in drops.values()):
             yield Command(text, f"{table.name}: {text}")
-    if is_lifting and (ttl := _ttl(table, replica, starts_merges=effect is not Effect.RESUMES)):
+    is_cloned = effect is Effect.JOINS and replica.is_working  # the new replica merges these parts
+    if (is_lifting or is_cloned) and (ttl := _ttl(table, replica, starts_merges=effect is not Effect.RESUMES)):
         yield Command("the TTL", f"{table.name}: TTL {ttl}")
 
 

@@ -24,7 +24,7 @@ from clickhouse_sim.inspector.model.copies import is_inner
 from replica.protocol.plurals import listed
 
 _MOST_TABLES = 10
-_RELEASING = (Effect.UNBLOCKS, Effect.RESUMES, Effect.MERGES, Effect.RELOADS, Effect.FORCES)
+_RELEASING = (Effect.UNBLOCKS, Effect.JOINS, Effect.RESUMES, Effect.MERGES, Effect.RELOADS, Effect.FORCES)
 _NEEDS_PARTS = (Effect.FORCES, Effect.RESTORES)
 
 
@@ -136,10 +136,8 @@ class _TableReview:
             self._killed.add(f"mutation {step.name}")
         if step.effect in _RELEASING:
             self._release(step.effect, holding)
-        elif step.effect is Effect.JOINS:
-            self._release(Effect.UNBLOCKS, holding)
         elif step.effect is Effect.DROPS and holding.replica and holding.replica.report:
-            self._release(Effect.UNBLOCKS, holding)  # a Replicated database then creates the table again
+            self._release(Effect.JOINS, holding)  # a Replicated database then creates the table again
         if step.effect is Effect.FORCES and holding.replica and holding.replica.absence:
             self._lost.add(holding)  # it has failed to load, so any of its parts may be broken
             self._dropped.append(holding)
@@ -176,7 +174,7 @@ class _TableReview:
             return  # the commands are gone with the znodes
         if effect in (Effect.RELOADS, Effect.FORCES) and not holding.is_working:
             effect = Effect.UNBLOCKS
-        if effect is not Effect.UNBLOCKS and holding.table.gaps:
+        if effect not in (Effect.UNBLOCKS, Effect.JOINS) and holding.table.gaps:
             self._doubts.append(f"Some znodes of {self._name} cannot be read, and may have a DELETE or a drop")
         released = released_commands(holding.table, holding.replica, effect)
         self.commands += (command for command in released if command.name not in self._killed)
@@ -184,7 +182,7 @@ class _TableReview:
     def _restore(self, holding: Holding) -> None:
         if self._keeping:
             for member in self._keeping:  # the new replica has none of their stops
-                self._release(Effect.UNBLOCKS, member)
+                self._release(Effect.JOINS, member)
             self._restored.append(holding)
             return
         self._creator, self._keeping = holding, [holding]
