@@ -15,13 +15,12 @@ import pyarrow.compute as pc
 from clickhouse_sim.formats.batch import Batch
 from clickhouse_sim.formats.blocks import cut
 from clickhouse_sim.formats.column_names import Target
-from clickhouse_sim.formats.ranges import LAST_SECOND, MOMENTS, leaves
+from clickhouse_sim.formats.ranges import LAST_SECOND, MOMENTS, leaves, unwrapped
 from clickhouse_sim.formats.streams import peeked
 from replica.api.errors import CannotParseText, ClickHouseError
 from replica.definition.sql_engine.rows import arrow_stream
 from replica.schema import DataType, Kind, TableSchema, conform
 from replica.schema.conform import shown_value
-from replica.schema.types import plain
 from replica.schema.types.conversions import is_text
 
 _BATCH_ROWS = 1 << 17
@@ -58,6 +57,10 @@ def _are_ticks(values: pa.ChunkedArray, target: DataType) -> bool:
 
 
 def _means_the_same(source: pa.DataType, target: DataType) -> bool:
+    if source == pa.uuid():
+        return target.kind is Kind.UUID
+    if target.kind is Kind.TIME:
+        return not pa.types.is_integer(source)  # the engine counts seconds, and `conform` ticks
     if target.kind in (Kind.DATE, Kind.DATE32):
         return not pa.types.is_timestamp(source)
     if target.kind in MOMENTS:
@@ -73,7 +76,7 @@ def columnar_batches(source: BinaryIO, target: Target, block_rows: int, *, is_pa
         columns = target.match(schema.names)
         for rows in cut(batches, min(block_rows, _BATCH_ROWS)):
             rows.validate()
-            named = {name: plain(rows.column(at)) for at, name in enumerate(columns) if name}
+            named = {name: unwrapped(rows.column(at)) for at, name in enumerate(columns) if name}
             yield Columns("ArrowStream", pa.table(named))
 
 
@@ -100,7 +103,10 @@ def _opened(source: BinaryIO, stack: ExitStack, is_parquet: bool) -> tuple[pa.Sc
     if is_parquet:
         from pyarrow.parquet import ParquetFile  # slow to import, and every SQL statement loads this module
 
-        file = stack.enter_context(ParquetFile(source, pre_buffer=False))
+        from clickhouse_sim.formats.int96 import int96_unit
+
+        unit = int96_unit(source)
+        file = stack.enter_context(ParquetFile(source, pre_buffer=False, coerce_int96_timestamp_unit=unit))
         return file.schema_arrow, file.iter_batches(batch_size=_BATCH_ROWS)
     file = pa.ipc.open_file(source)
     return file.schema, map(file.get_batch, range(file.num_record_batches))

@@ -11,6 +11,7 @@ from contextlib import suppress
 from dataclasses import replace
 from datetime import UTC, date, datetime
 from decimal import Decimal
+from typing import Any
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -24,9 +25,14 @@ from replica.schema.types.conversions import exact_number, is_number, is_text
 INTEGERS = (Kind.UNSIGNED, Kind.SIGNED, Kind.WIDE)
 MOMENTS = (Kind.DATE, Kind.DATE32, Kind.DATETIME, Kind.DATETIME64)
 LAST_SECOND = 253_402_300_799  # of the year 9999
+_FIRST_SECOND = -62_167_219_200  # of the year 0
+_TICKS_PER_SECOND = {"s": 1, "ms": 10**3, "us": 10**6, "ns": 10**9}
+_DAY_SECONDS = 86_400
+_LONGEST_TIME = 1000 * 3600  # in seconds, exclusive
 _CHECKED = (*INTEGERS, *MOMENTS, Kind.TIME, Kind.IPV4, Kind.BOOL, Kind.ENUM, Kind.DECIMAL)
 
 _TEXT, _WIDEST = parse_type("Nullable(String)"), parse_type("Nullable(Int256)")
+_DATETIME = parse_type("DateTime('UTC')")
 _VALID_MOMENT = (
     r"^(\d{9,10}|\d{13}|\d{4}-((0[1-9]|1[0-2])-(0[1-9]|1\d|2[0-8])|(0[13-9]|1[0-2])-(29|30)|(0[13578]|1[02])-31)"
     r"([ T]([01]\d|2[0-3]):[0-5]\d:[0-5]\d.*)?)$"
@@ -63,9 +69,14 @@ def unconverted(data_type: DataType, unquoted: tuple[Kind, ...], *, inside: bool
     return _TEXT if data_type.kind in ((*INTEGERS, *MOMENTS) if inside else _CHECKED) else data_type
 
 
+def unwrapped(values: pa.Array | pa.ChunkedArray) -> pa.Array | pa.ChunkedArray:
+    """As `plain`, but a UUID stays distinct from its 16 bytes."""
+    return values if values.type == pa.uuid() else plain(values)
+
+
 def leaves(values: pa.Array, data_type: DataType) -> Iterator[tuple[pa.Array, DataType]]:
     """Take apart the containers that the values and the type have in common."""
-    values, data_type = plain(values), data_type.value_type
+    values, data_type = unwrapped(values), data_type.value_type
     if isinstance(data_type, Array) and is_list(values.type):
         parts = [values.flatten()]
     elif isinstance(data_type, Map) and pa.types.is_map(values.type):
@@ -77,7 +88,7 @@ def leaves(values: pa.Array, data_type: DataType) -> Iterator[tuple[pa.Array, Da
         named = dict(zip(values.type.names, parts, strict=True))
         if set(named) <= set(data_type.names):
             parts = [named.get(name, pa.nulls(0)) for name in data_type.names]
-        elif len(parts) != len(data_type.nested):
+        elif len(parts) != len(data_type.nested) or set(named) & set(data_type.names):  # else by position
             raise ValueIsOutOfRangeOfDataType(f"The fields {', '.join(named)} do not match {data_type}")
     else:
         yield values, data_type
@@ -91,6 +102,9 @@ def check_values(written: pa.ChunkedArray, data_type: DataType) -> None:
     for chunk in written.chunks:
         for values, leaf in leaves(chunk, data_type):
             try:
+                _check_calendar(values)
+                if pa.types.is_date64(values.type):
+                    converted(values, _DATETIME)  # the engine reads it as one, whatever the column's type
                 if is_checked(leaf) and not (values.type == leaf.arrow and leaf.arrow_is_exact):
                     _check_leaf(values.drop_null(), leaf)
             except (ValueError, OverflowError, OSError):
@@ -98,13 +112,15 @@ def check_values(written: pa.ChunkedArray, data_type: DataType) -> None:
 
 
 def checked_years(rows: pa.Table, schema: TableSchema) -> pa.Table:
-    """Return conformed rows, unless a DateTime64 is after the year 9999, as milliseconds taken for seconds are."""
+    """Return conformed rows, unless a value is outside the calendar, as milliseconds taken for seconds are."""
     for column in schema.columns:
-        for values, leaf in (pair for chunk in rows[column.name].chunks for pair in leaves(chunk, column.type)):
-            if leaf.kind is Kind.DATETIME64:
-                last = pc.max(values).cast(pa.timestamp("s", "UTC"), safe=False).value
-                if last is not None and last > LAST_SECOND:
-                    raise ValueIsOutOfRangeOfDataType(f"A value of column {column.name!r} is after the year 9999")
+        for values, _ in (pair for chunk in rows[column.name].chunks for pair in leaves(chunk, column.type)):
+            try:
+                _check_calendar(values)
+            except OverflowError:
+                raise ValueIsOutOfRangeOfDataType(
+                    f"A value of column {column.name!r} is outside the years 0 to 9999"
+                ) from None
     return rows
 
 
@@ -112,23 +128,46 @@ def _check_leaf(values: pa.Array, leaf: DataType) -> None:
     source = values.type
     if leaf.kind is Kind.DECIMAL:
         # The engine reads `-` as 0 and 1.234.567 as 1.23. It may cut off digits beyond the scale.
-        if is_text(source) and not pc.all(pc.match_substring_regex(values, _DECIMAL), min_count=0).as_py():
-            raise CannotParseText(f"A value cannot be parsed as {leaf.with_article}")
+        if is_text(source):
+            is_valid = pc.match_substring_regex(values.cast(pa.large_binary()), _DECIMAL)
+            if not pc.all(is_valid, min_count=0).as_py():
+                raise CannotParseText(f"A value cannot be parsed as {leaf.with_article}")
     elif source == _WIDEST.arrow and leaf.kind in INTEGERS:
-        for extreme in filter(None, pc.min_max(values.view(pa.decimal256(76, 0))).as_py().values()):
+        for extreme in _extremes(values.view(pa.decimal256(76, 0))):
             _check_number(extreme, leaf)
     elif is_text(source) and not leaf.nested:
         for text in _doubtful(values.cast(pa.large_binary()), leaf).unique().to_pylist():
             _check_text(text.decode("utf-8", "replace").strip(), leaf)
     elif leaf.kind in (Kind.DATETIME, Kind.DATETIME64) and is_number(source):
-        for extreme in filter(None, pc.min_max(values).as_py().values()):
+        for extreme in _extremes(values.cast(pa.float64(), safe=False)):
             _check_number(Decimal(int(extreme)), leaf)
+    elif leaf.kind is Kind.TIME and is_number(source):
+        if any(abs(extreme) >= _LONGEST_TIME for extreme in _extremes(values.cast(pa.float64(), safe=False))):
+            raise OverflowError
     elif leaf.kind in (Kind.DATETIME, Kind.DATETIME64) and pa.types.is_timestamp(source):
         converted(values.cast(pa.timestamp("s", source.tz), safe=False), leaf)  # finer fractions may be cut off
     elif leaf.conversion(source) is not None:
         converted(values, leaf)
-    elif leaf.is_integer and pa.types.is_temporal(source):
-        raise CannotParseText("A date or time is not an integer")
+    elif is_number(source) and not leaf.nested:
+        converted(values.cast(pa.int64()), leaf)
+    elif pa.types.is_temporal(source) and not (leaf.kind is Kind.TIME and pa.types.is_timestamp(source)):
+        raise CannotParseText(f"A value of the Arrow type {source} is not {leaf.with_article}")
+
+
+def _check_calendar(values: pa.Array) -> None:
+    """Raise OverflowError for a date or timestamp outside the years 0 to 9999, which the engine would clamp."""
+    if pa.types.is_date32(values.type):
+        seconds = [days * _DAY_SECONDS for days in _extremes(values.view(pa.int32()))]
+    elif pa.types.is_timestamp(values.type):
+        seconds = [ticks // _TICKS_PER_SECOND[values.type.unit] for ticks in _extremes(values.view(pa.int64()))]
+    else:
+        return
+    if not all(_FIRST_SECOND <= each <= LAST_SECOND for each in seconds):
+        raise OverflowError
+
+
+def _extremes(numbers: pa.Array) -> list[Any]:
+    return [each for each in pc.min_max(numbers).as_py().values() if each is not None]
 
 
 def _doubtful(texts: pa.Array, leaf: DataType) -> pa.Array:

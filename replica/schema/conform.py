@@ -133,9 +133,12 @@ def _spells_another(text: pa.Scalar, column: Column) -> bool:
 
 def shown_value(value: pa.Scalar) -> str:
     """Return a value as an error message quotes it."""
-    if pa.types.is_timestamp(value.type) or pa.types.is_date(value.type):
+    if pa.types.is_temporal(value.type) and not pa.types.is_interval(value.type):
         return str(pc.cast(value, pa.string()).as_py())
-    shown = value.as_py()
+    try:
+        shown = value.as_py()
+    except (OverflowError, ValueError):  # a container with a time that Python's types do not hold
+        return abbreviated(pa.repeat(value, 1).to_string(skip_new_lines=True)[1:-1])
     if isinstance(shown, bytes):
         shown = shown.decode("utf-8", "replace")
     return abbreviated(repr(shown) if isinstance(shown, str) else str(shown))

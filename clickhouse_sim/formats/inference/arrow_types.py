@@ -6,6 +6,7 @@ from functools import cache
 
 import pyarrow as pa
 
+from clickhouse_sim.formats.ranges import unwrapped
 from replica.api.errors import ClickHouseError, TypeMismatch
 from replica.definition.sql_engine.engine import connect
 from replica.definition.sql_engine.rows import arrow_stream, describe
@@ -20,7 +21,7 @@ class ArrowType:
 
     def __init__(self, values: pa.Array) -> None:
         """Take the type of `values`, without adding them."""
-        self._type = values.type if values.type == pa.uuid() else plain(values).type
+        self._type = unwrapped(values).type
         self._children = [ArrowType(child) for child in _children(plain(values))]
         self._has_null = False
 

@@ -270,8 +270,13 @@ class Time(Numeric):
         if pa.types.is_integer(source):
             return lambda values: pc.cast(values, self.arrow)
         if pa.types.is_time(source):
-            return each(lambda value: self._ticks(value.isoformat()), self.arrow)
+            return self._from_time_of_day
         return None
+
+    def _from_time_of_day(self, values: pa.Array) -> pa.Array:
+        """Digits beyond the scale are cut off."""
+        nanoseconds = pc.cast(pc.cast(values, pa.time64("ns")), pa.int64())
+        return pc.cast(pc.divide(nanoseconds, 10**9 // self._ticks_in_a_second), self.arrow)
 
     def _ticks(self, text: str) -> int:
         """What `[-]hh:mm:ss[.fraction]` or a number of seconds says."""
