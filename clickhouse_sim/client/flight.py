@@ -29,7 +29,7 @@ from replica.api.errors import (
 from replica.dedup.chunk_number import chunk_number
 from replica.storage.transfer.flight_auth import call_options
 from replica.storage.transfer.flight_connection import connect
-from replica.storage.transfer.flight_errors import received_as_clickhouse_errors
+from replica.storage.transfer.flight_errors import no_response, received_as_clickhouse_errors
 
 if TYPE_CHECKING:  # the commands are slow to import, and a client that only scans does not need them
     from replica.api.commands import BlockOutcome, Command, InsertOptions
@@ -48,11 +48,13 @@ class EndpointClient:
 
     Every method raises the server's ClickHouseError with its own class. It raises NetworkError, which names the
     address, if the server is unreachable, dies during the call, or does not respond within `seconds`. A server of
-    another version gets no request: that raises SupportIsDisabled.
+    another version gets no request: that raises SupportIsDisabled. With the server's `name` in a local cluster,
+    NetworkError also says how to start it again.
     """
 
-    def __init__(self, address: str, seconds: float = _PATIENCE_SECONDS) -> None:
+    def __init__(self, address: str, seconds: float = _PATIENCE_SECONDS, *, name: str = "") -> None:
         self._address = address
+        self._name = name
         self._seconds = seconds
         self._secret = secret_from()
         self._client = connect(address)
@@ -77,12 +79,17 @@ class EndpointClient:
         """Return the rows of the command ListTables."""
         return self._execute(json.dumps({"kind": "ListTables"}))
 
+    def engine_fault(self) -> str:
+        """Return why the server's SQL engine cannot run queries, or "" if it can."""
+        self._check_version()
+        return self._action("engine")[0].decode()
+
     def _execute(self, command_json: str) -> list[dict[str, Any]]:
         self._check_version()
         return list(map(json.loads, self._action(" ".join(["command", *CAUSES.get()]), command_json.encode())))
 
     def _action(self, name: str, body: bytes = b"") -> list[bytes]:
-        with received_as_clickhouse_errors(self._address):
+        with received_as_clickhouse_errors(self._address, self._name):
             results = _interruptibly(lambda: list(self._client.do_action(flight.Action(name, body), self._bounded())))
             return [result.body.to_pybytes() for result in results]
 
@@ -122,7 +129,7 @@ class EndpointClient:
             request["enough_rows"] = enough_rows
         ticket = _request_bytes(request)
         self._check_version()
-        with received_as_clickhouse_errors(self._address):
+        with received_as_clickhouse_errors(self._address, self._name):
             return _interruptibly(lambda: self._client.do_get(flight.Ticket(ticket), self._bounded()).read_all())
 
     @contextmanager
@@ -135,7 +142,7 @@ class EndpointClient:
         request = {"database": database, "table": table, "options": json.loads(to_json(options or InsertOptions()))}
         descriptor = flight.FlightDescriptor.for_command(_request_bytes({**request, "first_block": first_block}))
         self._check_version()
-        insert = Insert(self._client, self._address, self._seconds, descriptor, schema, self._secret)
+        insert = Insert(self._client, self._address, self._seconds, descriptor, schema, self._secret, self._name)
         try:
             yield insert
         finally:
@@ -145,7 +152,7 @@ class EndpointClient:
         """Yield the metadata messages with which the server responds to a request. See `client/query.py`."""
         descriptor = flight.FlightDescriptor.for_command(request)
         self._check_version()
-        with received_as_clickhouse_errors(self._address):
+        with received_as_clickhouse_errors(self._address, self._name):
             writer, reader = _interruptibly(lambda: self._client.do_exchange(descriptor, call_options(self._secret)))
             try:
                 while (chunk := _interruptibly(lambda: next(reader, None))) is not None:
@@ -174,7 +181,9 @@ class Insert:
         descriptor: flight.FlightDescriptor,
         schema: pa.Schema,
         secret: str | None = None,
+        name: str = "",
     ) -> None:
+        self._name = name
         self._options = call_options(secret)
         self._address = address
         self._seconds = seconds
@@ -217,7 +226,7 @@ class Insert:
                 return self._answers.get(timeout=min(left, _LONGEST_WAIT_SECONDS))
             except queue.Empty:
                 left -= _LONGEST_WAIT_SECONDS
-        return NetworkError(f"The server at {self._address} did not respond within {self._seconds:g} s")
+        return no_response(self._address, self._name)
 
     def close(self) -> None:
         """End the statement. This does not change the outcomes that were already returned."""
@@ -228,7 +237,7 @@ class Insert:
 
     def _carry(self, client: flight.FlightClient, descriptor: flight.FlightDescriptor) -> None:
         try:
-            with received_as_clickhouse_errors(self._address):
+            with received_as_clickhouse_errors(self._address, self._name):
                 writer, outcomes = client.do_put(descriptor, self._schema, self._options)
                 with writer:  # leaving it raises what the server gave as its reason to end the call, if it did
                     while (block := self._blocks.get()) is not None:

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from enum import Enum
 
 from clickhouse_sim.client.flight import EndpointClient
-from replica.api.errors import ClickHouseError, error_from_json
+from replica.api.errors import Aborted, ClickHouseError, error_from_json
 
 
 class Reply(Enum):
@@ -25,11 +25,13 @@ class Reply(Enum):
 def send_query(client: EndpointClient, sql: str) -> Iterator[tuple[Reply, bytes]] | None:
     """Return the warnings and the pieces of the result, or None if the server did not accept the query.
 
-    The iterator raises the query's ClickHouseError.
+    Raises Aborted. The iterator raises the query's ClickHouseError.
     """
     messages = client.exchange(json.dumps({"sql": sql}).encode())
     try:
         is_accepted = next(messages, None) == Reply.ACCEPTED.value
+    except Aborted:  # the replica's SQL engine has failed, which the client's own would hide
+        raise
     except ClickHouseError:  # the client then runs the statement itself, and reports the error
         return None
     return map(_decoded, messages) if is_accepted else None

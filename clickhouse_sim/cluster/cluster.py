@@ -231,6 +231,12 @@ class Cluster:
             return [f"Members cannot communicate: {NO_NETWORK}"]
         return [f"Partitioned: {one} and {other}. Reconnect with: chsim heal" for one, other in self.folder.cuts()]
 
+    def running_members(self) -> list[str]:
+        """Return the members that have a process, whether or not they serve."""
+        settings = self.folder.settings()
+        members = self._runtime(settings)
+        return [name for name in settings.members if _runs(members.state(name))]
+
     def living_replicas(self) -> dict[str, str]:
         """Return the endpoint address of every running replica, by name."""
         settings = self.folder.settings()
@@ -426,12 +432,16 @@ def _serving(state: MemberState, called: str) -> str:
             raise ClusterUnreachable(f"{called} is paused: resume it with chsim resume {state.name}")
         case Condition.STARTING:
             raise ClusterUnreachable(f"{called} is starting: try again")
+    if state.why_stopped:
+        raise ClusterUnreachable(f"{called} {state.why_stopped}")
     raise ClusterUnreachable(f"{called} is not running: start it with chsim start {state.name}")
 
 
 def _require_coordination(settings: Settings, members: Runtime, replica: str) -> None:
     names = settings.coordinator_names
     if names and not any(_runs(members.state(name)) for name in names):
+        if why := members.state(names[0]).why_stopped:
+            raise ClusterUnreachable(f"{replica} needs the coordinator, which {why}")
         ensemble = "Keeper" if settings.keeper else "ZooKeeper"
         who = (
             f"{ensemble}, which has no running server"

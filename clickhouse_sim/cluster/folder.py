@@ -4,7 +4,7 @@ cluster.json            members, ports, session timeout
 lock                    held by the command that changes the cluster
 pids/<member>.json      the process that runs the member (or ran it); `network` is the one between them, if any
 logs/<member>.log       what it said
-<member>/               its own data, with ready.json once it serves
+<member>/               its own data, with ready.json once it serves, and disk-full if that has stopped it
 secret.hash             a salted hash of CHSIM_SECRET, if it was set
 cuts.json               the links over which nothing passes
 
@@ -36,6 +36,8 @@ from replica.storage.parts.versioned_json import NewerFormat
 
 NETWORK = "network"
 """The process between members whose links can be cut, which is none of them."""
+
+DISK_FULL = "disk-full"
 
 Link = tuple[str, str]
 """Two members that talk with each other, in the order of their names."""
@@ -101,7 +103,10 @@ class ClusterFolder:
             raise ClusterError(f"{self._cuts_file} cannot be read ({problem}): remove it") from None
 
     def write_cuts(self, cuts: Iterable[Link]) -> None:
-        _write_json(self._cuts_file, sorted(cuts))
+        if links := sorted(cuts):
+            _write_json(self._cuts_file, links)
+        else:  # `chsim down` must work on a full disk
+            self._cuts_file.unlink(missing_ok=True)
 
     def require_member(self, name: str) -> None:
         members = self.settings().members
@@ -149,6 +154,15 @@ class ClusterFolder:
         except (OSError, ValueError, TypeError):
             return None
         return ready if ready.pid == process.pid else None
+
+    def why_stopped(self, member: str) -> str:
+        """See `MemberState.why_stopped`."""
+        if not (self.data(member) / DISK_FULL).exists():
+            return ""
+        return (
+            f"stopped because the disk of {self.data(member)} was full: free some space there, then start it with "
+            f"chsim start {member}"
+        )
 
     def last_log_lines(self, member: str, count: int = 5, offset: int = 0) -> str:
         try:
@@ -209,9 +223,13 @@ def _write_json(path: Path, value: object) -> None:
 def _replace_file(path: Path, data: bytes) -> None:
     """Replace the file atomically: a power loss leaves the old or the new contents."""
     temporary = path.with_suffix(".tmp")
-    with temporary.open("wb") as file:
-        file.write(data)
-        file.flush()
-        sync_file(file.fileno())
+    try:
+        with temporary.open("wb") as file:
+            file.write(data)
+            file.flush()
+            sync_file(file.fileno())
+    except OSError as problem:
+        problem.filename = str(path)  # an error of `write` has none
+        raise
     temporary.replace(path)
     sync_directory(path.parent)

@@ -14,7 +14,7 @@ from clickhouse_sim._imports import child_environment
 from clickhouse_sim.cluster import runtime, zookeeper
 from clickhouse_sim.cluster.client_ports import assign_ports
 from clickhouse_sim.cluster.errors import ClusterError
-from clickhouse_sim.cluster.folder import NETWORK, ClusterFolder, Link, Ready
+from clickhouse_sim.cluster.folder import DISK_FULL, NETWORK, ClusterFolder, Link, Ready
 from clickhouse_sim.cluster.forking import ForkLauncher, can_fork
 from clickhouse_sim.cluster.member_command import service_arguments
 from clickhouse_sim.cluster.processes import ProcessId, spawn
@@ -160,6 +160,7 @@ class ProcessRuntime:
             log=str(self.folder.log(member)),
             http=addresses.get("http", ""),
             native=addresses.get("native", ""),
+            why_stopped="" if process else self.folder.why_stopped(member),
         )
 
     def log(self, member: str, lines: int, follow: bool) -> Iterator[str]:
@@ -193,6 +194,7 @@ class ProcessRuntime:
         """Start the process. It writes `ready.json` once it serves."""
         self.folder.data(name).mkdir(parents=True, exist_ok=True)
         (self.folder.data(name) / "ready.json").unlink(missing_ok=True)
+        (self.folder.data(name) / DISK_FULL).unlink(missing_ok=True)
         log = self.folder.log(name)
         self._log_offsets[name] = log.stat().st_size if log.exists() else 0
         note = partial(self.folder.write_process, name)
@@ -206,6 +208,8 @@ class ProcessRuntime:
             if ready is not None:
                 return ready
             process = self.folder.process(member)
+            if process is None and (why := self.folder.why_stopped(member)):
+                raise ClusterError(f"{member} {why}")
             if process is None:
                 raise ClusterError(self._with_log(member, f"{member} exited during startup"))
             if time.monotonic() >= deadline:

@@ -27,7 +27,7 @@ class MemberState:
     """A member and its process.
 
     The addresses are those for clients on this machine, empty where it does not serve or has none; `log` is where its
-    log is, for people.
+    log is, for people. `why_stopped` continues a sentence after the name of a member that has left a reason.
     """
 
     name: str
@@ -38,6 +38,7 @@ class MemberState:
     log: str
     http: str = ""
     native: str = ""
+    why_stopped: str = ""
 
     @property
     def running(self) -> bool:

@@ -19,7 +19,7 @@ from clickhouse_sim.cluster.folder import ClusterFolder, hold, write_ready
 from clickhouse_sim.daemons.flight_peers import FlightPeers
 from clickhouse_sim.daemons.ports import ddl_port, free_port
 from clickhouse_sim.daemons.process_host import ProcessHost, SiblingFolders
-from clickhouse_sim.daemons.process_log import log_to_stderr
+from clickhouse_sim.daemons.process_log import log_to_stderr, noting_full_disk
 from clickhouse_sim.endpoints.flight_queries import QueryEndpoint
 from clickhouse_sim.endpoints.http.listener import HttpListener
 from clickhouse_sim.endpoints.native.listener import NativeListener
@@ -105,7 +105,10 @@ def serve(options: ReplicaOptions) -> None:
         port = ddl_port(ClusterFolder(options.cluster_folder), options.settings.distributed_ddl_port)
         options = replace(options, settings=replace(options.settings, distributed_ddl_port=port))
     options.folder.mkdir(parents=True, exist_ok=True)
-    with hold(options.folder / "lock", f"another process is using {options.folder}"):
+    with (
+        hold(options.folder / "lock", f"another process is using {options.folder}"),
+        noting_full_disk(options.folder),
+    ):
         (options.folder / "ready.json").unlink(missing_ok=True)  # of a life that ended by force
         try:
             asyncio.run(_serve(options))

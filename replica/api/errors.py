@@ -723,6 +723,27 @@ def is_disk_full(problem: BaseException) -> bool:
     return isinstance(problem, OSError) and problem.errno in (errno.ENOSPC, errno.EDQUOT)
 
 
+def full_tmpdir(writer: str) -> NotEnoughSpace:
+    """Return the error of a `writer` that has no space for its temporary files."""
+    import tempfile  # slow to import
+
+    return NotEnoughSpace(
+        f"{writer} has run out of space in TMPDIR ({tempfile.gettempdir()}). Free some space there, or set TMPDIR to "
+        "a folder on a larger disk; a running cluster needs a restart for that"
+    )
+
+
+@contextmanager
+def reporting_full_tmpdir(writer: str) -> Iterator[None]:
+    """Raise `full_tmpdir` in place of the OSError of a full disk."""
+    try:
+        yield
+    except OSError as problem:
+        if is_disk_full(problem):
+            raise full_tmpdir(writer) from problem
+        raise
+
+
 def as_clickhouse_error(problem: Exception, advice: str = "") -> ClickHouseError:
     """Return the error that a client gets for any exception. `advice` follows the text of an unexpected one."""
     if isinstance(problem, ClickHouseError):

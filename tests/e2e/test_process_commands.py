@@ -131,12 +131,12 @@ def recover_at_third_poll(recover: Callable[[], None], monkeypatch: pytest.Monke
     """Call `recover` before the third poll for read-only tables. The event is set at the fourth."""
     reasons, polls, polled_again = writable._readonly_tables, count(1), threading.Event()
 
-    def poll(address: str, *_: float) -> str:
+    def poll(name: str, address: str, *_: float) -> str:
         if (number := next(polls)) == 3:
             recover()
         elif number == 4:
             polled_again.set()
-        return reasons(address, 60)
+        return reasons(name, address, 60)
 
     monkeypatch.setattr(writable, "_readonly_tables", poll)
     for interval in ("_POLL_SECONDS", "_QUIET_SECONDS", "_RECHECK_SECONDS"):
@@ -175,7 +175,7 @@ def test_start_waits_until_the_tables_can_be_written(
 def test_start_gives_up_at_last(served_cluster: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(writable, "_SLACK_SECONDS", 0.1)
     monkeypatch.setattr(
-        writable, "_readonly_tables", lambda address: [writable._ReadonlyTable("default.t", "it is broken", None)]
+        writable, "_readonly_tables", lambda *_: [writable._ReadonlyTable("default.t", "it is broken", None)]
     )
     with pytest.raises(ClusterError, match=r"still read-only after .* s: default\.t: it is broken"):
         writable.wait_until_writable(Cluster(served_cluster.folder), "r1")
@@ -189,7 +189,7 @@ def test_read_only_tables_are_grouped_by_reason(monkeypatch):
     ]
     monkeypatch.setattr(writable, "system_rows", lambda *_: rows)
     monkeypatch.setattr(writable, "_startup_phases", lambda *_: {})
-    assert writable._by_reason(writable._readonly_tables("")) == "db.a, db.c, db.d and 2 more: x; db.b: y"
+    assert writable._by_reason(writable._readonly_tables("r1", "")) == "db.a, db.c, db.d and 2 more: x; db.b: y"
 
 
 def test_a_stopped_cluster_is_started_with_up(served_cluster):

@@ -30,7 +30,7 @@ def run_fault_commands(
     cluster, rows = Cluster(ClusterFolder(folder)), []
     chosen = cluster.chosen_replica(replica)
     for name, address in [chosen] if replica or commands else cluster.living_replicas().items():
-        with EndpointClient(address) as client:
+        with EndpointClient(address, name=name) as client:
             for command in commands:
                 if command.table:  # a fault for a misspelled table would never fire
                     database, _, table = command.table.partition(".")

@@ -110,7 +110,7 @@ def run_insert(
     name, address = cluster.chosen_replica(replica)
     progress = _InsertProgress()
     report_if_slow = partial(reporting_slow_insert, cluster, name, address)
-    with EndpointClient(address) as client:
+    with EndpointClient(address, name=name) as client:
         try:
             schema = _table_schema(client, database, table)
             options, blocks = queued_only_if_small(request.options, request.blocks(schema))

@@ -24,7 +24,7 @@ class LocalReplicas:
         self.addresses = addresses
         self._table = table
         self._statuses = {
-            server: [row for row in system_rows(address, "replicas") if self._is_selected(row)]
+            server: [row for row in system_rows(address, "replicas", name=server) if self._is_selected(row)]
             for server, address in addresses.items()
         }
 
@@ -36,7 +36,7 @@ class LocalReplicas:
         """Read these system tables of each server. The selected rows of system.replicas are always included."""
         reports = []
         for server, address in self.addresses.items():
-            rows = local_system_tables(address, system_tables)
+            rows = local_system_tables(address, system_tables, server)
             reports.append(ServerReport(server, {"replicas": self._statuses[server], **rows}))
         return reports
 
@@ -69,8 +69,8 @@ class LocalReplicas:
     def engine_of(self, table: str) -> str:
         """Return the table's engine on the first server that has it. Raises UnknownTable if none does."""
         wanted = parse_table_name(table)
-        for address in self.addresses.values():
-            for row in system_rows(address, "tables"):
+        for server, address in self.addresses.items():
+            for row in system_rows(address, "tables", name=server):
                 if (row["database"], row["name"]) == wanted and row["database"] != "system":
                     return str(row["engine"])
         raise UnknownTable(f"no replica has a table {'.'.join(wanted)}")

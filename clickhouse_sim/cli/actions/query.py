@@ -31,10 +31,10 @@ def run_in_replica(text: str, folder: Path, replica: str | None, renderer: Rende
         # In a container or behind a partition, a replica reaches other servers than the client does.
         if cluster.folder.settings().backend is not Backend.PROCESS or cluster.folder.cuts():
             return False
-        _, address = cluster.chosen_replica(replica)
+        name, address = cluster.chosen_replica(replica)
     except ClusterError:
         return False
-    with EndpointClient(address) as client:
+    with EndpointClient(address, name=name) as client:
         if (replies := send_query(client, text)) is None:
             return False
         try:

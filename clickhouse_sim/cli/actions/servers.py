@@ -46,7 +46,7 @@ class FlightServers:
 
     def connect(self, member: Member) -> AbstractContextManager[Replica]:
         if member.address not in self._clients:
-            self._clients[member.address] = EndpointClient(member.address)
+            self._clients[member.address] = EndpointClient(member.address, name=member.name)
         return nullcontext(self._clients[member.address])
 
     def close(self) -> None:

@@ -10,6 +10,7 @@ from typing import Any
 
 from clickhouse_sim.cli.actions.system_tables import SlowReport, system_rows
 from clickhouse_sim.cli.output.listing import Listing
+from clickhouse_sim.client.flight import EndpointClient
 from clickhouse_sim.cluster import zookeeper
 from clickhouse_sim.cluster.cluster import Cluster
 from clickhouse_sim.cluster.errors import ClusterUnreachable
@@ -27,6 +28,8 @@ from replica.protocol.quoting import string_literal
 
 ANSWER_SECONDS = 2.0
 SILENT = "does not answer"
+NO_QUERIES = "cannot run queries"
+_PROBE_SECONDS = 1.0  # a replica needs this long to find its SQL engine frozen
 _MANY = 100
 _TABLES_AT_ONCE = 16
 
@@ -79,14 +82,16 @@ def status_listing(folder: Path) -> Listing:
     members = cluster.status()
     settings = cluster.folder.settings()
     replicas, topology = set(settings.replica_names), settings.topology
-    with ThreadPoolExecutor(len(members)) as threads:
+    with ThreadPoolExecutor(2 * len(members)) as threads:
         read = threads.submit(_read_znodes, cluster)
         asked = {each.name: threads.submit(_tables_of, each) for each in members if each.name in replicas}
+        probed = {each.name: threads.submit(_engine_fault, each) for each in members if each.name in replicas}
+        faults = {name: answer.result() for name, answer in probed.items()}
         reports = {name: answer.result() for name, answer in asked.items()}
         known = read.result()
     backlogs = None if known is None else known.backlogs
     rows = [
-        (*_replica_row(each, reports[each.name], backlogs), _shard(settings, each.name))
+        (*_replica_row(each, reports[each.name], faults[each.name], backlogs), _shard(settings, each.name))
         if each.name in replicas
         else _coordinator_row(each, answered=known is not None and _has_quorum(each))
         for each in members
@@ -102,7 +107,9 @@ def status_listing(folder: Path) -> Listing:
         for name, tables in reports.items()
         if isinstance(tables, SlowReport)
     ]
-    notes = [*cuts, *slow, *waiting, *_what_grows(backlogs or [])]
+    stops = [f"{each.name} {each.why_stopped}." for each in members if each.why_stopped]
+    engines = [f"{name} {NO_QUERIES}. {fault}." for name, fault in faults.items() if fault]
+    notes = [*stops, *engines, *cuts, *slow, *waiting, *_what_grows(backlogs or [])]
     return Listing(_COLUMNS, rows, key=("name",), spare=spare, notes=notes)
 
 
@@ -146,6 +153,17 @@ def _tables_of(member: MemberState) -> list[dict[str, Any]] | SlowReport | None:
         return None
 
 
+def _engine_fault(member: MemberState) -> str:
+    """Return why a running replica cannot run queries, or "" if it can."""
+    if not member.running:
+        return ""
+    try:
+        with EndpointClient(member.endpoint, ANSWER_SECONDS + _PROBE_SECONDS) as client:
+            return client.engine_fault()
+    except ClickHouseError:  # `_tables_of` reports a replica that does not respond
+        return ""
+
+
 def _read_znodes(cluster: Cluster) -> _ZnodeSummary | None:
     """Read the backlogs and quorums of all tables. Return None if the coordinator does not respond."""
 
@@ -182,9 +200,14 @@ def _coordinator_row(member: MemberState, *, answered: bool) -> Sequence[Any]:
 
 
 def _replica_row(
-    member: MemberState, report: list[dict[str, Any]] | SlowReport | None, backlogs: list[_Backlog] | None
+    member: MemberState,
+    report: list[dict[str, Any]] | SlowReport | None,
+    engine_fault: str,
+    backlogs: list[_Backlog] | None,
 ) -> Sequence[Any]:
     state = SILENT if member.running and report is None else member.condition.value
+    if engine_fault:
+        state = NO_QUERIES
     tables = None if isinstance(report, SlowReport) else report
     own = None if backlogs is None else _own(member, tables, backlogs)
     if tables is not None:

@@ -19,18 +19,18 @@ class SlowReport(NetworkError):
     """The server responds, but did not return a system table in time."""
 
 
-def system_rows(address: str, table: str, seconds: float = PATIENCE_SECONDS) -> list[dict[str, Any]]:
+def system_rows(address: str, table: str, seconds: float = PATIENCE_SECONDS, name: str = "") -> list[dict[str, Any]]:
     """Return the rows of `system.<table>` on the server at `address`. Times are in UTC and have no zone.
 
     Raises NetworkError if the server does not respond in `seconds`. The read itself gets more time for each
     replicated table, and then raises SlowReport.
     """
-    with EndpointClient(address, seconds) as client:
+    with EndpointClient(address, seconds, name=name) as client:
         engines = [row["engine"] for row in client.list_tables()]
     seconds += _SECONDS_PER_TABLE * sum(engine.startswith("Replicated") for engine in engines)
     deadline = time.monotonic() + seconds
     try:
-        with EndpointClient(address, seconds) as client:
+        with EndpointClient(address, seconds, name=name) as client:
             block = client.scan("system", table)
     except NetworkError:
         if time.monotonic() < deadline - _SECONDS_PER_TABLE:  # gRPC has its own clock
@@ -39,9 +39,9 @@ def system_rows(address: str, table: str, seconds: float = PATIENCE_SECONDS) -> 
     return _rows(block)
 
 
-def local_system_tables(address: str, tables: Iterable[str]) -> dict[str, list[dict[str, Any]]]:
+def local_system_tables(address: str, tables: Iterable[str], name: str) -> dict[str, list[dict[str, Any]]]:
     """Read several system tables over one connection. They must not need the coordinator. Raises NetworkError."""
-    with EndpointClient(address, PATIENCE_SECONDS) as client:
+    with EndpointClient(address, PATIENCE_SECONDS, name=name) as client:
         return {table: _rows(client.scan("system", table)) for table in tables}
 
 

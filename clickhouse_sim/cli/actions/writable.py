@@ -52,7 +52,7 @@ def wait_until_writable(cluster: Cluster, member: str) -> None:
     seconds = _session_timeout(cluster) + _SLACK_SECONDS
     deadline = time.monotonic() + seconds
     reported = ""
-    while tables := _readonly_tables(cluster.chosen_replica(member)[1]):
+    while tables := _readonly_tables(*cluster.chosen_replica(member)):
         reasons = _by_reason(tables)
         if time.monotonic() > deadline:
             why = ". ".join([reasons, *cluster.network_notes()])
@@ -118,7 +118,7 @@ def explaining_coordinator_outage(cluster: Cluster) -> Iterator[None]:
 def _why_it_waits(cluster: Cluster, replica: str, address: str) -> str:
     """Return a sentence on what delays an insert, or "" if nothing is known to."""
     try:
-        tables = _readonly_tables(address, _RESPONSE_SECONDS)
+        tables = _readonly_tables(replica, address, _RESPONSE_SECONDS)
     except SlowReport:
         return f"Still waiting: {replica} is busy or is waiting for the coordinator.{_coordinator_note(cluster)}"
     except ClickHouseError:
@@ -138,10 +138,10 @@ def _coordinator_note(cluster: Cluster) -> str:
     return ""
 
 
-def _readonly_tables(address: str, seconds: float = _SLACK_SECONDS) -> list[_ReadonlyTable]:
-    phases = _startup_phases(address, seconds)  # first, since a table only leaves its phase
+def _readonly_tables(name: str, address: str, seconds: float = _SLACK_SECONDS) -> list[_ReadonlyTable]:
+    phases = _startup_phases(name, address, seconds)  # first, since a table only leaves its phase
     tables = []
-    for row in system_rows(address, "replicas", seconds):
+    for row in system_rows(address, "replicas", seconds, name):
         if row["is_readonly"]:
             phase = phases.get((row["database"], row["table"]))
             reason = row["zookeeper_exception"] or "no reason reported"
@@ -151,8 +151,8 @@ def _readonly_tables(address: str, seconds: float = _SLACK_SECONDS) -> list[_Rea
     return tables
 
 
-def _startup_phases(address: str, seconds: float) -> dict[tuple[str, str], StartupPhase]:
-    with EndpointClient(address, seconds) as client:
+def _startup_phases(name: str, address: str, seconds: float) -> dict[tuple[str, str], StartupPhase]:
+    with EndpointClient(address, seconds, name=name) as client:
         rows = client.execute(ListStartingTables())
     return {(row["database"], row["table"]): StartupPhase(row["phase"]) for row in rows}
 

@@ -203,7 +203,13 @@ def down(volumes: bool, folder: Path) -> None:
     \b
     chsim down
     """
-    stopped = _cluster(folder).down(data=volumes)
+    try:
+        stopped = _cluster(folder).down(data=volumes)
+    except KeyboardInterrupt:
+        running = _cluster(folder).running_members()
+        left = f"Still running or stopping: {', '.join(running)}" if running else "All members have stopped"
+        narrate(f"Interrupted. {left}. Repeat the command to finish.")
+        raise
     narrate(f"Stopped {', '.join(stopped)}." if stopped else "Nothing was running.")
     if volumes:
         narrate("Removed the volumes and all their data.")

@@ -12,7 +12,7 @@ FAILED = 1
 USAGE = 2
 UNREACHABLE = 69
 INTERRUPTED = 130
-"""As a shell says of what ended by Ctrl-C."""
+"""Exit code after SIGINT: 128 + 2."""
 
 
 class Failure:
@@ -39,7 +39,7 @@ def failure_of(problem: Exception) -> Failure | None:
     from clickhouse_sim.inspector.errors import InvalidSource
     from clickhouse_sim.simulation.model.errors import NotARun, ScenarioError
     from coordinator.api import CoordinationError, CoordinatorUnreachable, SessionLost
-    from replica.api.errors import ClickHouseError, NetworkError
+    from replica.api.errors import ClickHouseError, NetworkError, is_disk_full
 
     match problem:
         case NetworkError():
@@ -62,6 +62,9 @@ def failure_of(problem: Exception) -> Failure | None:
             return Failure(str(problem), USAGE)
         case PartitionLogError():
             return Failure(str(problem), FAILED)
+        case OSError() if is_disk_full(problem):
+            disk = problem.filename or "the output, the cluster folder or TMPDIR"
+            return Failure(f"{problem.strerror}: free some space on the disk of {disk}, and try again", FAILED)
         case OSError():
             where = f"{problem.filename}: " if problem.filename else ""
             return Failure(f"{where}{problem.strerror or problem}", FAILED)
@@ -70,6 +73,12 @@ def failure_of(problem: Exception) -> Failure | None:
 
 class PoliteGroup(click.Group):
     """A group of commands that end expected problems politely, with one sentence, and Ctrl-C without any."""
+
+    def parse_args(self, context: click.Context, arguments: list[str]) -> list[str]:
+        try:
+            return super().parse_args(context, arguments)
+        except KeyboardInterrupt:  # click would print "Aborted!" and exit with 1
+            context.exit(INTERRUPTED)
 
     def invoke(self, context: click.Context) -> object:
         try:

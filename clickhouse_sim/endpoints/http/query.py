@@ -39,7 +39,13 @@ from clickhouse_sim.sql.query.result import QueryResult
 from clickhouse_sim.sql.request import Request, Response, StatementObserver, result_failure, run_request
 from clickhouse_sim.sql.session import ContextChange, Session
 from clickhouse_sim.sql.temporary.external import external_tables
-from replica.api.errors import ClickHouseError, InvalidSessionTimeout, LimitExceeded, NotImplementedInModel
+from replica.api.errors import (
+    ClickHouseError,
+    InvalidSessionTimeout,
+    LimitExceeded,
+    NotImplementedInModel,
+    reporting_full_tmpdir,
+)
 from replica.api.fault_points import ConnectionDropped, ErrorAfterHeaders
 from replica.definition.sql_engine.engine import connect
 from replica.definition.sql_engine.port import Output
@@ -164,7 +170,7 @@ class HttpQuery:
         return _Output(math.inf if waits else size, preferred_encoding(accepted), given.flag("compress"), revision)
 
     def _respond(self, result: Response, output: _Output, observer: StatementObserver) -> web.StreamResponse:
-        with SpooledTemporaryFile(_MEMORY_BUFFER_BYTES) as buffer:
+        with reporting_full_tmpdir("The response buffer"), SpooledTemporaryFile(_MEMORY_BUFFER_BYTES) as buffer:
             size = _fill(buffer, result.chunks, output.buffer_bytes)
             headers = self._result_headers(result)
             is_streamed = size > output.buffer_bytes

@@ -126,7 +126,8 @@ def _answer(channel: Channel, connection: Any, request: dict[str, Any], sql: byt
         _CALLS[request["call"]](channel, connection, sql, request["format"], request["params"])
     except RuntimeError as problem:
         may_hide_cause = isinstance(problem, _RowsDropped) or _INTERNAL_ERROR.match(str(problem))
-        channel.send({"error": (may_hide_cause and _memory_error(connection, started)) or str(problem)})
+        cause = may_hide_cause and (_memory_error(connection, started) or _disk_error(connection, started))
+        channel.send({"error": cause or str(problem)})
     except UnicodeDecodeError as problem:  # the engine's message quotes binary data
         channel.send({"error": problem.object.decode("utf-8", "backslashreplace")})
 
@@ -138,6 +139,15 @@ def _memory_error(connection: Any, since: int) -> str:
         if reason := connection.query(f"{recent} SETTINGS max_memory_usage = 0", "RawBLOB").bytes():
             message = re.sub(r"^Code: 241\. DB::Exception: |\. \(MEMORY_.*", "", reason.decode(errors="replace"))
             return f"Code: 241. DB::Exception: {message}. (MEMORY_LIMIT_EXCEEDED)"
+    return ""
+
+
+def _disk_error(connection: Any, since: int) -> str:
+    """Return NOT_ENOUGH_SPACE if the engine has recently run out of space. It has freed what it wrote since."""
+    is_full = "code = 243 OR match(last_error_message, 'No space left|Disk quota exceeded')"
+    with suppress(RuntimeError):
+        if connection.query(f"SELECT 1 FROM system.errors WHERE ({is_full}) AND last_error_time >= {since}").bytes():
+            return "Code: 243. DB::Exception: The scratch folder is full. (NOT_ENOUGH_SPACE)"
     return ""
 
 

@@ -17,9 +17,10 @@ from replica.api.errors import (
     UnknownTable,
     error_class,
     error_with_code,
+    full_tmpdir,
 )
 from replica.definition.sql_engine.port import PRIVATE_MARK, REFUSAL_MARK, Output
-from replica.definition.sql_engine.process import EngineProcess
+from replica.definition.sql_engine.process import EngineFrozen, EngineProcess
 from replica.protocol.quoting import backquote, string_literal
 
 _CODE = re.compile(r"Code: (\d+)\. (?:DB::\w*Exception: )?")
@@ -28,6 +29,10 @@ _RAW_BYTES = {0xDC00 + byte: f"\\x{byte:02X}" for byte in range(0x80, 0x100)}
 _KEEPS_SESSION = re.compile(r"(SELECT|WITH|DESCRIBE|INSERT|DELETE|ATTACH|DROP|CREATE (?!TEMPORARY)[A-Z]+) ")
 _PRIVATE = re.compile(rf"`(\w+){PRIVATE_MARK}[\d_]*`|{PRIVATE_MARK}[\d_]*")
 _NO_TABLES = re.compile(r"necessary to have the grant (SELECT|dictGet|SHOW COLUMNS)\b.*\(ACCESS_DENIED\)", re.DOTALL)
+# NOT_ENOUGH_SPACE, or a code of file operations with the text of ENOSPC or EDQUOT.
+_NO_SPACE = re.compile(
+    r"\D*Code: (243\.|(74|75|76|94|95|481|1001)\..*(No space left|Disk quota exceeded))", re.DOTALL
+)
 _KILL_AGAIN_SECONDS = 0.05
 _KILL_ATTEMPTS = 20
 
@@ -52,7 +57,7 @@ def engine_error(text: str) -> ClickHouseError:
 
 
 class ChildConnection:
-    """See `port.Connection`. Calls raise Aborted if the engine dies.
+    """See `port.Connection`. Calls raise Aborted if the engine dies or freezes.
 
     `preamble` is SET and USE statements. It is run only if no idle session has run the same.
     """
@@ -158,11 +163,23 @@ class ChildConnection:
             raise TimeoutExceeded(
                 f"The SQL engine was restarted because a query ran for more than {self._process.limits.seconds} s"
             ) from None
+        except EngineFrozen:
+            self._process.stop()
+            self._idle.set()
+            raise Aborted(
+                f"The SQL engine (pid {self._process.pid}) was frozen, for example by SIGSTOP, and has been killed. "
+                "It restarts with the next query: try again"
+            ) from None
         except (EOFError, OSError):
+            is_disk_full = self._process.is_disk_full  # the engine then cannot even write its reason
             reason = self._process.stop()
             self._idle.set()
+            if is_disk_full:
+                raise full_tmpdir("The SQL engine") from None
             raise Aborted(f"The SQL engine stopped ({reason}). It restarts with the next query: try again") from None
         if "error" in header:
             self._idle.set()
+            if _NO_SPACE.match(header["error"]):
+                raise full_tmpdir("The SQL engine")
             raise engine_error(header["error"])
         return header, data

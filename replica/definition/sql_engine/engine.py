@@ -12,7 +12,7 @@ import threading
 from contextlib import AbstractContextManager, closing
 
 from coordinator.primitives.brief import before_waiting
-from replica.api.errors import Aborted
+from replica.api.errors import Aborted, full_tmpdir, is_disk_full
 from replica.definition.sql_engine.configuration import WITH_TABLES
 from replica.definition.sql_engine.connection import ChildConnection
 from replica.definition.sql_engine.port import Connection, Limits
@@ -28,7 +28,7 @@ class SqlEngine:
         self._lock = threading.Lock()
 
     def start(self) -> EngineProcess:
-        """Start the process unless it runs, without waiting until it is ready. Raises Aborted."""
+        """Start the process unless it runs, without waiting until it is ready. Raises ClickHouseError."""
         before_waiting()
         with self._lock:
             if self.process is None or not self.process.is_running:
@@ -36,12 +36,25 @@ class SqlEngine:
                 try:
                     self.process = EngineProcess(self.limits)
                 except OSError as problem:
+                    if is_disk_full(problem):
+                        raise full_tmpdir("The SQL engine") from None
                     raise Aborted(f"The SQL engine cannot start: {problem}. Check that TMPDIR is writable") from None
             return self.process
 
     def connect(self) -> AbstractContextManager[Connection]:
         """Open a session that can use permanent tables."""
         return closing(ChildConnection(self.start(), WITH_TABLES))
+
+    def fault(self) -> str:
+        """Return why queries cannot run and what to do about it, or "" if nothing is known. Takes up to a second."""
+        if (process := self.process) is None:
+            return ""
+        if process.is_running and process.is_frozen():
+            return (
+                f"The SQL engine (pid {process.pid}) is frozen, for example by SIGSTOP. Replace it with "
+                f"`kill -9 {process.pid}`; otherwise the next query fails and replaces it"
+            )
+        return full_tmpdir("The SQL engine").message if process.is_disk_full else ""
 
     def stop(self) -> None:
         process, self.process = self.process, None

@@ -23,6 +23,14 @@ _START = (
 )
 _GRACE_SECONDS = 10  # after the time limit, for a query that does not check it
 _IDLE_CHANNELS = 12
+_SILENCE_SECONDS = 2.0  # of a call, before the engine is probed
+_PROBE_SECONDS = 1.0
+_FROZEN_PROBES = 4  # several, because after the machine was suspended, one can time out before the engine runs again
+_LEAST_FREE_BYTES = 2**16
+
+
+class EngineFrozen(Exception):
+    """A call waits for an engine that neither responds nor computes."""
 
 
 class EngineProcess:
@@ -68,17 +76,57 @@ class EngineProcess:
                 if found := [each for each in self._idle if each[2] == wanted]:
                     self._idle.remove(found[-1])
                     return *found[-1][:2], wanted == preamble
+            end, tag = self._new_session(_SILENCE_SECONDS)
+            self._open.add(channel := Channel(end, self._check_silence))
+            return channel, tag, not preamble
+
+    def _new_session(self, timeout: float) -> tuple[socket.socket, str]:
+        ours, theirs = socket.socketpair()
+        theirs.setblocking(True)
+        ours.settimeout(timeout)
+        with self._lock, theirs, suppress(OSError):  # if the engine has died, the first call reports it
             tag = next(self._numbers).to_bytes(8)
-            ours, theirs = socket.socketpair()
-            theirs.setblocking(True)
-            ours.settimeout(self.limits.seconds + _GRACE_SECONDS)
-            with theirs, suppress(OSError):  # if the engine has died, the first call reports it
-                socket.send_fds(self._control, [tag], [theirs.fileno()])
-                if ACKNOWLEDGES_CHANNELS:
-                    self._control.settimeout(ours.gettimeout())
-                    self._control.recv(1)
-            self._open.add(channel := Channel(ours))
-            return channel, tag.hex(), not preamble
+            socket.send_fds(self._control, [tag], [theirs.fileno()])
+            if ACKNOWLEDGES_CHANNELS:
+                self._control.settimeout(self.limits.seconds + _GRACE_SECONDS)
+                self._control.recv(1)
+        return ours, tag.hex()
+
+    def _check_silence(self, timeouts: int) -> None:
+        """Raise TimeoutError if a call has exceeded the time limit, and EngineFrozen."""
+        if timeouts * _SILENCE_SECONDS >= self.limits.seconds + _GRACE_SECONDS:
+            raise TimeoutError
+        if all(self.is_frozen() for _ in range(_FROZEN_PROBES)):
+            raise EngineFrozen
+
+    def is_frozen(self) -> bool:
+        """Return True if, for a second, the engine neither opens a session nor uses any CPU time.
+
+        It opens sessions during a long query. While it starts, or on an overloaded machine, it uses CPU time.
+        """
+        end, _ = self._new_session(_PROBE_SECONDS / 2)
+        with end, suppress(OSError):
+            end.shutdown(socket.SHUT_WR)  # the engine then closes its end
+            if not _stays_open(end):
+                return False
+            used = self._cpu_seconds()
+            return used is not None and _stays_open(end) and self._cpu_seconds() == used
+        return False
+
+    def _cpu_seconds(self) -> float | None:
+        import psutil  # slow to import, and rarely needed
+
+        with suppress(psutil.Error):
+            times = psutil.Process(self.pid).cpu_times()
+            return float(times.user + times.system)
+        return None
+
+    @property
+    def is_disk_full(self) -> bool:
+        """Whether the disk of the scratch folder is full."""
+        with suppress(OSError):
+            return shutil.disk_usage(self.scratch.parent).free < _LEAST_FREE_BYTES
+        return False
 
     def release(self, channel: Channel, tag: str, preamble: str | None) -> None:
         """Keep a channel whose session has run only the preamble. None means that it has other changes."""
@@ -115,6 +163,14 @@ class EngineProcess:
         self._control.close()
         while self._idle:
             self.discard(self._idle.pop()[0])
+
+
+def _stays_open(end: socket.socket) -> bool:
+    try:
+        end.recv(1)
+    except TimeoutError:
+        return True
+    return False
 
 
 def _package_folders() -> list[str]:

@@ -3,6 +3,7 @@
 | call | request | answer |
 |---|---|---|
 | `do_action("version")` | nothing | the version of chsim; a client asks before its first call |
+| `do_action("engine")` | nothing | why the SQL engine cannot run queries; empty if it can |
 | `do_action("command", …)` | a command as `commands.to_json` writes it | one result a row, each a JSON object |
 | `do_get(ticket)` | `{"database", "table", "columns", "paths", "settings"}`; columns null: all | the table's rows |
 | `do_put(descriptor)` | `{"database", "table", "options"}`, then record batches | after each batch its outcome |
@@ -31,6 +32,7 @@ from replica.api.causes import caused_by
 from replica.api.commands import BlockOutcome, Command, InsertOptions, from_json, to_json
 from replica.api.errors import BadArguments, ClickHouseError
 from replica.dedup.chunk_number import with_chunk_number
+from replica.definition.sql_engine.engine import ENGINE
 from replica.schema.sizes import decoded_bytes
 from replica.storage.runtime.insert_memory import INSERT_MEMORY
 from replica.storage.transfer.flight_errors import sent_as_flight_errors
@@ -83,8 +85,10 @@ class Endpoint(HostedFlightServer):
             kind, *traces = action.type.split(" ")
             if kind == "version":
                 return iter([__version__.encode()])
+            if kind == "engine":
+                return iter([ENGINE.fault().encode(errors="replace")])
             if kind != "command":
-                raise BadArguments(f"unknown action {action.type!r}: use 'command' or 'version'")
+                raise BadArguments(f"unknown action {action.type!r}: use 'command', 'engine' or 'version'")
             command = from_json(action.body.to_pybytes())
             if not isinstance(command, Command):
                 raise BadArguments(f"a {type(command).__name__} is not a command")

@@ -27,17 +27,34 @@ def sent_as_flight_errors() -> Iterator[None]:
 
 
 @contextmanager
-def received_as_clickhouse_errors(address: str) -> Iterator[None]:
+def received_as_clickhouse_errors(address: str, name: str = "") -> Iterator[None]:
     """Around a client's call: the server's ClickHouseErrors come out as themselves.
 
-    Any other failure of a call (no response, a broken stream, a timeout) becomes a NetworkError.
+    Any other failure of a call (no response, a broken stream, a timeout) becomes a NetworkError. `name` is the
+    server's name in a local cluster, for the next step.
     """
     try:
         yield
-    except pa.ArrowException as problem:
-        raise _received(problem, address) from None
-    except OSError as problem:  # pyarrow raises some failures of the transport as these
-        raise _received(problem, address) from None
+    except (pa.ArrowException, OSError) as problem:  # pyarrow raises some failures of the transport as OSError
+        raise _received(problem, address, name) from None
+
+
+def no_response(address: str, name: str = "") -> NetworkError:
+    """Return the error of a call that has timed out."""
+    return NetworkError(f"{_server(address, name)} did not respond in time. It is paused or busy: see `chsim status`")
+
+
+def _lost_connection(address: str, name: str) -> NetworkError:
+    if not name:
+        return NetworkError(f"The server at {address} has stopped or cannot be reached: see `chsim status`")
+    return NetworkError(
+        f"{_server(address, name)} has stopped or crashed: see `chsim logs {name}`, and start it with "
+        f"`chsim start {name}`"
+    )
+
+
+def _server(address: str, name: str) -> str:
+    return f"Replica {name} at {address}" if name else f"The server at {address}"
 
 
 def _fitting_json(error: ClickHouseError) -> str:
@@ -49,7 +66,7 @@ def _fitting_json(error: ClickHouseError) -> str:
     return text
 
 
-def _received(problem: Exception, address: str) -> ClickHouseError:
+def _received(problem: Exception, address: str, name: str) -> ClickHouseError:
     if isinstance(problem, flight.FlightUnauthenticatedError):
         return AuthenticationFailed(
             f"The server at {address} refused a missing or wrong secret. "
@@ -58,7 +75,11 @@ def _received(problem: Exception, address: str) -> ClickHouseError:
     details = problem.extra_info if isinstance(problem, flight.FlightError) else b""
     if details:
         return error_from_json(details.decode(errors="replace"))
+    if isinstance(problem, flight.FlightUnavailableError):
+        return _lost_connection(address, name)
+    if isinstance(problem, flight.FlightTimedOutError):
+        return no_response(address, name)
     reason = str(problem).split(". gRPC client debug context")[0]
     if isinstance(problem, flight.FlightServerError):
         return ClickHouseError(f"The server at {address} failed to respond: {reason}")
-    return NetworkError(f"The call to {address} failed: {reason}")
+    return NetworkError(f"The call to {address} failed: {reason}. See `chsim status`")

@@ -56,10 +56,10 @@ def scan_limits(monkeypatch):
     """Shorten the time limit of `status`, except for a replica's first response. Returns the limits of the scans."""
     limits, connect = {}, system_tables.EndpointClient
 
-    def client(address, seconds):
+    def client(address, seconds, name):
         is_first = address not in limits
         limits[address] = seconds
-        return connect(address, 60 if is_first else seconds)
+        return connect(address, 60 if is_first else seconds, name=name)
 
     monkeypatch.setattr(status, "ANSWER_SECONDS", 0.1)
     monkeypatch.setattr(system_tables, "EndpointClient", client)

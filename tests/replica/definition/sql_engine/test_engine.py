@@ -19,6 +19,7 @@ from replica.api.errors import (
     UnknownTable,
     error_from_json,
 )
+from replica.definition.sql_engine import process
 from replica.definition.sql_engine.engine import ENGINE, SqlEngine, connect
 from replica.definition.sql_engine.guard import check_access
 from replica.definition.sql_engine.landlock import landlock_version
@@ -104,6 +105,38 @@ def test_cancel_and_an_abandoned_stream_end_their_queries():
         assert next(connection.stream("SELECT * FROM system.numbers", "TSV")).text.startswith("0\n1\n")
     while query("SELECT count() FROM system.processes") != "1\n":
         time.sleep(0.01)
+
+
+@pytest.fixture
+def impatient_engine(monkeypatch):
+    monkeypatch.setattr(process, "_SILENCE_SECONDS", 0.05)
+    monkeypatch.setattr(process, "_PROBE_SECONDS", 0.4)
+    engine = SqlEngine()
+    yield engine
+    engine.stop()
+
+
+@pytest.mark.slow
+@pytest.mark.real_time
+@pytest.mark.parametrize("sql", ["SELECT 1", f"SELECT 1 -- {'x' * 2**22}"], ids=["receiving", "sending"])
+def test_a_frozen_engine_is_reported_and_replaced(impatient_engine, sql):
+    assert query("SELECT 1", impatient_engine) == "1\n"
+    frozen = psutil.Process(impatient_engine.start().pid)
+    frozen.suspend()
+    assert f"(pid {frozen.pid}) is frozen" in impatient_engine.fault()
+    with pytest.raises(Aborted, match=r"was frozen.*try again"):
+        query(sql, impatient_engine)
+    assert not frozen.is_running()
+    assert query("SELECT 1", impatient_engine) == "1\n"
+    assert impatient_engine.fault() == ""
+
+
+@pytest.mark.slow
+@pytest.mark.real_time
+def test_an_engine_that_starts_or_runs_a_long_query_is_not_frozen(impatient_engine):
+    assert query("SELECT sleep(2.5)", impatient_engine) == "0\n"
+    with pytest.raises(ClickHouseError, match="Timeout exceeded"):
+        query(f"{ENDLESS} SETTINGS max_execution_time = 2.5", impatient_engine)
 
 
 @pytest.mark.slow
