@@ -17,14 +17,24 @@ _STANDALONE = ("__main__", "cli", "cli.entry", "testing", "testing.pytest_plugin
 
 
 class Finder:
-    """Checks for a name clash before a module of this package is loaded. It finds nothing itself."""
+    """Checks for a name clash and sets up logging before one of our modules is loaded. It finds nothing itself."""
 
     @staticmethod
     def find_spec(name: str, path: object = None, target: object = None) -> ModuleSpec | None:
         package, _, module = name.partition(".")
-        if package == "clickhouse_sim" and module not in _STANDALONE and (clash := name_clash()):
-            raise ImportError(clash)
+        if package == "clickhouse_sim" and module not in _STANDALONE:
+            if clash := name_clash():
+                raise ImportError(clash)
+            _leave_logging_to_application()
         return None
+
+
+def _leave_logging_to_application() -> None:
+    """Not in `__init__.py`: a Ctrl-C during a slow import there would come before `chsim` can catch it."""
+    import logging
+
+    if not (logger := logging.getLogger("clickhouse_sim")).handlers:
+        logger.addHandler(logging.NullHandler())
 
 
 class PlainFinder:

@@ -12,16 +12,31 @@ import sys
 from clickhouse_sim._imports import own_path
 
 HELP_PAGE = os.path.join(os.path.dirname(__file__), "help.txt")
+_INTERRUPTED = 130  # as in `output.failures`, which imports click
 _LISTING_COMMANDS = ("queue", "log", "znodes", "status", "parts")  # they only turn Arrow tables into lists
 
 
 def main() -> None:
     """Run the command that the arguments name."""
+    try:
+        _run()
+    except KeyboardInterrupt:
+        sys.exit(_INTERRUPTED)
+
+
+def _run() -> None:
     if sys.argv[1:] in (["--help"], ["-h"]):
         with open(HELP_PAGE, encoding="utf-8") as page:
             sys.stdout.write(page.read())
         return
     sys.path[:] = own_path()
+    from clickhouse_sim.terminal.interrupts import interrupted_quietly
+
+    with interrupted_quietly():
+        _run_command()
+
+
+def _run_command() -> None:
     from clickhouse_sim.cli.main import main as commands
     from clickhouse_sim.terminal.garbage import collect_less_often
     from clickhouse_sim.terminal.without_numpy import hide_numpy_from_pyarrow

@@ -1,11 +1,57 @@
-"""Defer Ctrl-C until a critical section ends."""
+"""Ctrl-C: end a command without a traceback, or defer it until a critical section ends."""
 
 from __future__ import annotations
 
+import os
 import signal
+import sys
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from types import TracebackType
+
+_AGAIN_SECONDS = 0.01
+
+
+@contextmanager
+def interrupted_quietly() -> Iterator[None]:
+    """Around a whole process: a Ctrl-C leaves the block as KeyboardInterrupt, and after it, ends the process at once.
+
+    Python turns a Ctrl-C into another error during some imports, and only prints one that arrives in a finalizer.
+    """
+    was_printed = False
+    print_error, print_unraisable = sys.excepthook, sys.unraisablehook
+
+    def on_error(kind: type[BaseException], error: BaseException, traceback: TracebackType | None) -> None:
+        nonlocal was_printed
+        if _is_interrupt(error):  # an extension module prints it, and raises ImportError instead
+            was_printed = True
+        else:
+            print_error(kind, error, traceback)
+
+    def on_unraisable(unraisable: sys.UnraisableHookArgs) -> None:
+        if _is_interrupt(unraisable.exc_value):
+            threading.Timer(_AGAIN_SECONDS, os.kill, [os.getpid(), signal.SIGINT]).start()
+        else:
+            print_unraisable(unraisable)
+
+    sys.excepthook, sys.unraisablehook = on_error, on_unraisable
+    try:
+        yield
+    except Exception as problem:
+        if was_printed or _is_interrupt(problem):
+            raise KeyboardInterrupt from None
+        raise
+    finally:
+        if _is_default():
+            signal.signal(signal.SIGINT, signal.SIG_DFL)
+
+
+def _is_interrupt(problem: BaseException | None) -> bool:
+    """Return whether an exception is a KeyboardInterrupt, or was raised while one was handled."""
+    while problem is not None and not isinstance(problem, KeyboardInterrupt):
+        problem = problem.__context__
+    return problem is not None
 
 
 @contextmanager
