@@ -4,19 +4,19 @@ from __future__ import annotations
 
 import io
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from dataclasses import replace
 
 import pyarrow.flight as flight
 
 from clickhouse_sim.client.query import Reply
-from clickhouse_sim.sql.answer import row_count
 from clickhouse_sim.sql.cancellation import Cancellation
+from clickhouse_sim.sql.client_output import replies
 from clickhouse_sim.sql.context import Profile
 from clickhouse_sim.sql.ddl.functions import stored_functions
 from clickhouse_sim.sql.dispatch import Dispatcher
-from clickhouse_sim.sql.progress import Summary, reported
+from clickhouse_sim.sql.progress import reported
 from clickhouse_sim.sql.query.result import QueryResult
 from clickhouse_sim.sql.servers import Servers
 from clickhouse_sim.sql.session import Session
@@ -55,7 +55,8 @@ class QueryEndpoint(Endpoint):
         warnings: list[str] = []
         session.context = replace(session.context, warn=warnings.append)
         with sent_as_flight_errors():
-            sql = str(request_record(descriptor.command or b"").get("sql", ""))
+            request = request_record(descriptor.command or b"")
+            sql, output_format = str(request.get("sql", "")), str(request.get("format", ""))
             parsed, *others = parse_script(sql, replace(session.context, functions=lambda: stored_functions(servers)))
         if others or not all(isinstance(step, Question) for step in parsed.steps):
             return
@@ -73,23 +74,11 @@ class QueryEndpoint(Endpoint):
                 with _cancelled_on_disconnect(context, progress.cancellation), closing(results):
                     for result in results:
                         assert isinstance(result, QueryResult)
-                        _send_result(result, statement.format, progress.summary, send)
+                        with closing(replies(result, statement.format, output_format, progress.summary)) as pieces:
+                            for reply, content in pieces:
+                                send(reply, content)
         except ClickHouseError as error:
             send(Reply.ERROR, error.to_json().encode())
-
-
-def _send_result(
-    result: QueryResult, clickhouse_format: str, summary: Summary, send: Callable[[Reply, bytes], None]
-) -> None:
-    if not clickhouse_format:
-        text = result.answer_text()
-        summary.result_rows = row_count(text)
-        send(Reply.ROWS, text)
-        return
-    with closing(result.formatted(clickhouse_format)) as outputs:
-        for output in outputs:
-            summary.result_rows += output.rows
-            send(Reply.DATA, output.data)
 
 
 @contextmanager

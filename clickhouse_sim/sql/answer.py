@@ -18,6 +18,8 @@ from clickhouse_sim.sql.named_tuple import NamedTuple
 
 Shape = str | list[Any]
 
+NO_ROWS = "The query returned no rows."
+
 _SCALARS: dict[str, Callable[[Any], Any]] = {
     "int": int,
     "float": float,
@@ -55,6 +57,11 @@ def decode_answer(text: bytes) -> Answer:
 def row_count(text: bytes) -> int:
     """Return the number of rows without decoding them."""
     return sum(1 for line in text.split(b"\n")[2:] if line)
+
+
+def first_rows(text: bytes, count: int) -> bytes:
+    """Return the text without the rows after the first `count`."""
+    return b"\n".join(text.split(b"\n", 2 + count)[: 2 + count])
 
 
 def _converter(shape: Shape) -> Callable[[Any], Any]:

@@ -111,8 +111,8 @@ def test_a_replica_prints_what_the_client_would(folder, monkeypatch, sql, is_sen
         return done.returncode, done.stdout, done.stderr
 
     shown = []
-    show = query._show
-    monkeypatch.setattr(query, "_show", lambda *arguments: (shown.append(True), show(*arguments)))
+    show = query.show_replies
+    monkeypatch.setattr(query, "show_replies", lambda *arguments: (shown.append(True), show(*arguments)))
     from_replica = outcome()
     assert bool(shown) == is_sent
     monkeypatch.setattr(query, "run_in_replica", lambda *_: False)

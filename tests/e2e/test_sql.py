@@ -243,7 +243,7 @@ def test_the_shell_keeps_its_session_and_survives_errors(folder, capsys):
         keys.send_text("USE shop;\rSELECT nothing;\rSELECT id, 'a;\rb' AS s\rFROM ids;\rexit\r")
         run_shell(folder, None, Renderer("jsonl"))
     printed = capsys.readouterr()
-    assert printed.out == '{"id": 2, "s": "a;\\nb"}\n'
+    assert printed.out == '{"id":2,"s":"a;\\nb"}\n'
     assert "UNKNOWN_IDENTIFIER" in printed.err
     assert "FROM ids;" in (folder / "sql_history").read_text()
     words = completion_words(SqlClient(folder, None, Renderer("jsonl"), io.BytesIO))

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Iterable
+from itertools import groupby
+from operator import itemgetter
 from pathlib import Path
 
 from clickhouse_sim.cli.output.listing import Listing
@@ -16,12 +18,9 @@ from clickhouse_sim.cluster.cluster import Cluster
 from clickhouse_sim.cluster.errors import ClusterError
 from clickhouse_sim.cluster.folder import ClusterFolder
 from clickhouse_sim.cluster.settings import Backend
-from clickhouse_sim.sql.answer import Answer, decode_answer
+from clickhouse_sim.sql.answer import NO_ROWS, decode_answer
 from clickhouse_sim.terminal.escaping import printable
 from replica.api.errors import ClickHouseError
-
-NO_ROWS = "The query returned no rows."
-_PRETTY_ROWS = 1000  # output_format_pretty_max_rows
 
 
 def run_in_replica(text: str, folder: Path, replica: str | None, renderer: Renderer) -> bool:
@@ -35,10 +34,10 @@ def run_in_replica(text: str, folder: Path, replica: str | None, renderer: Rende
     except ClusterError:
         return False
     with EndpointClient(address, name=name) as client:
-        if (replies := send_query(client, text)) is None:
+        if (replies := send_query(client, text, renderer.format)) is None:
             return False
         try:
-            _show(replies, renderer)
+            show_replies(replies, renderer)
         except ClickHouseError:
             from clickhouse_sim.cli.actions.writable import explaining_coordinator_outage
 
@@ -47,27 +46,18 @@ def run_in_replica(text: str, folder: Path, replica: str | None, renderer: Rende
     return True
 
 
-def _show(replies: Iterable[tuple[Reply, bytes]], renderer: Renderer) -> None:
-    pieces = []
-    for reply, content in replies:
-        if reply is Reply.WARNING:
-            narrate(content.decode(errors="surrogateescape"))
-        elif reply is Reply.DATA:
-            show_formatted(content)
-        else:
-            pieces.append(content)
-    if pieces:
-        show_answer(decode_answer(b"".join(pieces)), renderer)
-
-
-def show_answer(answer: Answer, renderer: Renderer) -> None:
-    rows, notes = answer.rows, []
-    if renderer.is_pretty and len(rows) > _PRETTY_ROWS:
-        notes = [f"These are the first {_PRETTY_ROWS:,} of {len(rows):,} rows. To see all, use --format csv."]
-        rows = rows[:_PRETTY_ROWS]
-    renderer.listing(Listing(answer.columns, rows, notes=notes, null="NULL", when_empty=NO_ROWS))
-
-
-def show_formatted(data: bytes) -> None:
-    """Print output in one of ClickHouse's formats. On a terminal, control characters are escaped."""
-    write(printable(data.decode(errors="surrogateescape")) if sys.stdout.isatty() else data)
+def show_replies(replies: Iterable[tuple[Reply, bytes]], renderer: Renderer) -> None:
+    """Print a result and its warnings. On a terminal, control characters are escaped."""
+    for reply, group in groupby(replies, itemgetter(0)):
+        pieces = map(itemgetter(1), group)
+        if reply is Reply.ROWS:
+            answer = decode_answer(b"".join(pieces))
+            renderer.listing(Listing(answer.columns, answer.rows, null="NULL", when_empty=NO_ROWS))
+            continue
+        for piece in pieces:
+            if reply is Reply.WARNING:
+                narrate(piece.decode(errors="surrogateescape"))
+            elif reply is Reply.TEXT:
+                renderer.formatted(piece)
+            else:
+                write(printable(piece.decode(errors="surrogateescape")) if sys.stdout.isatty() else piece)

@@ -11,7 +11,7 @@ from typing import BinaryIO
 
 import pyarrow as pa
 
-from clickhouse_sim.cli.actions.query import NO_ROWS, show_answer, show_formatted
+from clickhouse_sim.cli.actions.query import show_replies
 from clickhouse_sim.cli.actions.servers import FlightServers, adopt_configuration
 from clickhouse_sim.cli.actions.writable import explaining_coordinator_outage, reporting_slow_insert
 from clickhouse_sim.cli.output.listing import Listing
@@ -29,12 +29,14 @@ from clickhouse_sim.cluster.cluster import Cluster
 from clickhouse_sim.cluster.errors import ClusterError
 from clickhouse_sim.cluster.folder import ClusterFolder
 from clickhouse_sim.cluster.runtime import Condition
+from clickhouse_sim.sql.answer import NO_ROWS
+from clickhouse_sim.sql.client_output import replies
 from clickhouse_sim.sql.context import cli_profile
 from clickhouse_sim.sql.ddl.functions import stored_functions
 from clickhouse_sim.sql.dispatch import Dispatcher
 from clickhouse_sim.sql.implied import Logged, is_sharded
 from clickhouse_sim.sql.insert import InsertStatement
-from clickhouse_sim.sql.progress import Progress, Summary, reported
+from clickhouse_sim.sql.progress import Progress, reported
 from clickhouse_sim.sql.query.result import QueryResult
 from clickhouse_sim.sql.results import Executed, ExecutedOnCluster, PendingInsert
 from clickhouse_sim.sql.run import OPTIMIZE_COLUMNS
@@ -128,7 +130,8 @@ class SqlClient:
             for result in results:
                 match result:
                     case QueryResult():
-                        self._show_rows(result, parsed.format, progress.summary)
+                        with closing(replies(result, parsed.format, self.renderer.format, progress.summary)) as shown:
+                            show_replies(shown, self.renderer)
                     case PendingInsert():
                         self._insert(result, local, progress, print_block)
                     case ExecutedOnCluster():
@@ -137,17 +140,6 @@ class SqlClient:
                         self._show_executed(result, local)
                         if isinstance(result.command, Logged) and is_sharded(servers):
                             narrate(f"The statement ran on shard {local.shard} only.")
-
-    def _show_rows(self, result: QueryResult, clickhouse_format: str, summary: Summary) -> None:
-        if not clickhouse_format:
-            answer = result.answer()
-            summary.result_rows = len(answer.rows)
-            show_answer(answer, self.renderer)
-            return
-        with closing(result.formatted(clickhouse_format)) as outputs:
-            for output in outputs:
-                summary.result_rows += output.rows
-                show_formatted(output.data)
 
     def _insert(self, insert: PendingInsert, local: Member, progress: Progress, print_block: PrintRecord) -> None:
         outcomes: list[BlockOutcome] = []

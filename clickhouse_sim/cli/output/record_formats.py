@@ -5,13 +5,11 @@ Call `begin` once with the column names, `row` for each row, then `end`. Each re
 
 from __future__ import annotations
 
-import re
 from collections.abc import Sequence
 from typing import Any, Protocol
 
 from clickhouse_sim.cli.output.values import clickhouse_text, escaped, is_number, json_text, shown
-
-_FORMULA = re.compile(r"[\t\r\n]|[\s\0]*[-=+@－＝＋＠]")
+from clickhouse_sim.terminal.escaping import without_formula
 
 
 class RecordFormat(Protocol):
@@ -128,10 +126,9 @@ def _csv_field(value: Any) -> str:
 
 
 def _without_formula(value: Any) -> Any:
-    if value is None or is_number(value):
+    if value is None or is_number(value) or isinstance(value, bool):
         return value
-    text = clickhouse_text(value)
-    return f"'{text}" if _FORMULA.match(text) else value
+    return without_formula(clickhouse_text(value))
 
 
 def _tsv_field(value: Any) -> str:

@@ -77,6 +77,13 @@ class Renderer:
         finally:
             self._print(("" if begun else writer.begin(())) + writer.end() if begun or self.format == "json" else "")
 
+    def formatted(self, data: bytes) -> None:
+        """Print output that already has this format."""
+        if sys.stdout.isatty():
+            self._print(data.decode(errors="surrogateescape"))
+        else:
+            write(data)
+
     def _pretty(self, listing: Listing) -> None:
         from clickhouse_sim.cli.output.pretty import console_of, picture
 

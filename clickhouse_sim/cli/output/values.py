@@ -14,7 +14,7 @@ from decimal import Decimal
 from typing import Any
 
 from clickhouse_sim.sql.named_tuple import NamedTuple
-from clickhouse_sim.terminal.escaping import printable
+from clickhouse_sim.terminal.escaping import printable, with_surrogates_spelled
 
 _TEXT_ESCAPES = str.maketrans(
     {
@@ -28,8 +28,7 @@ _TEXT_ESCAPES = str.maketrans(
         "\0": "\\0",
     }
 )
-_SPELLED_SURROGATES = {code: f"\\u{code:04x}" for code in range(0xD800, 0xE000)}
-_NO_BYTES = {code: text for code, text in _SPELLED_SURROGATES.items() if not 0xDC80 <= code <= 0xDCFF}
+_NO_BYTES = {code: f"\\u{code:04x}" for code in range(0xD800, 0xE000) if not 0xDC80 <= code <= 0xDCFF}
 
 
 def plain(value: Any) -> Any:
@@ -66,7 +65,7 @@ def _decimal_text(value: Decimal) -> str:
 def json_text(value: Any) -> str:
     """One line of JSON. A byte b that is no UTF-8 is spelled as the lone surrogate \\udc00 + b, which no text has."""
     text = json.dumps(plain(value), ensure_ascii=False)
-    return text if text.isascii() else text.translate(_SPELLED_SURROGATES)
+    return text if text.isascii() else with_surrogates_spelled(text)
 
 
 def output_bytes(text: str) -> bytes:

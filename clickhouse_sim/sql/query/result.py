@@ -59,11 +59,7 @@ class QueryResult:
     def answer_text(self) -> bytes:
         """Return the rows for `decode_answer`."""
         with self.staged() as (connection, sql):
-            if sql.endswith(TOTALS_MARK) and _has_totals(connection, sql):
-                raise NotImplementedInModel(
-                    "WITH TOTALS is not supported in a result that has only rows: add FORMAT PrettyCompact, TSV or "
-                    "JSON, or use WITH ROLLUP"
-                )
+            _refuse_totals(connection, sql)
             return answer_text(connection, sql)
 
     def remembered(self, form: str, run: Callable[[], Generator[T]]) -> Generator[T]:
@@ -77,8 +73,14 @@ class QueryResult:
             return self.remembered(f"FORMAT {format}", partial(self._formatted, format))
         return self._formatted(format)
 
-    def _formatted(self, format: str) -> Generator[Output]:
+    def formatted_rows(self, format: str) -> Generator[Output]:
+        """As `formatted`, for a reader that expects nothing but rows."""
+        return self._formatted(format, allows_totals=False)
+
+    def _formatted(self, format: str, *, allows_totals: bool = True) -> Generator[Output]:
         with self.staged() as (connection, sql):
+            if not allows_totals:
+                _refuse_totals(connection, sql)
             header_size = _header_size(format, self.context)
             if header_size is None or not is_streamable(sql, self.context):
                 yield connection.query(sql, format)
@@ -87,6 +89,14 @@ class QueryResult:
             yield next(outputs)
             for output in outputs:
                 yield replace(output, data=output.data[header_size(output.data) :]) if output.data else output
+
+
+def _refuse_totals(connection: Connection, sql: str) -> None:
+    if sql.endswith(TOTALS_MARK) and _has_totals(connection, sql):
+        raise NotImplementedInModel(
+            "WITH TOTALS is not supported in a result that has only rows: add FORMAT PrettyCompact, TSV or "
+            "JSON, or use WITH ROLLUP"
+        )
 
 
 def _has_totals(connection: Connection, sql: str) -> bool:

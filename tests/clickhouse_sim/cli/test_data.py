@@ -89,7 +89,7 @@ def test_ddl_that_fails_everywhere_is_one_sentence(cluster: Any) -> None:
 
 def test_statements_come_from_standard_input(served_cluster: Any) -> None:
     for arguments in ([], ["-"], ["--file", "-"]):
-        assert served_cluster.chsim("sql", *arguments, stdin="SELECT 1 AS one").stdout == '{"one": 1}\n'
+        assert served_cluster.chsim("sql", *arguments, stdin="SELECT 1 AS one").stdout == '{"one":1}\n'
 
 
 def test_insert_values_and_select(cluster: Any) -> None:
@@ -117,14 +117,14 @@ def test_statements_run_in_order_and_none_when_one_cannot_be_read(cluster: Any) 
 
 def test_sql_is_read_from_standard_input(served_cluster: Any) -> None:
     result = served_cluster.chsim("sql", stdin="SELECT 1 AS one")
-    assert (result.exit_code, result.stdout) == (0, '{"one": 1}\n')
+    assert (result.exit_code, result.stdout) == (0, '{"one":1}\n')
 
 
 def test_sql_is_read_from_a_file(served_cluster: Any, tmp_path: Path) -> None:
     path = tmp_path / "statements.sql"
     path.write_text("SELECT 1 AS one; SELECT 2 AS two")
     assert served_cluster.records("sql", "-f", str(path)) == [{"one": 1}, {"two": 2}]
-    assert served_cluster.chsim("sql", "--file", "-", stdin="SELECT 1 AS one").stdout == '{"one": 1}\n'
+    assert served_cluster.chsim("sql", "--file", "-", stdin="SELECT 1 AS one").stdout == '{"one":1}\n'
     assert served_cluster.chsim("sql", "SELECT 1", "-f", str(path)).exit_code == 2
     assert served_cluster.chsim("sql", "-f", str(tmp_path / "nowhere.sql")).exit_code == 2
     path.write_bytes(b"SELECT '\xff'")
@@ -133,8 +133,8 @@ def test_sql_is_read_from_a_file(served_cluster: Any, tmp_path: Path) -> None:
 
 def test_an_answer_in_every_format(served_cluster: Any) -> None:
     outputs = {
-        "json": '[\n{"a": 1, "b": "x"}\n]\n',
-        "jsonl": '{"a": 1, "b": "x"}\n',
+        "json": '[\n{"a":1,"b":"x"}\n]\n',
+        "jsonl": '{"a":1,"b":"x"}\n',
         "csv": '"a","b"\n1,"x"\n',
         "tsv": "a\tb\n1\tx\n",
         "vertical": "Row 1:\n──────\na: 1\nb: x\n",

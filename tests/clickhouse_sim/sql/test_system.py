@@ -122,5 +122,5 @@ def test_a_sync_that_takes_long_says_where_to_look(served_cluster: Any, monkeypa
     monkeypatch.setattr(messages, "_QUIET_SECONDS", 0.0)
     monkeypatch.setattr(messages, "narrate", narrate_and_unblock)
     result = served_cluster.chsim("sql", "SYSTEM SYNC REPLICA t; SELECT a FROM t")
-    assert (result.exit_code, result.stdout) == (0, '{"a": 1}\n')
+    assert (result.exit_code, result.stdout) == (0, '{"a":1}\n')
     assert "Still waiting for the queue of r1: run chsim queue" in result.stderr
