@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+import csv
+import json
 import os
+import random
 import resource
 import shutil
 import statistics
 import time
+from collections.abc import Callable
 from contextlib import suppress
+from datetime import datetime, timedelta
 from functools import partial
 from pathlib import Path
 from shlex import join
@@ -66,7 +71,7 @@ def cli() -> list[Row]:
     help_row = compared("chsim --help", ours, "python -c pass", nothing, _FORM, False)
     with TemporaryDirectory(prefix="chsim-bench-") as name:
         folder = Path(name)
-        return [help_row, _up_row(folder), *_command_rows(folder), _fixture_row(folder)]
+        return [help_row, _up_row(folder), *_command_rows(folder), *_create_rows(folder), _fixture_row(folder)]
 
 
 def _command_rows(folder: Path) -> list[Row]:
@@ -89,6 +94,56 @@ def _command_rows(folder: Path) -> list[Row]:
     finally:
         chsim("down")
     return rows
+
+
+def _create_rows(folder: Path) -> list[Row]:
+    chsim = partial(_chsim, folder / "creating")
+    try:
+        chsim("up", "--replicas", "3")
+        return [
+            _create_row(chsim, _written(folder / f"{count}-rows.{format}", count), rounds)
+            for count, rounds in ((10, _ROUNDS), (1_000_000, 3))
+            for format in ("csv", "jsonl")
+        ]
+    finally:
+        chsim("down")
+
+
+def _create_row(chsim: Callable[..., str], file: Path, rounds: int) -> Row:
+    """Each plain insert goes into the table that was just created, with a token, so that it is stored too."""
+    creating: list[float] = []
+    plain: list[float] = []
+    for _ in range(rounds + 1):  # the first is a warm-up
+        for seconds, option in ((creating, "--create"), (plain, "--token=again")):
+            started = time.perf_counter()
+            chsim("insert", option, "t", str(file))
+            seconds.append(time.perf_counter() - started)
+            chsim("sql", "SYSTEM SYNC REPLICA ON CLUSTER default t")  # fetches would slow the next insert down
+        chsim("sql", "DROP TABLE t SYNC")
+    ours, base = statistics.median(creating[1:]), statistics.median(plain[1:])
+    return compared(f"chsim insert --create t {file.name}, wall", ours, "without --create", base, _FORM, False)
+
+
+def _written(file: Path, count: int) -> Path:
+    draw, start = random.Random(0), datetime(2026, 1, 1)
+    rows = (
+        {
+            "id": number,
+            "name": f"user {draw.randrange(100_000)}",
+            "at": str(start + timedelta(seconds=7 * number)),
+            "price": round(500 * draw.random(), 2),
+            "score": draw.random(),
+        }
+        for number in range(count)
+    )
+    with file.open("w") as out:
+        if file.suffix == ".csv":
+            writer = csv.DictWriter(out, ["id", "name", "at", "price", "score"])
+            writer.writeheader()
+            writer.writerows(rows)
+        else:
+            out.writelines(f"{json.dumps(row)}\n" for row in rows)
+    return file
 
 
 def _up_row(folder: Path) -> Row:

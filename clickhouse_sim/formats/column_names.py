@@ -35,6 +35,9 @@ class Target:
     schema: TableSchema
     warn: Warn
     report_missing: Callable[[Sequence[str]], None]
+    skip_unknown: bool = False
+    skip_option: str = "--skip-unknown"  # how the user sets that
+    holds_every_value: bool = False  # the types were inferred from this text, so its ranges need no second check
 
     def column_for(self, name: str) -> str | None:
         """Return the column of that name, or else the only one that differs in case or surrounding spaces."""
@@ -46,7 +49,7 @@ class Target:
     def match(self, names: Sequence[str]) -> list[str | None]:
         """Return the column for each name of a header, or None to skip it, and report the differences.
 
-        Raises NoSuchColumnInTable if nothing matches, and CannotParseText if a column matches twice.
+        Raises NoSuchColumnInTable if nothing matches or as `skip`, and CannotParseText if a column matches twice.
         """
         columns = [self.column_for(name) for name in names]
         for position, name in enumerate(names):
@@ -58,8 +61,9 @@ class Target:
         for column in filter(None, columns):
             if columns.count(column) > 1:
                 raise CannotParseText(f"the header names column {column!r} twice")
-        self.report_skipped([name for name, column in zip(names, columns, strict=True) if column is None])
-        if missing := [name for name in self.schema.names if name not in columns]:
+        missing = [name for name in self.schema.names if name not in columns]
+        self.skip([name for name, column in zip(names, columns, strict=True) if column is None], missing)
+        if missing:
             self.report_missing(missing)
         return columns
 
@@ -68,9 +72,28 @@ class Target:
             f"The table has none of the columns {self._listed(names)} It has {', '.join(self.schema.names)}.{advice}"
         )
 
-    def report_skipped(self, names: Sequence[str]) -> None:
+    def skip(self, names: Sequence[str], missing: Sequence[str]) -> None:
+        """Report the names that are no columns. Raises as `refuse_misspelled`."""
+        self.refuse_misspelled([name for name in names if name.strip()], missing)
         if names:
             self.warn(f"Skipped columns that the table does not accept: {self._listed(names)}")
+
+    def skip_element(self, key: str) -> None:
+        """Report a key that its Tuple lacks. Raises NoSuchColumnInTable, since it may stand for an element."""
+        if not self.skip_unknown:
+            raise NoSuchColumnInTable(
+                f"An object has the key {key!r}, which its Tuple lacks. Correct it, or use {self.skip_option}."
+            )
+        self.warn(f"Skipped keys that their Tuple does not have, such as {key!r}.")
+
+    def refuse_misspelled(self, names: Sequence[str], missing: Sequence[str]) -> None:
+        """Raise NoSuchColumnInTable if one of these unknown names may stand for a missing column."""
+        if names and missing and not self.skip_unknown:
+            raise NoSuchColumnInTable(
+                f"The data has {named_columns(names)}, which the table lacks, and lacks the table's "
+                f"{quoted_list(missing)}. Correct the names, or use {self.skip_option} to skip the former and store "
+                "defaults in the latter."
+            )
 
     def _listed(self, names: Sequence[str]) -> str:
         shown = [abbreviated(name) for name in names[:_NAMES_SHOWN]]

@@ -5,25 +5,26 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
-from itertools import islice
+from itertools import islice, repeat
 from typing import BinaryIO
 
 from clickhouse_sim.formats.batch import Batch, Records
 from clickhouse_sim.formats.column_names import Target, positional_name
 from clickhouse_sim.formats.dialects import CSV_DIALECTS, MAX_RECORD_BYTES, TSV, Dialect
-from clickhouse_sim.formats.separators import DECIMAL_COMMA, THOUSANDS_POINT, has_number, point_warning
+from clickhouse_sim.formats.doubts import BACKSLASH_OPTIONS, QUOTE_OPTIONS, Doubts
+from clickhouse_sim.formats.reading import AmbiguousText, Reading
+from clickhouse_sim.formats.separators import with_decimal_point
 from clickhouse_sim.formats.streams import prepended
 from replica.api.errors import CannotParseText
 from replica.protocol.plurals import counted
 from replica.protocol.quoting import abbreviated
 from replica.schema import DataType, Kind
 
-HEAD_BYTES = 1 << 20
+_HEAD_BYTES = 1 << 20
 HEAD_LINES = 30
 NOT_TEXT = "the file is not text: check its compression, --input-format and --encoding"
 _TEXT = (Kind.STRING, Kind.FIXED_STRING)
 _NO_HEADER = " If the file has no header, use --no-header."
-_QUOTES_IN_TSV = "Quotes in TSV are part of the value. If they enclose fields, use --input-format csv."
 
 
 @dataclass(frozen=True)
@@ -42,44 +43,69 @@ class Lines(Batch):
         if len(fields) != len(self.columns):
             problem = f" has {counted(len(fields), 'field')}, expected {len(self.columns)}."
             if not dialect.is_csv and any(field.startswith(b'"') for field in fields):
-                problem += f" {_QUOTES_IN_TSV}"
+                problem += f" {QUOTE_OPTIONS}"
             raise CannotParseText(problem)
         for name in dict.fromkeys(filter(None, self.columns)):
             cell = dialect.delimiter.join(f for f, each in zip(fields, self.columns, strict=True) if each == name)
             yield name, ",".join(dialect.names(cell)), replace(self, rows=[cell], header=dialect.header([name]))
 
 
-def delimited_batches(
-    source: BinaryIO, target: Target, block_rows: int, *, is_csv: bool, header: bool | None, null_texts: Sequence[str]
-) -> Iterator[Lines]:
-    """Yield the rows of UTF-8 text. If `header` is None, the first line is a header only if it names all columns.
+def delimited_batches(source: BinaryIO, target: Target, reading: Reading, *, is_csv: bool) -> Iterator[Lines]:
+    """Yield the rows of UTF-8 text.
 
-    Raises NoSuchColumnInTable, and CannotParseText for wrong quoting, after the rows before it.
+    Raises NoSuchColumnInTable, AmbiguousText, and CannotParseText for wrong quoting, after the rows before it.
     """
-    head = source.read(HEAD_BYTES)
+    head, header = head_of(source, reading), reading.header
     if not head and header is not None:
         raise CannotParseText("the file is empty" + (": a header line is required" if header else ""))
-    dialects = CSV_DIALECTS if is_csv else (TSV,)
+    dialects = dialects_for(reading, is_csv=is_csv, has_header=False)
     columns: Sequence[str | None] = target.schema.names
     if header or (header is None and _names_all_columns(head, dialects[0], target)):
-        dialect, names, head = _find_header(head, (*dialects, *CSV_DIALECTS), target)
-        columns = target.match(names)
+        dialects = dialects_for(reading, is_csv=is_csv, has_header=True)
+        dialect, names, head = _find_header(head, dialects, target, 1 if reading.header_line else HEAD_LINES)
+        columns = target.match(_with_positional_names(names, _first_fields(head, dialect)))
     else:
         fitting = [each for each in dialects if len(_first_fields(head, each)) == len(columns) > 1]
         dialect = fitting[0] if fitting else dialects[0]
         if header is False and len(fitting) > 1:
-            chosen, other = (each.delimiter.decode() for each in fitting[:2])
-            target.warn(f"Split the rows at {chosen!r}, but {other!r} fits too. To choose, add a header line.")
+            options = (f"--delimiter '{each.delimiter.decode()}'".replace("'\t'", "tab") for each in fitting)
+            raise AmbiguousText(f"several delimiters fit the first row. Use {' or '.join(options)}.")
     layout = _layout(head, dialect, columns, target)
-    records, count = Records(prepended(head, source), dialect.records, block_rows, MAX_RECORD_BYTES), 0
+    doubts = Doubts(dialect, layout.columns, target.schema, reading)
+    records, count = Records(prepended(head, source), dialect.records, reading.block_rows, MAX_RECORD_BYTES), 0
     for rows in records:
-        rows = _with_nulls(_without_blanks(rows, layout, target), layout, target, null_texts)
-        _warn_about_quotes(rows, dialect, target)
-        _warn_about_points(rows, layout, target)
+        rows = _without_blanks(rows, layout, target)
+        doubts.check(rows, count + 1)
+        rows = _with_nulls(rows, layout, target, reading.null_texts)
+        if reading.decimal_mark == "comma":
+            rows = _with_decimal_points(rows, layout, target)
         count += len(rows)
         yield replace(layout, rows=rows)
     if records.rest:
-        raise CannotParseText.at_row(count + 1, f": {dialect.problem(records.rest)}.")
+        advice = "" if dialect.is_csv else f" {BACKSLASH_OPTIONS}"
+        raise CannotParseText.at_row(count + 1, f": {dialect.problem(records.rest)}.{advice}")
+
+
+def head_of(source: BinaryIO, reading: Reading) -> bytes:
+    """Read the beginning of a file, without the lines above --header-line. Raises CannotParseText."""
+    head = source.read(_HEAD_BYTES)
+    if reading.header_line is None:
+        return head
+    head = b"".join(head.splitlines(keepends=True)[reading.header_line - 1 :])
+    if not head[:1].strip(b"\r\n"):
+        raise CannotParseText(f"line {reading.header_line} is empty or missing: check --header-line")
+    return head
+
+
+def dialects_for(reading: Reading, *, is_csv: bool, has_header: bool) -> Sequence[Dialect]:
+    """Return the dialects that a file may have, the usual one first."""
+    if reading.delimiter:
+        return [Dialect(b"\t" if reading.delimiter == "tab" else reading.delimiter.encode())]
+    if is_csv:
+        return CSV_DIALECTS
+    if has_header and reading.escapes is not False:  # its names may show that the fields are quoted
+        return [TSV, *CSV_DIALECTS]
+    return [TSV]
 
 
 def _first_record(data: bytes, dialect: Dialect) -> bytes:
@@ -97,10 +123,12 @@ def _names_all_columns(head: bytes, dialect: Dialect, target: Target) -> bool:
     return sorted(_first_fields(head, dialect)) == sorted(target.schema.names)
 
 
-def _find_header(head: bytes, dialects: Sequence[Dialect], target: Target) -> tuple[Dialect, list[str], bytes]:
+def _find_header(
+    head: bytes, dialects: Sequence[Dialect], target: Target, lines: int
+) -> tuple[Dialect, list[str], bytes]:
     """Choose the first line and dialect that name the most columns. Return the names and the bytes after them."""
     best, found = 0, None
-    for line in islice(re.finditer(rb"[^\r\n]+", head), HEAD_LINES):
+    for line in islice(re.finditer(rb"[^\r\n]+", head), lines):
         for dialect in dialects:
             record = _first_record(head[line.start() :], dialect)
             names = dialect.names(record)
@@ -117,9 +145,27 @@ def _find_header(head: bytes, dialects: Sequence[Dialect], target: Target) -> tu
             raise CannotParseText(f"The header: {dialects[0].problem(head.lstrip())}.")
         raise target.no_match(_first_fields(head, dialects[0]), _NO_HEADER)
     dialect, names, start, end = found
-    if title := head[:start].strip():
-        target.warn(f"Skipped the text above the header: {abbreviated(title.decode('utf-8', 'replace'))!r}.")
+    if head[:start].strip():
+        _skip_title(head[:start].splitlines(), dialect, names, target)
     return dialect, names, head[end:].removeprefix(b"\r").removeprefix(b"\n")
+
+
+def _with_positional_names(names: list[str], first_row: list[str]) -> list[str]:
+    """Name the unnamed fields, except for the index of pandas and for empty ones, as after a trailing delimiter."""
+    filled = {at for at, field in enumerate(first_row) if field and at}
+    return [positional_name(at) if not name and at in filled else name for at, name in enumerate(names)]
+
+
+def _skip_title(lines: list[bytes], dialect: Dialect, names: list[str], target: Target) -> None:
+    """Report the lines above the header. Raises AmbiguousText if the last one may be a row."""
+    title = repr(abbreviated(b"\n".join(lines).strip().decode("utf-8", "replace")))
+    fields = _first_fields(lines[-1], dialect)
+    if len(fields) == len(names) and all(field or not name for field, name in zip(fields, names, strict=True)):
+        raise AmbiguousText(
+            f"the text above the header may be a title or rows: {title}. Use --header-line {len(lines) + 1} to skip "
+            "it, or --no-header if every line is a row."
+        )
+    target.warn(f"Skipped the text above the header: {title}.")
 
 
 def _layout(head: bytes, dialect: Dialect, columns: Sequence[str | None], target: Target) -> Lines:
@@ -147,9 +193,9 @@ def _without_blanks(rows: list[bytes], layout: Lines, target: Target) -> list[by
     types = [target.schema.column(name).type for name in filter(None, layout.columns)]
     can_be_empty = all(each.nullable or each.kind in _TEXT for each in types)
     blank = b" \t" + layout.dialect.delimiter
-    filled = [row for row in rows if row.strip(blank)]
-    if len(filled) == len(rows):
+    if all(map(bytes.strip, rows, repeat(blank))):
         return rows
+    filled = [row for row in rows if row.strip(blank)]
     delimiters = len(layout.columns) - 1
     whole = [row for row in rows if row.strip(blank) or row.count(layout.dialect.delimiter) == delimiters]
     if len(whole) > len(filled):
@@ -186,21 +232,20 @@ def _with_nulls(rows: list[bytes], layout: Lines, target: Target, null_texts: Se
     return [rewritten(row) if mark.search(row) else row for row in rows]
 
 
-def _warn_about_quotes(rows: list[bytes], dialect: Dialect, target: Target) -> None:
-    if not dialect.is_csv and re.search(rb'\t"[^\t]*"\t', b"\t".join([b"", *rows, b""])):
-        target.warn(_QUOTES_IN_TSV)
+def _with_decimal_points(rows: list[bytes], layout: Lines, target: Target) -> list[bytes]:
+    """Rewrite values such as 1.234,5 in numeric columns."""
+    types = {at: target.schema.column(name).type for at, name in enumerate(layout.columns) if name}
+    numeric = [at for at, each in types.items() if each.is_number or each.kind is Kind.DECIMAL]
+    dialect = layout.dialect
 
+    def rewritten(row: bytes) -> bytes:
+        fields = dialect.fields(row)
+        if len(fields) != len(layout.columns):
+            return row
+        for at in numeric:
+            text = dialect.text(fields[at]).decode("latin-1")
+            if (number := with_decimal_point(text)) != text:
+                fields[at] = number.encode()
+        return dialect.delimiter.join(fields)
 
-def _warn_about_points(rows: list[bytes], layout: Lines, target: Target) -> None:
-    """Report a value such as 1.200 that is read as 1.2, although other fields have decimal commas."""
-    dialect, point = layout.dialect, re.compile(THOUSANDS_POINT.encode())
-    fractional = {each.name for each in target.schema.columns if each.type.kind in (Kind.FLOAT, Kind.DECIMAL)}
-    if not fractional or not has_number(DECIMAL_COMMA, rows, dialect):
-        return
-    doubtful = [
-        name
-        for name, fields in zip(layout.columns, zip(*map(dialect.fields, rows), strict=False), strict=False)
-        if name in fractional and any(point.fullmatch(dialect.text(field)) for field in fields)
-    ]
-    if doubtful:
-        target.warn(point_warning(doubtful))
+    return list(map(rewritten, rows)) if numeric else rows

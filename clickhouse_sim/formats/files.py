@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import warnings
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager, nullcontext
-from dataclasses import dataclass
+from contextlib import closing, contextmanager, nullcontext
 from functools import cache
 from pathlib import Path
 from typing import BinaryIO
@@ -13,16 +12,18 @@ from typing import BinaryIO
 import pyarrow as pa
 
 from clickhouse_sim.formats.batch import Batch, Warn
-from clickhouse_sim.formats.chunked_file import chunks_of
+from clickhouse_sim.formats.chunked_file import arriving_chunks, as_file, chunks_of
 from clickhouse_sim.formats.column_names import Target
 from clickhouse_sim.formats.columnar import columnar_batches
 from clickhouse_sim.formats.delimited import delimited_batches
 from clickhouse_sim.formats.json_rows import json_batches
+from clickhouse_sim.formats.reading import AmbiguousText, Reading
+from clickhouse_sim.formats.spool import Spool
 from clickhouse_sim.formats.streams import decompressed
 from clickhouse_sim.formats.strict import strict_blocks
 from clickhouse_sim.formats.text import as_utf8, decoded
 from clickhouse_sim.terminal.standard_streams import standard_input
-from replica.api.errors import BadArguments
+from replica.api.errors import BadArguments, ClickHouseError, NoSuchColumnInTable, NotEnoughSpace
 from replica.schema import TableSchema
 
 STDIN = Path("-")
@@ -45,20 +46,6 @@ _BINARY = "binary"  # the encoding of a file whose strings are bytes
 _ENCODING_ADVICE = f"Name its encoding, as in --encoding cp1252, or keep the bytes with --encoding {_BINARY}"
 
 
-@dataclass(frozen=True, slots=True)
-class Reading:
-    """How to read a file. Without a `format`, the file's extension decides.
-
-    `header` and `null_texts` apply to CSV and TSV; see `delimited_batches`. `encoding` applies to text formats.
-    """
-
-    block_rows: int
-    format: str | None = None
-    header: bool | None = True
-    null_texts: Sequence[str] = ()
-    encoding: str | None = None
-
-
 def read_blocks(
     path: Path,
     schema: TableSchema,
@@ -71,19 +58,42 @@ def read_blocks(
     As with INSERT INTO t FORMAT …, missing columns get their defaults before anything is hashed. `tell_missing`
     receives their names, except for JSON, where each row has its own. `warn` receives a sentence about anything
     skipped. The same rows and `block_rows` give the same blocks. Raises as `format_of` at once, and for a bad row
-    after the complete blocks before it. Text that does not decode is refused before the first block, unless it
-    comes from a pipe, which can be read only once.
+    after the complete blocks before it. Text that needs another option is refused before the first block, since that
+    option could change the earlier rows too. A pipe is not held back.
     """
-    format, target = format_of(path, reading), Target(schema.ordinary, cache(warn), tell_missing)
+    is_text = format_of(path, reading) in TEXT_FORMATS
 
     def blocks() -> Iterator[pa.Table]:
         with nullcontext(standard_input()) if path == STDIN else path.open("rb") as source:
-            if format in TEXT_FORMATS and reading.encoding != _BINARY and source.seekable():
+            is_held_back = is_text and source.seekable()
+            if is_held_back and reading.encoding != _BINARY:
                 _check_text(source, reading)
-            batches = file_batches(_content(source, format, reading), format, target, reading)
-            yield from strict_blocks(batches, target, schema, reading.block_rows, {})
+            target = Target(schema.ordinary, cache(warn), tell_missing, reading.skip_unknown)
+            parsed = parsed_blocks(source, format_of(path, reading), target, schema, reading)
+            yield from _held_back(parsed) if is_held_back else parsed
 
     return blocks()
+
+
+def parsed_blocks(
+    source: BinaryIO, format: str, target: Target, schema: TableSchema, reading: Reading
+) -> Iterator[pa.Table]:
+    """As `read_blocks`, but yield each block as soon as it is parsed."""
+    batches = file_batches(_content(source, format, reading), format, target, reading)
+    return strict_blocks(batches, target, schema, reading.block_rows, {})
+
+
+def _held_back(blocks: Iterator[pa.Table]) -> Iterator[pa.Table]:
+    with closing(Spool()) as spool:
+        try:
+            for block in blocks:
+                spool.add(block)
+        except (AmbiguousText, NoSuchColumnInTable, NotEnoughSpace):
+            raise
+        except ClickHouseError:
+            yield from spool
+            raise
+        yield from spool
 
 
 @contextmanager
@@ -96,8 +106,15 @@ def opened(path: Path, reading: Reading) -> Iterator[BinaryIO]:
 def format_of(path: Path, reading: Reading) -> str:
     """Return the name of the format. Raises BadArguments for an unknown one, and for options that do not apply."""
     name = reading.format or _by_extension(path)
-    if name not in ("csv", "tsv") and (not reading.header or reading.null_texts):
-        raise BadArguments("--no-header and --null apply only to CSV and TSV")
+    is_delimited = not reading.header or reading.header_line or reading.null_texts or reading.decimal_mark
+    if is_delimited and name not in ("csv", "tsv"):
+        raise BadArguments("--no-header, --header-line, --null and --decimal-mark apply only to CSV and TSV")
+    if reading.header_line and not reading.header:
+        raise BadArguments("--header-line and --no-header exclude each other")
+    if reading.delimiter and name != "csv":
+        raise BadArguments("--delimiter applies only to CSV")
+    if reading.escapes is not None and name != "tsv":
+        raise BadArguments("--escapes and --no-escapes apply only to TSV")
     if reading.encoding is not None:
         _check_encoding(reading.encoding, name)
     return name
@@ -108,9 +125,7 @@ def file_batches(source: BinaryIO, format: str, target: Target, reading: Reading
     rows = reading.block_rows
     match format:
         case "csv" | "tsv":
-            return delimited_batches(
-                source, target, rows, is_csv=format == "csv", header=reading.header, null_texts=reading.null_texts
-            )
+            return delimited_batches(source, target, reading, is_csv=format == "csv")
         case "parquet" | "arrow":
             return columnar_batches(source, target, rows, is_parquet=format == "parquet")
         case "jsonl":
@@ -120,9 +135,11 @@ def file_batches(source: BinaryIO, format: str, target: Target, reading: Reading
 
 def _content(source: BinaryIO, format: str, reading: Reading) -> BinaryIO:
     data = decompressed(source)
-    if format not in TEXT_FORMATS or reading.encoding == _BINARY:
-        return data
-    return as_utf8(data, reading.encoding or "utf-8", advice=_ENCODING_ADVICE)
+    if format in TEXT_FORMATS and reading.encoding != _BINARY:
+        data = as_utf8(data, reading.encoding or "utf-8", advice=_ENCODING_ADVICE)
+    if reading.escapes is False:
+        data = as_file(chunk.replace(b"\\", b"\\\\") for chunk in arriving_chunks(data))
+    return data
 
 
 def _check_text(source: BinaryIO, reading: Reading) -> None:

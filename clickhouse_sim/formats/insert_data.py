@@ -15,10 +15,11 @@ from clickhouse_sim.formats.batch import Batch, Document, Warn
 from clickhouse_sim.formats.blocks import MAX_INSERT_BLOCK_SIZE
 from clickhouse_sim.formats.chunked_file import as_file
 from clickhouse_sim.formats.column_names import Target
-from clickhouse_sim.formats.files import TEXT_FORMATS, Reading, file_batches
+from clickhouse_sim.formats.files import TEXT_FORMATS, file_batches
 from clickhouse_sim.formats.native.block import Block
 from clickhouse_sim.formats.native.plain_columns import is_plain, plain_rows
 from clickhouse_sim.formats.plain_data import computes_other_defaults, plain_chunks
+from clickhouse_sim.formats.reading import AmbiguousText, Reading
 from clickhouse_sim.formats.settings import engine_memory, numeric_setting
 from clickhouse_sim.formats.small_data import single_chunk
 from clickhouse_sim.formats.squashing import clickhouse_blocks
@@ -33,6 +34,7 @@ from replica.storage.runtime.insert_memory import BLOCK_COPIES, Reservation
 _READ_BYTES = 1 << 20
 _UNCOMPRESSED_PIECES = 64  # a longer request is held compressed, here and in the engine
 _PLAIN_COPIES = 8 * BLOCK_COPIES  # an empty string takes 8 bytes; nearer to the limit, the engine enforces it
+_SKIP = "input_format_skip_unknown_fields"
 # The formats that `chsim insert` reads too, and whether they have a header.
 _FILE_FORMATS = {
     "csv": ("csv", None),
@@ -67,7 +69,7 @@ def read_insert_data(
     listed = listed_columns(schema, columns, settings)
     session = {**settings, **{f"param_{name}": value for name, value in parameters.items()}}
     if strict:
-        target = Target(listed, cache(warn), lambda _: None)
+        target = Target(listed, cache(warn), lambda _: None, settings.get(_SKIP) == "1", f"SETTINGS {_SKIP} = 1")
         batches = _batches(source, format, target, settings)
         return strict_blocks(batches, target, schema, MAX_INSERT_BLOCK_SIZE, session)
     memory = memory or Reservation()
@@ -195,6 +197,11 @@ def _batches(source: BinaryIO, format: str, target: Target, settings: Mapping[st
         name, header = _FILE_FORMATS[format.lower()]
         if name in TEXT_FORMATS:
             source = as_utf8(source)
-        yield from file_batches(source, name, target, Reading(MAX_INSERT_BLOCK_SIZE, name, header))
+        # The statement names ClickHouse's own TSV, so there is no doubt about its escapes.
+        reading = Reading(format=name, header=header, escapes=True)
+        try:
+            yield from file_batches(source, name, target, reading)
+        except AmbiguousText as doubt:
+            raise AmbiguousText(f"{doubt.message} These are options of `chsim insert`.") from None
     else:
         yield Document(format, source.read())

@@ -9,6 +9,9 @@ from dataclasses import dataclass
 from functools import reduce
 from typing import BinaryIO
 
+import pyarrow as pa
+import pyarrow.compute as pc
+
 from clickhouse_sim.formats import lines
 from clickhouse_sim.formats.batch import Batch, Records, split_by
 from clickhouse_sim.formats.column_names import Target
@@ -18,6 +21,10 @@ _MAX_DEPTH = 64
 _OBJECT = reduce(
     lambda inner, _: rb'\{(?>[^{}"]++|"[^"\\]*+(?>\\.[^"\\]*+)*+"|%b)*+\}' % inner, range(_MAX_DEPTH), b"(?!)"
 )
+_SHALLOW_OBJECT = reduce(
+    lambda inner, _: rf'\{{(?:[^{{}}"\r\n]|"(?:[^"\\\r\n]|\\[^\r\n])*"|{inner})*\}}', range(6), r"\{\}"
+)
+_BULK_BYTES = 1 << 16
 _KEY = re.compile(r'\s*[{,]\s*("(?:[^"\\]|\\.)*")\s*:\s*')
 _DECODER = json.JSONDecoder(parse_int=str, parse_float=str, strict=False)
 
@@ -62,7 +69,7 @@ def json_records(source: BinaryIO, block_rows: int) -> Iterator[list[bytes]]:
         nonlocal first
         if not first:
             first, data = data.lstrip()[:1], data.lstrip().removeprefix(b"[")
-        return split_by(rb"[\s,;]*+(%b)" % _OBJECT, data)
+        return _object_lines(data) or split_by(rb"[\s,;]*+(%b)" % _OBJECT, data)
 
     records, count = Records(source, split, block_rows, lines.MAX_LINE_LENGTH), 0
     for rows in records:
@@ -78,3 +85,14 @@ def json_records(source: BinaryIO, block_rows: int) -> Iterator[list[bytes]]:
     reason = f" (it is not closed, or has more than {_MAX_DEPTH} levels)" if rest.startswith(b"{") else ""
     beginning = rest[:50].decode("utf-8", "replace")
     raise CannotParseText.at_row(count + 1, f" is not a JSON object{reason}: {beginning!r}")
+
+
+def _object_lines(data: bytes) -> tuple[list[bytes], bytes] | None:
+    """Split a large input if each of its lines is an object. Arrow's RE2 checks that many times faster than `re`."""
+    end = data.rfind(b"\n") + 1
+    if end < _BULK_BYTES:
+        return None
+    text = data[:end].lstrip(b"\r\n")
+    if not pc.match_substring_regex(pa.scalar(text, pa.large_binary()), rf"^(?:{_SHALLOW_OBJECT}\r?\n)*$").as_py():
+        return None
+    return text.splitlines(), data[end:]

@@ -135,7 +135,8 @@ class _Parser:
             rows = self._reporting_keys(batch, data, listed)
         else:
             rows = self._staging.parse([data], batch.format, listed, self._table, batch.settings)
-        if _TEXT_FORMAT.match(batch.format) and any(is_checked(column.type) for column in listed.columns):
+        may_overflow = not self._target.holds_every_value and any(is_checked(each.type) for each in listed.columns)
+        if may_overflow and _TEXT_FORMAT.match(batch.format):
             _check(self._as_written(batch, data, listed), listed)
         return checked_years(rows, listed)
 
@@ -187,29 +188,37 @@ class _Parser:
                 rows = self._staging.parse([data], batch.format, listed, self._table, settings)
             except ClickHouseError as error:
                 if (key := _UNKNOWN_TUPLE_KEY.search(error.message)) and settings.pop(_SKIP_TUPLE_KEYS, None):
-                    self._target.warn(f"Skipped keys that their Tuple does not have, such as {key[1]!r}.")
+                    self._target.skip_element(key[1])
                 elif (key := _UNKNOWN_KEY.search(error.message)) and settings.pop(_SKIP_KEYS, None):
-                    unknown = self._unknown_keys(data) if isinstance(batch, JsonRows) else []
-                    self._target.report_skipped(unknown or [key[1]])
+                    if isinstance(batch, JsonRows):
+                        self._skip_unknown_keys(data)
+                    else:  # which columns the data has is not known
+                        self._target.skip([key[1]], self._target.schema.names)
                 else:
                     raise
             else:
                 self._has_known_keys = True
                 return rows
 
-    def _unknown_keys(self, data: bytes | memoryview) -> list[str]:
-        """Raises NoSuchColumnInTable if no key so far is a column."""
+    def _skip_unknown_keys(self, data: bytes | memoryview) -> None:
+        """Raises NoSuchColumnInTable if no key so far is a column, and for any row as `Target.skip`."""
         self._staging.load([data], "JSONAsString", _JSON_TEXT)
-        select = f"SELECT DISTINCT toValidUTF8(arrayJoin(JSONExtractKeys(row))) FROM {TABLE} ORDER BY ALL"
+        select = f"SELECT DISTINCT arraySort(arrayMap(toValidUTF8, JSONExtractKeys(row))) FROM {TABLE} ORDER BY ALL"
         # Invalid JSON has no keys here. Parsing the row again reports its error.
         lines = self._staging.connection.query(select, "JSONCompactEachRow").data.splitlines()
-        keys = [key for (key,) in map(json.loads, lines)]
-        known = {each.lower() for name in self._target.schema.names for each in (name, name.partition(".")[0])}
-        unknown = [key for key in keys if key.lower() not in known]
-        if keys and unknown == keys and not self._has_known_keys:
-            raise self._target.no_match(keys)
+        rows = [keys for (keys,) in map(json.loads, lines)]
+        spellings = {name: {name.lower(), name.partition(".")[0].lower()} for name in self._target.schema.names}
+        known = set().union(*spellings.values())
+        all_keys = sorted(set().union(*rows))
+        unknown = [key for key in all_keys if key.lower() not in known]
+        if unknown and unknown == all_keys and not self._has_known_keys:
+            raise self._target.no_match(unknown)
         self._has_known_keys = True
-        return unknown
+        for keys in rows:
+            present = {key.lower() for key in keys}
+            missing = [name for name, accepted in spellings.items() if not accepted & present]
+            self._target.refuse_misspelled([key for key in keys if key.lower() not in known], missing)
+        self._target.skip(unknown, [])
 
 
 def _check(written: pa.Table, listed: TableSchema) -> None:

@@ -11,7 +11,7 @@ from typing import Any
 
 import click
 
-from clickhouse_sim.cli.actions.insert import FileInsert, require_usable, warn
+from clickhouse_sim.cli.actions.insert import FileInsert, require_usable
 from clickhouse_sim.cli.output.messages import narrate, row_count
 from clickhouse_sim.cli.output.render import Renderer
 from clickhouse_sim.formats.files import format_of
@@ -115,7 +115,7 @@ def _report_renumbered(missing: list[BlockId], address: str, root: str) -> None:
 
 
 def _ids(request: FileInsert, structure: TableStructure) -> Iterator[tuple[int, BlockId]]:
-    warn_once = cache(warn)
+    warn_once = cache(lambda sentence: narrate(f"Warning: {sentence}"))
     is_columnar = format_of(request.file, request.reading) in ("parquet", "arrow")
     try:
         for number, block in enumerate(request.blocks(structure.schema)):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass, field
 from functools import partial
@@ -30,8 +30,8 @@ from clickhouse_sim.client.flight import EndpointClient, Insert
 from clickhouse_sim.cluster.cluster import Cluster
 from clickhouse_sim.cluster.errors import ClusterUnreachable
 from clickhouse_sim.cluster.folder import ClusterFolder
-from clickhouse_sim.formats.blocks import MAX_INSERT_BLOCK_SIZE
-from clickhouse_sim.formats.files import STDIN, Reading, format_of, read_blocks
+from clickhouse_sim.formats.files import STDIN, format_of, read_blocks
+from clickhouse_sim.formats.reading import Reading
 from clickhouse_sim.sql.insert_target import queued_only_if_small, schema_of
 from clickhouse_sim.sql.table_name import parse_table_name
 from replica.api.commands import BlockOutcome, InsertOptions, InsertStatus
@@ -47,27 +47,21 @@ class FileInsert:
 
     table: str
     file: Path
-    input_format: str | None
-    block_rows: int | None
+    reading: Reading
     options: InsertOptions
-    header: bool
-    null_texts: tuple[str, ...]
-    encoding: str | None
     spooled: Path | None = None  # a copy to read instead of `file`, if that is a pipe that was already consumed
+    parsed: Iterable[pa.Table] | None = None  # the blocks, if the file has been read for this table already
 
     @property
     def source(self) -> str:
         """The file's name in messages."""
         return "stdin" if self.file == STDIN else self.file.name
 
-    @property
-    def reading(self) -> Reading:
-        block_rows = self.block_rows or MAX_INSERT_BLOCK_SIZE
-        return Reading(block_rows, self.input_format, self.header, self.null_texts, self.encoding)
-
     def blocks(self, schema: TableSchema) -> Iterator[pa.Table]:
         """Read the file, reporting missing and skipped data on stderr."""
-        return read_blocks(self.spooled or self.file, schema, self.reading, _report_missing, warn)
+        if self.parsed is not None:
+            return iter(self.parsed)
+        return read_blocks(self.spooled or self.file, schema, self.reading, _report_missing, narrate)
 
 
 @dataclass(slots=True)
@@ -143,6 +137,8 @@ def require_usable(request: FileInsert) -> None:
 
     Raises UsageError if the token is not UTF-8, the format is unknown, or an option does not apply to the format.
     """
+    if request.file == STDIN and request.reading.format is None:
+        raise click.UsageError("Reading from stdin requires --input-format csv, tsv, parquet, jsonl or arrow.")
     try:
         request.options.insert_deduplication_token.encode()
         format_of(request.file, request.reading)
@@ -150,11 +146,6 @@ def require_usable(request: FileInsert) -> None:
         raise click.UsageError("The token is not UTF-8 text.") from None
     except BadArguments as error:
         raise click.UsageError(f"{request.source}: {error.message}.") from None
-
-
-def warn(sentence: str) -> None:
-    """Print a warning to stderr."""
-    narrate(f"Warning: {sentence}")
 
 
 def _table_schema(client: EndpointClient, database: str, table: str) -> TableSchema:

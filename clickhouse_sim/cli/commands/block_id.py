@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import click
 
-from clickhouse_sim.cli.commands.options import file_argument, output_format, reading_options
+from clickhouse_sim.cli.commands.options import file_argument, output_format, reading_from, reading_options
 from clickhouse_sim.cli.commands.zookeeper_address import ZooKeeperAddress
 
 if TYPE_CHECKING:
@@ -42,16 +42,12 @@ class _Macro(click.ParamType[tuple[str, str]]):
 def block_id(
     file: Path,
     ddl: Path,
-    input_format: str | None,
-    encoding: str | None,
-    block_rows: int | None,
     token: str,
-    null_texts: tuple[str, ...],
-    no_header: bool,
     address: str | None,
     path: str | None,
     macros: tuple[tuple[str, str], ...],
     renderer: Renderer,
+    **reading: Any,
 ) -> None:
     """Compute a file's deduplication ids without inserting it.
 
@@ -79,11 +75,7 @@ def block_id(
 
     if address is None and (path or macros):
         raise click.UsageError("--path and --macro require --check HOST:PORT.")
-    if str(file) == "-" and input_format is None:
-        raise click.UsageError("Reading from stdin requires --input-format csv, tsv, parquet, jsonl or arrow.")
     options = InsertOptions(insert_deduplication_token=token)
-    request = FileInsert(
-        "", file, input_format, block_rows, options, header=not no_header, null_texts=null_texts, encoding=encoding
-    )
+    request = FileInsert("", file, reading_from(**reading), options)
     check = None if address is None else Check(address, path, dict(macros))
     run_block_id(request, ddl, check, renderer)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -13,6 +13,7 @@ from clickhouse_sim.cli.commands.options import (
     cluster_folder,
     file_argument,
     output_format,
+    reading_from,
     reading_options,
     replica_option,
     trace_option,
@@ -46,20 +47,16 @@ _PARTITION_LIMIT = "max_partitions_per_insert_block"
 def insert(
     table: str,
     file: Path,
-    input_format: str | None,
-    encoding: str | None,
     replica: str | None,
-    block_rows: int | None,
     token: str,
     settings: tuple[str, ...],
-    null_texts: tuple[str, ...],
-    no_header: bool,
     folder: Path,
     renderer: Renderer,
     create: bool = False,
     order_by: str | None = None,
     partition_by: str | None = None,
     trace: bool = False,
+    **reading: Any,
 ) -> None:
     """Insert a file or standard input, block by block.
 
@@ -72,21 +69,17 @@ def insert(
     .gz, .zst or .lz4, or is - for standard input.
 
     The same rows and --block-rows produce the same blocks, so a second run is deduplicated. Values are read as in
-    ClickHouse, but those out of range are refused. Missing columns and empty CSV fields get their defaults. Unknown
-    columns are skipped with a warning.
+    ClickHouse, but those out of range are refused. Missing columns and empty CSV fields get their defaults. A file
+    that can be read in two ways is refused, with the option for each.
 
     --create checks the whole file, creates a ReplicatedMergeTree table on all replicas, and prints the statement.
     """
     from clickhouse_sim.cli.actions.insert import FileInsert, run_insert
 
-    if str(file) == "-" and input_format is None:
-        raise click.UsageError("Reading from stdin requires --input-format csv, tsv, parquet, jsonl or arrow.")
     if not create and (order_by is not None or partition_by is not None):
         raise click.UsageError("--order-by and --partition-by describe a new table: add --create.")
     options = _insert_options(token, settings, folder)
-    request = FileInsert(
-        table, file, input_format, block_rows, options, header=not no_header, null_texts=null_texts, encoding=encoding
-    )
+    request = FileInsert(table, file, reading_from(**reading), options)
     if create:
         from clickhouse_sim.cli.actions.create_from_file import ensure_table
 

@@ -14,6 +14,7 @@ from clickhouse_sim.cli.output.output_formats import FORMATS
 
 if TYPE_CHECKING:
     from clickhouse_sim.cli.output.render import Renderer
+    from clickhouse_sim.formats.reading import Reading
 
 _Command = TypeVar("_Command", bound=Callable[..., Any])
 
@@ -176,6 +177,28 @@ _READING_OPTIONS = (
     click.option(
         "--no-header", is_flag=True, help="CSV, TSV: the file has no header and lists all columns in table order."
     ),
+    click.option(
+        "--header-line",
+        type=click.IntRange(min=1),
+        metavar="N",
+        help="CSV, TSV: line N names the columns, and the lines above it are skipped.",
+    ),
+    click.option(
+        "--delimiter", type=click.Choice([",", ";", "|", "tab"]), metavar="CHAR", help="CSV: one of , ; | and tab."
+    ),
+    click.option(
+        "--decimal-mark",
+        type=click.Choice(["point", "comma"]),
+        help="CSV, TSV: with point, 1.200 is 1.2. With comma, it is 1200, and 1,5 is 1.5.",
+    ),
+    click.option(
+        "--escapes/--no-escapes",
+        default=None,
+        help="TSV: whether a backslash begins an escape, as in ClickHouse. Either option keeps quotes.",
+    ),
+    click.option(
+        "--skip-unknown", is_flag=True, help="Skip unknown columns even if the file lacks some of the table's."
+    ),
 )
 
 
@@ -184,6 +207,14 @@ def reading_options(command: _Command) -> _Command:
     for option in reversed(_READING_OPTIONS):
         command = option(command)
     return command
+
+
+def reading_from(input_format: str | None, block_rows: int | None, no_header: bool, **options: Any) -> Reading:
+    """Combine the values of `reading_options`, apart from the token."""
+    from clickhouse_sim.formats.blocks import MAX_INSERT_BLOCK_SIZE
+    from clickhouse_sim.formats.reading import Reading
+
+    return Reading(block_rows or MAX_INSERT_BLOCK_SIZE, input_format, header=not no_header, **options)
 
 
 def parsed_as(name: str) -> Callable[[click.Context, click.Parameter, Any], Any]:

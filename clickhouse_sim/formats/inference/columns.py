@@ -9,6 +9,8 @@ from __future__ import annotations
 import json
 from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from functools import partial
 from itertools import zip_longest
 from pathlib import Path
 from typing import BinaryIO
@@ -17,18 +19,21 @@ from clickhouse_sim.formats.batch import Warn
 from clickhouse_sim.formats.column_names import Target, named_columns, positional_name
 from clickhouse_sim.formats.columnar import opened_columnar
 from clickhouse_sim.formats.delimited import Lines, delimited_batches
-from clickhouse_sim.formats.files import Reading, format_of, opened
+from clickhouse_sim.formats.files import format_of, opened
 from clickhouse_sim.formats.inference.arrow_types import ArrowType
 from clickhouse_sim.formats.inference.header import header_names
-from clickhouse_sim.formats.inference.reasons import string_warnings
-from clickhouse_sim.formats.inference.text_types import InferredType, JsonNumber, field_types
+from clickhouse_sim.formats.inference.reasons import string_notes
+from clickhouse_sim.formats.inference.row_patterns import line_pattern, object_pattern
+from clickhouse_sim.formats.inference.shapes import novel_rows
+from clickhouse_sim.formats.inference.text_types import InferredType, JsonNumber
 from clickhouse_sim.formats.json_rows import json_records
-from clickhouse_sim.formats.separators import DECIMAL_COMMA, THOUSANDS_COMMA, has_number, point_warning
+from clickhouse_sim.formats.reading import AmbiguousText, Reading
+from clickhouse_sim.formats.separators import has_comma_signs, with_decimal_point
 from replica.api.errors import BadArguments, CannotParseText, DuplicateColumn
 from replica.protocol.quoting import abbreviated
 from replica.schema import Column, TableSchema, parse_type
 
-_BATCH_ROWS = 10_000
+_BATCH_ROWS = 100_000
 _MAX_JSON_KEYS = 1000  # bounds memory when the keys are data, such as ids
 _DECODER = json.JSONDecoder(
     object_pairs_hook=tuple, parse_int=JsonNumber, parse_float=JsonNumber, parse_constant=JsonNumber, strict=False
@@ -36,7 +41,7 @@ _DECODER = json.JSONDecoder(
 
 
 def infer_schema(path: Path, reading: Reading, warn: Warn) -> TableSchema:
-    """Return columns that hold every value of a regular file.
+    """Return columns that hold every value of a regular file. `warn` receives the reasons for surprising types.
 
     Raises BadArguments if it has no rows, DuplicateColumn, TypeMismatch, and the errors of `read_blocks`.
     """
@@ -56,43 +61,29 @@ def infer_schema(path: Path, reading: Reading, warn: Warn) -> TableSchema:
 
 def _delimited_types(path: Path, reading: Reading, warn: Warn, *, is_csv: bool) -> dict[str, str]:
     with opened(path, reading) as file:
-        header = header_names(file, warn, is_csv=is_csv, has_header=bool(reading.header))
+        header = header_names(file, reading, is_csv=is_csv)
     if not header:
         return {}
-    if values := [name for name in header if field_types(name)]:
-        warn(f"The column name {values[0]!r} looks like a value. If the file has no header, use --no-header.")
-    names = _column_names(header)
-    as_text = Target(_schema(dict.fromkeys(names, "Nullable(String)")), lambda _: None, lambda _: None)
+    as_text = Target(
+        _schema(dict.fromkeys(_column_names(header), "Nullable(String)")), lambda _: None, lambda _: None
+    )
     columns: defaultdict[str, InferredType] = defaultdict(InferredType)
-    has_decimal_comma = may_have_decimal_comma = False
+    has_signs = False
     with opened(path, reading) as file:
-        for lines in delimited_batches(
-            file, as_text, _BATCH_ROWS, is_csv=is_csv, header=reading.header, null_texts=reading.null_texts
-        ):
-            _add_lines(lines, columns)
-            has_decimal_comma = has_decimal_comma or has_number(DECIMAL_COMMA, lines.rows, lines.dialect)
-            # Either sign alone leaves 1.200 in doubt. Spreadsheets write semicolons where the comma is decimal.
-            signs = [lines.dialect.delimiter == b";", has_number(THOUSANDS_COMMA, lines.rows, lines.dialect)]
-            has_decimal_comma |= all(signs)
-            may_have_decimal_comma |= any(signs)
+        for lines in delimited_batches(file, as_text, replace(reading, block_rows=_BATCH_ROWS), is_csv=is_csv):
+            for positions in novel_rows(lines.rows, partial(line_pattern, lines, columns)):
+                _add_lines(replace(lines, rows=[lines.rows[at] for at in positions]), columns, reading)
+            has_signs = has_signs or has_comma_signs(lines.rows, lines.dialect)
     for name in set(columns) - set(header):
         if reading.header and columns[name].candidates is None:
             del columns[name]  # neither a name nor a value, as after a trailing delimiter
-    unnamed = [name for name in names[1:] if name in columns and name not in header]  # the first may be an index
-    if reading.header and unnamed:
-        warn(f"The header has no name for {named_columns(unnamed)}. If it is a title, delete that line.")
-    doubtful = [name for name, column in columns.items() if column.may_have_thousands_points]
-    if has_decimal_comma:
-        for name in doubtful:
-            columns[name].candidates, columns[name].misfit = [], columns[name].thousands_point
-    elif may_have_decimal_comma and doubtful:
-        warn(point_warning(doubtful))
-    if escaped := [name for name, column in columns.items() if column.has_escape]:
-        warn(f"TSV reads the backslashes in {named_columns(escaped)} as escapes. To keep them, save the file as CSV.")
-    return _type_names(columns, warn, has_null_option=True)
+    if reading.decimal_mark is None:
+        for column in columns.values():
+            column.keep_doubtful_numbers_as_text(has_comma_signs=has_signs)
+    return _type_names(columns, warn, is_json=False)
 
 
-def _add_lines(lines: Lines, columns: defaultdict[str, InferredType]) -> None:
+def _add_lines(lines: Lines, columns: defaultdict[str, InferredType], reading: Reading) -> None:
     """Add each distinct field to its column. Blank rows do not count: `insert` skips those that do not fit."""
     dialect = lines.dialect
     rows = [dialect.fields(row) for row in lines.rows if row.strip(b" \t" + dialect.delimiter)]
@@ -100,38 +91,72 @@ def _add_lines(lines: Lines, columns: defaultdict[str, InferredType]) -> None:
         if name is None:
             continue
         column = columns[name]
-        if column.candidates == [] and b"\\" not in b"".join(fields):
-            continue  # in a String column, only a NULL or an escape matters
         for field in dict.fromkeys(fields):
-            is_null = (field.strip() if dialect.is_csv else field) == b"\\N"
-            if not dialect.is_csv and not is_null and b"\\" in field:
-                column.has_escape = True
-            column.add_field(None if is_null else dialect.text(field).decode("utf-8", "replace"))
+            if (field.strip() if dialect.is_csv else field) == b"\\N":
+                column.add_field(None)
+            elif not column.is_text:
+                text = dialect.text(field).decode("utf-8", "replace")
+                column.add_field(with_decimal_point(text) if reading.decimal_mark == "comma" else text)
+                column.add_shape(text)
 
 
 def _json_types(source: BinaryIO, warn: Warn) -> dict[str, str]:
-    columns: defaultdict[str, InferredType] = defaultdict(InferredType)
-    rows_with_key: Counter[str] = Counter()
-    row_count = 0
+    found = _JsonColumns()
+    first_row = 1
     for records in json_records(source, _BATCH_ROWS):
-        for record in records:
-            row_count += 1
-            values = _json_object(record, row_count)
-            for key, value in values.items():
-                columns[key].add_json(value)
-                rows_with_key[key] += 1
-            if len(columns) > _MAX_JSON_KEYS:
-                raise BadArguments(f"the rows have over {_MAX_JSON_KEYS:,} keys: create the table with chsim sql")
-    if row_count == 1 and values and all(isinstance(value, tuple) for value in values.values()):
-        warn('The file is one row of nested objects. From pandas, use to_json(orient="records").')
-    for key, column in columns.items():
-        if not key or key.encode("utf-8", "replace").decode() != key:
-            raise BadArguments(f"the key {abbreviated(key)!r} is empty or not UTF-8: rename it")
-        if rows_with_key[key] < row_count:
-            column.has_null = True
+        for positions in novel_rows(records, partial(object_pattern, found.key_order, found.columns)):
+            for at in positions:
+                values = _json_object(records[at], first_row + at)
+                found.add(values, is_first=first_row + at == 1)
+        first_row += len(records)
+    if first_row == 2 and _is_by_column(values):
+        raise AmbiguousText(
+            "the file may be one row of objects, or a table by column, as pandas writes it. For a table, use "
+            'to_json(orient="records"). For one row, first create the table with chsim sql.'
+        )
+    for key, column in found.columns.items():
         if "." in key and column.elements:
             column.candidates = []  # arrays named n.a and n.b would form a Nested, and need equal lengths
-    return _type_names(columns, warn, has_null_option=False)
+    return _type_names(found.columns, warn, is_json=True)
+
+
+class _JsonColumns:
+    """The keys of the rows so far, and their types."""
+
+    def __init__(self) -> None:
+        self.columns: dict[str, InferredType] = {}  # in the order of their first appearance
+        self.key_order: list[str] = []  # within a row, as far as the rows agree
+        self._always_present: set[str] = set()
+
+    def add(self, values: Mapping[str, object], *, is_first: bool) -> None:
+        previous = None
+        for key, value in values.items():
+            if key not in self.columns:
+                self._add_column(key, previous)
+                self.columns[key].has_null = not is_first
+            self.columns[key].add_json(value)
+            previous = key
+        if is_first:
+            self._always_present = set(values)
+        for key in self._always_present - values.keys():
+            self.columns[key].has_null = True
+            self._always_present.remove(key)
+
+    def _add_column(self, key: str, previous: str | None) -> None:
+        if not key or key.encode("utf-8", "replace").decode() != key:
+            raise BadArguments(f"the key {abbreviated(key)!r} is empty or not UTF-8: rename it")
+        if len(self.columns) == _MAX_JSON_KEYS:
+            raise BadArguments(f"the rows have over {_MAX_JSON_KEYS:,} keys: create the table with chsim sql")
+        self.columns[key] = InferredType()
+        self.key_order.insert(0 if previous is None else self.key_order.index(previous) + 1, key)
+
+
+def _is_by_column(row: Mapping[str, object]) -> bool:
+    """Return whether all values are objects with the same keys, which may be the labels of rows."""
+    if not all(isinstance(value, tuple) for value in row.values()):
+        return False
+    labels = {tuple(dict(value)) for value in row.values() if isinstance(value, tuple)}
+    return len(labels) == 1 and (len(row) > 1 or "0" in labels.pop())
 
 
 def _json_object(record: bytes, row: int) -> dict[str, object]:
@@ -175,10 +200,10 @@ def _column_names(header: Sequence[str]) -> list[str]:
     return names
 
 
-def _type_names(columns: Mapping[str, InferredType], warn: Warn, *, has_null_option: bool) -> dict[str, str]:
+def _type_names(columns: Mapping[str, InferredType], warn: Warn, *, is_json: bool) -> dict[str, str]:
     """Return each column's type, and explain those that are unexpectedly String."""
     misfits = {name: column.misfit for name, column in columns.items() if column.misfit is not None}
-    for sentence in string_warnings(misfits, has_null_option=has_null_option):
+    for sentence in string_notes(misfits, is_json=is_json):
         warn(sentence)
     return {name: column.to_sql() for name, column in columns.items()}
 

@@ -13,16 +13,16 @@ ClickHouse's own inference is not used, because it reads a sample and rounds lon
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import date
 from decimal import Decimal
 
-from clickhouse_sim.formats.separators import THOUSANDS_POINT
+from clickhouse_sim.formats.inference.shapes import shape_of
+from clickhouse_sim.formats.separators import Points
 
 _INTEGER = re.compile(r"0|-?[1-9]\d{0,19}", re.ASCII)
 # An exponent needs a decimal point or a sign, because 1e5 may be a hexadecimal id.
 _FLOAT = re.compile(r"-?(?!0\d)((\d+\.\d*|\.\d+)([eE][-+]?\d{1,3})?|\d+[eE][-+]\d{1,3})", re.ASCII)
-_THOUSANDS_POINT = re.compile(THOUSANDS_POINT)
 _JSON_EXPONENT = re.compile(r"-?\d+[eE]\d{1,3}")
 _NOT_FINITE = ("nan", "NaN", "inf", "-inf", "Infinity", "-Infinity")
 _BOOLEANS = ("true", "false", "True", "False", "TRUE", "FALSE")
@@ -33,6 +33,7 @@ _YEAR_FIRST = re.compile(
 )
 # Such as $1,200 or 2 Jan 2024 or 1/2/2024 3:04 PM.
 _LOOKS_TYPED = re.compile(r"(\W*\d[\dTZ\W]*|\d\d?\W[A-Za-z]{3,9}\W\d\d[\d :]*)([AP]M)?")
+_NULL_LIKE = re.compile(r"[A-Za-z#!?/.-]{1,8}")
 _MAX_ARRAY_DEPTH = 8
 
 
@@ -46,18 +47,24 @@ class InferredType:
 
     candidates: list[str] | None = None  # None before the first scalar; empty once only String is left
     has_null: bool = False
-    has_escape: bool = False  # a TSV field has a backslash, which its writer may not have meant as an escape
     has_empty: bool = False  # an empty field is '' in a String column, and NULL in any other
     elements: InferredType | None = None  # the type inside JSON arrays, if there were any
     misfit: str | None = None  # the value that forced String on a column that looks like numbers or dates
     leading_text: str | None = None  # a first value such as n/a, until the next one shows whether it is a misfit
-    thousands_point: str | None = None  # a value such as 1.200, which may mean 1200
-    has_decimal_point: bool = False  # a value such as 1.5 or 0.125, whose point cannot separate thousands
+    points: Points = field(default_factory=Points)
+    by_decimals: dict[int, str] = field(default_factory=dict)  # a value for each length, if possible with a final 0
+    _shapes: set[str] = field(default_factory=set)
+    _unsorted: list[tuple[str, str]] = field(default_factory=list)  # values whose shapes are not among those yet
 
     @property
-    def may_have_thousands_points(self) -> bool:
-        """Whether the values are numbers, and every point among them could separate thousands."""
-        return bool(self.candidates and self.thousands_point and not self.has_decimal_point)
+    def is_text(self) -> bool:
+        """Whether only a NULL can still change the type."""
+        return self.candidates == [] and not self.leading_text
+
+    @property
+    def repeatable_text(self) -> str | None:
+        """A first field such as NA, of which any number may precede the first value."""
+        return self.leading_text if self.leading_text and _NULL_LIKE.fullmatch(self.leading_text) else None
 
     def add_field(self, text: str | None) -> None:
         """Add a CSV or TSV field without its quotes, or None for NULL."""
@@ -65,26 +72,57 @@ class InferredType:
             self.has_null = True
         elif not text:
             self.has_empty = True
-        elif self.candidates != [] or self.leading_text:
+        elif not self.is_text and text != self.repeatable_text:
             self._narrow(field_types(text), text)
-            if "." in text and not self.has_decimal_point:
-                if _THOUSANDS_POINT.fullmatch(text):
-                    self.thousands_point = self.thousands_point or text
-                else:
-                    self.has_decimal_point = True
+            if self.candidates and "Float64" in self.candidates:
+                self._add_spelling(text)
+
+    def _add_spelling(self, number: str) -> None:
+        self.points.add(number)
+        decimals = number.partition(".")[2]
+        if decimals.isdigit() and not self.by_decimals.get(len(decimals), "").endswith("0"):
+            self.by_decimals[len(decimals)] = number
+
+    def keep_doubtful_numbers_as_text(self, *, has_comma_signs: bool) -> None:
+        """Choose String, after the last field, if the spelling of the numbers may be part of their meaning."""
+        if not self.candidates:
+            return
+        misfit = self.points.doubtful_value(has_comma_signs=has_comma_signs)
+        for decimals in (2, 3):
+            # Programs pad all numbers or none, so 3.10 beside 3.9 may be a version, and differ from 3.1.
+            if self.by_decimals.get(decimals, "").endswith("0") and min(self.by_decimals) < decimals:
+                misfit = misfit or self.by_decimals[decimals]
+        if misfit:
+            self.candidates, self.misfit = [], misfit
+
+    def add_shape(self, text: str, quote: str = "") -> None:
+        """Record that such a value was added, as the file spells it."""
+        if self.candidates:
+            self._unsorted.append((text, quote))
+
+    def shapes(self) -> list[str]:
+        """Return patterns for scalars that would not change a type other than String."""
+        for text, quote in self._unsorted:
+            if shape := shape_of(text):
+                self._shapes.add(f"{quote}(?:{shape}){quote}")
+        self._unsorted.clear()
+        return sorted(self._shapes) if self.candidates else []
 
     def add_json(self, value: object, depth: int = 0) -> None:
         """Add a decoded JSON value. A string may be a date, but never a number. An object is kept as text."""
         if value is None:
             self.has_null = True
-        elif self.candidates == [] and not self.leading_text:
+        elif self.is_text:
             return
         elif isinstance(value, bool):
             self._narrow(["Bool"], str(value).lower())
+            self.add_shape("true")
         elif isinstance(value, JsonNumber):
             self._narrow(_float_types(value) if _JSON_EXPONENT.fullmatch(value) else field_types(value), value)
+            self.add_shape(value)
         elif isinstance(value, str):
             self._narrow(_date_types(value), value)
+            self.add_shape(value, quote='"')
         elif isinstance(value, list) and depth < _MAX_ARRAY_DEPTH:
             self.elements = self.elements or InferredType()
             for element in value:

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from clickhouse_sim.sql.implied import is_sharded
 from clickhouse_sim.sql.servers import Servers
+from replica.api.commands import ColumnDefinition, CreateTable
 from replica.api.errors import TableAlreadyExists
 from replica.protocol.quoting import backquote, backquote_if_needed, string_literal
 from replica.schema import TableSchema
@@ -41,6 +41,12 @@ class InferredTable:
         clauses.append(f"ORDER BY {self.order_by or 'tuple()'}")
         return "\n".join(_wrap([f"CREATE TABLE {name}", *columns], indent="    ") + _wrap(clauses, indent=""))
 
+    def definition(self, path: str) -> CreateTable:
+        """Return what that statement is parsed into, without starting the SQL engine."""
+        columns = tuple(ColumnDefinition(column.name, column.type.text) for column in self.schema.columns)
+        order_by = self.order_by or "tuple()"
+        return CreateTable(self.database, self.name, columns, path, "{replica}", order_by, self.partition_by)
+
 
 def usual_path(database: str, table: str, servers: Servers) -> str:
     """Return /clickhouse/tables/[{shard}/][database.]table.
@@ -50,7 +56,7 @@ def usual_path(database: str, table: str, servers: Servers) -> str:
     name = escape_for_file_name(table)
     if database != "default":
         name = f"{escape_for_file_name(database)}.{name}"
-    if is_sharded(servers):
+    if any(member.shard != servers.local().shard for member in servers.members()):
         return f"/clickhouse/tables/{{shard}}/{name}"
     if name in (servers.local().shard, "default"):  # the parent of paths with {shard} or {database}
         name = f"default.{name}"

@@ -11,16 +11,16 @@ from pathlib import Path
 import pyarrow as pa
 
 from clickhouse_sim.formats.batch import Batch
-from clickhouse_sim.formats.blocks import MAX_INSERT_BLOCK_SIZE
 from clickhouse_sim.formats.column_names import Target
-from clickhouse_sim.formats.files import TEXT_FORMATS, Reading, file_batches, format_of
+from clickhouse_sim.formats.files import TEXT_FORMATS, file_batches, format_of
+from clickhouse_sim.formats.reading import Reading
 from clickhouse_sim.formats.streams import decompressed
 from clickhouse_sim.formats.strict import strict_blocks
 from clickhouse_sim.formats.text import as_utf8
 from replica.api.errors import BadArguments, CannotParseText, ClickHouseError, NoSuchColumnInTable
 from replica.schema import TableSchema
 
-_READING = Reading(MAX_INSERT_BLOCK_SIZE)
+_READING = Reading(escapes=True, decimal_mark="point")  # as a query prints its rows
 
 
 class _NoKnownColumn(NoSuchColumnInTable):
@@ -33,17 +33,20 @@ class _ExactTarget(Target):
     def no_match(self, names: Sequence[str], advice: str = "") -> NoSuchColumnInTable:
         return _NoKnownColumn(super().no_match(names).message)
 
-    def report_skipped(self, names: Sequence[str]) -> None:
+    def skip(self, names: Sequence[str], missing: Sequence[str]) -> None:
         if names := [each for each in names if each.strip()]:  # a trailing delimiter gives an empty name
             raise NoSuchColumnInTable(
                 f"The table does not store the columns {self._listed(names)} Rename or remove them"
             )
 
+    def skip_element(self, key: str) -> None:
+        self.skip([key], [])
+
 
 def file_format(path: Path) -> str:
     """Raises BadArguments."""
     try:
-        return format_of(path, _READING)
+        return format_of(path, Reading())
     except BadArguments:
         raise BadArguments("the file name must end in .csv, .tsv, .json, .jsonl, .parquet or .arrow") from None
 
@@ -73,7 +76,7 @@ def read_expected(path: Path, table: TableSchema) -> tuple[pa.Table, TableSchema
 def _parsed(data: bytes, format: str, table: TableSchema, reading: Reading) -> tuple[pa.Table, TableSchema]:
     schema = table.stored if reading.header else table.ordinary
     missing: list[str] = []
-    target = _ExactTarget(schema, lambda _: None, missing.extend)
+    target = _ExactTarget(schema, lambda _: None, missing.extend, skip_unknown=True)  # `skip` refuses them
     batches = list(file_batches(io.BytesIO(data), format, target, reading))
     blocks = list(strict_blocks(batches, target, table, reading.block_rows, {}))
     if not blocks:

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import re
 from functools import lru_cache
+from typing import TYPE_CHECKING
 
 from replica.api.errors import BadArguments
-from replica.storage.runtime.environment import Disk
+
+if TYPE_CHECKING:  # it imports asyncio, which `chsim insert --create` does not need
+    from replica.storage.runtime.environment import Disk
 
 _LONGEST_STEP = 206  # as in ClickHouse: what is appended to it must fit a file name too
 _TO_ESCAPE = re.compile(rb"[^0-9A-Za-z_]")

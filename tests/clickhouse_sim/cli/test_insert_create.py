@@ -5,8 +5,10 @@ from types import SimpleNamespace
 
 import pytest
 
+from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.ddl.inferred_table import InferredTable, usual_path
 from clickhouse_sim.sql.servers import Member
+from clickhouse_sim.sql.statements import parse_script
 from replica.schema import Column, TableSchema, parse_type
 
 ROWS = "id,code\n1,007\n2,12\n"
@@ -89,11 +91,32 @@ def test_a_renamed_table_keeps_its_path_to_itself(served_cluster):
     assert json.loads(result.stdout)["status"] == "stored"
 
 
+@pytest.mark.parametrize("unreached", ["r1", "r2"])
+def test_a_repeat_creates_the_table_on_the_remaining_replicas(served_cluster, unreached):
+    create(served_cluster, "--order-by=id")
+    served_cluster.records("sql", "DROP TABLE events SYNC", "--replica", unreached)
+    result = create(served_cluster, "--order-by=id")
+    assert f"creating it on {unreached}" in result.stderr
+    assert json.loads(result.stdout)["status"] == "duplicate"
+    for replica in ("r1", "r2"):
+        served_cluster.records("sql", "SYSTEM SYNC REPLICA events", "--replica", replica)
+        assert served_cluster.records("sql", "SELECT count() AS n FROM events", "--replica", replica) == [{"n": 2}]
+
+
+@pytest.mark.parametrize("keys", [(), ("id",), ("(id, `a b`)", "toYYYYMM(at)")])
+def test_the_printed_statement_is_the_one_that_runs(keys):
+    types = {"id": "Int64", "a b": "String", "at": "DateTime64(3, 'UTC')", "t": "Tuple(`x y` Array(Nullable(Bool)))"}
+    table = InferredTable("shop", "t", TableSchema(tuple(Column(n, parse_type(t)) for n, t in types.items())), *keys)
+    [parsed] = parse_script(table.statement("default", "/a/{shard}"), Context())
+    assert list(parsed.steps) == [table.definition("/a/{shard}")]
+
+
 @pytest.mark.slow
 def test_a_table_on_another_replica_gets_no_unrelated_namesake(served_cluster):
+    served_cluster.records("sql", "CREATE TABLE plain (id Int8) ENGINE = MergeTree ORDER BY id", "--replica", "r2")
+    assert "exists on r2, but not on r1" in create(served_cluster, table="plain").stderr
     create(served_cluster)
     served_cluster.records("sql", "DROP TABLE events SYNC", "--replica", "r1")
-    assert "exists on r2, but not on r1" in create(served_cluster).stderr
     served_cluster.bury("r2")
     assert "belongs to a table on r2" in create(served_cluster).stderr
     assert served_cluster.tables("r1") == []

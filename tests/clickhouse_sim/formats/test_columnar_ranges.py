@@ -8,8 +8,9 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from clickhouse_sim.formats.files import Reading, read_blocks
+from clickhouse_sim.formats.files import read_blocks
 from clickhouse_sim.formats.inference.columns import infer_schema
+from clickhouse_sim.formats.reading import Reading
 from clickhouse_sim.formats.staging import Staging
 from replica.api.errors import ClickHouseError
 from replica.definition.sql_engine.engine import connect

@@ -18,9 +18,11 @@ from hypothesis import strategies as st
 
 from clickhouse_sim.formats import batch
 from clickhouse_sim.formats.blocks import cut
-from clickhouse_sim.formats.files import STDIN, Reading, read_blocks
+from clickhouse_sim.formats.files import STDIN, read_blocks
+from clickhouse_sim.formats.reading import AmbiguousText, Reading
 from replica.api.commands import ColumnDefinition
 from replica.api.errors import ClickHouseError
+from replica.definition.sql_engine.rows import arrow_stream
 from replica.schema import TableSchema
 
 pytestmark = [pytest.mark.slow, pytest.mark.filterwarnings("ignore:Kept rows")]
@@ -142,10 +144,63 @@ def test_an_unusable_encoding_is_refused(tmp_path: Path, name: str, encoding: st
         read_blocks(tmp_path / name, schema("s String"), Reading(10, encoding=encoding))
 
 
-def test_a_point_among_decimal_commas_gets_a_warning(tmp_path: Path) -> None:
-    path = written(tmp_path, "price;stock;share\n19,99;1.200;0.5\n")
-    with pytest.warns(UserWarning, match="In column 'stock', a value such as 1.200 is read as 1.2"):
-        rows(path, schema("price String", "stock Decimal(9, 3)", "share Float64"))
+def test_a_point_that_may_separate_thousands_needs_an_option(tmp_path: Path) -> None:
+    path, table = written(tmp_path, "n;share\n1.200;0.5\n"), schema("n Decimal(9, 3)", "share Float64")
+    with pytest.raises(AmbiguousText, match=r"'1\.200' in column 'n'.*--decimal-mark point.*--decimal-mark comma"):
+        rows(path, table)
+    assert [float(rows(path, table, decimal_mark=mark)[0]["n"]) for mark in ("point", "comma")] == [1.2, 1200]
+    assert rows(written(tmp_path, "share;n\n1.200;1\n0.125;2\n"), table)[0]["share"] == 1.2
+
+
+@pytest.mark.parametrize(
+    ("name", "content"),
+    [
+        ("a.csv", "id,ammount\n1,10\n"),
+        ("a.csv", "id,\n1,10\n"),
+        ("a.jsonl", '{"id": 1, "ammount": 10}\n{"id": 2, "amount": 20}'),
+        ("a.arrow", bytes(arrow_stream(pa.table({"id": [1], "ammount": [10]})))),
+    ],
+)
+def test_an_unknown_column_in_place_of_a_known_one_is_refused(tmp_path: Path, name: str, content: str) -> None:
+    path, table = written(tmp_path, content, name), schema("id UInt8", "amount UInt8")
+    with pytest.raises(ClickHouseError, match=r"'(ammount|c2)'.*'amount'.*--skip-unknown"):
+        rows(path, table)
+    with pytest.warns(UserWarning, match="Skipped columns"):
+        assert rows(path, table, skip_unknown=True)[0] == {"id": 1, "amount": 0}
+
+
+def test_a_line_above_the_header_that_may_be_a_row_is_refused(tmp_path: Path) -> None:
+    path, table = written(tmp_path, "1,x\na,s\n2,y\n"), schema("a UInt8", "s String")
+    with pytest.raises(AmbiguousText, match="--header-line 2"):
+        rows(path, table)
+    assert rows(path, table, header_line=2) == [{"a": 2, "s": b"y"}]
+
+
+@pytest.mark.parametrize(
+    ("name", "header", "row", "last"),
+    [
+        ("a.tsv", "s\tn\n", "x\t1\n", "C:\\new\t1\n"),
+        ("a.csv", "s;n\n", "x;1\n", "x;1.200\n"),
+        ("a.jsonl", "", '{"s": "x", "n": 1}\n', '{"s": "x", "nn": 1}\n'),
+    ],
+)
+def test_a_late_doubt_is_refused_before_the_first_block(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str, header: str, row: str, last: str
+) -> None:
+    monkeypatch.setattr(batch, "BATCH_BYTES", 64)
+    path = written(tmp_path, header + row * 100 + last, name)
+    with pytest.raises(ClickHouseError, match=r"[Uu]se --"):
+        next(read_blocks(path, schema("s String", "n Float64"), Reading(10)))
+
+
+@pytest.mark.parametrize(
+    "odd", ['{"a": 7} {"a": 7}', '{"a": 7,\n"s": "}"}\n\n{"a": 7}', '{"a": 7, "s": "{\\""}\r\n{"a": 7}']
+)
+def test_a_long_json_file_need_not_have_one_object_on_each_line(tmp_path: Path, odd: str) -> None:
+    lines = '{"a": 1}\n' * 10_000
+    path = written(tmp_path, f"{lines}{odd}\n{lines}", "rows.jsonl")
+    found = rows(path, schema("a UInt8", "s String"), 10_001)
+    assert [row["a"] for row in found] == [1] * 10_000 + [7, 7] + [1] * 10_000
 
 
 def test_an_impossible_date_that_starts_with_the_year_is_not_called_ambiguous(tmp_path: Path) -> None:

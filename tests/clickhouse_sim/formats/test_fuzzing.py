@@ -9,7 +9,8 @@ import pyarrow as pa
 import pytest
 
 from clickhouse_sim.formats.column_names import Target
-from clickhouse_sim.formats.files import Reading, file_batches, read_blocks
+from clickhouse_sim.formats.files import file_batches, read_blocks
+from clickhouse_sim.formats.reading import Reading
 from replica.api.commands import ColumnDefinition
 from replica.api.errors import CannotParseText, ClickHouseError
 from replica.schema import TableSchema

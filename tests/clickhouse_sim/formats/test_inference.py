@@ -1,6 +1,8 @@
 """The columns that `chsim insert --create` infers, and the values that they then hold."""
 
 import gzip
+import json
+import random
 from datetime import UTC, date, datetime
 from decimal import Decimal
 
@@ -8,8 +10,10 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from clickhouse_sim.formats.files import Reading, read_blocks
+from clickhouse_sim.formats.files import read_blocks
+from clickhouse_sim.formats.inference import columns as inference
 from clickhouse_sim.formats.inference.columns import infer_schema
+from clickhouse_sim.formats.reading import AmbiguousText, Reading
 from replica.api.errors import ClickHouseError
 
 
@@ -107,7 +111,7 @@ def test_printed_doubles_are_numbers(load, form):
 def test_points_stay_text_in_a_file_with_decimal_commas(load, warnings, delimiter, price):
     text = "stock;price\n1.200;none\n3;PRICE\n".replace(";", delimiter).replace("PRICE", price)
     assert load(text)["stock"] == ("String", [b"1.200", b"3"])
-    assert any("'stock'" in each and "decimals or thousands" in each for each in warnings)
+    assert any("'stock'" in each and "may separate thousands" in each for each in warnings)
 
 
 def test_a_decimal_comma_in_a_later_batch_counts(load):
@@ -115,27 +119,41 @@ def test_a_decimal_comma_in_a_later_batch_counts(load):
 
 
 @pytest.mark.parametrize(
-    ("text", "is_doubtful"),
+    ("text", "first"),
     [
-        ("a,b\n1.200,x\n", False),
-        ('a,b,c,d,e\n1.200,"x",1,5,"y"\n', False),
-        ("a;b\n1.200;10.100.200.123\n0.125;x\n", False),
-        ("a;b\n1.200;x\n", True),
-        ('a,b\n1.200,"1,250"\n', True),
-        ("a;b\n1.200;19,99\n2.5;3\n", True),
+        ("a,b\n1.200,x\n", 1.2),
+        ('a,b,c,d,e\n1.200,"x",1,5,"y"\n', 1.2),
+        ("a;b\n1.200;10.100.200.123\n0.125;x\n", 1.2),
+        ("a;b\n1.250;19,99\n2.5001;3\n", 1.25),
+        ("a;b\n1.200;x\n", b"1.200"),
+        ('a,b\n1.200,"1,250"\n', b"1.200"),
+        ("a,b\n1.200,x\n950,y\n", b"1.200"),
+        ("a\n3.1\n3.10\n", b"3.1"),
+        ("a\n3.10\n3.11\n3.9\n", b"3.10"),
+        ("a\n19.90\n5\n0.25\n", 19.9),
+        ("a\n19.9\n5.0\n0.25\n", 19.9),
     ],
 )
-def test_a_decimal_point_in_doubt_gets_a_warning(load, warnings, text, is_doubtful):
-    assert load(text)["a"][1][0] == 1.2
-    assert sum("In column 'a', a value such as 1.200 is read as 1.2" in each for each in warnings) == is_doubtful
+def test_numbers_whose_spelling_may_matter_stay_text(load, warnings, text, first):
+    assert load(text)["a"][1][0] == first
+    assert any("'a'" in each and "--decimal-mark point" in each for each in warnings) == isinstance(first, bytes)
+    assert load(text, decimal_mark="point")["a"][1][0] == float(first)
 
 
-def test_each_cause_gets_one_warning(load, warnings):
+def test_decimal_commas_on_request(load):
+    assert load("a;b;c\n1.200;1.234,5;x,1\n950;-0,25;1,5\n", decimal_mark="comma") == {
+        "a": ("Int64", [1200, 950]),
+        "b": ("Float64", [1234.5, -0.25]),
+        "c": ("String", [b"x,1", b"1,5"]),
+    }
+
+
+def test_each_cause_gets_one_note(load, warnings):
     load(f"a;b;c;d;e;f;g;h;i\nn/a;1;x;1,5;2,5;1/2/2024;2 Jan 2024 10:00;{2**64};007\n2;n/a;y;1;1;;;1;1\n")
     assert warnings == [
         "Chose String for columns 'a', 'b', because of 'n/a'. If that is a missing value, use --null 'n/a'.",
-        "Chose String for columns 'd', 'e', because of '1,5', '2,5'. A comma or point in this file may separate "
-        "decimals or thousands. Write numbers with a decimal point and no thousands separators.",
+        "Chose String for columns 'd', 'e', because of '1,5', '2,5'. If commas separate decimals, use "
+        "--decimal-mark comma. Otherwise: Write numbers with a decimal point and no thousands separators.",
         "Chose String for columns 'f', 'g', because of '1/2/2024', '2 Jan 2024 10:00'. Dates must start with the "
         "year, because other forms can be ambiguous. Write them as YYYY-MM-DD.",
         f"Chose String for column 'h', because of '{2**64}'. A Float64 would lose digits. For a Decimal or Int128, "
@@ -146,18 +164,131 @@ def test_each_cause_gets_one_warning(load, warnings):
 
 
 @pytest.mark.parametrize(
-    ("extension", "text", "warning"),
+    ("extension", "text", "advice"),
     [
-        ("tsv", "a\tb\tc\n\\N\tC:\\temp\tC:\\new\n", "TSV reads the backslashes in columns 'b', 'c'"),
-        ("csv", "a,b\nC:\\temp,2024-01-05T10:00:00-05:00\n", "Chose String for column 'b'"),
-        ("csv", "Report,today,\na,b,c\nx,y,z\n", "The header has no name for column 'c3'"),
-        ("csv", "Report\na;b\nx;y\n", "The header has one name"),
-        ("json", '{"a": {"0": 1, "1": 2}}', "The file is one row"),
+        ("csv", "id,score\n1,64\n2,#NULL!\n", "use --null '#NULL!'"),
+        ("csv", "id,score\n" + "1,.\n" * 50 + "2,64\n", "use --null '.'"),
+        ("csv", "a,b\nC:\\temp,2024-01-05T10:00:00-05:00\n", "No other type"),
+        ("json", '[{"code": "533"}]', "remove the quotes"),
     ],
 )
-def test_a_surprising_reading_gets_a_warning(load, warnings, extension, text, warning):
+def test_a_note_names_the_cause(load, warnings, extension, text, advice):
     load(text, extension)
-    assert [found[: len(warning)] for found in warnings] == [warning]
+    [note] = warnings
+    assert advice in note
+
+
+OPTIONS = {
+    "--no-header": {"header": False},
+    **{f"--header-line {line}": {"header_line": line} for line in (1, 2, 3, 4)},
+    **{f"--delimiter '{each}'": {"delimiter": each} for each in ",;"},
+    "--escapes": {"escapes": True},
+    "--no-escapes": {"escapes": False},
+    "--input-format csv": {"format": "csv"},
+}
+
+
+@pytest.mark.parametrize(
+    ("extension", "text", "first_rows"),
+    [
+        (
+            "csv",
+            "1,Ann\n2,Bob\n",
+            {"--no-header": {"c1": 1, "c2": b"Ann"}, "--header-line 1": {"1": 2, "Ann": b"Bob"}},
+        ),
+        ("csv", "Ann,1/2/2024\nBob,3/4/2024\n", {"--no-header": {"c1": b"Ann", "c2": b"1/2/2024"}}),
+        ("csv", "Ann,2021,2022\nBob,2023,2024\n", {"--no-header": {"c1": b"Ann", "c2": 2021, "c3": 2022}}),
+        (
+            "csv",
+            "Staff, London\nname,age\nAnn,30\n",
+            {
+                "--header-line 2": {"name": b"Ann", "age": 30},
+                "--header-line 1": {"Staff": b"name", "London": b"age"},
+            },
+        ),
+        ("csv", "\nStaff, London\n\nname,town\nAnn,Oslo\n", {"--header-line 4": {"name": b"Ann", "town": b"Oslo"}}),
+        ("csv", "A, B, C\nD, E, F\na,b,c\nx,y,1\n", {"--header-line 3": {"a": b"x", "b": b"y", "c": 1}}),
+        ("csv", "id,n\n1,x\n\nid,n\n2,y\n", {"--header-line 1": {"id": b"1", "n": b"x"}}),
+        ("csv", "Report,today,\na,b,c\nx,y,z\n", {"--header-line 1": {"Report": b"a", "today": b"b", "c3": b"c"}}),
+        ("csv", "tags\na|b\nc|d\n", {"--header-line 1": {"tags": b"a|b"}, "--header-line 2": {"a": b"c", "b": b"d"}}),
+        ("tsv", "p\nC:\\new\n", {"--no-escapes": {"p": b"C:\\new"}, "--escapes": {"p": b"C:\new"}}),
+        ("tsv", "p\tn\nC:\\\t1\n", {"--no-escapes": {"p": b"C:\\", "n": 1}}),
+        (
+            "tsv",
+            'n\tp\n1\t"a, b"\n',
+            {"--input-format csv": {"n": 1, "p": b"a, b"}, "--no-escapes": {"n": 1, "p": b'"a, b"'}},
+        ),
+    ],
+)
+def test_an_ambiguous_file_is_refused_with_an_option_for_each_reading(load, extension, text, first_rows):
+    with pytest.raises(AmbiguousText) as refusal:
+        load(text, extension)
+    for option, row in first_rows.items():
+        assert option in refusal.value.message
+        assert {name: values[0] for name, (_, values) in load(text, extension, **OPTIONS[option]).items()} == row
+
+
+def test_two_delimiters_that_fit_are_refused(load):
+    with pytest.raises(AmbiguousText, match="--delimiter ',' or --delimiter ';'"):
+        load("Oslo;1,5\n", header=False)
+    assert load("Oslo;1,5\n", header=False, delimiter=";")["c2"] == ("String", [b"1,5"])
+
+
+SPELLINGS = [
+    *("0", "7", "-7", "007", str(2**53), str(2**53 + 1), "8" * 16, "1" * 17, str(2**63), "95" + "0" * 17),
+    *(
+        "17" + "9" * 18,
+        str(2**64),
+        "-" + "8" * 19,
+        "1.5",
+        "1.0",
+        "3.10",
+        "3.11",
+        "1.200",
+        "1.234",
+        "0.125",
+        "1234.500",
+    ),
+    *("0.1234", "0.30000000000000004", "0.10000000000000004", "1.5e-05", "true", "null", "", "\\N", "x", "NA"),
+    *("2024-01-31", "2023-02-29", "1969-12-31", "2150-01-01", "2024-01-31 10:00:00", "1950-01-31T10:00:00Z"),
+    *("2024-01-31 10:00:00.123", "2024-01-31 10:00:00.1234567", "[]", "[1, 2]", "[1.5]", "[null]", "[[1]]", "{}"),
+]
+
+
+def _as_json(text):
+    try:
+        json.loads(text)
+    except ValueError:
+        return json.dumps(text)
+    return text
+
+
+@pytest.mark.parametrize("extension", ["csv", "tsv", "jsonl"])
+@pytest.mark.parametrize("seeds", [range(10), pytest.param(range(10, 400), marks=pytest.mark.slow)])
+def test_skipping_known_shapes_changes_no_type(tmp_path, monkeypatch, extension, seeds):
+    def inferred():
+        notes = []
+        return infer_schema(path, Reading(), notes.append), notes
+
+    path = tmp_path / f"rows.{extension}"
+    for seed in seeds:
+        draw = random.Random(seed)
+        # Each column has a few spellings in the rows that are always read, and another one in the last.
+        starts = [draw.randrange(len(SPELLINGS)) for _ in range(12)]
+        rows = [[SPELLINGS[start - number % 2] for start in starts] for number in range(20)]
+        for at, start in enumerate(starts):
+            late = draw.choice([SPELLINGS[start - draw.randrange(6)], draw.choice(SPELLINGS)])
+            rows.append([*rows[0][:at], late, *rows[0][at + 1 :]])
+        if extension == "jsonl":
+            members = ([f'"k é{at}": {_as_json(text)}' for at, text in enumerate(row) if text] for row in rows)
+            lines = ["{" + ", ".join(each) + "}" for each in members]
+        else:
+            lines = ["\t".join(row) for row in [[f"k{at}" for at in range(12)], *rows]]
+        path.write_text("\n".join(lines))
+        with monkeypatch.context() as patch:
+            patch.setattr(inference, "novel_rows", lambda rows, _: [range(len(rows))])
+            expected = inferred()
+        assert inferred() == expected, seed
 
 
 @pytest.mark.parametrize(("delimiter", "extension"), [(",", "csv"), (";", "csv"), ("\t", "csv"), ("\t", "tsv")])
@@ -179,11 +310,9 @@ def test_labels_with_values_above_years_are_a_title(load):
     assert list(load(text)) == ["town", "code", "2021", "2022"]
 
 
-def test_a_comma_in_every_line_need_not_be_the_delimiter(load, warnings):
+def test_a_comma_in_every_line_need_not_be_the_delimiter(load):
     assert load("town;price, net\nOslo;1,5\n")["price, net"] == ("String", [b"1,5"])
     assert list(load('town,"a;b"\nOslo,"x;y"\n')) == ["town", "a;b"]
-    load("Oslo;1,5\n", header=False)
-    assert warnings[-1] == "Split the rows at ',', but ';' fits too. To choose, add a header line."
 
 
 @pytest.mark.parametrize("encoding", ["latin-1", "cp1252"])
@@ -219,14 +348,14 @@ def test_the_table_does_not_depend_on_how_the_file_was_saved(load, data, extensi
 
 
 def test_data_is_not_taken_for_a_header(load):
-    assert load("tags\na|b\nc|d\n") == {"tags": ("String", [b"a|b", b"c|d"])}
-    assert list(load("a,b\n\nx,y\nz,w\n")) == ["a", "b"]
-    assert list(load(",b\nx,y\nz,1\n")) == ["c1", "b"]
+    assert load("tags\na|b\nc\n") == {"tags": ("String", [b"a|b", b"c"])}
+    assert list(load("a,b\n\nx,y\n\nz,w\n")) == ["a", "b"]
+    assert list(load("a,b\nx,NA\nz,1\n")) == ["a", "b"]
+    assert list(load("a,b\n1,x\nnone yet,y\n2,z\n")) == ["a", "b"]
+    assert list(load("town,2024-01-01,2024-02-01\nOslo,1,2\n")) == ["town", "2024-01-01", "2024-02-01"]
     assert list(load(",b\nx,y\nz,w\n")) == ["c1", "b"]
-    assert list(load(",,c\nx,y,z\nu,v,w\n")) == ["c1", "c2", "c"]
     assert list(load(",b,\nx,y,\nz,w,\n")) == ["c1", "b"]
     assert list(load("a,\nx,\ny,\n")) == ["a"]
-    assert list(load("a,\nx,2023\ny,2024\n")) == ["a", "c2"]
 
 
 def test_unnamed_columns_are_named_by_position(load):
@@ -265,9 +394,10 @@ def test_parquet_is_nullable_only_where_it_has_nulls(load):
         ("a,a\n1,2\n", "csv", "'a' twice"),
         ("a,b\n1,2,3\n", "csv", "Row 1 has 3 fields"),
         ("a;b\n1;2;3\n", "csv", "Row 1 has 3 fields"),
-        ('a\tb\n"x\ty"\t1\n', "tsv", "use --input-format csv"),
+        ('a\tb\n"x\ty"\t1\n', "tsv", "Use --input-format csv"),
         ('{"a": 1}{"a": }', "jsonl", "Row 2 is not a JSON object"),
         ('{"a": 1, "a": 2}', "jsonl", "Row 1 has the key 'a' twice"),
+        ('{"a": {"0": 1, "1": 2}}', "json", 'orient="records"'),
         ("text", "parquet", "corrupted Parquet"),
     ],
 )

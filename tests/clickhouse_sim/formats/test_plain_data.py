@@ -11,10 +11,11 @@ import pytest
 
 from clickhouse_sim.formats import insert_data, strict
 from clickhouse_sim.formats.blocks import MAX_INSERT_BLOCK_SIZE
-from clickhouse_sim.formats.files import Reading, read_blocks
+from clickhouse_sim.formats.files import read_blocks
 from clickhouse_sim.formats.native.binary import varints
 from clickhouse_sim.formats.native.block import Block, EncodedColumn
 from clickhouse_sim.formats.plain_data import plain_chunks
+from clickhouse_sim.formats.reading import Reading
 from replica.api.commands import ColumnDefinition
 from replica.api.errors import ClickHouseError
 from replica.dedup.chunk_number import chunk_number
@@ -338,7 +339,8 @@ def is_file_read_alike(path, data, schema):
     def read():
         warnings = []
         try:
-            blocks = list(read_blocks(path, schema, Reading(1000), warnings.append, warnings.append))
+            reading = Reading(1000, escapes=True if path.suffix == ".tsv" else None)
+            blocks = list(read_blocks(path, schema, reading, warnings.append, warnings.append))
         except ClickHouseError as error:
             return error.code, re.sub(r"_tmp_\S+", "", error.message)
         hashes = [hashed(block[c.name].combine_chunks(), c.type) for block in blocks for c in schema.columns]

@@ -39,7 +39,7 @@ def id_of(result: Result) -> str:
 
 @pytest.mark.parametrize("case", json.loads((FILES / "block_ids.json").read_text()), ids=lambda case: case["file"])
 def test_ids_are_those_of_clickhouse(run: Run, case: dict[str, str]) -> None:
-    result = run(case["file"], None, case["columns"])
+    result = run(case["file"], None, case["columns"], *(["--escapes"] if case["file"].endswith(".tsv") else []))
     assert id_of(result) == case["id"]
     assert ("Skipped columns" in result.stderr) == case["file"].startswith("extra-")
 
@@ -50,7 +50,7 @@ def test_ids_are_those_of_clickhouse(run: Run, case: dict[str, str]) -> None:
         ("array-as-text.jsonl", "Array(Int32)", "in column 'v' cannot be parsed"),
         ("null-fixed-string.parquet", "Nullable(FixedString(2))", "may compute other ids"),
         ("object-in-string.jsonl", "JSON", "may compute other ids"),
-        ("object-in-string.jsonl", "Tuple(b UInt8)", "such as 'a'"),
+        ("object-in-string.jsonl", "Tuple(b UInt8)", "the key 'a', which its Tuple lacks"),
     ],
 )
 def test_messages(run: Run, name: str, data_type: str, message: str) -> None:

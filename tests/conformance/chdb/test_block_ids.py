@@ -13,7 +13,8 @@ from typing import Any
 import numpy as np
 import pytest
 
-from clickhouse_sim.formats.files import Reading, read_blocks
+from clickhouse_sim.formats.files import read_blocks
+from clickhouse_sim.formats.reading import Reading
 from clickhouse_sim.inspector.block_ids import ids_of_block
 from clickhouse_sim.sql.insert import InsertValues
 from clickhouse_sim.sql.inserted_table import parse_inserted_table
