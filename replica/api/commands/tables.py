@@ -341,6 +341,19 @@ class ListParts:
 
 
 @dataclass(frozen=True, slots=True)
+class PrunePartitions:
+    """Returns one row: the ids of the `partitions` in which no row can match, and the table's `version`.
+
+    A row matches if it meets all conditions of one of the `filters`, under `settings`.
+    """
+
+    database: str
+    table: str
+    filters: tuple[tuple[str, ...], ...]
+    settings: tuple[tuple[str, str], ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
 class ProbeTable:
     """What a server asks before it inserts into another's table. Returns one row.
 
@@ -352,7 +365,16 @@ class ProbeTable:
     table: str
 
 
-Question = DescribeTable | ProbeTable | DescribeStorage | ShowCreateTable | ListTables | ListParts | ClientCommand
+Question = (
+    DescribeTable
+    | ProbeTable
+    | DescribeStorage
+    | ShowCreateTable
+    | ListTables
+    | ListParts
+    | PrunePartitions
+    | ClientCommand
+)
 
 
 ALREADY_MERGED = "Partition skipped due to optimize_skip_merged_partitions"

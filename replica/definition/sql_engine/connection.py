@@ -26,7 +26,7 @@ from replica.protocol.quoting import backquote, string_literal
 _CODE = re.compile(r"Code: (\d+)\. (?:DB::\w*Exception: )?")
 _NAME = re.compile(r"\.? \(([A-Z][A-Z0-9_]+)\)(?: \(version [^)]*\)+)?")
 _RAW_BYTES = {0xDC00 + byte: f"\\x{byte:02X}" for byte in range(0x80, 0x100)}
-_KEEPS_SESSION = re.compile(r"(SELECT|WITH|DESCRIBE|INSERT|DELETE|ATTACH|DROP|CREATE (?!TEMPORARY)[A-Z]+) ")
+_KEEPS_SESSION = re.compile(r"(SELECT|WITH|DESCRIBE|INSERT|DELETE|ALTER|ATTACH|DROP|CREATE (?!TEMPORARY)[A-Z]+) ")
 _PRIVATE = re.compile(rf"`(\w+){PRIVATE_MARK}[\d_]*`|{PRIVATE_MARK}[\d_]*")
 _NO_TABLES = re.compile(r"necessary to have the grant (SELECT|dictGet|SHOW COLUMNS)\b.*\(ACCESS_DENIED\)", re.DOTALL)
 # NOT_ENOUGH_SPACE, or a code of file operations with the text of ENOSPC or EDQUOT.

@@ -21,6 +21,7 @@ ANY_TYPE = (
 )
 _CALENDAR = range(-719_528, 2_932_897)
 _INLINE_BYTES = 2**15  # fewer rows than the engine puts into one block
+_INLINE_BLOCKS = 3  # so many statements take less time than one that is sent its data
 # A client's session may have changed any of these.
 _INPUT = (
     "input_format_column_name_matching_mode = 'match_case', input_format_arrow_case_insensitive_column_matching = 0, "
@@ -75,14 +76,13 @@ def insert_blocks(connection: Connection, target: str, blocks: Sequence[pa.Table
     The session must have no client's settings, which could cut the SELECT that supplies a small block.
     """
     blocks = [each.combine_chunks() for each in blocks if each.num_rows]
-    if (
-        len(blocks) == 1
-        and tuple(blocks[0].column_names) == schema.names
-        and (source := inline_rows(blocks[0], schema))
-    ):
-        names = ", ".join(map(backquote, schema.names))
-        connection.query(f"INSERT INTO {target} ({names}) SETTINGS {_INPUT} SELECT * FROM {source}")
-    elif blocks:
+    if not blocks:
+        return
+    given = TableSchema(tuple(map(schema.column, blocks[0].column_names)))
+    if len(blocks) <= _INLINE_BLOCKS and all(sources := [inline_rows(each, given) for each in blocks]):
+        insert = f"INSERT INTO {target} ({', '.join(map(backquote, given.names))}) SETTINGS {_INPUT}"
+        connection.query("; ".join(f"{insert} SELECT * FROM {source}" for source in sources))
+    else:
         _insert(connection, target, blocks, schema, f"{_INPUT}, {_WHOLE_BLOCKS}")
 
 
@@ -130,10 +130,16 @@ def _has_only_calendar_days(values: pa.ChunkedArray, data_type: DataType) -> boo
 
 def arrow_stream(rows: pa.Table) -> memoryview:
     """Encode rows in the format ArrowStream."""
-    sink = pa.BufferOutputStream()
+    size = pa.MockOutputStream()  # a buffer that grows would be copied many times
+    _write_stream(size, rows)
+    buffer = pa.allocate_buffer(size.size())
+    _write_stream(pa.FixedSizeBufferWriter(buffer), rows)
+    return memoryview(buffer)
+
+
+def _write_stream(sink: pa.NativeFile, rows: pa.Table) -> None:
     with pa.ipc.new_stream(sink, rows.schema) as writer:
         writer.write_table(rows)
-    return memoryview(sink.getvalue())
 
 
 def describe(connection: Connection, select: str) -> list[tuple[str, str]]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable, Collection, Iterator
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 
 import numpy as np
 import pyarrow as pa
@@ -90,6 +90,7 @@ class Piece:
     merged_rows: int = 0
     level: int = 0
     restored_from: str = ""
+    sample: pa.Table | None = field(default=None, compare=False)  # one row of the partition key's columns
 
     @staticmethod
     def of_part(partition_id: str, image: PartImage, block_id: str, detached_folder: str = "") -> Piece:
@@ -159,13 +160,17 @@ def _pieces(
     origin: Origin, *, deduplicated: bool, only: str | None = None, max_partitions: int = 0
 ) -> Iterator[Piece]:
     recipe, info = origin.recipe, origin.info
-    stored = recipe.derive(origin.rows)
-    for partition_id, numbers, rows in recipe.structure.partition_key.split_with_numbers(stored, max_partitions):
+    stored, key = recipe.derive(origin.rows), recipe.structure.partition_key
+    for partition_id, numbers, rows in key.split_with_numbers(stored, max_partitions):
         if only in (None, partition_id):
             image = recipe.image(rows)
             tokens = _tokens_in(recipe, info, numbers) if deduplicated and len(info.tokens) > 1 else (0,)
             claims = _claims(info, tokens, partition_id, image, (stored, numbers)) if deduplicated else ()
-            yield Piece(partition_id, image, claims, origin, merged_rows=len(rows) - image.rows, level=recipe.level)
+            sample = rows.select(key.columns).take([0]) if key.columns else None
+            merged_rows = len(rows) - image.rows
+            yield Piece(
+                partition_id, image, claims, origin, merged_rows=merged_rows, level=recipe.level, sample=sample
+            )
 
 
 def _tokens_in(recipe: Recipe, info: DeduplicationInfo, row_numbers: np.ndarray) -> tuple[int, ...]:

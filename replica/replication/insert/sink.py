@@ -366,6 +366,8 @@ async def _write(table: StoredTable, pieces: Sequence[Piece]) -> list[tuple[Piec
         for each in pieces:
             piece = replace(each, image=each.image.with_uuid(table.new_part_uuid()))
             written.append((piece, await table.store.write_temporary(INSERT_PREFIX, piece.image)))
+            if piece.sample is not None:
+                table.partition_samples[piece.partition_id] = piece.sample
     except OSError:
         for _, temporary in written:
             await table.store.discard(temporary)

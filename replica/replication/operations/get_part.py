@@ -29,10 +29,11 @@ from replica.replication.quorum.failure import give_up_quorum, keeps_its_ids
 from replica.replication.quorum.insert_quorum import is_failed
 from replica.replication.scheduling.queue import QueuedEntry
 from replica.replication.state.replicated import TableState
+from replica.replication.state.scan import partition_sample
 from replica.storage.parts.file_names import FETCH_PREFIX, table_folder
-from replica.storage.parts.part_files import in_part_order, is_small, verified_part
+from replica.storage.parts.part_files import PartImage, in_part_order, is_small, verified_part
 from replica.storage.parts.part_store import TemporaryPart
-from replica.storage.runtime.environment import shuffled
+from replica.storage.runtime.environment import PartFiles, shuffled
 from replica.storage.telemetry.running_operations import RunningFetch
 
 
@@ -193,7 +194,7 @@ async def _download(state: TableState, fetch: RunningFetch) -> TemporaryPart:
             files = in_part_order(await environment.shared_storage.read_folder(fetch.replica.name, folder))
     files = files or await transfer_part(state, fetch)
     fetch.bytes_read = fetch.total_bytes = files.size
-    job = partial(verified_part, files, environment.codec)
+    job = partial(_verified, state, fetch.part.partition_id, files)
     fetch.image = image = await environment.workers.run("verify fetched part", brief_if(is_small(files), job))
     if environment.shared_storage:  # after an EXCHANGE, the folder may have been another table's
         registered, _ = await state.writable_session().get(fetch.replica.part(str(fetch.part)))
@@ -201,3 +202,13 @@ async def _download(state: TableState, fetch: RunningFetch) -> TemporaryPart:
             raise NotDone(f"Part {fetch.part} of {fetch.replica.name} has moved")
     state.blockers.check(Action.FETCHES)
     return await state.store.write_temporary(FETCH_PREFIX, image)
+
+
+def _verified(state: TableState, partition_id: str, files: PartFiles) -> PartImage:
+    """Verify a fetched part, and note the value of a new partition while a small part's rows are decoded."""
+    image = verified_part(files, state.environment.codec)
+    is_new = state.structure.partition_key.columns and partition_id not in state.partition_samples
+    if is_new and image.rows and is_small(files) and image.metadata_version == state.structure.schema.version:
+        with suppress(ClickHouseError):
+            state.partition_samples[partition_id] = partition_sample(state, files)
+    return image

@@ -26,8 +26,7 @@ _reads = count()
 
 def listed_parts(table: StoredTable, readable: Readable, settings: Settings = ()) -> list[dict[str, Any]]:
     """Return the rows of `ListParts`."""
-    active = {part.name: part for part in table.store.active_parts()}
-    parts = (active[name] for name in readable(list(active)))
+    parts = (table.store[name] for name in readable(list(table.store.active)))
     return [
         {
             "name": str(p.name),
@@ -46,9 +45,10 @@ async def scan_listed(
     """As `scan_parts`, for the parts with these keys. Raises NoSuchDataPart unless all are still active."""
     query = max((key.partition("?")[2] for key in keys), default="")
     keys = [key.partition("?")[0] for key in keys]
+    serials = {key.rpartition(":")[0].rpartition(":")[2] for key in keys}
 
     def listed(_: Sequence[PartName]) -> list[PartName]:
-        active = {_key(table, part): part.name for part in table.store.active_parts()}
+        active = {_key(table, part): part.name for part in table.store.active_parts() if str(part.serial) in serials}
         if not active.keys() >= set(keys):
             raise NoSuchDataPart(f"The parts of {table.full_name} have changed since they were listed: try again")
         return [active[key] for key in keys]

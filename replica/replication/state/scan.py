@@ -95,10 +95,8 @@ def _until(enough_rows: int | None, items: Iterable[T], rows_of: Callable[[T], i
 
 
 def _chosen(table: StoredTable, readable: Readable, enough_rows: int | None) -> Iterator[StoredPart]:
-    active = {part.name: part for part in table.store.active_parts()}
-    return _until(
-        enough_rows, [active[name] for name in readable(list(active))], lambda part: 0 if part.has_mask else part.rows
-    )
+    parts = [table.store[name] for name in readable(list(table.store.active))]
+    return _until(enough_rows, parts, lambda part: 0 if part.has_mask else part.rows)
 
 
 async def _files_of_active_parts(
@@ -120,20 +118,24 @@ async def _files_of_active_parts(
 async def partition_samples(table: StoredTable, partition_ids: Iterable[str]) -> dict[str, pa.Table]:
     """Return one row of each partition, with the columns of its key. One without a readable row is left out.
 
-    The row may be masked, or of an outdated part: it only shows the partition's value.
+    The row may be masked, or of a part that is gone: it only shows the partition's value.
     """
-    schema, environment = table.structure.schema, table.environment
-    columns, wanted = table.structure.partition_key.columns, set(partition_ids)
-
-    def first_row(files: PartFiles) -> pa.Table:
-        batches = batches_as_current(files, schema, environment.codec, [*columns, ROW_EXISTS], BATCH_ROWS)
-        return next(batches).select(columns).take([0])
-
-    samples: dict[str, pa.Table] = {}
-    for part in sorted(table.store.parts(), key=lambda part: part.rows):
-        partition = part.name.partition_id
-        if part.rows and partition in wanted and partition not in samples:
+    structure, known = table.structure, table.partition_samples
+    types = pa.schema(map(structure.schema.arrow_schema.field, structure.partition_key.columns))
+    wanted = list(partition_ids)
+    unknown = {name for name in wanted if name not in known or known[name].schema != types}
+    parts = [part for part in table.store.parts() if part.rows and part.name.partition_id in unknown]
+    for part in sorted(parts, key=lambda part: part.rows):
+        if (partition := part.name.partition_id) in unknown:
             with suppress(ClickHouseError, OSError), table.requests.using_files():
-                job = partial(first_row, await table.store.files(part.name))
-                samples[partition] = await environment.workers.run("scan", job)
-    return samples
+                job = partial(partition_sample, table, await table.store.files(part.name))
+                known[partition] = await table.environment.workers.run("scan", job)
+                unknown.remove(partition)
+    return {name: known[name] for name in wanted if name in known and name not in unknown}
+
+
+def partition_sample(table: StoredTable, part: PartFiles) -> pa.Table:
+    """Return the first row of a part that has rows, with the columns of the partition key. A job for `Workers`."""
+    schema, columns = table.structure.schema, table.structure.partition_key.columns
+    batches = batches_as_current(part, schema, table.environment.codec, [*columns, ROW_EXISTS], BATCH_ROWS)
+    return next(batches).select(columns).take([0])

@@ -13,6 +13,8 @@ from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field, replace
 from functools import partial
 
+import pyarrow as pa
+
 from replica.api.commands import Action, CreateTable, Engine, InsertOptions
 from replica.api.errors import ClickHouseError, SupportIsDisabled
 from replica.api.fault_points import Point
@@ -103,6 +105,7 @@ class StoredTable(ABC):
         self.blockers = Blockers()
         self.mutations = Mutations()
         self.next_ttl_merge: dict[str, float] = {}  # by partition id
+        self.partition_samples: dict[str, pa.Table] = {}  # a cache for `scan.partition_samples`, by partition id
         self.requests = TableRequests()
         self.expired_filter = PartFilter()
         self.unmutated_filter = PartFilter()

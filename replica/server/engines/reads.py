@@ -8,7 +8,7 @@ from typing import Any
 
 import pyarrow as pa
 
-from replica.api.commands import CreatePlainView, ListParts, SyncMode
+from replica.api.commands import CreatePlainView, ListParts, PrunePartitions, SyncMode
 from replica.api.errors import NoSuchColumnInTable, NoSuchDataPart, TooDeepRecursion
 from replica.api.fault_points import Point
 from replica.cluster.distributed.table import DistributedTable
@@ -16,6 +16,7 @@ from replica.definition.expression.conversion import converted
 from replica.definition.expression.defaults import with_columns
 from replica.replication.state.listed_parts import KEY_PREFIX, listed_parts, scan_listed
 from replica.replication.state.memory import MemoryTable
+from replica.replication.state.partition_pruning import can_prune, pruned_partitions
 from replica.replication.state.scan import Readable, everything
 from replica.replication.state.special import Neighbours, SpecialTable
 from replica.schema import Column, TableSchema, conform
@@ -69,6 +70,19 @@ class Reads:
             readable = await table.readable(sequential=command.sequential_consistency)
         version = version_of(table.definition, table.state.structure.schema)
         return [row | {"version": version} for row in listed_parts(table.state, readable, command.settings)]
+
+    async def prune_partitions(self, command: PrunePartitions) -> list[dict[str, Any]]:
+        table = self._with_parts((command.database, command.table))
+        structure = table.state.structure
+        version = version_of(table.definition, structure.schema)
+
+        def usable(conditions: Sequence[str]) -> str:
+            kept = [each for each in conditions if can_prune(each, structure)]
+            return kept[0] if len(kept) == 1 else " AND ".join(f"({each})" for each in kept)
+
+        filters = await self._workers.run("prune partitions", lambda: list(map(usable, command.filters)))
+        pruned = await pruned_partitions(table.state, filters, command.settings) if all(filters) else ()
+        return [{"partitions": sorted(pruned), "version": version}]
 
     def _with_parts(self, name: Name) -> Table:
         self._views.check_read(self._views.chain(name)[-1])

@@ -44,6 +44,7 @@ from replica.api.commands import (
     OptimizeTable,
     PartitionCommand,
     ProbeTable,
+    PrunePartitions,
     RankReplicas,
     ReloadDictionaries,
     ReplacePartition,
@@ -219,6 +220,8 @@ async def execute_command(server: Components, command: Command) -> list[dict[str
             return execute_trace_command(server, command)
         case ListParts():
             return await server.reads.list_parts(command)
+        case PrunePartitions():
+            return await server.reads.prune_partitions(command)
         case CheckTable():
             return await check_table(server.registry.table(command.database, command.table).state, command)
         case ReplacePartition():

@@ -26,6 +26,8 @@ async def test_only_the_value_of_the_partition_key_counts(cluster):
         "p = 3": ["1-202001"],
         "p % 2 = 1": ["1-202001"],
         "p > 0": ALL,
+        "toYYYYMM(d) % 100 = 2": ["0-202002"],
+        "NOT (toYYYYMM(d) % 100 = 2 AND v = 5)": ALL,
         "d = '2020-01-20'": ["0-202001", "1-202001"],
         "d > '2020-02-20' AND v = 5": ["0-202002"],
         "d > '2020-02-20' OR v = 5": ALL,
