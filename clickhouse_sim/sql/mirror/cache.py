@@ -10,12 +10,13 @@ from __future__ import annotations
 import os
 import threading
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
-from clickhouse_sim.sql.mirror.objects import ABSENT, Mirrored
-from clickhouse_sim.sql.mirror.part_folders import PartFolder, attach_statement, attaching, batches, write_parts
+from clickhouse_sim.sql.mirror.held_parts import HeldParts
+from clickhouse_sim.sql.mirror.objects import ABSENT, Demand, Mirrored, Part
+from clickhouse_sim.sql.mirror.part_folders import attaching, batches
 from clickhouse_sim.sql.references import TableName
 from replica.api.errors import ClickHouseError, TooManySimultaneousQueries
 from replica.definition.sql_engine.configuration import WITH_TABLES
@@ -38,10 +39,11 @@ IDLE_QUERIES = 10_000  # not a time, which would make simulations depend on the 
 
 _PATIENCE_SECONDS = 0.5  # about the time that another engine takes to start
 _KEPT_MEMORY_BYTES = 2**24  # of one table that is not on disk
+_FEW_PARTS = 4  # so many small parts are loaded in the time that it takes to prune them
 _LOADING = (
     f"{WITH_TABLES}; SET {ANY_TYPE}, max_threads = 1, insert_allow_materialized_columns = 1, optimize_on_insert = 0, "
     "allow_suspicious_primary_key = 1, check_table_dependencies = 0, max_table_size_to_drop = 0, async_insert = 0, "
-    "materialize_statistics_on_insert = 0, lightweight_deletes_sync = 1"
+    "materialize_statistics_on_insert = 0, lightweight_deletes_sync = 1, max_partition_size_to_drop = 0"
 )
 
 
@@ -53,17 +55,36 @@ def share_a_file(one: TableName, other: TableName) -> bool:
 
 @dataclass
 class _Slot:
-    """One name. `held` is the key of what the engine has, and `leased` the key that the `users` need."""
+    """One name. `held` is the key of what the engine has, and `leased` the key that the `users` need.
+
+    `demand` covers those of all users, and changes only when there are none. It has no filters.
+    """
 
     held: str = ABSENT.key
     kind: str = ""
     leased: str = ""
+    demand: Demand = field(default_factory=Demand)
     users: list[int] = field(default_factory=list)  # their threads
     used_at: int = 0  # the number of the query
     memory_bytes: int = 0
     disk_bytes: int = 0
-    folders: dict[str, dict[tuple[str, str], PartFolder]] = field(default_factory=dict)  # by owner
+    parts: HeldParts = field(default_factory=HeldParts)
     lock: threading.Lock = field(default_factory=threading.Lock)  # never held during a call to a replica
+
+    def can_share(self, wanted: Mirrored) -> bool:
+        own, demand = self.demand, wanted.demand
+        return self.leased == wanted.key and demand.columns <= own.columns and demand.needs_names <= own.needs_names
+
+    def lease(self, wanted: Mirrored) -> None:
+        if not self.users:
+            # Columns stay while their parts do, so that queries for different ones do not replace each other's.
+            kept = self.demand.columns if self.parts.has_large_part_of(wanted) else frozenset()
+            self.leased = wanted.key
+            self.demand = replace(wanted.demand, columns=wanted.demand.columns | kept, filters=None)
+        self.users.append(threading.get_ident())
+
+    def holds(self, wanted: Mirrored) -> bool:
+        return self.held == wanted.key and (not wanted.parts or self.parts.serves(self.demand))
 
 
 class _Mirror:
@@ -73,16 +94,16 @@ class _Mirror:
         self.process = process
         self.slots: dict[TableName, _Slot] = {}
 
-    def blockers(self, keys: Mapping[TableName, str]) -> list[int]:
-        slots = ((self.slots.get(name), key) for name, key in keys.items())
-        return [user for slot, key in slots if slot and slot.leased != key for user in slot.users]
+    def blockers(self, objects: Objects) -> list[int]:
+        slots = ((self.slots.get(name), wanted) for name, wanted in objects.items())
+        return [user for slot, wanted in slots if slot and not slot.can_share(wanted) for user in slot.users]
 
-    def lease(self, keys: Mapping[TableName, str], query: int) -> dict[TableName, _Slot]:
-        for name in reversed(list(keys)):  # so that a database is evicted after its tables
+    def lease(self, objects: Objects, query: int) -> dict[TableName, _Slot]:
+        for name in reversed(list(objects)):  # so that a database is evicted after its tables
             slot = self.slots[name] = self.slots.pop(name) if name in self.slots else _Slot()
-            slot.leased, slot.used_at = keys[name], query
-            slot.users.append(threading.get_ident())
-        return {name: self.slots[name] for name in keys}
+            slot.used_at = query
+            slot.lease(objects[name])
+        return {name: self.slots[name] for name in objects}
 
     def evictable(self, expired: int) -> TableName | None:
         """Return the next name to evict. One whose last query is before `expired` is idle."""
@@ -98,40 +119,48 @@ class _Mirror:
     def load(self, name: TableName, slot: _Slot, wanted: Mirrored, check: Callable[[], None]) -> None:
         """Make the engine hold `wanted` under a leased name."""
         with closing(ChildConnection(self.process, _LOADING)) as connection:
-            folders: dict[tuple[str, str], PartFolder] = {}
-            if parts := wanted.parts:
-                needed = {(wanted.definition, each.key): each for each in parts.listed}
+            try:
+                _write_parts(connection, slot, wanted, check)
                 with slot.lock:
-                    folders = slot.folders.setdefault(parts.owner, {})
-                    connection.remove([folders.pop(key).path for key in list(folders) if key not in needed])
-                for batch in batches([part for key, part in needed.items() if key not in folders]):
-                    check()
-                    rows = parts.read(batch)
-                    with slot.lock:
-                        for part, folder in list(write_parts(connection, wanted, batch, rows)):
-                            if folders.setdefault((wanted.definition, part.key), folder) is not folder:
-                                connection.remove([folder.path])
-                        slot.disk_bytes = sum(f.size for each in slot.folders.values() for f in each.values())
-            with slot.lock:
-                if slot.held != wanted.key:
-                    _replace(connection, name, slot, wanted, folders)
-                if wanted is ABSENT:
-                    connection.remove([folder.path for each in slot.folders.values() for folder in each.values()])
-                    slot.folders.clear()
-                slot.disk_bytes = sum(folder.size for each in slot.folders.values() for folder in each.values())
+                    _replace(connection, name, slot, wanted)
+                    if wanted is ABSENT:
+                        slot.parts.remove_folders(connection)
+            finally:
+                with slot.lock:
+                    slot.disk_bytes = slot.parts.disk_bytes
 
 
-def _replace(
-    connection: Connection,
-    name: TableName,
-    slot: _Slot,
-    wanted: Mirrored,
-    folders: Mapping[tuple[str, str], PartFolder],
-) -> None:
+def _write_parts(connection: Connection, slot: _Slot, wanted: Mirrored, check: Callable[[], None]) -> None:
+    """Write the parts that the query may read and that have no folder yet."""
+    if not wanted.parts:
+        return
+    with slot.lock:
+        missing = slot.parts.missing(connection, wanted, slot.demand)
+    if wanted.demand.filters and not slot.demand.needs_names and _are_costly(missing):
+        pruned = set(wanted.parts.prune(wanted.demand.filters()))
+        missing = [part for part in missing if part.name.partition_id not in pruned]
+    for batch in batches(missing):
+        check()
+        rows = wanted.parts.read(batch, wanted.columns_of(batch[0], slot.demand))
+        with slot.lock:
+            slot.parts.write(connection, wanted, slot.demand, batch, rows)
+
+
+def _are_costly(parts: Sequence[Part]) -> bool:
+    return len(parts) > _FEW_PARTS or any(part.is_large for part in parts)
+
+
+def _replace(connection: Connection, name: TableName, slot: _Slot, wanted: Mirrored) -> None:
+    if slot.holds(wanted):
+        return
     quoted = ".".join(map(backquote, filter(None, (name.database, name.table))))
+    if wanted.parts and slot.parts.update(connection, quoted, wanted, slot.demand):
+        slot.held = wanted.key
+        return
+    slot.parts.forget_table()
     statements = [f"DROP {slot.kind} IF EXISTS {quoted}"] if slot.kind else []
     if wanted.parts or wanted.kind == "MATERIALIZED VIEW":  # CREATE would check its SELECT
-        statements += [attach_statement(connection, quoted, wanted, lambda p: folders[wanted.definition, p.key].path)]
+        statements += [slot.parts.attach_statement(connection, quoted, wanted, slot.demand)]
     elif wanted.kind:
         condition = "" if name.table else "IF NOT EXISTS"
         statements += [f"CREATE {wanted.kind} {condition} {quoted} {wanted.definition}"]
@@ -153,6 +182,8 @@ def _replace(
         connection.load(
             f"INSERT INTO {quoted} ({', '.join(map(backquote, wanted.schema.names))})", "Native", [wanted.native]
         )
+    if wanted.parts:
+        slot.parts.note_attached(wanted, slot.demand)
     slot.held = wanted.key
 
 
@@ -196,7 +227,7 @@ class Mirrors:
         thread = threading.get_ident()
         try:
             for name, wanted in objects.items():
-                if slots[name].held != wanted.key:
+                if not slots[name].holds(wanted):
                     mirror.load(name, slots[name], wanted, check)
             yield mirror.process
         finally:
@@ -213,10 +244,9 @@ class Mirrors:
             while True:
                 self._forget_stopped()
                 objects = {**dict.fromkeys(self._namesakes(wanted), ABSENT), **wanted}
-                keys = {name: each.key for name, each in objects.items()}
-                blockers = [(mirror, mirror.blockers(keys)) for mirror in self._mirrors.values()]
+                blockers = [(mirror, mirror.blockers(objects)) for mirror in self._mirrors.values()]
                 if free := [mirror for mirror, users in blockers if not users]:
-                    return free[0], objects, free[0].lease(keys, self._queries)
+                    return free[0], objects, free[0].lease(objects, self._queries)
                 is_stuck = all(threading.get_ident() in users for _, users in blockers)
                 if len(self._mirrors) < MAX_ENGINES and (is_stuck or waited > _PATIENCE_SECONDS):
                     engine = SqlEngine(ENGINE.limits)

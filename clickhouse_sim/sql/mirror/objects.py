@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 
@@ -12,6 +12,10 @@ import pyarrow as pa
 from replica.definition.sql_engine.rows import arrow_stream
 from replica.protocol.part_name import PartName
 from replica.schema import Column, TableSchema, parse_type
+
+LARGE_ROWS = 8192
+
+Filters = tuple[tuple[str, ...], ...]
 
 _NO_ROWS = TableSchema((Column("dummy", parse_type("UInt8")),))
 
@@ -26,19 +30,39 @@ class Part:
     is_masked: bool = False
     uuid: str = ""
 
+    @property
+    def is_large(self) -> bool:
+        """A smaller part costs about the same with any columns, so it is loaded once, with all."""
+        return self.rows > LARGE_ROWS
+
 
 @dataclass(frozen=True, slots=True)
 class Parts:
     """The active parts of a table at one moment.
 
-    `read` returns the rows of some of them, in order, or raises NoSuchDataPart if one is no longer active. The
+    `read` returns some columns of some of them, in order, or raises NoSuchDataPart if one is no longer active. The
     mirror keeps one set of parts for each `owner` of a name. `version` is that of the definition at that moment.
+    `prune` returns ids of partitions in which no row meets all conditions of any filter.
     """
 
     owner: str
     listed: Sequence[Part]
-    read: Callable[[Sequence[Part]], list[pa.Table]]
+    read: Callable[[Sequence[Part], Sequence[str]], list[pa.Table]]
     version: str = ""
+    prune: Callable[[Filters], Collection[str]] = lambda _: ()
+
+
+@dataclass(frozen=True, slots=True)
+class Demand:
+    """What a query needs of a table's parts.
+
+    It reads only `columns` of the large ones. With `filters`, it reads only rows that meet all conditions of one.
+    With `needs_names`, it can tell which parts the table has, and their names.
+    """
+
+    columns: frozenset[str] = frozenset()
+    filters: Callable[[], Filters] | None = None
+    needs_names: bool = False
 
 
 @dataclass(frozen=True)
@@ -57,11 +81,21 @@ class Mirrored:
     native: bytes = b""
     filled_from: str = ""
     origin: Mirrored | None = None
+    demand: Demand = Demand()
+
+    @property
+    def listed(self) -> Sequence[Part]:
+        return self.parts.listed if self.parts else ()
+
+    def columns_of(self, part: Part, demand: Demand) -> tuple[str, ...]:
+        """Return the columns with which a part is loaded."""
+        names = self.schema.names
+        return tuple(name for name in names if name in demand.columns) if part.is_large else names
 
     @cached_property
     def key(self) -> str:
         """Equal for objects that no query can distinguish."""
-        parts = [(str(each.name), each.key) for each in self.parts.listed] if self.parts else []
+        parts = [(str(each.name), each.key) for each in self.listed]
         digest = hashlib.sha256(ascii((self.kind, self.definition, self.origin and self.origin.key, parts)).encode())
         digest.update(self.native if self.rows is None else arrow_stream(self.rows))
         return digest.hexdigest()

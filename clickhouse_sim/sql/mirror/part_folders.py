@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 import uuid
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from itertools import count
@@ -20,6 +20,8 @@ from clickhouse_sim.sql.mirror.objects import Mirrored, Part
 from replica.api.errors import ClickHouseError
 from replica.definition.sql_engine.port import Connection
 from replica.definition.sql_engine.rows import insert_blocks
+from replica.definition.sql_engine.syntax import children, parse, to_sql
+from replica.protocol.part_name import PartName
 from replica.storage.parts.row_mask import ROW_EXISTS
 
 SCRATCH_DATABASE = "`@chsim`"
@@ -54,11 +56,15 @@ class PartFolder:
 
 
 def batches(parts: Sequence[Part]) -> Iterator[list[Part]]:
-    """Group parts for reading. This bounds the memory of a load by the size of a batch or of the largest part."""
+    """Group parts for reading, small and large ones apart.
+
+    This bounds the memory of a load by the size of a batch or of the largest part.
+    """
     batch: list[Part] = []
     rows = 0
-    for part in parts:
-        if batch and (rows + part.rows > _BATCH_ROWS or len(batch) == _BATCH_PARTS):
+    for part in sorted(parts, key=lambda part: part.is_large):
+        is_full = rows + part.rows > _BATCH_ROWS or len(batch) == _BATCH_PARTS
+        if batch and (is_full or part.is_large != batch[0].is_large):
             yield batch
             batch, rows = [], 0
         batch.append(part)
@@ -70,41 +76,53 @@ def batches(parts: Sequence[Part]) -> Iterator[list[Part]]:
 def write_parts(
     connection: Connection, table: Mirrored, parts: Sequence[Part], rows: Sequence[pa.Table]
 ) -> Iterator[tuple[Part, PartFolder]]:
-    """Write parts of a table, given the rows of each. Raises the engine's errors."""
+    """Write parts of a table, given the same columns of each. Raises the engine's errors."""
+    names = [name for name in table.schema.names if name in rows[0].column_names]
     plain = [(part, each) for part, each in zip(parts, rows, strict=True) if not part.is_masked]
     if plain:
-        with _scratch_table(connection, table) as (name, folder):
-            insert_blocks(connection, name, [each.select(table.schema.names) for _, each in plain], table.schema)
+        with _scratch_table(connection, table, names) as (name, folder):
+            insert_blocks(connection, name, [each.select(names) for _, each in plain], table.schema)
             written = [f"{folder}/{part.name.partition_id}_{n}_{n}_0" for n, (part, _) in enumerate(plain, 1)]
             yield from _keep(connection, table, [part for part, _ in plain], written)
     for part, each in zip(parts, rows, strict=True):
         if part.is_masked:
-            with _scratch_table(connection, table) as (name, folder):
-                insert_blocks(connection, name, [each.select(table.schema.names)], table.schema)
+            with _scratch_table(connection, table, names) as (name, folder):
+                insert_blocks(connection, name, [each.select(names)], table.schema)
                 bits = np.packbits(each[ROW_EXISTS].to_numpy(), bitorder="little").tobytes().hex()
                 byte = f"reinterpretAsUInt8(substring(x'{bits}', intDiv(_part_offset, 8) + 1, 1))"
                 connection.query(f"DELETE FROM {name} WHERE NOT bitTest({byte}, _part_offset % 8)")
                 yield from _keep(connection, table, [part], [f"{folder}/{part.name.partition_id}_1_1_0_2"])
 
 
-def attach_statement(connection: Connection, name: str, table: Mirrored, path_of: Callable[[Part], str]) -> str:
-    """Link the table's parts into a new data folder, and return the statement that attaches it."""
-    statement, folder = _attachment(name, table)
-    parts = table.parts.listed if table.parts else ()
-    connection.link({f"{folder}/{part.name}": path_of(part) for part in parts})
-    return statement
+def attach_statement(
+    connection: Connection, name: str, table: Mirrored, paths: Mapping[PartName, str]
+) -> tuple[str, str]:
+    """Link parts into a new data folder. Return the statement that attaches the table, and that folder."""
+    statement, folder = _attachment(name, table.kind, table.definition)
+    connection.link({f"{folder}/{part}": path for part, path in paths.items()})
+    return statement, folder
 
 
-def _attachment(name: str, table: Mirrored) -> tuple[str, str]:
+def _attachment(name: str, kind: str, definition: str) -> tuple[str, str]:
     """ATTACH accepts existing parts, and definitions that need a setting to be created."""
     identity = uuid.UUID(int=next(_numbers))
-    return f"ATTACH {table.kind} {name} UUID '{identity}' {table.definition}", f"data/store/000/{identity}"
+    return f"ATTACH {kind} {name} UUID '{identity}' {definition}", f"data/store/000/{identity}"
+
+
+def _narrowed(table: Mirrored, names: Sequence[str]) -> str:
+    """Return the table's definition without its other stored columns."""
+    if not (others := set(table.schema.names) - set(names)):
+        return table.definition
+    tree = parse(f"CREATE TABLE t {table.definition}")
+    columns = children(tree["columns_list"], "columns")
+    columns[:] = [column for column in columns if column["name"] not in others]
+    return to_sql(tree).removeprefix("CREATE TABLE t ")
 
 
 @contextmanager
-def _scratch_table(connection: Connection, table: Mirrored) -> Iterator[tuple[str, str]]:
+def _scratch_table(connection: Connection, table: Mirrored, columns: Sequence[str]) -> Iterator[tuple[str, str]]:
     name = f"{SCRATCH_DATABASE}.`{next(_numbers)}`"
-    statement, folder = _attachment(name, table)
+    statement, folder = _attachment(name, table.kind, _narrowed(table, columns))
     with attaching(table):
         connection.query(f"CREATE DATABASE IF NOT EXISTS {SCRATCH_DATABASE} ENGINE = Atomic; {statement}")
     try:

@@ -6,13 +6,15 @@ table or an inserted block, go into a private database.
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from clickhouse_sim.sql.mirror.cache import DEFAULT, share_a_file
-from clickhouse_sim.sql.mirror.objects import ABSENT, DATABASE, Mirrored
+from clickhouse_sim.sql.mirror.objects import ABSENT, DATABASE, Demand, Mirrored
 from clickhouse_sim.sql.query import definitions, system_views
 from clickhouse_sim.sql.query.constants import Constants
+from clickhouse_sim.sql.query.demand import Condition, demand_on
 from clickhouse_sim.sql.query.distributed import SHARD_NUM
 from clickhouse_sim.sql.query.inner_settings import SEQUENTIAL
 from clickhouse_sim.sql.query.merge_tables import exact_merge, matched_tables
@@ -44,6 +46,7 @@ class Use:
     """How a SELECT reads a name: under `settings`, and either the `mentioned` columns or the `whole` table.
 
     With `needs_shards`, the shard that a row comes from may matter. `paths` are those of system.zookeeper.
+    With `filters`, it reads only the rows that meet all conditions of one of them.
     """
 
     settings: Mapping[str, str]
@@ -51,6 +54,7 @@ class Use:
     mentioned: frozenset[str] = frozenset()
     whole: bool = False
     paths: Sequence[str] = ()
+    filters: Sequence[Sequence[Condition]] = ()
 
 
 class Placement:
@@ -72,12 +76,14 @@ class Placement:
         self._trail: list[TableName] = []
         self._unstored: dict[str, TableName] = {}
         self._versions: dict[TableName, str] = {}
+        self._uses: dict[TableName, list[Use]] = defaultdict(list)
         self.objects: dict[TableName, Mirrored] = {}
         self.mentioned: set[str] = set()  # in all SELECTs so far
         self.reads_tables = False
 
     def place(self, name: TableName, use: Use) -> TableName:
         """Add a table or view with all that it reads, and return its name in the engine."""
+        self._uses[name].append(use)
         if name in system_views.ENGINE_TABLES or self.objects.get(name, ABSENT) is not ABSENT:
             return name
         if name in self._trail or len(self._trail) > _MAX_DEPTH:
@@ -122,6 +128,21 @@ class Placement:
     def remote_reads(self, settings: Mapping[str, str]) -> RemoteReads:
         context = replace(self._context, settings=dict(settings))
         return RemoteReads(context, self._source, self._constants.stage, self._add_private, self._constants.name)
+
+    def add_demands(self, *, is_transparent: bool) -> None:
+        """Tell the mirror what is read of each table. Without `is_transparent`, the query's text does not show it."""
+        for name, table in self.objects.items():
+            if not table.parts:
+                continue
+            uses = self._uses.get(name, [])  # none for a table in a private database
+            mentioned = self.mentioned.union(*(use.mentioned for use in uses))
+            is_whole = not uses or any(use.whole for use in uses)
+            filters = [each for use in uses for each in use.filters] if all(use.filters for use in uses) else []
+            if is_transparent:
+                demand = demand_on(table, mentioned, filters, whole=is_whole)
+            else:
+                demand = Demand(frozenset(table.schema.names), needs_names=True)
+            self.objects[name] = replace(table, demand=demand)
 
     def refuse_unstored_columns(self) -> None:
         if column := min(self.mentioned & set(self._unstored), default=""):

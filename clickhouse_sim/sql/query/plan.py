@@ -11,6 +11,7 @@ from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.mirror.objects import ABSENT, DATABASE
 from clickhouse_sim.sql.query import system_views
 from clickhouse_sim.sql.query.constants import Constants
+from clickhouse_sim.sql.query.demand import filters_of, hides_reads, is_transparent
 from clickhouse_sim.sql.query.distributed import is_leftmost, needs_shards
 from clickhouse_sim.sql.query.gathering import Stage
 from clickhouse_sim.sql.query.inner_settings import SEQUENTIAL, restrict_settings, settings_at
@@ -44,6 +45,7 @@ class Plan:
         self.placement = Placement(self._constants, lane, refused, lambda tree, use: plan._select(tree, use))
         self.objects = self.placement.objects
         self.has_totals = False
+        self.is_transparent = is_transparent(context.effective_settings)
 
     @property
     def reads_tables(self) -> bool:
@@ -81,6 +83,7 @@ class Plan:
             restrict_settings(select)
             keep_column_names(select)
             self.has_totals |= bool(select.get("group_by_with_totals"))
+        self.is_transparent &= not any(map(hides_reads, nodes))
         mentioned, has_shard_calls = mentioned_names(tree), any(map(is_shard_call, nodes))
         placement.mentioned |= mentioned
         found, unsure = list(references(tree, database)), list(possible_tables(tree, database))
@@ -94,7 +97,8 @@ class Plan:
         if has_shard_calls:
             self._replace_shard_calls(tree, found)
         replace_server_calls(tree, self._context, self._source)
-        places |= self._place_references(tree, found, use, has_settings=any("settings" in node for node in nodes))
+        has_settings = any("settings" in node for node in nodes)
+        places |= self._place_references(tree, found, unsure, use, has_settings=has_settings)
         for call in [node["table_function"] for node in nodes if "table_function" in node]:
             if call["name"].lower() == "merge":
                 is_per_shard = use.needs_shards or any(map(needs_shards, selects))
@@ -118,7 +122,7 @@ class Plan:
                 replace_call(call, parse_expressions(f"toUInt32({shard[call['name'].lower() == 'shardcount']})")[0])
 
     def _place_references(
-        self, tree: Node, found: list[Reference], use: Use, *, has_settings: bool
+        self, tree: Node, found: list[Reference], unsure: list[TableName], use: Use, *, has_settings: bool
     ) -> dict[TableName, TableName]:
         """Move the references to their places in the engine, and return those."""
         groups: dict[TableName, list[Reference]] = defaultdict(list)
@@ -126,10 +130,13 @@ class Plan:
             groups[reference.name].append(reference)
         places = {}
         for name, group in groups.items():
+            # The engine may take another name for this table, which seems to be an alias or a WITH clause.
+            is_plain = unsure.count(name) <= len(group) and all(reference.table_expression for reference in group)
             own = replace(
                 use,
                 settings=_settings_of(group, tree, use.settings) if has_settings else use.settings,
-                whole=use.whole or not all(reference.table_expression for reference in group),
+                whole=use.whole or not is_plain,
+                filters=filters_of(group, tree, use.settings) if is_plain else (),
                 needs_shards=use.needs_shards or any(map(_needs_shards, group)),
             )
             if place := self._referenced(name, group, own):

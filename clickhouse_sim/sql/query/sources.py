@@ -13,11 +13,11 @@ from typing import Protocol
 
 import pyarrow as pa
 
-from clickhouse_sim.sql.mirror.objects import Part, Parts
+from clickhouse_sim.sql.mirror.objects import Filters, Part, Parts
 from clickhouse_sim.sql.query.definitions import hidden
 from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.sql.servers import Member, Replica, Servers
-from replica.api.commands import ColumnDefinition, DescribeStorage, DescribeTable, ListParts
+from replica.api.commands import ColumnDefinition, DescribeStorage, DescribeTable, ListParts, PrunePartitions
 from replica.api.errors import NotImplementedInModel, UnknownTable
 from replica.definition.expression.settings import Settings
 from replica.definition.sql_engine.rows import arrow_stream
@@ -143,19 +143,26 @@ class ClusterSource:
             if r["rows"]
         ]
 
-        def read(batch: Sequence[Part], enough_rows: int | None = None) -> list[pa.Table]:
-            schema = with_mask(columns) if any(each.is_masked for each in batch) else columns
+        def read(batch: Sequence[Part], names: Sequence[str], enough_rows: int | None = None) -> list[pa.Table]:
+            schema = TableSchema(tuple(map(columns.column, names)))
+            schema = with_mask(schema) if any(each.is_masked for each in batch) else schema
             with self.servers.connect(local) as replica:
                 keys = [each.key.partition(" ")[0] for each in batch]
                 rows = replica.scan(name.database, name.table, list(schema.names), keys, enough_rows=enough_rows)
             return _split(conform(rows, schema), [each.rows for each in batch])
 
+        def read_first(batch: Sequence[Part], names: Sequence[str]) -> list[pa.Table]:
+            return [read([part], names, part.rows)[0] for part in batch]
+
+        def prune(filters: Filters) -> list[str]:
+            with self.servers.connect(local) as replica:
+                (row,) = replica.execute(PrunePartitions(name.database, name.table, filters, self.settings))
+            return row["partitions"] if row["version"] == version else []
+
         version = found[0]["version"] if found else ""
         if not (enough := self.enough_rows.get(name)) or not (first := _first_parts(listed, enough)):
-            return Parts(local.name, listed, read, version)
-        return Parts(
-            f"{local.name} LIMIT", first, lambda batch: [read([part], part.rows)[0] for part in batch], version
-        )
+            return Parts(local.name, listed, read, version, prune)
+        return Parts(f"{local.name} LIMIT", first, read_first, version)
 
     def count(self, name: TableName) -> int:
         """Return the number of rows of a MergeTree table, without reading its parts."""
@@ -201,7 +208,7 @@ def parts_in(tables: Sequence[pa.Table], columns: TableSchema) -> Parts:
             key = f"{name} {hashlib.sha256(arrow_stream(rows)).hexdigest()}"
             listed.append(Part(name, key, rows.num_rows))
             rows_of[key] = rows
-    return Parts("", listed, lambda batch: [rows_of[each.key] for each in batch])
+    return Parts("", listed, lambda batch, names: [rows_of[each.key].select(names) for each in batch])
 
 
 @dataclass(frozen=True, slots=True)

@@ -56,6 +56,7 @@ def staged(
                     sql += TOTALS_MARK
                 for name in looked_up:
                     plan.placement.place_looked_up("dictGet", TableName(*name), Use({}))
+                plan.placement.add_demands(is_transparent=plan.is_transparent)
                 engine = stack.enter_context(MIRRORS.holding(plan.objects, cancellation.check))
                 break
             except DefinitionRefused as refusal:
