@@ -27,6 +27,7 @@ _NAMES = (
     "native",
     "select",
     "statements",
+    "costs",
     "ordinary",
     "verify",
     "proxy",
@@ -40,6 +41,7 @@ _NAMES = (
     "memory",
 )
 _LONG = (
+    "kinds",
     "verify-times",
     "verify-migration",
     "verify-cpu",
@@ -81,7 +83,7 @@ _LONG = (
 def main(names: tuple[str, ...], inserts: int, absent_for: int, zookeeper: bool, passes: int) -> None:
     """Run the named benchmarks, or all of them, against their baselines.
 
-    Those that begin with "verify-" are slow, and run only if they are named.
+    "kinds" and those that begin with "verify-" are slow, and run only if they are named.
 
     Missing baselines are reported with an install command. Servers listen on loopback, use temporary directories,
     and are stopped and removed on exit.
@@ -166,6 +168,14 @@ def _bench(name: str, inserts: int, absent_for: int, on_zookeeper: bool, passes:
             from benchmarks.statements import statements
 
             return statements
+        case "costs":
+            from benchmarks.costs import costs
+
+            return costs
+        case "kinds":
+            from benchmarks.costs import kinds
+
+            return kinds
         case "ordinary":
             from benchmarks.ordinary import ordinary
 
