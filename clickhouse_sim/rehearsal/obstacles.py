@@ -17,7 +17,7 @@ from clickhouse_sim.rehearsal.blocks import Blocks, rows_in
 from replica.api.commands import Action
 from replica.protocol.log_entry import EntryType
 from replica.storage.parts.file_names import FETCH_PREFIX, MERGE_PREFIX, MUTATION_PREFIX
-from replica.storage.runtime.environment import Disk
+from replica.storage.runtime.environment import Disk, Links
 
 _STOPS = {
     "fetches-stopped": Action.FETCHES,
@@ -168,9 +168,11 @@ class FailingDisk:
         self._replica = replica
         self._failures = failures
 
-    async def write_folder(self, path: str, files: Sequence[tuple[str, bytes]], fsync: bool) -> None:
+    async def write_folder(
+        self, path: str, files: Sequence[tuple[str, bytes]], fsync: bool, links: Links = ()
+    ) -> None:
         self._failures.check(self._replica, path, files)
-        await self._disk.write_folder(path, files, fsync)
+        await self._disk.write_folder(path, files, fsync, links)
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._disk, name)

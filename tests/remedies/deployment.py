@@ -105,10 +105,10 @@ class _Guarded:
     def __init__(self, disk, server: str, denied: set[str]) -> None:
         self._disk, self._server, self._denied = disk, server, denied
 
-    async def write_folder(self, path, files, fsync) -> None:
+    async def write_folder(self, path, files, fsync, links=()) -> None:
         if self._server in self._denied and FETCH_PREFIX in path:
             raise PermissionError(errno.EACCES, "Permission denied", path)
-        await self._disk.write_folder(path, files, fsync)
+        await self._disk.write_folder(path, files, fsync, links)
 
     def __getattr__(self, name):
         return getattr(self._disk, name)

@@ -48,7 +48,7 @@ def _is_damaged(folder: Path, part: str) -> bool:
     folder.stat()
     try:
         files = {file.name: file.read_bytes() for file in (folder / part).iterdir()}
-        codec = ArrowCodec() if ArrowCodec().file_name in files else ParquetCodec()
+        codec = ArrowCodec() if any(name.endswith(".arrow") for name in files) else ParquetCodec()
         checked_header(PartFiles(tuple(files.items())), codec)
     except (FileNotFoundError, NotADirectoryError, IsADirectoryError, ClickHouseError):
         return True

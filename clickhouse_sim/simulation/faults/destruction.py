@@ -89,7 +89,9 @@ class Destruction:
         parts = self._parts(image)
         path = f"{FOLDER}/{part}/{file}"
         if part in parts and image.exists(path):
-            self._note(name, part, [other for other in parts if other != part and other.contains(part)])
+            hit = [each for each in parts if _has_file(image, each, path)]  # a mutation links unchanged files
+            for each in hit:
+                self._note(name, each, [other for other in parts if other not in hit and other.contains(each)])
             image.corrupt(path, byte)
 
     def _note(self, name: str, part: PartName, covering: list[PartName]) -> None:
@@ -126,3 +128,7 @@ class Destruction:
             return []
         names = map(PartName.try_parse, image.names(FOLDER))
         return sorted(name for name in names if name is not None and image.names(f"{FOLDER}/{name}"))
+
+
+def _has_file(image: DiskImage, part: PartName, path: str) -> bool:
+    return any(image.is_same_file(path, f"{FOLDER}/{part}/{file}") for file in image.names(f"{FOLDER}/{part}"))

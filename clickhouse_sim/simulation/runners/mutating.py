@@ -50,11 +50,20 @@ from coordinator.api import Session
 from coordinator.core.processor import Transaction
 from replica.api.commands import Command, Engine
 from replica.api.errors import ChecksumDoesntMatch, ClickHouseError, CorruptedData
+from replica.protocol.part_name import PartName
 from replica.server.service.server import DEFAULT_DATABASE
-from replica.storage.parts.file_names import table_folder
+from replica.storage.parts.data_files import COLUMN_FILE
+from replica.storage.parts.file_names import MUTATION_PREFIX, table_folder
+
+WIDE_PART_MUTATED = "a mutation wrote a wide part"
 
 _LONGEST_WORK_SECONDS = 3600
 _STATEMENT_FAULT_SECONDS = 200  # each such fault costs an operation timeout, so they go on after the others
+
+# Parts here are too small to be wide by default. The replicas differ, and must still agree on each part's header.
+_WIDE = {"min_bytes_for_wide_part": "0"}
+_BOTH_LAYOUTS = {**_WIDE, "min_rows_for_wide_part": "3"}
+_LAYOUTS: tuple[dict[str, str], ...] = (_BOTH_LAYOUTS, _WIDE, {})
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,6 +98,7 @@ class _Run:
         self._plan = plan
         self._names = names = REPLICAS if plan.replicated else REPLICAS[:1]
         self._model = model = RowModel() if plan.merging is None else MergingModel(plan.merging)
+        model.sometimes[WIDE_PART_MUTATED] = 0
         self._followed = followed = StepInvariants(TABLE, self._is_safe, plan.destruction)
         followed.on_broken = lambda: fail_run(followed.broken)
         self._cluster = cluster = SimulatedCluster(
@@ -166,6 +176,9 @@ class _Run:
 
     def _moved(self, name: str, source: str, target: str) -> None:
         self._followed.moved(name, source, target)
+        if MUTATION_PREFIX in source and PartName.try_parse(target.rpartition("/")[2]):
+            is_wide = any(map(COLUMN_FILE.fullmatch, self._world.images[name].names(target)))
+            self._model.sometimes[WIDE_PART_MUTATED] += is_wide
         with _failing_the_run():
             self._feed.moved(name, self._world.images[name], source, target)
         if self._disk_faults is not None:
@@ -182,14 +195,15 @@ class _Run:
         table = replace(definition, settings={**self._plan.table_settings, "merge_selector_base": base})
         if not self._plan.replicated:
             (name,) = self._names
-            await client.execute(name, replace(table, engine=Engine.MERGE_TREE, zookeeper_path="", replica_name=""))
+            table = replace(table, engine=Engine.MERGE_TREE, zookeeper_path="", replica_name="")
+            await client.execute(name, replace(table, settings={**table.settings, **_BOTH_LAYOUTS}))
             if self._plan.alters:
                 await self._alters.prepare()
             self._disk_faults = AtDiskOperations(self._scene, name, FOLDER)
             return
         source = replace(definition, table=SOURCE_TABLE, ttl="", zookeeper_path="/clickhouse/tables/{shard}/s")
-        for name in self._names:
-            await client.execute(name, table)
+        for name, layout in zip(self._names, _LAYOUTS, strict=True):
+            await client.execute(name, replace(table, settings={**table.settings, **layout}))
             await client.execute(name, source)
         if self._plan.alters:
             await self._alters.prepare()

@@ -11,7 +11,7 @@ from clickhouse_sim.simulation.world.disk_image import DiskImage
 from clickhouse_sim.simulation.world.gate import Gate
 from clickhouse_sim.simulation.world.trace import Trace, fingerprint
 from replica.api.errors import BadArguments
-from replica.storage.runtime.environment import Chance
+from replica.storage.runtime.environment import Chance, Links
 
 T = TypeVar("T")
 
@@ -62,15 +62,20 @@ class SimulatedDisk:
     async def write(self, path: str, data: bytes) -> None:
         await self._change(f"write {path} {fingerprint(data)}", lambda: self._image.write(path, data))
 
-    async def write_folder(self, path: str, files: Sequence[tuple[str, bytes]], fsync: bool) -> None:
+    async def write_folder(
+        self, path: str, files: Sequence[tuple[str, bytes]], fsync: bool, links: Links = ()
+    ) -> None:
         def write_some() -> None:
             # That some of it was synced already makes no difference: a loss of power draws what is left.
             written = self._chance.choose("files of a folder written", range(len(files) + 1))
             self._image.write_folder(path, files[:written], fsync=False)
 
         what = f"write_folder {path} {fingerprint(b''.join(content for _, content in files))}"
-        steps = 1 + len(files) + (1 + len(files) if fsync else 0)
-        await self._perform(what, lambda: self._image.write_folder(path, files, fsync=fsync), write_some, steps=steps)
+        count = len(files) + len(links)
+        steps = 1 + count + (1 + count if fsync else 0)
+        await self._perform(
+            what, lambda: self._image.write_folder(path, files, fsync, links), write_some, steps=steps
+        )
 
     async def append(self, path: str, data: bytes) -> None:
         def append_some() -> None:

@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 from replica.api.errors import BadArguments
 from replica.storage.parts.disk import check_names, path_steps
-from replica.storage.runtime.environment import Chance
+from replica.storage.runtime.environment import Chance, Links
 
 
 @dataclass(eq=False, slots=True)
@@ -132,17 +132,19 @@ class DiskImage:
         self._need_space(path)
         self._change(_NameChange(folder, name, _File(data)))
 
-    def write_folder(self, path: str, files: Sequence[tuple[str, bytes]], fsync: bool) -> None:
-        check_names(files)
+    def write_folder(self, path: str, files: Sequence[tuple[str, bytes]], fsync: bool, links: Links = ()) -> None:
+        check_names([*files, *links])
         above, name = self._place(path)
         if name in above.names:
             self.remove(path)
         self._need_space(path)
+        nodes = [(file_name, _File(content)) for file_name, content in files]
+        nodes += [(file_name, self._file(source)) for file_name, source in links]
         folder = _Folder(modified=self.clock())
         self._change(_NameChange(above, name, folder))
-        for file_name, content in files:
-            file = _File(content, content if fsync else b"")
+        for file_name, file in nodes:
             if fsync:
+                file.durable = file.content
                 folder.names[file_name] = folder.durable[file_name] = file
             else:
                 self._change(_NameChange(folder, file_name, file))
@@ -206,6 +208,9 @@ class DiskImage:
         _settle(self._journal[: chance.choose("disk names kept", range(len(self._journal) + 1))])
         self._journal.clear()
         _fall_back(self._root, chance)
+
+    def is_same_file(self, path: str, other: str) -> bool:
+        return self._node(path) is self._node(other)
 
     def corrupt(self, path: str, position: int) -> None:
         """Flip a bit of one byte of a file, behind everybody's back; `position` wraps around its length."""

@@ -9,7 +9,7 @@ import pyarrow.compute as pc
 
 from replica.api.errors import ClickHouseError, SizesOfArraysDontMatch
 from replica.definition.expression.compile import compile_expression
-from replica.definition.expression.defaults import with_columns
+from replica.definition.expression.defaults import with_columns, with_inputs
 from replica.definition.expression.engine_evaluator import evaluate_in_engine
 from replica.definition.expression.settings import Settings
 from replica.protocol.quoting import backquote, string_literal
@@ -31,6 +31,18 @@ def converted(
     if not names:
         return rows.select([])
     return pa.table(conversion.block.select(names).columns, schema=pa.schema(map(new.arrow_schema.field, names)))
+
+
+def unconverted(old: TableSchema, new: TableSchema) -> dict[str, str]:
+    """Return the stored columns of `new` that `old` has with the same type, each with its name there."""
+    names = {(key, type_text): name for name, type_text, key in old.layout}
+    return {name: names[key, type_text] for name, type_text, key in new.layout if (key, type_text) in names}
+
+
+def conversion_inputs(old: TableSchema, new: TableSchema, names: Sequence[str]) -> list[str]:
+    """Return the columns of `old` that `converted` needs for `names`. There is at least one, to count the rows."""
+    needed = set(map(new.column_id, with_inputs(new, names, given=unconverted(old, new))))
+    return [name for name, _, key in old.layout if key in needed] or [old.names[0]]
 
 
 def converted_insert(block: pa.Table, old: TableSchema, new: TableSchema) -> pa.Table:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection, Iterable
 from dataclasses import dataclass, replace
 from functools import lru_cache
 
@@ -77,6 +78,23 @@ def with_columns(
             for default, values in zip(batch, computed, strict=True):
                 block = block.append_column(default.column.name, values)
     return block
+
+
+def with_inputs(schema: TableSchema, names: Iterable[str], given: Collection[str] = ()) -> set[str]:
+    """Return `names` and all columns that their defaults may read, including the other arrays of a Nested.
+
+    The defaults of the columns `given` are not followed.
+    """
+    found: set[str] = set()
+    waiting = list(names)
+    while waiting:
+        name = waiting.pop()
+        if name not in found and name not in given:
+            waiting += (each for siblings in schema.nested_siblings if name in siblings for each in siblings)
+            if (default := schema.column(name).default) is not None:
+                waiting += compile_expression(default, schema).columns
+        found.add(name)
+    return found
 
 
 @lru_cache(maxsize=256)

@@ -77,6 +77,8 @@ _OF_DEFINITION = re.compile(
 )
 # Older chsim stored these in any spelling that ClickHouse accepts, such as '10M', and its tables must open.
 _FORMERLY_STORED = (
+    "min_bytes_for_wide_part",
+    "min_rows_for_wide_part",
     "max_replicated_fetches_network_bandwidth",
     "max_replicated_sends_network_bandwidth",
     "sleep_before_commit_local_part_in_replicated_table_ms",
@@ -115,6 +117,10 @@ class MergeTreeSettings:
     index_granularity: int = _setting(
         8192, "Stored in the `metadata` znode; must be the same on all replicas", least=1, readonly=True
     )
+    min_bytes_for_wide_part: int = _setting(
+        10 << 20, "A part with fewer uncompressed bytes keeps all columns in one file"
+    )
+    min_rows_for_wide_part: int = _setting(0, "A part with fewer rows keeps all columns in one file")
     fsync_after_insert: int = _switch(1, "Sync a part to disk before it becomes active")
     replicated_deduplication_window: int = _setting(10000, "Number of block ids to keep; 0 disables deduplication")
     replicated_deduplication_window_seconds: int = _setting(3600, "Maximum age of a block id, relative to the newest")
@@ -263,6 +269,10 @@ class MergeTreeSettings:
         "An insert waits this long between its commit in the coordinator and making its part active",
         type="Milliseconds",
     )
+
+    def is_wide(self, uncompressed_bytes: int, rows: int) -> bool:
+        """Return whether a part of this size has one file for each column (MergeTreeData.cpp, `choosePartFormat`)."""
+        return uncompressed_bytes >= self.min_bytes_for_wide_part and rows >= self.min_rows_for_wide_part
 
     @staticmethod
     def from_text(texts: Mapping[str, str]) -> MergeTreeSettings:

@@ -37,6 +37,10 @@ class _Formula:
     schema: TableSchema
     widened: TableSchema | None = None
 
+    @property
+    def columns(self) -> frozenset[str]:
+        return compile_expression(self.schema.column(_RESULT).default or "", self.schema).columns
+
     def values(self, rows: pa.Table) -> np.ndarray:
         if not rows.num_rows:
             return np.zeros(0, np.int64)
@@ -55,6 +59,11 @@ class TtlRule:
     condition: _Formula | None = None
     group_by: tuple[str, ...] = ()
     assignments: tuple[tuple[str, str], ...] = ()
+
+    @property
+    def columns(self) -> frozenset[str]:
+        """The columns that `times` reads."""
+        return self.expiry.columns | (frozenset() if self.condition is None else self.condition.columns)
 
     def times(self, rows: pa.Table) -> np.ndarray:
         """Return when each row expires, in Unix seconds; 0 means never. Raises the expression's errors."""

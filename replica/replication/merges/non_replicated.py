@@ -153,10 +153,8 @@ class PlainMerges:
                 self._mutation_backoff.attempt(source.name, result),
                 state.running.merge(result, [source]) as running,
             ):
-                running.image = await mutated_image(
-                    state, source.name, result, int(state.now()), state.new_part_uuid()
-                )
-                temporary = await state.store.write_temporary(MUTATION_PREFIX, running.image)
+                running.image = await mutated_image(state, source, result, int(state.now()), state.new_part_uuid())
+                temporary = await state.store.write_temporary(MUTATION_PREFIX, running.image, source)
                 await to_the_end(self._commit(temporary, result, [source]))
         except (ClickHouseError, OSError) as problem:
             log.warning("%s: cannot mutate %s: %s", state.full_name, source.name, problem)

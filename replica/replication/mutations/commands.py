@@ -13,7 +13,8 @@ from replica.definition.metadata.shadow_table import SHADOW
 from replica.definition.sql_engine.guard import check_access, is_lookup
 from replica.definition.sql_engine.syntax import Node, children, name_parts, parse, string_of, to_sql, walk
 from replica.protocol.quoting import abbreviated
-from replica.replication.mutations.names import self_contained
+from replica.replication.mutations.names import in_scope, self_contained
+from replica.schema import TableSchema
 
 STRICT_MODE = "keeper_map_strict_mode"
 VALIDATION_SETTINGS = (
@@ -36,7 +37,8 @@ _KINDS = (
 class MutationCommand:
     """Expressions are SQL. `partitions` holds the (value, id) pairs of IN PARTITION, with one of the two empty.
 
-    `identifiers` are all names in the command, and `tables` those that its subqueries read.
+    `identifiers` are all names in the command, and `tables` those that its subqueries read. It `has_matcher`
+    if it uses `*` or COLUMNS outside a subquery.
     """
 
     text: str
@@ -48,10 +50,18 @@ class MutationCommand:
     identifiers: frozenset[str]
     has_subquery: bool
     tables: tuple[tuple[str, str], ...]
+    has_matcher: bool
 
     @property
     def clears(self) -> bool:
         return self.kind.startswith("CLEAR_")
+
+    def columns_read(self, schema: TableSchema) -> list[str]:
+        """Return the columns that the expressions may read, also through a subcolumn or the name of a Nested."""
+        if self.has_matcher:
+            return list(schema.names)
+        roots = {name.partition(".")[0] for name in self.identifiers}
+        return [name for name in schema.names if name.partition(".")[0] in roots]
 
     def cleared_among(self, names: Iterable[str]) -> list[str]:
         """Return the columns that CLEAR COLUMN removes from a part: the named one, or those of a Nested."""
@@ -120,6 +130,7 @@ def _command(action: Node) -> MutationCommand:
         frozenset(each["name"] for each in nodes if each["type"] == "Identifier"),
         has_subquery,
         tuple(sorted({(name[0], name[1]) for name in tables if len(name) == 2 and name[0] != "system"})),
+        any(each["type"].endswith(("Asterisk", "Matcher")) for each in in_scope(action)),
     )
 
 

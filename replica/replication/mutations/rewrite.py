@@ -5,25 +5,25 @@ ClickHouse: ReplicatedMergeTreeMergePredicate.cpp, `getDesiredMutationVersion`; 
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import replace
-
-import pyarrow as pa
 
 from replica.api.commands import Action
 from replica.api.errors import Aborted, ClickHouseError
-from replica.definition.expression.conversion import converted
+from replica.definition.metadata.table_structure import TableStructure
+from replica.definition.metadata.ttl import TtlRule
 from replica.protocol.part_name import PartName
+from replica.replication.mutations.columns import PartMutator
 from replica.replication.mutations.commands import MutationCommand, parse_commands
 from replica.replication.mutations.rows import RowMutator
 from replica.replication.state.mutations import Failure, Mutation
 from replica.replication.state.stored_table import ServerShare, StoredTable
-from replica.storage.parts.current_rows import absent_columns, read_with_mask, stored_without
-from replica.storage.parts.expiry import changes_expiry, ended_rules, part_with_ttl
-from replica.storage.parts.part_files import COLUMNS_FILE, COUNT_FILE, UUID_FILE, PartImage, build_part
-from replica.storage.parts.row_mask import schema_of
+from replica.storage.parts.expiry import ended_rules, has_expired, part_with_ttl, ttl_inputs, ttl_ranges
+from replica.storage.parts.part_draft import PartDraft
+from replica.storage.parts.part_files import COLUMNS_FILE, COUNT_FILE, PartImage, unchanged_data
+from replica.storage.parts.part_store import StoredPart
 from replica.storage.parts.ttl_file import TTL_FILE, stored_ttl
-from replica.storage.runtime.environment import OtherTables
+from replica.storage.runtime.environment import OtherTables, PartCodec
 
 
 def next_version(table: StoredTable, part: PartName) -> tuple[PartName, int] | None:
@@ -38,7 +38,7 @@ def next_version(table: StoredTable, part: PartName) -> tuple[PartName, int] | N
 
 
 async def mutated_image(
-    table: StoredTable, source: PartName, result: PartName, time: int, uuid: str = ""
+    table: StoredTable, source: StoredPart, result: PartName, time: int, uuid: str = ""
 ) -> PartImage:
     """Return the files of the result. TTL expressions are compared with `time`.
 
@@ -47,13 +47,13 @@ async def mutated_image(
     Raises Aborted if merges were stopped or one of the mutations was killed meanwhile. Any other ClickHouseError
     also becomes the failure that system.mutations shows.
     """
-    mutations = table.mutations.between(source, result)
+    mutations = table.mutations.between(source.name, result)
     try:
-        with table.reading(source):
+        with table.reading(source.name):
             image = await _rewrite(table, source, mutations, time, uuid)
     except ClickHouseError as error:
         _check_not_killed(table, mutations)
-        failure = Failure(source, table.now(), error)
+        failure = Failure(source.name, table.now(), error)
         for mutation in mutations:
             mutation.failure = failure
         table.mutations.notify()
@@ -78,55 +78,40 @@ def _check_not_killed(table: StoredTable, mutations: Sequence[Mutation]) -> None
 
 
 async def _rewrite(
-    table: StoredTable, source: PartName, mutations: Sequence[Mutation], time: int, uuid: str
+    table: StoredTable, source: StoredPart, mutations: Sequence[Mutation], time: int, uuid: str
 ) -> PartImage:
-    environment = table.environment
+    environment, name = table.environment, source.name
     commands, others = await read_commands(table.server, [each.entry.commands for each in mutations])
-    files = await table.store.files(source)
-    structure, part = table.structure, table.store.get(source)
-    is_wide = part is not None and table.is_wide([part])
-    mutator = RowMutator(structure.schema, source, environment.query_engine, others)
-
-    is_affected = False
+    files = await table.store.files(name)
+    structure, is_wide = table.structure, table.is_wide([source])
 
     def job() -> PartImage:
-        nonlocal is_affected
-        schema = structure.schema
-        rows = read_with_mask(files, schema, environment.codec)
-        absent = absent_columns(files, schema)
-        recalculates = False
+        data = unchanged_data(files, environment.codec, source.header, source.checksums)
+        draft = PartDraft(files, data, structure)
+        mutator = PartMutator(draft, structure, RowMutator(structure.schema, name, environment.query_engine, others))
         for command in commands:
             partitions = command.partition_ids(structure.partition_key)
-            if rows.num_rows and (not partitions or source.partition_id in partitions):
-                before, rows = rows, mutator.apply(command, rows)
-                is_affected |= rows is not before
-                schema = schema_of(rows, structure.schema)
-                absent -= _columns_written(command, before, rows)
-                absent |= set(command.cleared_among(rows.column_names))
-                if absent and rows is not before:  # their defaults may read a changed column
-                    rows = converted(rows.drop_columns(list(absent)), schema, schema, rows.column_names)
-                recalculates |= command.kind == "MATERIALIZE_TTL" or (
-                    rows is not before and len(rows) == len(before) and changes_expiry(structure, before, rows)
-                )
-        if recalculates:
+            if draft.count and (not partitions or name.partition_id in partitions):
+                mutator.apply(command)
+        if mutator.recalculates:
             ttl_time = None if structure.settings.materialize_ttl_recalculate_only else time
             ended = ended_rules(structure, [files], ttl_time, is_wide=is_wide)
-            return part_with_ttl(rows, structure, environment.codec, ttl_time, ended)
-        schema = stored_without(schema_of(rows, structure.schema), absent)
-        return build_part(
-            rows.select(schema.names), schema, environment.codec, stored_ttl(files) if rows.num_rows else ()
-        )
+            image = _with_new_ttl(draft, structure, environment.codec, ttl_time, ended)
+        else:
+            image = draft.image(stored_ttl(files) if draft.count else ())
+        old, new = dict(files.files), dict(image.files.files)
+        differs = any(old.get(file) != new.get(file) for file in (COLUMNS_FILE, COUNT_FILE, TTL_FILE))
+        return image.with_uuid(uuid if mutator.is_affected or differs else source.uuid)
 
-    image = await (environment.merge_workers or environment.workers).run(f"mutate {source}", job)
-    old, new = dict(files.files), dict(image.files.files)
-    is_affected |= any(old.get(name) != new.get(name) for name in (COLUMNS_FILE, COUNT_FILE, TTL_FILE))
-    return image.with_uuid(uuid if is_affected else old.get(UUID_FILE, b"").decode())
+    return await (environment.merge_workers or environment.workers).run(f"mutate {name}", job)
 
 
-def _columns_written(command: MutationCommand, before: pa.Table, after: pa.Table) -> set[str]:
-    """Any other column that the part lacks stays absent, and keeps following its default."""
-    if command.kind == "MATERIALIZE_COLUMN":
-        return {command.column}
-    if command.kind == "REWRITE_PARTS" or len(after) < len(before):
-        return set(after.column_names)
-    return set() if after is before else set(dict(command.assignments))
+def _with_new_ttl(
+    draft: PartDraft, structure: TableStructure, codec: PartCodec, time: int | None, ended: Collection[TtlRule]
+) -> PartImage:
+    """Remove what has expired and record the remaining times. The result has every column."""
+    timed = draft.rows(ttl_inputs(structure))
+    if ended or has_expired(timed, structure, time):
+        return part_with_ttl(draft.rows(draft.schema.names), structure, codec, time, ended)
+    draft.write(draft.rows(draft.absent))
+    return draft.image(ttl_ranges(timed, structure, time))

@@ -24,6 +24,20 @@ _SOURCE = ("default", "__mutated")
 _RESULT = "__result"
 
 
+def dependents(schema: TableSchema, changed: Iterable[str]) -> set[str]:
+    """Return the MATERIALIZED columns that are changed or read a changed one, unless they need an EPHEMERAL one."""
+    stale = set(changed)
+    ephemeral = {each.name for each in schema.columns if each.default_kind == "EPHEMERAL"}
+    reads = {
+        each.name: compile_expression(each.default, schema).columns
+        for each in schema.columns
+        if each.default is not None and each.default_kind in ("MATERIALIZED", "ALIAS")
+    }
+    while more := {name for name, read in reads.items() if read & stale and not read & ephemeral} - stale:
+        stale |= more
+    return {name for name in stale if name in reads and name in schema.stored}
+
+
 @dataclass(frozen=True, slots=True)
 class RowMutator:
     """Mutates the rows of one part. `others` are the tables that subqueries read."""
@@ -41,8 +55,8 @@ class RowMutator:
         """
         match command.kind:
             case "DELETE":
-                kept = ~self._matches(command, self._existing_inputs(command, rows))
-                return rows if kept.all() else existing(rows, self.schema).filter(kept)
+                deleted = self.deleted(command, rows)
+                return existing(rows, self.schema).filter(~deleted) if deleted.any() else rows
             case "APPLY_DELETED_MASK" | "REWRITE_PARTS":
                 return existing(rows, self.schema)
             case "UPDATE":
@@ -53,6 +67,10 @@ class RowMutator:
                 return self._complete(rows.drop_columns([command.column]))
         # Indices and projections are not stored, and reading a part has converted it to the current columns.
         return rows
+
+    def deleted(self, command: MutationCommand, rows: pa.Table) -> np.ndarray:
+        """Return, for each row that is not masked, whether a DELETE removes it."""
+        return self._matches(command, self._existing_inputs(command, rows))
 
     def _update(self, command: MutationCommand, rows: pa.Table) -> pa.Table:
         if has_mask(rows, self.schema) and not self._matches(command, self._existing_inputs(command, rows)).any():
@@ -82,17 +100,8 @@ class RowMutator:
         return complete(rows, schema_of(rows, self.schema))
 
     def _with_dependents(self, rows: pa.Table, changed: Iterable[str]) -> pa.Table:
-        """Recompute the MATERIALIZED columns that read a changed column, unless they need an EPHEMERAL one."""
-        schema, stale = self.schema, set(changed)
-        ephemeral = {each.name for each in schema.columns if each.default_kind == "EPHEMERAL"}
-        reads = {
-            each.name: compile_expression(each.default, schema).columns
-            for each in schema.columns
-            if each.default is not None and each.default_kind in ("MATERIALIZED", "ALIAS")
-        }
-        while more := {name for name, read in reads.items() if read & stale and not read & ephemeral} - stale:
-            stale |= more
-        return self._complete(rows.drop_columns([n for n in rows.column_names if n in stale and n in reads]))
+        stale = dependents(self.schema, changed)
+        return self._complete(rows.drop_columns([name for name in rows.column_names if name in stale]))
 
     @property
     def _readable(self) -> TableSchema:

@@ -41,9 +41,10 @@ async def _needs_an_earlier_schema(state: TableState, session: ServerSession, qu
 
 
 async def _mutate(state: TableState, session: ServerSession, queued: QueuedEntry, sources: list[StoredPart]) -> None:
-    entry, result = queued.entry, result_of(queued.entry)
+    entry, result, (source,) = queued.entry, result_of(queued.entry), sources
     with state.running.merge(result, sources) as running:
-        running.image = await mutated_image(state, sources[0].name, result, entry.create_time, entry.new_part_uuid)
+        running.image = await mutated_image(state, source, result, entry.create_time, entry.new_part_uuid)
         if queued.removed_by_other_entry:
             raise Aborted(f"Cancelled mutating parts: {result} is dropped")
-        await commit_part(state, session, await state.store.write_temporary(MUTATION_PREFIX, running.image), result)
+        temporary = await state.store.write_temporary(MUTATION_PREFIX, running.image, source)
+        await commit_part(state, session, temporary, result)

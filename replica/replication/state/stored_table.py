@@ -42,8 +42,6 @@ from replica.storage.telemetry.profile_events import CurrentMetrics, ProfileEven
 from replica.storage.telemetry.query_log import QueryLog
 from replica.storage.telemetry.running_operations import RunningOperations
 
-_WIDE_LIMITS = {"min_bytes_for_wide_part": 10 << 20, "min_rows_for_wide_part": 0}
-
 
 @dataclass(frozen=True, slots=True)
 class ServerShare:
@@ -198,13 +196,8 @@ class StoredTable(ABC):
 
     def is_wide(self, parts: Sequence[StoredPart]) -> bool:
         """Return whether ClickHouse would store their rows in one file for each column (`choosePartFormat`)."""
-        settings = self.definition.settings
-        min_bytes, min_rows = (
-            int(settings[name]) if settings.get(name, "").isdecimal() else default
-            for name, default in _WIDE_LIMITS.items()
-        )
         size = sum(data_bytes(part.checksums)[1] for part in parts)
-        return size >= min_bytes and sum(part.rows for part in parts) >= min_rows
+        return self.structure.settings.is_wide(size, sum(part.rows for part in parts))
 
     def logged_part_type(self, parts: Sequence[StoredPart]) -> str:
         """Return the `part_type` of the log entry for a part with their rows. A Wide part has no such line."""

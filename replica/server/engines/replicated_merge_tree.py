@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import replace
 from functools import partial
 
@@ -48,8 +48,7 @@ from replica.replication.state.replicated import TableState
 from replica.replication.state.scan import Readable, everything, scan_parts
 from replica.replication.state.stored_table import ServerShare
 from replica.server.engines.with_parts import TableWithParts
-from replica.storage.parts.checksums import compare
-from replica.storage.parts.part_files import check_checksums, checked_header, is_small
+from replica.storage.parts.part_files import checked_header, is_small, unchanged_data
 from replica.storage.runtime.environment import PartFiles
 
 log = logging.getLogger(__name__)
@@ -242,12 +241,11 @@ class ReplicatedTable(TableWithParts[TableState]):
         state.blockers.check(Action.REPLICATED_SENDS)
         with state.reading(name):
             files = await state.store.files(name)
-            job = brief_if(is_small(files), partial(checked_header, files, state.environment.codec))
-            header = await state.environment.workers.run("check part to send", job)
-            part = state.store.get(name)
+            codec, part = state.environment.codec, state.store.get(name)
+            job: Callable[[], object] = partial(checked_header, files, codec)
             if part is not None:
-                compare(header, part.header)
-                check_checksums(files, part.checksums)
+                job = partial(unchanged_data, files, codec, part.header, part.checksums)
+            await state.environment.workers.run("check part to send", brief_if(is_small(files), job))
         return files
 
 

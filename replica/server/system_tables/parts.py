@@ -15,9 +15,8 @@ from replica.replication.state.stored_table import StoredTable
 from replica.server.system_tables.asked import Asked, SystemTable
 from replica.server.system_tables.columns import NO_UUID, Columns, Row
 from replica.server.system_tables.part_ranges import RANGE_COLUMNS, ranges_of
-from replica.storage.parts.checksums import PartChecksums, data_bytes
+from replica.storage.parts.checksums import PartChecksums, data_bytes, file_count
 from replica.storage.parts.file_names import table_folder
-from replica.storage.parts.part_files import FILES_IN_A_PART, VERSION_FILES
 from replica.storage.parts.part_store import PartState, StoredPart
 
 _COLUMNS = Columns.parse("""
@@ -112,7 +111,7 @@ async def _rows(asked: Asked) -> list[Row]:
 
 @lru_cache(maxsize=4096)
 def column_bytes(checksums: bytes) -> dict[str, tuple[int, int]]:
-    """As `data_bytes`, by column. The columns share the data file in proportion to their uncompressed sizes."""
+    """As `data_bytes`, by column. The columns share the data files in proportion to their uncompressed sizes."""
     compressed, total = data_bytes(checksums)
     return {
         unquote(each.name.removesuffix(".bin")): (compressed * each.size // max(total, 1), each.size)
@@ -138,10 +137,7 @@ def _row(table: StoredTable, part: StoredPart) -> Row:
         "active": active,
         "marks": marks(table, part),
         "rows": part.rows,
-        "files": FILES_IN_A_PART
-        + bool(part.ttl)
-        + bool(part.uuid)
-        + (len(VERSION_FILES) if part.metadata_version else 0),
+        "files": file_count(part.checksums),
         "bytes_on_disk": part.bytes_on_disk,
         "data_compressed_bytes": compressed,
         "data_uncompressed_bytes": uncompressed,

@@ -1,8 +1,8 @@
 """What a part's content hashes to, as a text beside the part and as the header in the part's znode.
 
-ClickHouse keeps one file a column and hashes that file. Here all columns share one data file, so a column stands
-for itself: as the file `<escaped name>.bin` whose uncompressed content is its column stream, the same bytes that
-are hashed for deduplication. The header then depends on the rows alone, not on the format of the data file.
+ClickHouse keeps one file a column and hashes that file. Here a column stands for itself: as the file
+`<escaped name>.bin` whose uncompressed content is its column stream, the same bytes that are hashed for
+deduplication. The header then depends on the rows alone, not on the format or layout of the data files.
 Every hash is ClickHouse's 128-bit SipHash as 16 bytes, first half first, each half little endian.
 """
 
@@ -18,7 +18,8 @@ from replica.hashing.chunks import Piece, gathered
 from replica.hashing.siphash import SipHash128, siphash128
 from replica.protocol.plurals import counted
 
-_TEXT_VERSION = "part checksums format version: 1"
+_COMPACT_VERSION = "part checksums format version: 1"
+_WIDE_VERSION = "part checksums format version: 2"
 _TEXT_LINE = re.compile(r"(column|file|payload) (0|[1-9][0-9]{0,19}) ([0-9a-f]{32}) (\S+)")
 _HEADER_VERSION = b"part header format version: 1\n"
 _HASH_BYTES = 16
@@ -60,28 +61,31 @@ class FileChecksum:
 
 @dataclass(frozen=True, slots=True)
 class PartChecksums:
-    """All checksums of a part, each tuple in the order of names.
+    """All checksums of a part.
 
-    `columns` are the column streams, `files` the uncompressed files beside them, `payload` is the data file that
-    carries the columns: it is verified but has no part in the header.
+    `columns` are the column streams in the order of names, and `files` the uncompressed files beside them.
+    `payloads` are the data files, which are verified but have no part in the header: one for each column, in the
+    order of `columns.txt`, if the part `is_wide`, and otherwise one for all.
     """
 
     columns: tuple[FileChecksum, ...]
     files: tuple[FileChecksum, ...]
-    payload: FileChecksum
+    payloads: tuple[FileChecksum, ...]
+    is_wide: bool = False
 
     def to_text(self) -> str:
         """The content of `checksums.txt`: a version line, then per checksum `<kind> <size> <hex hash> <name>`."""
-        kinds = (("column", self.columns), ("file", self.files), ("payload", (self.payload,)))
+        kinds = (("column", self.columns), ("file", self.files), ("payload", self.payloads))
         lines = [f"{kind} {each.size} {each.hash.hex()} {each.name}" for kind, some in kinds for each in some]
-        return "".join(f"{line}\n" for line in (_TEXT_VERSION, *lines))
+        version = _WIDE_VERSION if self.is_wide else _COMPACT_VERSION
+        return "".join(f"{line}\n" for line in (version, *lines))
 
     @classmethod
     def parse(cls, text: str) -> PartChecksums:
         """The checksums of such a text. Raises UnknownFormatVersion and CorruptedData."""
         version, *lines = text.split("\n")
-        if version != _TEXT_VERSION:
-            raise UnknownFormatVersion(f"part checksums must begin with {_TEXT_VERSION!r}, not {version!r}")
+        if version not in (_COMPACT_VERSION, _WIDE_VERSION):
+            raise UnknownFormatVersion(f"part checksums must begin with {_COMPACT_VERSION!r} or 2, not {version!r}")
         by_kind: dict[str, list[FileChecksum]] = {"column": [], "file": [], "payload": []}
         for line in lines[:-1]:
             match = _TEXT_LINE.fullmatch(line)
@@ -89,9 +93,11 @@ class PartChecksums:
                 raise CorruptedData(f"invalid line in part checksums: {line!r}")
             kind, size, hexadecimal, name = match.groups()
             by_kind[kind].append(FileChecksum(name, int(size), bytes.fromhex(hexadecimal)))
-        if len(by_kind["payload"]) != 1:
-            raise CorruptedData(f"part checksums must list one payload, not {len(by_kind['payload'])}")
-        checksums = cls(tuple(by_kind["column"]), tuple(by_kind["file"]), by_kind["payload"][0])
+        columns, files, payloads = map(tuple, by_kind.values())
+        checksums = cls(columns, files, payloads, is_wide=version == _WIDE_VERSION)
+        expected = len(columns) if checksums.is_wide else 1
+        if len(payloads) != expected:
+            raise CorruptedData(f"part checksums must list {counted(expected, 'payload')}, not {len(payloads)}")
         if checksums.to_text() != text:
             raise CorruptedData("part checksums are out of order or truncated")
         return checksums
@@ -229,6 +235,13 @@ def _shown(value: bytes | int) -> str:
 
 @lru_cache(maxsize=4096)
 def data_bytes(checksums: bytes) -> tuple[int, int]:
-    """Return the size of a part's data file and that of its uncompressed columns."""
+    """Return the size of a part's data files and that of its uncompressed columns."""
     parsed = PartChecksums.parse(checksums.decode())
-    return parsed.payload.size, sum(column.size for column in parsed.columns)
+    return sum(each.size for each in parsed.payloads), sum(column.size for column in parsed.columns)
+
+
+@lru_cache(maxsize=4096)
+def file_count(checksums: bytes) -> int:
+    """Return the number of a part's files, with `checksums.txt` itself."""
+    parsed = PartChecksums.parse(checksums.decode())
+    return len(parsed.payloads) + len(parsed.files) + 1

@@ -11,7 +11,7 @@ from dataclasses import replace
 import pyarrow as pa
 
 from replica.api.errors import Aborted
-from replica.definition.expression.conversion import converted
+from replica.definition.expression.conversion import conversion_inputs, converted
 from replica.definition.expression.settings import Settings
 from replica.schema import TableSchema
 from replica.storage.parts.part_files import BATCH_ROWS, claimed_rows, part_schema, read_batches, read_part
@@ -48,9 +48,8 @@ def batches_as_current(
 ) -> Iterator[pa.Table]:
     """Yield the named columns in batches. Raises as `read_batches` and `converted`."""
     written = part_schema(part)
-    read: Sequence[str] = written.names  # a default may depend on any column
-    if written.layout in (schema.layout, with_mask(schema).layout):
-        read = [name for name in read if name in names or (name == ROW_EXISTS and name not in schema)] or read[:1]
+    mask = [ROW_EXISTS] if is_masked(part, schema) else []
+    read = conversion_inputs(written, with_mask(schema), [*names, *mask])
     for rows in read_batches(part, codec, read, max_rows):
         yield _as_current(rows, written, schema, names, settings)
 

@@ -23,6 +23,7 @@ from coordinator.primitives.durability import sync_directory, sync_file
 from replica.api.errors import BadArguments
 from replica.storage.parts.file_names import DETACHED
 from replica.storage.parts.stored_names import StoredNames, given_name
+from replica.storage.runtime.environment import Links
 from replica.storage.runtime.thread_pool import ThreadPool
 
 T = TypeVar("T")
@@ -51,7 +52,7 @@ def path_steps(path: str) -> tuple[str, ...]:
     return steps
 
 
-def check_names(files: Sequence[tuple[str, bytes]]) -> None:
+def check_names(files: Sequence[tuple[str, object]]) -> None:
     """Raises BadArguments unless each name is one step of a path."""
     for name, _ in files:
         if len(path_steps(name)) != 1:
@@ -89,10 +90,16 @@ class LocalDisk:
     async def write(self, path: str, data: bytes) -> None:
         await self._run(lambda: self._write(self._locate_entry(path), data))
 
-    async def write_folder(self, path: str, files: Sequence[tuple[str, bytes]], fsync: bool) -> None:
-        check_names(files)
+    async def write_folder(
+        self, path: str, files: Sequence[tuple[str, bytes]], fsync: bool, links: Links = ()
+    ) -> None:
+        def write() -> None:
+            located = [(name, self._locate_entry(source)) for name, source in links]
+            _write_folder(self._locate_entry(path), files, located, fsync=fsync)
+
+        check_names([*files, *links])
         is_brief = not fsync and sum(len(content) for _, content in files) <= BRIEF_BYTES
-        await self._run(brief_if(is_brief, lambda: _write_folder(self._locate_entry(path), files, fsync=fsync)))
+        await self._run(brief_if(is_brief, write))
 
     async def append(self, path: str, data: bytes) -> None:
         await self._run(lambda: _append(self._locate_entry(path), data))
@@ -184,20 +191,21 @@ class LocalDisk:
                 os.unlink(source)
 
 
-def _write_folder(place: str, files: Sequence[tuple[str, bytes]], fsync: bool) -> None:
+def _write_folder(place: str, files: Sequence[tuple[str, bytes]], links: Links, fsync: bool) -> None:
     try:
         os.mkdir(place)
     except FileExistsError:
         before_waiting()
         _remove(place)
         os.mkdir(place)
-    paths = [f"{place}/{name}" for name, _ in files]
     try:
-        for path, (_, content) in zip(paths, files, strict=True):
-            _create_file(path, content)
+        for name, content in files:
+            _create_file(f"{place}/{name}", content)
+        for name, source in links:
+            os.link(source, f"{place}/{name}")
         if fsync:  # not before all are written: what the first one waits for then serves the others, too
-            for path in paths:
-                _fsync(path)
+            for name, _ in (*files, *links):
+                _fsync(f"{place}/{name}")
             sync_directory(place)
     except OSError:
         shutil.rmtree(place, ignore_errors=True)

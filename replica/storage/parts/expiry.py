@@ -10,7 +10,7 @@ from collections.abc import Collection, Sequence
 import numpy as np
 import pyarrow as pa
 
-from replica.definition.expression.defaults import complete
+from replica.definition.expression.defaults import complete, with_inputs
 from replica.definition.expression.key import sort_block
 from replica.definition.metadata.table_structure import TableStructure
 from replica.definition.metadata.ttl import TtlKind, TtlRule
@@ -42,14 +42,30 @@ def part_with_ttl(
     for rule in structure.ttl_rules:
         if time is not None:
             rows = _apply(rule, rows, structure, time, is_ended=rule in ended)
+    schema = stored_without(schema_of(rows, structure.schema), absent)
+    return build_part(rows.select(schema.names), schema, codec, ttl_ranges(rows, structure, time), structure.settings)
+
+
+def ttl_inputs(structure: TableStructure) -> set[str]:
+    """Return the columns that `ttl_ranges`, `has_expired` and `changes_expiry` need."""
+    rules = structure.ttl_rules
+    expiring = (rule.name for rule in rules if rule.kind is TtlKind.COLUMN)
+    return with_inputs(structure.schema, [*expiring, *(name for rule in rules for name in rule.columns)])
+
+
+def ttl_ranges(rows: pa.Table, structure: TableStructure, time: int | None) -> tuple[TtlRange, ...]:
+    """Return the content of `ttl.txt`: the times after `time`, or all of them."""
     ranges = []
     for rule in structure.ttl_rules:
         times = rule.times(rows)
         pending = times[times != 0 if time is None else times > time]
         if pending.size:
             ranges.append(TtlRange(rule.kind, rule.name, int(pending.min()), int(pending.max())))
-    schema = stored_without(schema_of(rows, structure.schema), absent)
-    return build_part(rows.select(schema.names), schema, codec, tuple(ranges))
+    return tuple(ranges)
+
+
+def has_expired(rows: pa.Table, structure: TableStructure, time: int | None) -> bool:
+    return time is not None and any(_expired(rule, rows, time).any() for rule in structure.ttl_rules)
 
 
 def ended_rules(
@@ -81,11 +97,16 @@ def changes_expiry(structure: TableStructure, before: pa.Table, after: pa.Table)
     )
 
 
+def _expired(rule: TtlRule, rows: pa.Table, time: int) -> np.ndarray:
+    times = rule.times(rows)
+    expired: np.ndarray = (times != 0) & (times <= time)
+    return expired
+
+
 def _apply(
     rule: TtlRule, rows: pa.Table, structure: TableStructure, time: int, *, is_ended: bool = False
 ) -> pa.Table:
-    times = rule.times(rows)
-    expired = is_ended | ((times != 0) & (times <= time))
+    expired = is_ended | _expired(rule, rows, time)
     if not expired.any():
         return rows
     if rule.kind is TtlKind.COLUMN:

@@ -47,10 +47,10 @@ def merged_image(
     only_sorts = not (structure.merging.mode or structure.ttl_rules or task.deduplicate)
     if only_sorts and sum(map(claimed_rows, files)) > BATCH_ROWS:
         with suppress(NotSorted):
-            return _merged_in_batches(structure, codec, files, absent)
+            return _merged_in_batches(structure, codec, files, absent, is_wide=task.is_wide)
     tables = [read_as_current(each, structure.schema, codec) for each in files]
     if structure.merging.mode:
-        parts = zip((name.level for name in task.sources), tables, strict=True)
+        parts = list(zip((name.level for name in task.sources), tables, strict=True))
         tables = [combined_rows(structure, parts, cleanup=task.cleanup)]
     rows = merge_rows(tables, structure.sorting_key, task.deduplicate, task.deduplicate_by)
     ended = ended_rules(structure, files, task.ttl_time, is_wide=task.is_wide)
@@ -69,7 +69,7 @@ def _left_absent(structure: TableStructure, task: MergeTask, files: Sequence[Par
 
 
 def _merged_in_batches(
-    structure: TableStructure, codec: PartCodec, files: Sequence[PartFiles], absent: set[str]
+    structure: TableStructure, codec: PartCodec, files: Sequence[PartFiles], absent: set[str], *, is_wide: bool
 ) -> PartImage:
     schema, stored = structure.schema, stored_without(structure.schema, absent)
     for part in files:
@@ -79,4 +79,4 @@ def _merged_in_batches(
     sources = [batches_as_current(each, schema, codec, stored.names, rows) for each in files]
     merged = merge_batches(sources, stored.arrow_schema, structure.sorting_key, rows)
     count = sum(existing_rows(each, schema, codec) for each in files)
-    return build_large_part(regrouped(merged, BATCH_ROWS // 2), count, stored, codec)
+    return build_large_part(regrouped(merged, BATCH_ROWS // 2), count, stored, codec, is_wide=is_wide)

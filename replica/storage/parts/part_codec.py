@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import base64
 import io
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 import numpy as np
@@ -17,6 +17,7 @@ import pyarrow.ipc as ipc
 import pyarrow.parquet as pq
 
 from replica.api.errors import CorruptedData
+from replica.storage.runtime.environment import Encoder
 
 _ROWS_PER_GROUP = 1 << 17
 
@@ -30,32 +31,10 @@ class ParquetCodec:
         return "data.parquet"
 
     def encode(self, rows: pa.Table) -> bytes:
-        return self.encode_batches(rows.schema, [rows])
+        return _encoded(self.encoder(rows.schema), rows)
 
-    def encode_batches(self, schema: pa.Schema, batches: Iterable[pa.Table]) -> bytes:
-        sink = io.BytesIO()  # unlike that of Arrow's streams, its value is not copied
-        schema = _without_metadata(schema)
-        # Every option that shapes the bytes is pinned here, whatever the library's defaults become.
-        with pq.ParquetWriter(
-            sink,
-            schema,
-            version="2.6",
-            data_page_version="1.0",
-            data_page_size=1 << 18,
-            write_batch_size=1024,
-            use_dictionary=False,  # on distinct values it doubles the time, and zstd finds repeated ones
-            compression="zstd",
-            compression_level=1,
-            write_statistics=False,
-            write_page_index=False,
-            write_page_checksum=True,
-            store_schema=True,
-        ) as writer:
-            for rows in batches:
-                # Parquet stores values and not buffers, so a column in one piece needs no copy.
-                columns = [each if _is_one_piece(each) else _canonical_column(each) for each in rows.columns]
-                writer.write_table(pa.Table.from_arrays(columns, schema=schema), _ROWS_PER_GROUP)
-        return sink.getvalue()
+    def encoder(self, schema: pa.Schema) -> Encoder:
+        return _ParquetEncoder(_without_metadata(schema))
 
     def decode(self, data: bytes) -> pa.Table:
         try:
@@ -84,16 +63,10 @@ class ArrowCodec:
         return "data.arrow"
 
     def encode(self, rows: pa.Table) -> bytes:
-        return self.encode_batches(rows.schema, [rows])
+        return _encoded(self.encoder(rows.schema), rows)
 
-    def encode_batches(self, schema: pa.Schema, batches: Iterable[pa.Table]) -> bytes:
-        schema = _without_metadata(schema)
-        sink = pa.BufferOutputStream()
-        options = ipc.IpcWriteOptions(metadata_version=ipc.MetadataVersion.V5, compression=None, use_threads=False)
-        with ipc.new_file(sink, schema, options=options) as writer:
-            for rows in batches:
-                writer.write_table(_canonical(rows, schema))
-        return bytes(sink.getvalue())
+    def encoder(self, schema: pa.Schema) -> Encoder:
+        return _ArrowEncoder(_without_metadata(schema))
 
     def decode(self, data: bytes) -> pa.Table:
         try:
@@ -108,6 +81,57 @@ class ArrowCodec:
             raise _corrupted(self.file_name, ValueError(f"it lacks the columns {missing}"))
         for start in range(0, rows.num_rows, max_rows):
             yield rows.select(names).slice(start, max_rows)
+
+
+class _ParquetEncoder:
+    def __init__(self, schema: pa.Schema) -> None:
+        self._schema = schema
+        self._sink = io.BytesIO()  # unlike that of Arrow's streams, its value is not copied
+        # Every option that shapes the bytes is pinned here, whatever the library's defaults become.
+        self._writer = pq.ParquetWriter(
+            self._sink,
+            schema,
+            version="2.6",
+            data_page_version="1.0",
+            data_page_size=1 << 18,
+            write_batch_size=1024,
+            use_dictionary=False,  # on distinct values it doubles the time, and zstd finds repeated ones
+            compression="zstd",
+            compression_level=1,
+            write_statistics=False,
+            write_page_index=False,
+            write_page_checksum=True,
+            store_schema=True,
+        )
+
+    def add(self, rows: pa.Table) -> None:
+        # Parquet stores values and not buffers, so a column in one piece needs no copy.
+        columns = [each if _is_one_piece(each) else _canonical_column(each) for each in rows.columns]
+        self._writer.write_table(pa.Table.from_arrays(columns, schema=self._schema), _ROWS_PER_GROUP)
+
+    def finish(self) -> bytes:
+        self._writer.close()
+        return self._sink.getvalue()
+
+
+class _ArrowEncoder:
+    def __init__(self, schema: pa.Schema) -> None:
+        self._schema = schema
+        self._sink = pa.BufferOutputStream()
+        options = ipc.IpcWriteOptions(metadata_version=ipc.MetadataVersion.V5, compression=None, use_threads=False)
+        self._writer = ipc.new_file(self._sink, schema, options=options)
+
+    def add(self, rows: pa.Table) -> None:
+        self._writer.write_table(_canonical(rows, self._schema))
+
+    def finish(self) -> bytes:
+        self._writer.close()
+        return bytes(self._sink.getvalue())
+
+
+def _encoded(encoder: Encoder, rows: pa.Table) -> bytes:
+    encoder.add(rows)
+    return encoder.finish()
 
 
 def _with_schema(rows: pa.Table, schema: pa.Schema) -> pa.Table:

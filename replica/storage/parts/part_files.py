@@ -1,6 +1,6 @@
 """A part as files: made from rows, read back with every checksum verified, put on a disk and taken from it.
 
-The files of a part, in this order: the data file (named by its codec), `columns.txt` and `count.txt` (as in a
+The files of a part, in this order: the data files (`data_files.py`), `columns.txt` and `count.txt` (as in a
 part of ClickHouse), `checksums.txt` (`replica.storage.parts.checksums`). A part of an altered table also has
 `metadata_version.txt` and `column_ids.json`, one with data that will expire has `ttl.txt`, and one
 with a UUID has `uuid.txt`.
@@ -20,15 +20,17 @@ from coordinator.primitives.brief import BRIEF_BYTES, before_waiting
 from replica.api.errors import ChecksumDoesntMatch, ClickHouseError, CorruptedData, LogicalError
 from replica.dedup.batched_stream import batched_stream
 from replica.dedup.column_stream import column_stream
+from replica.definition.metadata.settings import MergeTreeSettings
 from replica.hashing.chunks import Piece
 from replica.protocol.plurals import counted
 from replica.protocol.quoting import backquote
 from replica.schema import Column, TableSchema
-from replica.storage.parts.checksums import FileChecksum, PartChecksums, PartHeader, hash_of_files
+from replica.storage.parts.checksums import FileChecksum, PartChecksums, PartHeader, compare, hash_of_files
+from replica.storage.parts.data_files import COLUMN_FILE, DataFiles, column_file
 from replica.storage.parts.file_names import escape_for_file_name
 from replica.storage.parts.part_codec import ArrowCodec, ParquetCodec
 from replica.storage.parts.ttl_file import TTL_FILE, TtlRange, ttl_files
-from replica.storage.runtime.environment import Disk, PartCodec, PartFiles
+from replica.storage.runtime.environment import Disk, Links, PartCodec, PartFiles
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -40,14 +42,14 @@ VERSION_FILE = "metadata_version.txt"
 IDS_FILE = "column_ids.json"
 VERSION_FILES = (VERSION_FILE, IDS_FILE)
 UUID_FILE = "uuid.txt"
-FILES_IN_A_PART = 4
 
 BATCH_ROWS = 1 << 17  # a part with more rows is decoded in batches
 
 _SMALL_PART_BYTES = 32 * 1024
 _SMALL_PART_ROWS = 4096
+_DEFAULT_SETTINGS = MergeTreeSettings()
 
-# Every file that a part may have, and its place among them.
+# Every file that a part may have apart from those of single columns, and its place among them.
 _KNOWN_FILES = {
     ParquetCodec().file_name: 0,
     ArrowCodec().file_name: 0,
@@ -63,10 +65,14 @@ _KNOWN_FILES = {
 
 @dataclass(frozen=True, slots=True)
 class PartImage:
-    """A part that was just made: its files, and the header for its znode."""
+    """A part that was just made: its files, and the header for its znode.
+
+    `kept` pairs the name of each column file that a mutation left unchanged with its name in the source part.
+    """
 
     files: PartFiles
     header: PartHeader
+    kept: tuple[tuple[str, str], ...] = ()
 
     @property
     def rows(self) -> int:
@@ -91,7 +97,7 @@ class PartImage:
         stored = _stored_checksums(contents)
         checksums = replace(stored, files=(*stored.files, _file_checksum(*added)))
         listed = PartFiles((*files, added, (CHECKSUMS_FILE, checksums.to_text().encode())))
-        return PartImage(listed, checksums.header(_stored_text(contents, COLUMNS_FILE)))
+        return PartImage(listed, checksums.header(_stored_text(contents, COLUMNS_FILE)), self.kept)
 
     @property
     def size(self) -> int:
@@ -116,33 +122,42 @@ def _kept_for_small_parts(function: Callable[Concatenate[PartFiles, P], T]) -> C
     return of_part
 
 
-def build_part(rows: pa.Table, schema: TableSchema, codec: PartCodec, ttl: tuple[TtlRange, ...] = ()) -> PartImage:
-    """The part with these rows, in this order: a pure job for `Workers`.
+def build_part(
+    rows: pa.Table,
+    schema: TableSchema,
+    codec: PartCodec,
+    ttl: tuple[TtlRange, ...] = (),
+    settings: MergeTreeSettings = _DEFAULT_SETTINGS,
+) -> PartImage:
+    """The part with these rows, in this order: a pure job for `Workers`. `settings` choose its layout.
 
-    Raises LogicalError unless the rows have exactly the stored columns of the schema, in its order and Arrow types.
+    Raises as `column_checksums`.
     """
     schema = schema.stored
-    if not rows.schema.equals(schema.arrow_schema):
-        raise LogicalError(
-            f"a table with columns {_shown(schema.arrow_schema)} cannot store rows with columns {_shown(rows.schema)}"
-        )
-    return _image((codec.file_name, codec.encode(rows)), rows.num_rows, _column_checksums(rows, schema), schema, ttl)
+    columns = column_checksums(rows, schema)
+    is_wide = settings.is_wide(sum(column.size for column in columns), rows.num_rows)
+    data = DataFiles.of_rows(rows, codec, is_wide=is_wide)
+    return assembled_part(data, file_checksums(data.files), columns, rows.num_rows, schema, ttl)
 
 
-def build_large_part(batches: Iterable[pa.Table], count: int, schema: TableSchema, codec: PartCodec) -> PartImage:
+def build_large_part(
+    batches: Iterable[pa.Table], count: int, schema: TableSchema, codec: PartCodec, *, is_wide: bool
+) -> PartImage:
     """As `build_part`, with the same header, for `count` rows in batches."""
     schema = schema.stored
-    data = codec.encode_batches(schema.arrow_schema, batches)
-    return _image((codec.file_name, data), count, _batched_checksums(data, count, schema, codec), schema, ())
+    data = DataFiles.of_batches(batches, schema.arrow_schema, codec, is_wide=is_wide)
+    return assembled_part(data, file_checksums(data.files), _batched_checksums(data, count, schema), count, schema)
 
 
-def _image(
-    payload: tuple[str, bytes],
+def assembled_part(
+    data: DataFiles,
+    payloads: Iterable[FileChecksum],
+    columns: Iterable[FileChecksum],
     count: int,
-    columns: tuple[FileChecksum, ...],
     schema: TableSchema,
-    ttl: tuple[TtlRange, ...],
+    ttl: tuple[TtlRange, ...] = (),
 ) -> PartImage:
+    """Add the other files of a part to its data files, given the checksums of those and of the column streams."""
     columns_text = part_columns_text(schema)
     plain_files = (
         (COLUMNS_FILE, columns_text.encode()),
@@ -150,8 +165,8 @@ def _image(
         *_version_files(schema),
         *ttl_files(ttl),
     )
-    checksums = PartChecksums(columns, _file_checksums(plain_files), _file_checksum(*payload))
-    files = (payload, *plain_files, (CHECKSUMS_FILE, checksums.to_text().encode()))
+    checksums = PartChecksums(_by_name(columns), file_checksums(plain_files), tuple(payloads), data.is_wide)
+    files = (*data.files, *plain_files, (CHECKSUMS_FILE, checksums.to_text().encode()))
     return PartImage(PartFiles(files), checksums.header(columns_text))
 
 
@@ -162,29 +177,27 @@ def read_part(part: PartFiles, codec: PartCodec) -> pa.Table:
     Raises CorruptedData or ChecksumDoesntMatch, naming the file, unless the part has exactly its files and
     each of them is what `build_part` wrote.
     """
-    _check_files(part, codec)
-    contents = dict(part.files)
-    stored = _stored_checksums(contents)
-    schema = part_schema(part)
+    data = checked_data(part, codec)
+    stored, schema = part_checksums(part), part_schema(part)
     if sum(column.size for column in stored.columns) > BRIEF_BYTES:  # however well they were compressed
         before_waiting()
-    rows = codec.decode(contents[codec.file_name])
-    _check_schema(rows, schema.arrow_schema, codec)
-    _check_count(contents[COUNT_FILE], rows.num_rows, codec)
-    _verify(stored.columns, _column_checksums(rows, schema))
+    rows = data.rows()
+    _check_schema(rows, schema.arrow_schema)
+    _check_count(dict(part.files)[COUNT_FILE], rows.num_rows)
+    _verify(stored.columns, column_checksums(rows, schema))
     return rows
 
 
 def read_batches(part: PartFiles, codec: PartCodec, names: Sequence[str], max_rows: int) -> Iterator[pa.Table]:
     """Yield the named columns in batches. Raises as `read_part`.
 
-    Unless the part is small, only its files are verified. Its columns were verified when it was loaded or fetched.
+    Unless the part is small, only the files that are read are verified. Its column streams were verified when it
+    was loaded or fetched.
     """
     if claimed_rows(part) <= min(max_rows, _SMALL_PART_ROWS):
         yield read_part(part, codec).select(names)
         return
-    _check_files(part, codec)
-    yield from codec.decode_batches(dict(part.files)[codec.file_name], names, max_rows)
+    yield from checked_data(part, codec, names).batches(names, max_rows)
 
 
 def claimed_rows(part: PartFiles) -> int:
@@ -196,10 +209,8 @@ def claimed_rows(part: PartFiles) -> int:
 def verified_part(part: PartFiles, codec: PartCodec) -> PartImage:
     """The files of a part that came from outside, after every check of `read_part`: a pure job for `Workers`."""
     if claimed_rows(part) > BATCH_ROWS:
-        _check_files(part, codec)
-        contents = dict(part.files)
-        columns = _batched_checksums(contents[codec.file_name], claimed_rows(part), part_schema(part), codec)
-        _verify(_stored_checksums(contents).columns, columns)
+        columns = _batched_checksums(checked_data(part, codec), claimed_rows(part), part_schema(part))
+        _verify(part_checksums(part).columns, columns)
     else:
         read_part(part, codec)
     return PartImage(part, part_header(part))
@@ -210,9 +221,9 @@ def checked_header(part: PartFiles, codec: PartCodec) -> PartHeader:
     """The header of files that are as `checksums.txt` says, without a look at the rows: a pure job for `Workers`.
 
     Raises CorruptedData or ChecksumDoesntMatch. Whether `checksums.txt` itself is as it was, only the header tells,
-    and of the sizes in it `check_checksums`.
+    and of the sizes in it `unchanged_data`.
     """
-    _check_files(part, codec)
+    checked_data(part, codec)
     return part_header(part)
 
 
@@ -222,24 +233,46 @@ def content_hash(checksums: bytes) -> bytes:
     return hash_of_files(parsed.columns + tuple(file for file in parsed.files if file.name not in VERSION_FILES))
 
 
-def _check_files(part: PartFiles, codec: PartCodec) -> None:
+def checked_data(part: PartFiles, codec: PartCodec, names: Sequence[str] | None = None) -> DataFiles:
+    """Return the data files, after comparing the part's files with `checksums.txt`. Raises as `checked_header`.
+
+    With `names`, the files of other columns are not compared, and must not be decoded.
+    """
     contents = dict(part.files)
+    wide = [column_file(position, codec) for position in range(sum(map(_is_column_file, contents)))]
+    data_names = wide or [codec.file_name]
     versioned = VERSION_FILES if VERSION_FILE in contents else ()
     optional = [name for name in (TTL_FILE, UUID_FILE) if name in contents]
-    expected = [codec.file_name, COLUMNS_FILE, COUNT_FILE, *versioned, *optional, CHECKSUMS_FILE]
+    plain_names = [COLUMNS_FILE, COUNT_FILE, *versioned, *optional]
+    expected = [*data_names, *plain_names, CHECKSUMS_FILE]
     if sorted(name for name, _ in part.files) != sorted(expected):
         raise CorruptedData(f"a part must have the files {expected}, not {[name for name, _ in part.files]}")
     stored = _stored_checksums(contents)
-    payload, *plain_files = ((name, contents[name]) for name in expected[:-1])
-    _verify(stored.files, _file_checksums(plain_files))
-    if not stored.payload.matches(*payload):
-        _verify((stored.payload,), (_file_checksum(*payload),))
+    _verify(stored.files, file_checksums((name, contents[name]) for name in plain_names))
+    _verify_names(stored.payloads, data_names)
+    data = DataFiles(codec, part_schema(part).names, tuple(contents[name] for name in data_names), bool(wide))
+    if stored.is_wide != data.is_wide or (wide and len(wide) != len(data.names)):
+        raise CorruptedData(f"the files {data_names} do not fit {CHECKSUMS_FILE} and {COLUMNS_FILE}")
+    for position in range(len(data_names)) if names is None else sorted(set(map(data.position_of, names))):
+        listed, file = stored.payloads[position], (data_names[position], data.contents[position])
+        if not listed.matches(*file):
+            _verify((listed,), (_file_checksum(*file),))
+    return data
 
 
-def check_checksums(part: PartFiles, verified: bytes) -> None:
-    """Raises CorruptedData unless `checksums.txt` is what it was: a header does not tell the sizes in it."""
-    if dict(part.files)[CHECKSUMS_FILE] != verified:
+@_kept_for_small_parts
+def unchanged_data(part: PartFiles, codec: PartCodec, header: PartHeader, checksums: bytes) -> DataFiles:
+    """As `checked_data`, and verify `checksums.txt` too, given that file and the header as they were verified."""
+    data = checked_data(part, codec)
+    compare(part_header(part), header)
+    if dict(part.files)[CHECKSUMS_FILE] != checksums:  # a header does not tell the sizes in it
         raise CorruptedData(f"{CHECKSUMS_FILE} has changed since the part was last read")
+    return data
+
+
+def part_checksums(part: PartFiles) -> PartChecksums:
+    """Return what `checksums.txt` says, unverified. Raises CorruptedData."""
+    return _stored_checksums(dict(part.files))
 
 
 @_kept_for_small_parts
@@ -279,17 +312,19 @@ def part_columns_text(schema: TableSchema) -> str:
     return "".join(f"{line}\n" for line in ("columns format version: 1", f"{len(lines)} columns:", *lines))
 
 
-async def write_part(disk: Disk, folder: str, part: PartFiles, fsync: bool) -> None:
+async def write_part(disk: Disk, folder: str, part: PartFiles, fsync: bool, links: Links = ()) -> None:
     """Write the part's files into a temporary folder, in place of what an earlier try left there.
 
-    With `fsync`, the content and the names in the folder are durable afterwards; the folder's own name is made so
-    by the caller that renames it to the final one. Raises CorruptedData for a file that is not one of a part, and
-    OSError; nothing is left there then.
+    Those that `links` names are linked instead. With `fsync`, the content and the names in the folder are durable
+    afterwards; the folder's own name is made so by the caller that renames it to the final one. Raises
+    CorruptedData for a file that is not one of a part, and OSError; nothing is left there then.
     """
     for name, _ in part.files:
-        if name not in _KNOWN_FILES:
-            raise CorruptedData(f"{name!r} is not a part file; expected one of {sorted(_KNOWN_FILES)}")
-    await disk.write_folder(folder, part.files, fsync=fsync)
+        if name not in _KNOWN_FILES and not _is_column_file(name):
+            raise CorruptedData(f"{name!r} is not a part file; expected a column's or one of {sorted(_KNOWN_FILES)}")
+    linked = dict(links)
+    written = [(name, content) for name, content in part.files if name not in linked]
+    await disk.write_folder(folder, written, fsync, links)
 
 
 async def load_part(disk: Disk, folder: str) -> PartFiles:
@@ -298,22 +333,41 @@ async def load_part(disk: Disk, folder: str) -> PartFiles:
 
 
 def in_part_order(by_name: dict[str, bytes]) -> PartFiles:
-    files = by_name.items()
-    return PartFiles(tuple(sorted(files, key=lambda file: (_KNOWN_FILES.get(file[0], len(_KNOWN_FILES)), file[0]))))
+    return PartFiles(tuple((name, by_name[name]) for name in sorted(by_name, key=_place)))
 
 
-def _column_checksums(rows: pa.Table, schema: TableSchema) -> tuple[FileChecksum, ...]:
+def _place(name: str) -> tuple[int, int, str]:
+    if _is_column_file(name):
+        return 0, len(name), name  # by number
+    return _KNOWN_FILES.get(name, len(_KNOWN_FILES)), 0, name
+
+
+def _is_column_file(name: str) -> bool:
+    return COLUMN_FILE.fullmatch(name) is not None
+
+
+def stream_name(column: str) -> str:
+    """Return the name under which `checksums.txt` lists a column's stream."""
+    return f"{escape_for_file_name(column)}.bin"
+
+
+def column_checksums(rows: pa.Table, schema: TableSchema) -> tuple[FileChecksum, ...]:
+    """Raises LogicalError unless the rows have exactly the columns of the schema, in its order and Arrow types."""
+    if not rows.schema.equals(schema.arrow_schema):
+        raise LogicalError(
+            f"a table with columns {_shown(schema.arrow_schema)} cannot store rows with columns {_shown(rows.schema)}"
+        )
     return _checksums_of_streams(schema, lambda column: column_stream(rows[column.name], column.type))
 
 
-def _batched_checksums(data: bytes, count: int, schema: TableSchema, codec: PartCodec) -> tuple[FileChecksum, ...]:
+def _batched_checksums(data: DataFiles, count: int, schema: TableSchema) -> tuple[FileChecksum, ...]:
     def batches(name: str) -> Iterator[pa.Array]:
         found = 0
-        for rows in codec.decode_batches(data, [name], BATCH_ROWS):
-            _check_schema(rows, pa.schema([schema.arrow_schema.field(name)]), codec)
+        for rows in data.batches([name], BATCH_ROWS):
+            _check_schema(rows, pa.schema([schema.arrow_schema.field(name)]))
             found += rows.num_rows
             yield from rows.column(0).chunks
-        _check_count(b"%d" % count, found, codec)
+        _check_count(b"%d" % count, found)
 
     return _checksums_of_streams(schema, lambda column: batched_stream(partial(batches, column.name), column.type))
 
@@ -321,11 +375,14 @@ def _batched_checksums(data: bytes, count: int, schema: TableSchema, codec: Part
 def _checksums_of_streams(
     schema: TableSchema, stream: Callable[[Column], Iterable[Piece]]
 ) -> tuple[FileChecksum, ...]:
-    checksums = [FileChecksum.of(f"{escape_for_file_name(each.name)}.bin", stream(each)) for each in schema.columns]
+    return _by_name(FileChecksum.of(stream_name(each.name), stream(each)) for each in schema.columns)
+
+
+def _by_name(checksums: Iterable[FileChecksum]) -> tuple[FileChecksum, ...]:
     return tuple(sorted(checksums, key=lambda checksum: checksum.name))
 
 
-def _file_checksums(files: Iterable[tuple[str, bytes]]) -> tuple[FileChecksum, ...]:
+def file_checksums(files: Iterable[tuple[str, bytes]]) -> tuple[FileChecksum, ...]:
     return tuple(_file_checksum(name, content) for name, content in files)
 
 
@@ -333,21 +390,23 @@ def _file_checksum(name: str, content: bytes) -> FileChecksum:
     return FileChecksum.of(name, [content])
 
 
-def _check_schema(rows: pa.Table, listed: pa.Schema, codec: PartCodec) -> None:
+def _check_schema(rows: pa.Table, listed: pa.Schema) -> None:
     if not rows.schema.equals(listed):
-        raise CorruptedData(f"{codec.file_name} has {_shown(rows.schema)}, but {COLUMNS_FILE} lists {_shown(listed)}")
+        raise CorruptedData(f"the data has {_shown(rows.schema)}, but {COLUMNS_FILE} lists {_shown(listed)}")
 
 
-def _check_count(text: bytes, rows: int, codec: PartCodec) -> None:
+def _check_count(text: bytes, rows: int) -> None:
     if text != b"%d" % rows:
-        raise CorruptedData(f"{COUNT_FILE} contains {text!r}, but {codec.file_name} has {counted(rows, 'row')}")
+        raise CorruptedData(f"{COUNT_FILE} contains {text!r}, but the data has {counted(rows, 'row')}")
+
+
+def _verify_names(stored: tuple[FileChecksum, ...], names: list[str]) -> None:
+    if [each.name for each in stored] != names:
+        raise CorruptedData(f"{CHECKSUMS_FILE} lists {[each.name for each in stored]}, the part has {names}")
 
 
 def _verify(stored: tuple[FileChecksum, ...], actual: tuple[FileChecksum, ...]) -> None:
-    if [each.name for each in stored] != [each.name for each in actual]:
-        raise CorruptedData(
-            f"{CHECKSUMS_FILE} lists {[each.name for each in stored]}, the part has {[each.name for each in actual]}"
-        )
+    _verify_names(stored, [each.name for each in actual])
     for expected, found in zip(stored, actual, strict=True):
         if expected != found:
             raise ChecksumDoesntMatch(

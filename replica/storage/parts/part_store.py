@@ -187,12 +187,19 @@ class PartStore:
 
     # --- how a part comes ------------------------------------------------------------------------------------
 
-    async def write_temporary(self, prefix: str, image: PartImage) -> TemporaryPart:
+    async def write_temporary(self, prefix: str, image: PartImage, source: StoredPart | None = None) -> TemporaryPart:
         """Write a part under a temporary name that begins with `prefix`, as `tmp_insert_`.
 
+        The files that it has kept of the mutated part `source` become hard links, unless that is gone by then.
         Raises OSError, as when the disk is full; nothing is left of it then.
         """
         temporary = TemporaryPart(f"{self._folder}/{prefix}{next(self._temporary_numbers)}", image)
+        if source is not None and image.kept:
+            links = [(name, f"{self._path(source.name)}/{original}") for name, original in image.kept]
+            with contextlib.suppress(FileNotFoundError):
+                await write_part(self._disk, temporary.folder, image.files, self._fsync, links)
+                if self.get(source.name) is source:  # a copy that was fetched in its place may have other files
+                    return temporary
         await write_part(self._disk, temporary.folder, image.files, fsync=self._fsync)
         return temporary
 

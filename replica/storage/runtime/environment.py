@@ -7,7 +7,7 @@ Code in `replica/` never checks whether a port is real or simulated. The real ad
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar
 
@@ -22,6 +22,9 @@ if TYPE_CHECKING:  # the CLI's Flight client imports this module and needs no co
     from replica.schema.table import TableSchema
 
 T = TypeVar("T")
+
+Links = Sequence[tuple[str, str]]
+"""Hard links to create: the name of each, and the path of the existing file."""
 
 
 class Disk(Protocol):
@@ -40,8 +43,10 @@ class Disk(Protocol):
         """Create or replace a file whole; its folder must exist."""
         ...
 
-    async def write_folder(self, path: str, files: Sequence[tuple[str, bytes]], fsync: bool) -> None:
-        """Create the folder with these files, name and content, in place of whatever has its name.
+    async def write_folder(
+        self, path: str, files: Sequence[tuple[str, bytes]], fsync: bool, links: Links = ()
+    ) -> None:
+        """Create the folder with these files, name and content, and `links`, in place of whatever has its name.
 
         Where it would lie must exist. With `fsync` all that is in it is durable, its own name is not. A crash may
         leave some of it, an error leaves nothing.
@@ -197,6 +202,14 @@ class Startup:
         """Return when these tables, or all, have started on every running server."""
 
 
+class Encoder(Protocol):
+    """As `PartCodec.encode`, for one batch at a time. The bytes depend on where the batches end."""
+
+    def add(self, rows: pa.Table) -> None: ...
+
+    def finish(self) -> bytes: ...
+
+
 class PartCodec(Protocol):
     """The file format of a part's rows. Equal tables give equal bytes."""
 
@@ -209,9 +222,7 @@ class PartCodec(Protocol):
         """Raises `CorruptedData` when the bytes are not what `encode` wrote."""
         ...
 
-    def encode_batches(self, schema: pa.Schema, batches: Iterable[pa.Table]) -> bytes:
-        """As `encode`, holding one batch at a time. The bytes depend on where the batches end."""
-        ...
+    def encoder(self, schema: pa.Schema) -> Encoder: ...
 
     def decode_batches(self, data: bytes, names: Sequence[str], max_rows: int) -> Iterator[pa.Table]:
         """As `decode`, for one or more named columns, in batches."""

@@ -3,6 +3,7 @@
 import pytest
 
 from clickhouse_sim.simulation.properties.mutations.row_model import PART_MUTATED
+from clickhouse_sim.simulation.runners.mutating import WIDE_PART_MUTATED
 from clickhouse_sim.simulation.runners.registry import ALL_PLANS, play
 
 
@@ -13,6 +14,7 @@ def test_parts_are_mutated_as_in_the_model(name):
     reports = [play(seed, ALL_PLANS[name]) for seed in (1, 2, 3)]
     busiest = max(reports, key=lambda report: report.sometimes[PART_MUTATED])
     assert busiest.sometimes[PART_MUTATED]
+    assert busiest.sometimes[WIDE_PART_MUTATED]
     assert play(busiest.seed, ALL_PLANS[name]) == busiest
 
 

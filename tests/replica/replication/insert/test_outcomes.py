@@ -231,11 +231,11 @@ async def test_a_full_disk_leaves_no_temporary_part(inserting: Inserting) -> Non
     write_folder = disk.write_folder
     room = [1]
 
-    async def full_soon(path: str, files: Sequence[tuple[str, bytes]], fsync: bool) -> None:
+    async def full_soon(path: str, files: Sequence[tuple[str, bytes]], fsync: bool, links=()) -> None:
         room[0] -= 1
         if room[0] < 0:
             raise OSError(errno.ENOSPC, "No space left on device")
-        await write_folder(path, files, fsync)
+        await write_folder(path, files, fsync, links)
 
     disk.write_folder = full_soon  # type: ignore[method-assign]
     block = await insert_block(inserting.replica.state, InsertOptions(), 0, rows(1, 2))

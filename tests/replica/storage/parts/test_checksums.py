@@ -16,13 +16,15 @@ HASHES = st.binary(min_size=16, max_size=16)
 NAMES = st.from_regex(r"[0-9A-Za-z_%.]{1,12}", fullmatch=True)
 CHECKSUMS = st.builds(FileChecksum, NAMES, st.integers(0, 2**64 - 1), HASHES)
 MANY = st.lists(CHECKSUMS, max_size=4).map(tuple)
-ALL = st.builds(PartChecksums, MANY, MANY, CHECKSUMS)
+ALL = st.builds(PartChecksums, MANY, MANY, st.tuples(CHECKSUMS)) | MANY.map(
+    lambda columns: PartChecksums(columns, (), columns[::-1], is_wide=True)
+)
 HEADERS = st.builds(PartHeader, HASHES, st.integers(0, 2**63 - 1), st.integers(0, 2**63 - 1), HASHES, HASHES, HASHES)
 
 PART = PartChecksums(
     columns=(FileChecksum("k.bin", 24, b"k" * 16), FileChecksum("v.bin", 27, b"v" * 16)),
     files=(FileChecksum("columns.txt", 54, b"c" * 16), FileChecksum("count.txt", 1, b"n" * 16)),
-    payload=FileChecksum("data.parquet", 700, b"p" * 16),
+    payloads=(FileChecksum("data.parquet", 700, b"p" * 16),),
 )
 COLUMNS_TEXT = "columns format version: 1\n2 columns:\n`k` UInt64\n`v` String\n"
 HEADER = PART.header(COLUMNS_TEXT)
@@ -70,7 +72,7 @@ def test_broken_checksums_are_refused(broken: str) -> None:
         PartChecksums.parse(broken)
 
 
-@pytest.mark.parametrize("text", ["", "part checksums format version: 2\n", "checksums format version: 4\n"])
+@pytest.mark.parametrize("text", ["", "part checksums format version: 3\n", "checksums format version: 4\n"])
 def test_another_format_is_refused(text: str) -> None:
     with pytest.raises(UnknownFormatVersion):
         PartChecksums.parse(text)
@@ -147,7 +149,7 @@ def test_how_the_files_were_compressed_does_not_count() -> None:
 
 
 def test_the_payload_has_no_part_in_the_header() -> None:
-    other = dataclasses.replace(PART, payload=FileChecksum("data.arrow", 9, b"x" * 16))
+    other = dataclasses.replace(PART, payloads=(FileChecksum("data.arrow", 9, b"x" * 16),))
     assert other.header(COLUMNS_TEXT) == HEADER
 
 

@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 from replica.api.commands import ColumnDefinition
 from replica.api.errors import ChecksumDoesntMatch
 from replica.definition.expression.key import sort_block
+from replica.definition.metadata.settings import MergeTreeSettings
 from replica.definition.metadata.table_structure import TableStructure
 from replica.schema import Column, TableSchema, parse_type
 from replica.schema.types import converted
@@ -71,14 +72,16 @@ def table(keys: list[tuple[int, float]], source: int = 0) -> pa.Table:
 
 
 @pytest.mark.parametrize("codec", [ParquetCodec(), ArrowCodec()], ids=["parquet", "arrow"])
+@pytest.mark.parametrize("is_wide", [False, True], ids=["compact", "wide"])
 @pytest.mark.parametrize("text", VALUES)
-def test_checksums_do_not_depend_on_batches(text, codec):
+def test_checksums_depend_on_neither_batches_nor_layout(text, codec, is_wide):
     data_type = parse_type(text)
     distinct = converted(pa.array(VALUES[text]), data_type)
     values = distinct.take([0] * BATCH + [row % len(distinct) for row in range(21)])
     schema = TableSchema((Column("c", data_type), Column("c.a", data_type)))  # Parquet also calls a field "c.a"
     rows = pa.table([values, values[::-1]], schema=schema.arrow_schema)
-    whole, batched = build_part(rows, schema, codec), build_large_part(cut(rows, 5), len(rows), schema, codec)
+    whole = build_part(rows, schema, codec, settings=MergeTreeSettings(min_bytes_for_wide_part=0))
+    batched = build_large_part(cut(rows, 5), len(rows), schema, codec, is_wide=is_wide)
     assert batched.header == whole.header == verified_part(whole.files, codec).header
     assert read_part(batched.files, codec) == rows
     assert pa.concat_tables(part_files.read_batches(batched.files, codec, schema.names, 3)) == rows
