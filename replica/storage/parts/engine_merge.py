@@ -5,8 +5,9 @@ Every function blocks. ClickHouse: MergeTreeDataWriter.cpp, `mergeBlock`; MergeT
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
+import numpy as np
 import pyarrow as pa
 
 from replica.api.commands import MergingMode
@@ -22,13 +23,16 @@ from replica.definition.sql_engine.rows import (
     select_rows,
 )
 from replica.protocol.quoting import backquote
-from replica.schema import TableSchema
-from replica.storage.parts.replacing import latest_rows
+from replica.schema import Column, TableSchema, parse_type
+from replica.storage.parts.replacing import is_copied_unchanged, latest_rows
 
 LeveledRows = tuple[int, pa.Table]
 """The level and the rows of a part."""
 
 _TABLE = "merged"
+_ROW = Column("__row", parse_type("Int64"))
+_CHOOSING = (MergingMode.REPLACING, MergingMode.COLLAPSING, MergingMode.VERSIONED_COLLAPSING)
+_UNCOMPRESSED = "default_compression_codec = 'NONE'"  # the table is read once, right away
 _ONE_PART_IN_ORDER = (
     f"min_insert_block_size_rows = {2**40}, min_insert_block_size_bytes = {2**40}, max_threads = 1, "
     "max_insert_threads = 1, async_insert = 0"
@@ -51,25 +55,60 @@ def inserted_rows(structure: TableStructure, rows: pa.Table, level: int) -> pa.T
     """Return the sorted rows of a new part, merged unless its level is 0. Raises the engine's errors."""
     if level and (latest := latest_rows(structure, rows)) is not None:
         return rows.take(latest)
+    schema = structure.schema.stored
     with connect() as connection:
-        _create(connection, structure)
-        _insert(connection, _TABLE, rows, structure.schema.stored, optimize=level > 0)
-        return _read(connection, structure)
+        _create(connection, structure, schema)
+        _insert(connection, _TABLE, rows, schema, optimize=level > 0)
+        return _read(connection, schema)
 
 
-def combined_rows(structure: TableStructure, parts: Iterable[LeveledRows], *, cleanup: bool) -> pa.Table:
+def combined_rows(structure: TableStructure, parts: Sequence[LeveledRows], *, cleanup: bool) -> pa.Table:
     """Return the rows that a merge of the parts leaves. Raises the engine's errors."""
+    schema = structure.schema.stored
+    if not _only_chooses(structure):
+        return _merged(structure, parts, schema, cleanup=cleanup)
+    rows = pa.concat_tables(rows for _, rows in parts)
+    chosen = None if cleanup else latest_rows(structure, rows)
+    if chosen is None:
+        chosen = _chosen_rows(structure, parts, cleanup=cleanup)
+    return rows.take(chosen)
+
+
+def _only_chooses(structure: TableStructure) -> bool:
+    """Return whether a merge copies rows unchanged, and needs only the keys and the engine's arguments to choose."""
+    schema = structure.schema.stored
+    return structure.merging.mode in _CHOOSING and _ROW.name not in schema and is_copied_unchanged(schema)
+
+
+def _chosen_rows(structure: TableStructure, parts: Sequence[LeveledRows], *, cleanup: bool) -> np.ndarray:
+    """Return the numbers of the rows that a merge keeps, counted through all parts."""
+    merging = structure.merging
+    deciding = {merging.sign, merging.version, merging.is_deleted, *structure.partition_key.columns}
+    deciding.update(name for key in structure.sorting_key.expressions for name in key.columns)
+    columns = [each for each in structure.schema.stored.columns if each.name in deciding]
+    schema = TableSchema((*columns, _ROW))
+    numbered, first = [], 0
+    for level, rows in parts:
+        values = [*(rows[each.name] for each in columns), pa.arange(first, first + rows.num_rows)]
+        numbered.append((level, pa.table(values, schema=schema.arrow_schema)))
+        first += rows.num_rows
+    return np.asarray(_merged(structure, numbered, schema, cleanup=cleanup)[_ROW.name].to_numpy())
+
+
+def _merged(
+    structure: TableStructure, parts: Iterable[LeveledRows], schema: TableSchema, *, cleanup: bool
+) -> pa.Table:
     with connect() as connection:
-        _create(connection, structure)
-        load_parts(connection, _TABLE, structure.merging.copy_engine, parts, structure.schema.stored)
+        _create(connection, structure, schema)
+        load_parts(connection, _TABLE, structure.merging.copy_engine, parts, schema)
         mode = "FINAL CLEANUP" if cleanup else "FINAL"
         connection.query(f"OPTIMIZE TABLE {_TABLE} {mode}")
-        return _read(connection, structure)
+        return _read(connection, schema)
 
 
-def _create(connection: Connection, structure: TableStructure) -> None:
+def _create(connection: Connection, structure: TableStructure, schema: TableSchema) -> None:
     connection.set({"max_threads": "1", "allow_suspicious_primary_key": "1"})
-    create_table(connection, _TABLE, column_list(structure.schema.stored), structure.merging.copy_engine)
+    create_table(connection, _TABLE, column_list(schema), f"{structure.merging.copy_engine}, {_UNCOMPRESSED}")
 
 
 def _insert(connection: Connection, table: str, rows: pa.Table, schema: TableSchema, *, optimize: bool) -> None:
@@ -88,5 +127,5 @@ def _insert(connection: Connection, table: str, rows: pa.Table, schema: TableSch
     connection.query(f"DROP TEMPORARY TABLE {backquote(source)}")
 
 
-def _read(connection: Connection, structure: TableStructure) -> pa.Table:
-    return select_rows(connection, f"SELECT * FROM {_TABLE}", structure.schema.stored)
+def _read(connection: Connection, schema: TableSchema) -> pa.Table:
+    return select_rows(connection, f"SELECT * FROM {_TABLE}", schema)

@@ -13,7 +13,7 @@ from replica.api.commands import MergingMode
 from replica.definition.expression.order import sort_columns
 from replica.definition.metadata.table_structure import TableStructure
 from replica.definition.sql_engine.arrow_export import survives_arrow
-from replica.schema import DataType, Kind
+from replica.schema import DataType, Kind, TableSchema
 
 _EQUAL_BY_BYTES = frozenset(
     (
@@ -51,12 +51,16 @@ def latest_rows(structure: TableStructure, rows: pa.Table) -> np.ndarray | None:
     return latest
 
 
+def is_copied_unchanged(schema: TableSchema) -> bool:
+    """Return False if the engine would rewrite opaque values, or compare the lengths of the arrays of a Nested."""
+    return not schema.nested_siblings and all(survives_arrow(column.type) for column in schema.columns)
+
+
 def _is_supported(structure: TableStructure) -> bool:
     merging, key, schema = structure.merging, structure.sorting_key, structure.schema.stored
     if merging.mode is not MergingMode.REPLACING or not key or key.descending:
         return False
-    # The engine rewrites opaque values, and compares the lengths of the arrays of a Nested.
-    if schema.nested_siblings or not all(survives_arrow(column.type) for column in schema.columns):
+    if not is_copied_unchanged(schema):
         return False
     compared = [expression.type for expression in key.expressions]
     if merging.version:

@@ -1,4 +1,4 @@
-"""The fast paths of a merge on insert leave the rows that a temporary table of the SQL engine leaves."""
+"""The fast paths of a merge leave the rows that a temporary table of the SQL engine leaves."""
 
 import random
 
@@ -7,6 +7,7 @@ import pytest
 
 from replica.api.commands import ColumnDefinition, CreateTable, Engine, MergingMode
 from replica.api.errors import ClickHouseError
+from replica.definition.expression.key import sort_block
 from replica.definition.metadata.table_structure import TableStructure
 from replica.schema import conform
 from replica.storage.parts import engine_merge
@@ -36,7 +37,7 @@ VALUES = {
 KEYS = list(VALUES)[:-3]
 
 
-def structure_of(key, version="UInt64", order_by="(k, j)", arguments=("v", "d")):
+def structure_of(key, version="UInt64", order_by="(k, j)", arguments=("v", "d"), mode=MergingMode.REPLACING):
     types = {"k": key, "j": "Int8", "v": version, "d": "UInt8", "n": "UInt32"}
     table = CreateTable(
         "default",
@@ -47,7 +48,7 @@ def structure_of(key, version="UInt64", order_by="(k, j)", arguments=("v", "d"))
         engine=Engine.MERGE_TREE,
         order_by=order_by,
         settings={"allow_nullable_key": "1", "allow_experimental_reverse_key": "1"},
-        merging_mode=MergingMode.REPLACING,
+        merging_mode=mode,
         merging_columns=arguments,
     )
     return TableStructure.from_definition(table)
@@ -107,3 +108,26 @@ def test_the_engine_refuses_an_invalid_is_deleted():
     rows = random_rows(structure, deleted=(0, 2))
     assert not is_merged_alike(structure, rows)
     assert "is_deleted" in outcome(structure, rows)[1]
+
+
+@pytest.mark.parametrize(
+    ("mode", "arguments", "key", "cleanup"),
+    [
+        (MergingMode.REPLACING, (), "String", False),
+        (MergingMode.REPLACING, ("v", "d"), "String", False),
+        (MergingMode.REPLACING, ("v", "d"), "String", True),
+        (MergingMode.REPLACING, ("v",), "Float64", False),
+        (MergingMode.COLLAPSING, ("j",), "String", False),
+        (MergingMode.VERSIONED_COLLAPSING, ("j", "v"), "String", False),
+    ],
+)
+def test_a_merge_keeps_the_rows_that_the_engine_keeps_of_whole_parts(mode, arguments, key, cleanup, monkeypatch):
+    structure = structure_of(key, order_by="(k, n % 7)", arguments=arguments, mode=mode)
+    rows = random_rows(structure, count=90)
+    signs = pa.array(random.Random(1).choices([-1, 1], k=90), pa.int8())
+    rows = rows.set_column(1, rows.field("j"), signs)
+    parts = [(level, sort_block(rows.slice(30 * level, 30), structure.sorting_key)) for level in (1, 0, 2)]
+    found = engine_merge.combined_rows(structure, parts, cleanup=cleanup)
+    monkeypatch.setattr(engine_merge, "_CHOOSING", ())
+    assert found == engine_merge.combined_rows(structure, parts, cleanup=cleanup)
+    assert 0 < len(found) < len(rows)
