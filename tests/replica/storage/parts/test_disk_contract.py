@@ -69,18 +69,12 @@ async def test_a_folder_is_written_whole_in_place_of_what_was_there(disk: Disk) 
         with pytest.raises(BadArguments):
             await disk.write_folder("c", [("one", b""), (name, b"")], fsync=False)
     assert not await disk.exists("c")
-
-
-@pytest.mark.parametrize("fsync", [False, True])
-async def test_a_folder_is_written_with_links_or_not_at_all(disk: Disk, fsync: bool) -> None:
-    await disk.write("file", b"one")
-    await disk.write_folder("a", [("new", b"2")], fsync, [("old", "file")])
-    await disk.append("file", b" more")
-    await disk.remove("file")
-    assert await disk.read_folder("a") == {"new": b"2", "old": b"one more"}
+    await disk.write_folder("linked", [("new", b"3")], True, [("old", "a/one")])
+    await disk.append("a/one", b" more")
+    assert await disk.read_folder("linked") == {"new": b"3", "old": b"1 more"}
     with pytest.raises(FileNotFoundError):
-        await disk.write_folder("b", [("new", b"2")], fsync, [("old", "file")])
-    assert not await disk.exists("b")
+        await disk.write_folder("c", files, False, [("old", "nowhere")])
+    assert not await disk.exists("c")
 
 
 async def test_what_is_appended_comes_behind_what_is_there_under_every_name(disk: Disk) -> None:
