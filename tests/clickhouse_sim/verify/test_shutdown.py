@@ -1,11 +1,10 @@
 """Which of a program's processes get SIGTERM, from a fault and at the last stop of a daemon."""
 
-import os
 import shlex
-import signal
 import sys
 from contextlib import suppress
 
+import psutil
 import pytest
 
 from clickhouse_sim.verify.run.process import shutdown
@@ -38,6 +37,11 @@ def parent(reaction, child=f"exec {RUN_WORKER}"):
     return f"{PYTHON} parent.py {reaction} {shlex.quote(child)}"
 
 
+def waits_for_signal(pid):
+    """A worker sleeps only in `sigwait`, and sending it a signal wakes it at once."""
+    return psutil.Process(pid).status() == psutil.STATUS_SLEEPING
+
+
 @pytest.fixture
 def stop(tmp_path):
     (tmp_path / "worker.py").write_text(WORKER)
@@ -46,8 +50,7 @@ def stop(tmp_path):
 
     def stop(script, *, is_fault, after_signal=lambda pid: None):
         def interrupt():
-            if ready.exists():
-                pid = int(ready.read_text())
+            if ready.exists() and waits_for_signal(pid := int(ready.read_text())):
                 ready.rename(tmp_path / "stopped")
                 program.stop_and_restart()
                 after_signal(pid)
@@ -88,11 +91,12 @@ def test_the_signal_gets_past_wrappers(stop, wrapper, is_fault):
 def test_the_signal_has_arrived_when_the_statement_of_its_fault_continues(stop, monkeypatch, wrapper):
     monkeypatch.setattr(shutdown, "_DELIVERY_SECONDS", 60)
 
-    def kill(pid):
-        with suppress(ProcessLookupError):
-            os.kill(pid, signal.SIGKILL)
+    def kill_unless_signalled(pid):  # a worker that has the signal may not have printed it yet
+        with suppress(psutil.NoSuchProcess):
+            if waits_for_signal(pid):
+                psutil.Process(pid).kill()
 
-    assert stop(WRAPPERS[wrapper], is_fault=True, after_signal=kill) == "worker SIGTERM"
+    assert stop(WRAPPERS[wrapper], is_fault=True, after_signal=kill_unless_signalled) == "worker SIGTERM"
 
 
 @pytest.mark.parametrize(("is_fault", "output"), [(True, ""), (False, "worker SIGTERM")])
