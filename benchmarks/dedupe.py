@@ -8,15 +8,20 @@ import sqlite3
 import subprocess
 import sys
 import tempfile
+import time
 from itertools import count
 from pathlib import Path
+from random import Random
 
 from benchmarks.report import Row, compared, in_turns
 from clickhouse_sim.ingest.gateway import DedupeGateway, Event, SqliteIdentityLedger
+from clickhouse_sim.ingest.gateway.sqlite_ledger import TUNING
 
 _EVENTS = 200_000
 _DISTINCT = 100_000
 _CLAIMS = 200
+_FEW, _MANY = 30_000, 300_000
+_BATCH = 1500  # about as many of these lines as the command reads at a time
 _WHAT = f"{_EVENTS:,} events, half of them repeats"
 
 
@@ -24,7 +29,12 @@ def dedupe() -> list[Row]:
     lines = [_line(number * 7919 % _DISTINCT) for number in range(_EVENTS)]
     with tempfile.TemporaryDirectory(prefix="chsim-bench-") as name:
         folder = Path(name)
-        return [*_in_memory(lines), *_as_a_filter(lines, folder / "events.jsonl"), *_on_disk(folder)]
+        return [
+            *_in_memory(lines),
+            *_as_a_filter(lines, folder / "events.jsonl"),
+            *_on_disk(folder),
+            *_scaling(folder),
+        ]
 
 
 def _line(number: int) -> str:
@@ -90,13 +100,7 @@ def _on_disk(folder: Path) -> list[Row]:
     """New identities, each synced, beside rows of a bare table in a file of the same settings; and all in one."""
     fresh = (str(number) for number in count())
     ledger = SqliteIdentityLedger(folder / "ledger", 1_000_000)
-    bare = sqlite3.connect(folder / "bare", isolation_level=None)
-    for statement in (
-        "PRAGMA journal_mode = WAL",
-        "PRAGMA synchronous = FULL",
-        "CREATE TABLE t (k TEXT PRIMARY KEY)",
-    ):
-        bare.execute(statement)
+    bare = _bare_table(folder / "bare")
 
     def claim() -> None:
         for _ in range(_CLAIMS):
@@ -118,3 +122,40 @@ def _on_disk(folder: Path) -> list[Row]:
         compared("ledger claims, each synced", _CLAIMS / one_by_one, beside, _CLAIMS / inserted, form, True),
         compared(f"ledger claims, batches of {_CLAIMS}", _CLAIMS / together, beside, _CLAIMS / inserted, form, True),
     ]
+
+
+def _scaling(folder: Path) -> list[Row]:
+    """Time per event at two sizes, and the floor: the same random ids in a bare table, synced as often."""
+    (ours_few, bare_few), (ours_many, bare_many) = (_seconds_per_event(folder, events) for events in (_FEW, _MANY))
+    form, beside = "{:,.1f} µs per event", f"{_FEW:,} events"
+    return [
+        compared(f"chsim dedupe --ledger, {_MANY:,} events", ours_many * 1e6, beside, ours_few * 1e6, form, False),
+        compared(f"  bare SQLite, {_MANY:,} events", bare_many * 1e6, beside, bare_few * 1e6, form, False),
+    ]
+
+
+def _seconds_per_event(folder: Path, events: int) -> tuple[float, float]:
+    random = Random(events)
+    ids = [random.randbytes(16).hex() for _ in range(events)]
+    path = folder / f"{events}.jsonl"
+    path.write_text("".join(f"{json.dumps({'id': each})}\n" for each in ids))
+    command = [sys.executable, "-m", "clickhouse_sim", "dedupe", str(path), "--capacity", str(events)]
+    started = time.perf_counter()
+    _run([*command, "--ledger", str(folder / f"{events}.ledger")])
+    ours = time.perf_counter() - started
+    bare = _bare_table(folder / f"{events}.bare")
+    started = time.perf_counter()
+    for start in range(0, events, _BATCH):
+        bare.execute("BEGIN")
+        bare.executemany("INSERT INTO t VALUES (?)", zip(ids[start : start + _BATCH]))
+        bare.execute("COMMIT")
+    bare.close()
+    return ours / events, (time.perf_counter() - started) / events
+
+
+def _bare_table(path: Path) -> sqlite3.Connection:
+    bare = sqlite3.connect(path, isolation_level=None)
+    for statement in (*TUNING, "PRAGMA journal_mode = WAL", "PRAGMA synchronous = FULL"):
+        bare.execute(statement)
+    bare.execute("CREATE TABLE t (k TEXT PRIMARY KEY) WITHOUT ROWID")
+    return bare

@@ -29,6 +29,13 @@ _LARGEST_INTEGER = 2**63 - 1
 _WAIT_SECONDS = 30.0
 """How long to wait for another process's write lock."""
 
+# Random identities fall on as many pages as a batch has claims, and each of these is written whole at the commit.
+TUNING = (
+    "PRAGMA page_size = 1024",  # of a new file
+    "PRAGMA cache_size = -131072",  # up to 128 MiB, for about two million identities
+    "PRAGMA wal_autocheckpoint = 32768",  # the default of 1,000 pages would copy them again after every batch
+)
+
 _SCHEMA = (
     """CREATE TABLE ledger (
         one INTEGER PRIMARY KEY CHECK (one = 1),
@@ -143,6 +150,8 @@ class SqliteIdentityLedger:
         """Create the tables of a new file, or validate an existing one."""
         if connection.execute("SELECT count(*) FROM sqlite_master").fetchone() != (0,):
             self._check(connection)  # leave a foreign or newer file unchanged
+        for statement in TUNING:
+            connection.execute(statement)
         use_write_ahead_log(connection, _WAIT_SECONDS)
         connection.execute("PRAGMA synchronous = FULL")
         connection.execute("PRAGMA fullfsync = ON")  # on macOS, fsync does not flush the drive's cache
