@@ -4,18 +4,19 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator, Sequence
+from itertools import chain
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from clickhouse_sim.cli.output.listing import Listing
 from clickhouse_sim.cli.output.messages import narrate
-from clickhouse_sim.cli.output.render import Renderer
+from clickhouse_sim.cli.output.render import PrintRecord, Renderer
 from clickhouse_sim.cli.output.values import shown
 from clickhouse_sim.formats.lines import bounded_lines
 from clickhouse_sim.formats.text import as_utf8
 from clickhouse_sim.ingest.json_reasons import why_no_json
 from clickhouse_sim.ingest.partition_log.client import BrokerClient
-from clickhouse_sim.ingest.partition_log.messages import AckItem, AckStatus, PushItem, PushStatus
+from clickhouse_sim.ingest.partition_log.messages import AckItem, AckStatus, PushItem, PushStatus, Receipt
 from clickhouse_sim.ingest.partition_log.validation import (
     LARGEST_BODY,
     check_fields,
@@ -38,24 +39,39 @@ _NOTHING_TO_POP = (
 )
 
 
+class _Message(NamedTuple):
+    item: PushItem
+    size: int  # in a request
+
+
 def push(url: str, queue: str, partition: str, source: Path, renderer: Renderer) -> None:
-    """Push a file's lines and print each receipt. Raises CannotParseText before anything is sent."""
+    """Push a file's lines, then print the receipts in the file's order, also those from before a failure.
+
+    Raises CannotParseText before anything is sent.
+    """
     lines = bounded_lines(as_utf8(standard_input() if source == _STDIN else source.open("rb")))
     messages = [_message(queue, partition, line, number) for number, line in enumerate(lines, 1) if line.strip()]
+    receipts: dict[int, Receipt] = {}
     with BrokerClient(url) as client, renderer.records() as print_record:
-        for batch in _batches(messages):
-            for item, receipt in zip(batch, client.push(batch), strict=True):
-                values = {
-                    "status": receipt.status.value,
-                    "transactionId": item.transaction_id,
-                    "partition": item.partition,
-                    "offset": receipt.offset,
-                    "messageId": receipt.message_id,
-                }
-                of = " of" if receipt.status is PushStatus.DUPLICATE else ""
-                where = f"{item.partition}/{receipt.offset}"
-                text = f"{shown(item.transaction_id)}  {receipt.status}{of} {where}  {receipt.message_id}"
-                print_record(values, text)
+        try:
+            for places in _batches(messages):
+                receipts.update(zip(places, client.push([messages[place].item for place in places]), strict=True))
+        finally:
+            for place in sorted(receipts):
+                _print_receipt(messages[place].item, receipts[place], print_record)
+
+
+def _print_receipt(item: PushItem, receipt: Receipt, print_record: PrintRecord) -> None:
+    values = {
+        "status": receipt.status.value,
+        "transactionId": item.transaction_id,
+        "partition": item.partition,
+        "offset": receipt.offset,
+        "messageId": receipt.message_id,
+    }
+    of = " of" if receipt.status is PushStatus.DUPLICATE else ""
+    where = f"{item.partition}/{receipt.offset}"
+    print_record(values, f"{shown(item.transaction_id)}  {receipt.status}{of} {where}  {receipt.message_id}")
 
 
 def pop(url: str, queue: str, partition: str | None, group: str, batch: int, lease: int, renderer: Renderer) -> None:
@@ -108,8 +124,8 @@ def stats(url: str, renderer: Renderer) -> None:
     renderer.listing(Listing(["count", "value"], rows))
 
 
-def _message(queue: str, partition: str, line: bytes, number: int) -> tuple[PushItem, int]:
-    """Parse a line. Return the message and its size in a request."""
+def _message(queue: str, partition: str, line: bytes, number: int) -> _Message:
+    """Parse a line. Raises CannotParseText."""
     try:
         document = json.loads(line.decode().removesuffix("\n"), parse_float=kept_float)
         if not isinstance(document, dict):
@@ -126,18 +142,26 @@ def _message(queue: str, partition: str, line: bytes, number: int) -> tuple[Push
         raise CannotParseText(
             f"Line {number} takes {size:,} bytes, but the request limit is {LARGEST_BODY:,}. Nothing was sent."
         )
-    return item, size
+    return _Message(item, size)
 
 
-def _batches(messages: Sequence[tuple[PushItem, int]]) -> Iterator[Sequence[PushItem]]:
-    """Split messages into moderately sized requests. A larger message is sent alone."""
-    batch: list[PushItem] = []
+def _batches(messages: Sequence[_Message]) -> Iterator[list[int]]:
+    """Yield the indexes of the messages of moderately sized requests. A larger message is sent alone.
+
+    The messages of a partition go together and in their order. A request writes a segment to each of its partitions,
+    and the search for a duplicate reads all segments of one.
+    """
+    places_of: dict[str, list[int]] = {}
+    for place, message in enumerate(messages):
+        places_of.setdefault(message.item.partition, []).append(place)
+    batch: list[int] = []
     bytes_of_batch = 0
-    for item, size in messages:
+    for place in chain.from_iterable(places_of.values()):
+        size = messages[place].size
         if batch and (len(batch) == _MESSAGES_AT_ONCE or bytes_of_batch + size > _BYTES_AT_ONCE):
             yield batch
             batch, bytes_of_batch = [], 0
-        batch.append(item)
+        batch.append(place)
         bytes_of_batch += size
     if batch:
         yield batch

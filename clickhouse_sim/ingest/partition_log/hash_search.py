@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import accumulate
 
 import numpy as np
 from numpy.typing import NDArray
@@ -29,11 +31,17 @@ def grouped(found: Iterable[tuple[bytes, int]]) -> dict[bytes, list[int]]:
 
 def occurrences(hashes: Sequence[bytes], rows: Iterable[TxnsRow]) -> Iterator[tuple[bytes, int]]:
     """Every hash that a row has with its offset, in the order of the rows."""
-    wanted = frozenset(hashes)
-    firsts, _ = halves(b"".join(hashes))
-    for row in rows:
-        in_row, _ = halves(row.hashes)
-        for place in np.flatnonzero(np.isin(in_row, firsts)).tolist():
-            hash = row.hashes[place * HASH_BYTES : (place + 1) * HASH_BYTES]
-            if hash in wanted:
-                yield hash, row.base_offset + place
+    wanted, rows = frozenset(hashes), list(rows)
+    stored = b"".join(row.hashes for row in rows)  # one search for all rows, since many hold a single hash
+    starts = list(accumulate((len(row.hashes) for row in rows), initial=0))
+    is_wanted_prefix = np.zeros(2**16, dtype=bool)
+    is_wanted_prefix[_prefixes(b"".join(hashes))] = True
+    for start in (np.flatnonzero(is_wanted_prefix[_prefixes(stored)]) * HASH_BYTES).tolist():
+        if (hash := stored[start : start + HASH_BYTES]) in wanted:
+            row = bisect_right(starts, start) - 1
+            yield hash, rows[row].base_offset + (start - starts[row]) // HASH_BYTES
+
+
+def _prefixes(hashes: bytes) -> NDArray[np.uint16]:
+    """Return the first two bytes of each hash."""
+    return np.frombuffer(hashes, dtype=np.uint16)[:: HASH_BYTES // 2]

@@ -446,6 +446,17 @@ def test_a_message_larger_than_a_request_is_refused_by_its_line() -> None:
         BrokerClient("http://127.0.0.1:1").push([PushItem("q", "a", "x" * LARGEST_BODY)])
 
 
+def test_a_partition_is_pushed_in_order_and_in_few_segments(broker: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("clickhouse_sim.cli.actions.broker._MESSAGES_AT_ONCE", 4)
+    lines = "".join(f'{{"transactionId": "{number}", "partition": "p{number % 3}"}}\n' for number in range(12))
+    for status in ("queued", "duplicate"):
+        receipts = rows(chsim(broker, "push", "q", "-", stdin=lines))
+        assert [(each["status"], each["transactionId"], each["offset"]) for each in receipts] == [
+            (status, str(number), number // 3) for number in range(12)
+        ]
+    assert ask(broker, "GET", "/api/v1/stats")[1]["sidecarRows"] == 3
+
+
 def test_a_large_file_is_pushed_in_several_requests(broker: str) -> None:
     lines = "".join(f'{{"transactionId": "{number}", "payload": "{"x" * (9 << 20)}"}}\n' for number in range(8))
     assert [each["offset"] for each in rows(chsim(broker, "push", "q", "-", stdin=lines))] == list(range(8))
