@@ -13,6 +13,7 @@ import pyarrow as pa
 
 from clickhouse_sim.formats.batch import Batch, Document, Warn
 from clickhouse_sim.formats.blocks import MAX_INSERT_BLOCK_SIZE
+from clickhouse_sim.formats.bulk_text import BULK_FORMATS
 from clickhouse_sim.formats.chunked_file import as_file
 from clickhouse_sim.formats.column_names import Target
 from clickhouse_sim.formats.files import TEXT_FORMATS, file_batches
@@ -165,7 +166,7 @@ def _without_table(
     memory: Reservation,
 ) -> list[pa.RecordBatch]:
     """Return the chunks, or none if the data needs a temporary table."""
-    if len(pieces) > 1 and format.lower() not in ("rowbinary", "native"):
+    if len(pieces) > 1 and format.lower() not in ("rowbinary", "native", *BULK_FORMATS):
         return []
     data = b"".join(pieces)
     if len(data) * _PLAIN_COPIES < memory.left and (chunks := plain_chunks(data, format, listed, schema, settings)):

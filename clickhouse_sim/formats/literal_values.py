@@ -92,7 +92,7 @@ def _array(texts: list[bytes | None], data_type: DataType) -> pa.Array:
 @lru_cache(maxsize=256)
 def _row_pattern(types: tuple[DataType, ...]) -> re.Pattern[bytes] | None:
     """It has a group for each value, which a NULL leaves unmatched."""
-    spellings = [_spelling(each.value_type) for each in types]
+    spellings = [usual_spelling(each.value_type) for each in types]
     if not all(spellings):
         return None
     values = (f"(?:{text}|NULL)" if each.nullable else text for each, text in zip(types, spellings, strict=True))
@@ -103,7 +103,7 @@ def _row_pattern(types: tuple[DataType, ...]) -> re.Pattern[bytes] | None:
 def _object_pattern(columns: tuple[Column, ...], terminator: str) -> re.Pattern[bytes] | None:
     members = []
     for column in columns:
-        if not (text := _spelling(column.type.value_type).replace("'", '"')):
+        if not (text := usual_spelling(column.type.value_type).replace("'", '"')):
             return None
         members.append(_SPACE.join((f'"{column.name}"', ":", f"(?:{text}|null)" if column.type.nullable else text)))
     return re.compile(_SPACE.join(("", r"\{", f"{_SPACE},{_SPACE}".join(members), r"\}", terminator, "")).encode())
@@ -114,7 +114,7 @@ def _line_pattern(types: tuple[DataType, ...], delimiter: str, is_csv: bool) -> 
     fields = []
     separator = re.escape(delimiter)
     for data_type in types:
-        if not (spelling := _spelling(data_type.value_type)):
+        if not (spelling := usual_spelling(data_type.value_type)):
             return None
         field = _FIELD_TEXT % separator if data_type.kind is Kind.STRING else spelling.replace("'", "")
         if is_csv and "'" in spelling:  # it may be quoted, on both sides or on neither
@@ -123,7 +123,8 @@ def _line_pattern(types: tuple[DataType, ...], delimiter: str, is_csv: bool) -> 
     return re.compile(f"{separator.join(fields)}\n".encode())
 
 
-def _spelling(data_type: DataType) -> str:
+def usual_spelling(data_type: DataType) -> str:
+    """Return the pattern of a value in the Values format, or an empty one if only the engine reads the type."""
     scale = getattr(data_type, "scale", 0)
     fraction = rf"(?:\.\d{{1,{scale}}})?" if scale else ""
     if isinstance(data_type, DateTime):

@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 
 import pyarrow as pa
 
+from clickhouse_sim.formats.bulk_text import BULK_FORMATS, bulk_rows
 from clickhouse_sim.formats.delimited import Lines
 from clickhouse_sim.formats.literal_values import delimited_literal_rows, json_literal_rows, literal_rows
 from clickhouse_sim.formats.native.block import blocks_in
@@ -73,6 +74,8 @@ def _chunks(
         case "values" | "jsoneachrow" if len(data) <= MAX_BYTES:
             read = literal_rows if format == "values" else json_literal_rows
             return [] if _affect_text(settings) else [read(data, listed)]
+        case _ if format in BULK_FORMATS and len(data) > MAX_BYTES:
+            return [] if _affect_text(settings) else [bulk_rows(data, format, listed)]
     return []
 
 

@@ -9,7 +9,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from clickhouse_sim.formats import insert_data, strict
+from clickhouse_sim.formats import insert_data, plain_data, strict
 from clickhouse_sim.formats.blocks import MAX_INSERT_BLOCK_SIZE
 from clickhouse_sim.formats.files import read_blocks
 from clickhouse_sim.formats.native.binary import varints
@@ -393,3 +393,67 @@ def test_a_file_of_json_lines(tmp_path):
     assert is_file_read_alike(path, b'{"c1": "2024-01-01 10:00:00", "c0": 1}\n', schema)
     assert not is_file_read_alike(path, b'{"c1": "2024-01-01 10:00:00", "c0": 1, "other": 2}\n', schema)
     assert not is_file_read_alike(path, b'{"c1": "2024-01-01 10:00:00", "c0": 256}\n', schema)
+
+
+@pytest.fixture
+def all_data_is_bulk(monkeypatch):
+    monkeypatch.setattr(plain_data, "MAX_BYTES", 0)
+
+
+@pytest.mark.usefixtures("all_data_is_bulk")
+@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("format", ["TabSeparated", "CSV", "TSVWithNames", "CSVWithNames"])
+def test_bulk_text(seed, format):
+    rng, is_csv = random.Random(seed), format.startswith("CSV")
+    types = [each for each in LITERAL_TYPES if each != "UUID"]
+
+    def field(type_name, column):
+        text = literal(type_name, rng)
+        if type_name == "String":
+            text = rng.choice(("'a b'", "'it's'", "'\udcff é'", "'null'", "'NULL'", "'ᴺᵁᴸᴸ'", "'0'", "'String'"))
+        if column.type.nullable and rng.random() < 0.2:
+            return r"\N"
+        if not text.startswith("'"):
+            return text
+        return f'"{text[1:-1]}"' if is_csv and rng.random() < 0.5 else text[1:-1]
+
+    for count, rows in ((len(types), 30), (2, 2), (1, 1)):
+        names = rng.sample(types, count)
+        schema = schema_of(*(wrapped(each, rng) for each in names))
+        lines = [schema.names] if format.endswith("WithNames") else []
+        lines += [list(map(field, names, schema.columns)) for _ in range(rows)]
+        data = "".join(("," if is_csv else "\t").join(line) + "\n" for line in lines).encode(errors="surrogateescape")
+        assert is_read_alike(data, format, schema, rng.choice(SETTINGS))
+        for _ in range(4 if rows < 30 else 0):
+            is_read_alike(damaged(data, rng, b"0399-.,;'\"\\ \t\r\n"), format, schema, {})
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("all_data_is_bulk")
+@pytest.mark.parametrize("format", ["TSV", "CSV", "TSVWithNames", "CSVWithNames"])
+@pytest.mark.parametrize(
+    ("type_name", "texts"),
+    [
+        ("Int8", ["0x10", "007", "-0", "+1", " 1", "128", "", r"\N", "1\r", '"1"']),
+        ("UInt64", ["-1", str(2**64), str(2**64 - 1)]),
+        ("Float64", ["-0.0", "-0.5", "1e5", "nan", "0.30000000000000004441", "9007199254740993"]),
+        ("Decimal(3, 1)", ["99.9", "100", "1.25", "-0.5"]),
+        ("Date", ["2023-02-29", "2099-12-31", "1969-12-31", "20240101"]),
+        ("DateTime", ["1700000000", "2024-01-01", "2023-02-29 00:00:00"]),
+        ("Bool", ["1", "True"]),
+        ("String DEFAULT 'd'", ["", '""', " a ", "'a'", 'a"', '"a,""b"', r"\N", "c0", "C0", '"c0"', "\ufeffa"]),
+        ("Nullable(String)", ["", '""', "NULL", r"\N", r'"\N"', "Nullable(String)", r"a\tb"]),
+    ],
+)
+def test_unusual_bulk_text_is_read_as_by_the_engine(format, type_name, texts):
+    type_name, _, default = type_name.partition(" DEFAULT ")
+    schema = TableSchema.from_definitions([ColumnDefinition("c0", type_name, default or None)])
+    header = "c0\n" if format.endswith("WithNames") else ""
+    for text in texts:
+        for data in (text, f"{text}\n", f"{text}\n{text}\n\n"):
+            is_read_alike(f"{header}{data}".encode(), format, schema, {})
+
+
+def test_bulk_text_of_several_pieces():
+    data = b"".join(b"%d\tsome text\n" % number for number in range(100_000))
+    assert is_read_alike(data, "TSV", schema_of("UInt32", "String"), {"async_insert": "0"})
