@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from itertools import islice, repeat
 from typing import BinaryIO
@@ -73,7 +73,8 @@ def delimited_batches(source: BinaryIO, target: Target, reading: Reading, *, is_
     layout = _layout(head, dialect, columns, target)
     doubts = Doubts(dialect, layout.columns, target.schema, reading)
     records, count = Records(prepended(head, source), dialect.records, reading.block_rows, MAX_RECORD_BYTES), 0
-    for rows in records:
+    # Spreadsheets pad the end with rows of delimiters. In ClickHouse's own output, every row is one.
+    for rows in records if reading.escapes or len(columns) == 1 else _without_padding(records, dialect, target):
         rows = _without_blanks(rows, layout, target)
         doubts.check(rows, count + 1)
         rows = _with_nulls(rows, layout, target, reading.null_texts)
@@ -186,6 +187,21 @@ def _layout(head: bytes, dialect: Dialect, columns: Sequence[str | None], target
 def _width(data_type: DataType) -> int:
     is_spread = data_type.kind is Kind.TUPLE and not data_type.nullable
     return sum(map(_width, data_type.value_type.nested)) if is_spread else 1
+
+
+def _without_padding(batches: Iterable[list[bytes]], dialect: Dialect, target: Target) -> Iterator[list[bytes]]:
+    """Hold back empty rows until another row follows."""
+    empty: list[bytes] = []
+    for rows in batches:
+        end = len(rows)
+        while end and not rows[end - 1].strip(b" \t" + dialect.delimiter):
+            end -= 1
+        if end:
+            yield empty + rows[:end]
+            empty = []
+        empty += rows[end:]
+    if any(dialect.delimiter in row for row in empty):
+        target.warn("Skipped the rows at the end, whose fields are all empty.")
 
 
 def _without_blanks(rows: list[bytes], layout: Lines, target: Target) -> list[bytes]:

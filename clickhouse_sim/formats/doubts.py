@@ -17,7 +17,7 @@ BACKSLASH_OPTIONS = (
 QUOTE_OPTIONS = "Use --input-format csv if quotes enclose fields, or --no-escapes if they are part of the value."
 
 _THREE_DECIMALS = re.compile(rb"\.\d{3}\b")
-_QUOTED = re.compile(rb'".*"', re.DOTALL)
+_QUOTED = re.compile(rb'".*"|"[^"]+', re.DOTALL)  # or up to a line break or tab inside the quotes
 
 
 class Doubts:

@@ -212,6 +212,7 @@ OPTIONS = {
         ("csv", "Report,today,\na,b,c\nx,y,z\n", {"--header-line 1": {"Report": b"a", "today": b"b", "c3": b"c"}}),
         ("csv", "tags\na|b\nc|d\n", {"--header-line 1": {"tags": b"a|b"}, "--header-line 2": {"a": b"c", "b": b"d"}}),
         ("tsv", "p\nC:\\new\n", {"--no-escapes": {"p": b"C:\\new"}, "--escapes": {"p": b"C:\new"}}),
+        ("tsv", 'p\n"a\nb"\n', {"--input-format csv": {"p": b"a\nb"}}),
         ("tsv", "p\tn\nC:\\\t1\n", {"--no-escapes": {"p": b"C:\\", "n": 1}}),
         (
             "tsv",
@@ -356,6 +357,11 @@ def test_data_is_not_taken_for_a_header(load):
     assert list(load(",b\nx,y\nz,w\n")) == ["c1", "b"]
     assert list(load(",b,\nx,y,\nz,w,\n")) == ["c1", "b"]
     assert list(load("a,\nx,\ny,\n")) == ["a"]
+
+
+def test_empty_rows_at_the_end_are_padding(load):
+    assert load("a,b\nx,y\n,\nz,w\n,\n,\n")["a"] == ("String", [b"x", b"", b"z"])
+    assert load("a\tb\nx\ty\n\t\n", "tsv", escapes=True)["a"] == ("String", [b"x", b""])
 
 
 def test_unnamed_columns_are_named_by_position(load):
