@@ -10,8 +10,7 @@ from replica.api.errors import ChecksumDoesntMatch, CorruptedData, NoSuchDataPar
 from replica.protocol.part_name import PartName
 from replica.replication.partition_commands.meant_partition import meant_partition
 from replica.replication.state.stored_table import StoredTable
-from replica.storage.parts.checksums import compare
-from replica.storage.parts.part_files import verified_part
+from replica.storage.parts.part_files import unchanged_data
 
 
 async def check_table(table: StoredTable, command: CheckTable) -> list[dict[str, Any]]:
@@ -25,8 +24,9 @@ async def check_table(table: StoredTable, command: CheckTable) -> list[dict[str,
         message = ""
         try:
             with table.reading(part.name):
-                job = partial(verified_part, await table.store.files(part.name), table.environment.codec)
-                compare((await table.environment.workers.run("check part", job)).header, part.header)
+                files = await table.store.files(part.name)
+                job = partial(unchanged_data, files, table.environment.codec, part.header, part.checksums)
+                await table.environment.workers.run("check part", job)
         except (ChecksumDoesntMatch, CorruptedData, NoSuchDataPart) as problem:
             if isinstance(problem, NoSuchDataPart) and table.store.get(part.name) is None:
                 continue  # dropped meanwhile

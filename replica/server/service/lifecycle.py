@@ -154,11 +154,19 @@ class TableLifecycle:
         return await after_logged_alters(self._share, table, znodes) if znodes else table
 
     async def start(
-        self, definition: Definition, instance: Instance | None = None, *, forced: bool = False, reread: bool = False
+        self,
+        definition: Definition,
+        instance: Instance | None = None,
+        *,
+        forced: bool = False,
+        reread: bool = False,
+        earlier: Table | None = None,
+        is_renamed: bool = False,
     ) -> ClickHouseError | None:
         """Start what is in the catalog, in place of any view or Memory table. Return the error if it has failed.
 
         With `reread`, the definition is read from the catalog again, where an operator may have repaired it.
+        `earlier` is the same table, which has been shut down: see `PartStore.take_over`.
         """
         message = f"{definition.database}.{definition.table} cannot be loaded"
         try:
@@ -166,6 +174,8 @@ class TableLifecycle:
                 if reread or is_unreadable(definition):
                     definition = await self._catalog.read_again(definition)
                 instance = instance or await self._compile(definition)
+                if earlier and isinstance(instance, Table):
+                    instance.state.store.take_over(earlier.state.store, is_renamed=is_renamed)
                 if isinstance(instance, Table | SpecialTable):
                     await instance.load()
                 await self._distributed.start(definition)
@@ -252,7 +262,7 @@ class TableLifecycle:
                 table = self._registry.replicated_table(command.database, command.table)
                 refusal = TableIsBeingRestarted(f"Table {table.state.full_name} is restarting: try again")
                 await table.shut_down(refusal)
-                problem = await self.start(table.definition)
+                problem = await self.start(table.definition, earlier=table)
             if problem:
                 raise problem
 

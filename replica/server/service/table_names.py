@@ -222,7 +222,7 @@ class TableNames:
             await self._catalog.unstage(self._views.definition(old))  # raises if it is not loaded
         await commit_metadata({table: None for _, table in moves} | {new.table: new for new in moves.values()})
         await commit_renames(self._disk, moves)
-        memory = dict(self._registry.memory)
+        memory, tables = dict(self._registry.memory), dict(self._registry.tables)
         self._registry.names_are_stable.clear()
         try:
             detached = [view for view in self._registry.detached.values() if isinstance(view, CreateView)]
@@ -232,7 +232,7 @@ class TableNames:
                 await self._lifecycle.stop(old, "being renamed")
             await retry_renames(self._disk)
             for old, new in moves.items():
-                problem = await self._lifecycle.start(new)
+                problem = await self._lifecycle.start(new, earlier=tables.get(old), is_renamed=True)
                 if old in memory and not problem:
                     before, renamed = memory[old], self._registry.memory[new.database, new.table]
                     if isinstance(before, Dictionary) and isinstance(renamed, Dictionary):

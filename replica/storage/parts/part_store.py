@@ -13,7 +13,7 @@ import itertools
 import logging
 from bisect import bisect_left, bisect_right, insort
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from operator import attrgetter
 
@@ -28,6 +28,7 @@ from replica.storage.parts.file_names import CLONE_PREFIX, DELETE_PREFIX, make_d
 from replica.storage.parts.part_files import (
     CHECKSUMS_FILE,
     PartImage,
+    checked_header,
     load_part,
     part_schema,
     read_part,
@@ -112,6 +113,8 @@ class PartStore:
         self._active = PartSet()
         self._temporary_numbers = itertools.count()
         self._deleting = asyncio.Lock()
+        self._earlier: Mapping[PartName, StoredPart] = {}
+        self._is_renamed = False
 
     @property
     def fsync(self) -> bool:
@@ -354,6 +357,13 @@ class PartStore:
 
     # --- start -----------------------------------------------------------------------------------------------
 
+    def take_over(self, earlier: PartStore, *, is_renamed: bool) -> None:
+        """Let `load` rely on what the table's earlier store has verified, so that it decodes no rows.
+
+        Files are still compared with their checksums, except after a RENAME, which in ClickHouse loads nothing.
+        """
+        self._earlier, self._is_renamed = earlier._parts, is_renamed
+
     async def load(self, now: float) -> None:
         """Find the parts on the disk after a start; what is broken goes to `detached/`, what is temporary goes.
 
@@ -369,13 +379,21 @@ class PartStore:
                 part = await self._load_part(name, now)
                 if part is not None:
                     loaded.append(part)
+        self._earlier = {}
         for part in _coverers_first(loaded):
             self._remember(part)
             self.activate(part, now)
 
     async def _load_part(self, name: PartName, now: float) -> StoredPart | None:
+        known = self._earlier.get(name)
+        if known and self._is_renamed:
+            return replace(known, state=PartState.PRE_ACTIVE, remove_time=0, dropped=False)
         try:
-            image = verified_part(await load_part(self._disk, self._path(name)), self._codec)
+            files = await load_part(self._disk, self._path(name))
+            if known and dict(files.files).get(CHECKSUMS_FILE) == known.checksums:
+                image = PartImage(files, checked_header(files, self._codec))
+            else:
+                image = verified_part(files, self._codec)
         except (ClickHouseError, FileNotFoundError) as problem:
             log.warning("part %s is broken, moving it to detached/: %s", name, problem)
             await self.detached.take_in(self._path(name), f"broken-on-start_{name}")

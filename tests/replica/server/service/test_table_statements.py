@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 from replica.api.errors import ClickHouseError
+from replica.storage.parts import part_files
 from tests.support.cluster import let_run
 
 pytestmark = pytest.mark.slow
@@ -242,3 +243,21 @@ async def test_system_stop_and_start_ignore_a_detached_table_but_not_an_unknown_
     await create(cluster, "a", REPLICATED)
     await cluster.sql("DETACH TABLE a; SYSTEM START REPLICATED SENDS a; SYSTEM STOP MERGES a", "r1")
     assert await error_code(cluster, "SYSTEM STOP MERGES b") == 60
+
+
+@pytest.mark.parametrize("statement", ["EXCHANGE TABLES t AND u", "SYSTEM RESTART REPLICA t", "CHECK TABLE t"])
+async def test_parts_that_were_verified_are_not_decoded_again(cluster, monkeypatch, statement):
+    await create(cluster, "t", REPLICATED, 1)
+    await create(cluster, "u", LOCAL, 1)
+    await cluster.sql("SYSTEM SYNC REPLICA t", "r2")
+    with monkeypatch.context() as patch:
+        patch.setattr(part_files, "read_part", None)
+        await cluster.sql(statement, "r1")
+    assert await values(cluster, "t") == await values(cluster, "u") == [1]
+
+
+async def test_a_restart_of_the_replica_still_finds_a_corrupted_file(cluster):
+    await create(cluster, "t", REPLICATED, 1)
+    cluster.corrupt("r1", "1_0_0_0")
+    await cluster.sql("SYSTEM RESTART REPLICA t", "r1")
+    assert await cluster.sql("SELECT name FROM system.detached_parts", "r1") == [("broken-on-start_1_0_0_0",)]
