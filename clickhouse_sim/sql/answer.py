@@ -9,7 +9,8 @@ from __future__ import annotations
 import datetime
 import json
 import uuid
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from decimal import Decimal
 from typing import Any
@@ -48,10 +49,18 @@ class Answer:
 
 def decode_answer(text: bytes) -> Answer:
     lines = text.decode("utf-8", "surrogateescape").split("\n")
-    names, shapes, *rows = map(json.loads, filter(None, lines))
-    converters = list(map(_converter, shapes))
-    converted = (tuple(convert(value) for convert, value in zip(converters, row, strict=True)) for row in rows)
-    return Answer(tuple(names), tuple(converted))
+    names, shapes, *rows = json.loads(f"[{','.join(filter(None, lines))}]")
+    columns = map(_converted_column, shapes, zip(*rows, strict=True))
+    return Answer(tuple(names), tuple(zip(*columns, strict=True)))
+
+
+def _converted_column(shape: Shape, values: Sequence[Any]) -> Sequence[Any]:
+    if shape == "json":
+        return values
+    if isinstance(shape, str) and None not in values:
+        with suppress(ValueError):  # the usual case needs no Python call for each value
+            return list(map(_SCALARS[shape], values))
+    return list(map(_converter(shape), values))
 
 
 def row_count(text: bytes) -> int:
