@@ -34,8 +34,7 @@ _SHAPES = {
 
 
 def answer_text(connection: Connection, sql: str) -> bytes:
-    """Run a query, and return its result for `decode_answer`."""
-    connection.set(LOSSLESS_JSON)
+    """Run a query in a session with `LOSSLESS_JSON`, and return its result for `decode_answer`."""
     names, types, rows = connection.query(sql, "JSONCompactEachRowWithNamesAndTypes").data.split(b"\n", 2)
     shapes = [_column_shape(text) for text in json.loads(types.decode("utf-8", "surrogateescape"))]
     return b"\n".join([names, json.dumps(shapes).encode(), rows])

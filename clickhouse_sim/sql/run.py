@@ -75,7 +75,8 @@ def inserted_blocks(
         blocks = memory.kept(given.blocks(structure, data, memory))
         rows = pa.concat_tables([structure.arrow_schema.empty_table(), *blocks])
         result = replace(result, source=GivenSource({INPUT: (rows, structure)}, result.source))
-    with result.staged(looked_up(schema)) as (connection, sql):
+    # The size of a row decides where blocks end, and so their deduplication ids.
+    with result.staged(looked_up(schema), keeps_blocks=True) as (connection, sql):
         settings, strict = engine_settings(context.effective_settings), context.profile.strict_input
         yield from selected_blocks(
             connection, sql, schema, statement.listed(schema), settings, strict=strict, memory=memory

@@ -51,7 +51,8 @@ class ViewEngine:
         clauses = {name: each.clauses or _clauses(each.copy_engine) for name, each in joined.items()}
         tables[TableName(*source)], clauses[TableName(*source)] = (rows, schema), {"is_inserted": "1"}
         context = Context(source[0], dict(view_settings(checked_settings(dict(settings)))))
-        with QueryResult(select, context, GivenSource(tables, None, clauses)).staged() as (connection, sql):
+        result = QueryResult(select, context, GivenSource(tables, None, clauses))
+        with result.staged(keeps_blocks=True) as (connection, sql):
             described = describe(connection, sql)
             columns = tuple(
                 Column(name, target.column(name).type if name in target else parse_type(text))

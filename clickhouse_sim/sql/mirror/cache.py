@@ -78,7 +78,7 @@ class _Slot:
     def lease(self, wanted: Mirrored) -> None:
         if not self.users:
             # Columns stay while their parts do, so that queries for different ones do not replace each other's.
-            kept = self.demand.columns if self.parts.has_large_part_of(wanted) else frozenset()
+            kept = self.demand.columns if self.parts.has_narrowed_part_of(wanted) else frozenset()
             self.leased = wanted.key
             self.demand = replace(wanted.demand, columns=wanted.demand.columns | kept, filters=None)
         self.users.append(threading.get_ident())
@@ -147,7 +147,7 @@ def _write_parts(connection: Connection, slot: _Slot, wanted: Mirrored, check: C
 
 
 def _are_costly(parts: Sequence[Part]) -> bool:
-    return len(parts) > _FEW_PARTS or any(part.is_large for part in parts)
+    return len(parts) > _FEW_PARTS or any(part.is_narrowed for part in parts)
 
 
 def _replace(connection: Connection, name: TableName, slot: _Slot, wanted: Mirrored) -> None:

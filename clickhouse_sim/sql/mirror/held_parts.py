@@ -16,11 +16,12 @@ from clickhouse_sim.sql.mirror.objects import Demand, Mirrored, Part
 from clickhouse_sim.sql.mirror.part_folders import PartFolder, attach_statement, write_parts
 from replica.definition.sql_engine.port import Connection
 from replica.protocol.quoting import string_literal
+from replica.storage.parts.row_mask import ROW_EXISTS
 
 _DROP_COST = 4  # dropping a part takes as long as attaching this many with the table
 
 
-_Key = tuple[str, str, frozenset[str] | None]  # the definition, the part's key, and the columns of a large part
+_Key = tuple[str, str, frozenset[str] | None]  # the definition, the part's key, and the columns if narrowed
 _Attached = dict[str, list[tuple[Part, PartFolder]]]  # by partition id
 
 
@@ -44,9 +45,9 @@ class HeldParts:
             return False
         return self._has_names or not demand.needs_names
 
-    def has_large_part_of(self, table: Mirrored) -> bool:
-        large = {part.key for part in table.listed if part.is_large}
-        return bool(large) and any(key in large for folders in self._folders.values() for _, key, _ in folders)
+    def has_narrowed_part_of(self, table: Mirrored) -> bool:
+        keys = {part.key for part in table.listed if part.is_narrowed}
+        return bool(keys) and any(key in keys for folders in self._folders.values() for _, key, _ in folders)
 
     def missing(self, connection: Connection, table: Mirrored, demand: Demand) -> list[Part]:
         """Remove the folders that the table's owner no longer needs, and return the parts without one."""
@@ -58,7 +59,8 @@ class HeldParts:
         self, connection: Connection, table: Mirrored, demand: Demand, parts: Sequence[Part], rows: Sequence[pa.Table]
     ) -> None:
         """Write parts, given their rows with the columns of `Mirrored.columns_of`. Another query may have done so."""
-        for part, folder in list(write_parts(connection, table, parts, rows)):
+        keeps_masks = ROW_EXISTS in demand.columns
+        for part, folder in list(write_parts(connection, table, parts, rows, keeps_masks=keeps_masks)):
             if self._of(table).setdefault(_key(table, part, demand), folder) is not folder:
                 connection.remove([folder.path])
 
@@ -128,4 +130,4 @@ class HeldParts:
 
 
 def _key(table: Mirrored, part: Part, demand: Demand) -> _Key:
-    return table.definition, part.key, demand.columns if part.is_large else None
+    return table.definition, part.key, demand.columns if part.is_narrowed else None

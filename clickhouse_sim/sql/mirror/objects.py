@@ -31,9 +31,9 @@ class Part:
     uuid: str = ""
 
     @property
-    def is_large(self) -> bool:
-        """A smaller part costs about the same with any columns, so it is loaded once, with all."""
-        return self.rows > LARGE_ROWS
+    def is_narrowed(self) -> bool:
+        """Whether it is loaded with only the columns in demand. A small part costs the same with all."""
+        return self.rows > LARGE_ROWS or self.is_masked
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,7 +56,8 @@ class Parts:
 class Demand:
     """What a query needs of a table's parts.
 
-    It reads only `columns` of the large ones. With `filters`, it reads only rows that meet all conditions of one.
+    It reads only `columns` of the narrowed ones, and can tell masked rows from absent ones only if `_row_exists` is
+    among those. With `filters`, it reads only rows that meet all conditions of one.
     With `needs_names`, it can tell which parts the table has, and their names.
     """
 
@@ -90,7 +91,7 @@ class Mirrored:
     def columns_of(self, part: Part, demand: Demand) -> tuple[str, ...]:
         """Return the columns with which a part is loaded."""
         names = self.schema.names
-        return tuple(name for name in names if name in demand.columns) if part.is_large else names
+        return tuple(name for name in names if name in demand.columns) if part.is_narrowed else names
 
     @cached_property
     def key(self) -> str:

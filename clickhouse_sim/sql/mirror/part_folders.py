@@ -22,7 +22,7 @@ from replica.definition.sql_engine.port import Connection
 from replica.definition.sql_engine.rows import insert_blocks
 from replica.definition.sql_engine.syntax import children, parse, to_sql
 from replica.protocol.part_name import PartName
-from replica.storage.parts.row_mask import ROW_EXISTS
+from replica.storage.parts.row_mask import ROW_EXISTS, existing
 
 SCRATCH_DATABASE = "`@chsim`"
 
@@ -56,15 +56,15 @@ class PartFolder:
 
 
 def batches(parts: Sequence[Part]) -> Iterator[list[Part]]:
-    """Group parts for reading, small and large ones apart.
+    """Group parts for reading, whole and narrowed ones apart.
 
     This bounds the memory of a load by the size of a batch or of the largest part.
     """
     batch: list[Part] = []
     rows = 0
-    for part in sorted(parts, key=lambda part: part.is_large):
+    for part in sorted(parts, key=lambda part: part.is_narrowed):
         is_full = rows + part.rows > _BATCH_ROWS or len(batch) == _BATCH_PARTS
-        if batch and (is_full or part.is_large != batch[0].is_large):
+        if batch and (is_full or part.is_narrowed != batch[0].is_narrowed):
             yield batch
             batch, rows = [], 0
         batch.append(part)
@@ -74,24 +74,33 @@ def batches(parts: Sequence[Part]) -> Iterator[list[Part]]:
 
 
 def write_parts(
-    connection: Connection, table: Mirrored, parts: Sequence[Part], rows: Sequence[pa.Table]
+    connection: Connection, table: Mirrored, parts: Sequence[Part], rows: Sequence[pa.Table], *, keeps_masks: bool
 ) -> Iterator[tuple[Part, PartFolder]]:
-    """Write parts of a table, given the same columns of each. Raises the engine's errors."""
+    """Write parts of a table, given the same columns of each. Raises the engine's errors.
+
+    Unless it `keeps_masks`, masked rows are left out, because only a mutation can make the engine write a mask.
+    """
     names = [name for name in table.schema.names if name in rows[0].column_names]
-    plain = [(part, each) for part, each in zip(parts, rows, strict=True) if not part.is_masked]
+    plain, masked = [], []
+    for part, each in zip(parts, rows, strict=True):
+        if not part.is_masked:
+            plain.append((part, each))
+        elif not keeps_masks and (kept := existing(each, table.schema)).num_rows:
+            plain.append((part, kept))
+        else:
+            masked.append((part, each))
     if plain:
         with _scratch_table(connection, table, names) as (name, folder):
             insert_blocks(connection, name, [each.select(names) for _, each in plain], table.schema)
             written = [f"{folder}/{part.name.partition_id}_{n}_{n}_0" for n, (part, _) in enumerate(plain, 1)]
-            yield from _keep(connection, table, [part for part, _ in plain], written)
-    for part, each in zip(parts, rows, strict=True):
-        if part.is_masked:
-            with _scratch_table(connection, table, names) as (name, folder):
-                insert_blocks(connection, name, [each.select(names)], table.schema)
-                bits = np.packbits(each[ROW_EXISTS].to_numpy(), bitorder="little").tobytes().hex()
-                byte = f"reinterpretAsUInt8(substring(x'{bits}', intDiv(_part_offset, 8) + 1, 1))"
-                connection.query(f"DELETE FROM {name} WHERE NOT bitTest({byte}, _part_offset % 8)")
-                yield from _keep(connection, table, [part], [f"{folder}/{part.name.partition_id}_1_1_0_2"])
+            yield from _keep(connection, table, plain, written)
+    for part, each in masked:
+        with _scratch_table(connection, table, names) as (name, folder):
+            insert_blocks(connection, name, [each.select(names)], table.schema)
+            bits = np.packbits(each[ROW_EXISTS].to_numpy(), bitorder="little").tobytes().hex()
+            byte = f"reinterpretAsUInt8(substring(x'{bits}', intDiv(_part_offset, 8) + 1, 1))"
+            connection.query(f"DELETE FROM {name} WHERE NOT bitTest({byte}, _part_offset % 8)")
+            yield from _keep(connection, table, [(part, each)], [f"{folder}/{part.name.partition_id}_1_1_0_2"])
 
 
 def attach_statement(
@@ -132,12 +141,12 @@ def _scratch_table(connection: Connection, table: Mirrored, columns: Sequence[st
 
 
 def _keep(
-    connection: Connection, table: Mirrored, parts: Sequence[Part], written: Sequence[str]
+    connection: Connection, table: Mirrored, parts: Sequence[tuple[Part, pa.Table]], written: Sequence[str]
 ) -> Iterator[tuple[Part, PartFolder]]:
     paths = [f"parts/{next(_numbers)}" for _ in parts]
     found = connection.link(dict(zip(paths, written, strict=True)))
-    for part, path, (rows, size) in zip(parts, paths, found, strict=True):
-        if rows != part.rows:
+    for (part, given), path, (rows, size) in zip(parts, paths, found, strict=True):
+        if rows != given.num_rows:
             raise DefinitionRefused(table)  # the engine puts these rows into other partitions
         if part.uuid:
             connection.set_part_uuid(path, part.uuid)

@@ -15,6 +15,7 @@ from clickhouse_sim.sql.query.usage import are_harmless, mentioned_names, takes_
 from clickhouse_sim.sql.references import Reference
 from replica.definition.expression.settings import needs_engine
 from replica.definition.sql_engine.syntax import Node, children, copied, name_parts, parse, to_sql, walk
+from replica.storage.parts.row_mask import ROW_EXISTS
 
 _OF_EXECUTION = re.compile(
     r"select_sequential_consistency|final|(max|min)_\w*block_size\w*|max_bytes_before_\w+|max_insert_threads"
@@ -87,22 +88,29 @@ def _conditions(reference: Reference, aliases: set[str]) -> Iterator[Condition]:
 def demand_on(
     table: Mirrored, mentioned: Collection[str], filters: Sequence[Sequence[Condition]], *, whole: bool
 ) -> Demand:
-    """Return what a query needs of a table, given all names in it."""
+    """Return what a query needs of a table, given all names in it.
+
+    One that names `_row_exists` needs the masked rows, and one that names `_part` also all parts.
+    """
     names = table.schema.names
+    needs_names = any(_OF_PARTS.fullmatch(name) for name in mentioned)
     columns: frozenset[str] = frozenset()
-    if any(part.is_large for part in table.listed):
-        used = _defining_names(table.definition)
-        if whole or used is None:
-            columns = frozenset(names)
-        else:
-            used |= frozenset(mentioned)
-            columns = frozenset(name for name in names if not used.isdisjoint((name, name.partition(".")[0])))
-            columns = columns or frozenset(names[:1])  # a part needs one, for its number of rows
-    if any(_OF_PARTS.fullmatch(name) for name in mentioned):
-        return Demand(columns, needs_names=True)
-    if not filters or len({part.name.partition_id for part in table.listed}) < 2:
-        return Demand(columns)
+    if any(part.is_narrowed for part in table.listed):
+        columns = frozenset(names if whole else _used_columns(table, mentioned))
+    if (needs_names or ROW_EXISTS in mentioned) and any(part.is_masked for part in table.listed):
+        columns |= {ROW_EXISTS}
+    if needs_names or not filters or len({part.name.partition_id for part in table.listed}) < 2:
+        return Demand(columns, needs_names=needs_names)
     return Demand(columns, lambda: tuple(tuple(each.text(names) for each in conditions) for conditions in filters))
+
+
+def _used_columns(table: Mirrored, mentioned: Collection[str]) -> Sequence[str]:
+    """Return at least one, so that a part has its number of rows."""
+    names = table.schema.names
+    if (defining := _defining_names(table.definition)) is None:
+        return names
+    used = defining.union(mentioned)
+    return [name for name in names if name in used or name.partition(".")[0] in used] or names[:1]
 
 
 @lru_cache(maxsize=256)

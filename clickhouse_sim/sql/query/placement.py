@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from clickhouse_sim.sql.mirror.cache import DEFAULT, share_a_file
-from clickhouse_sim.sql.mirror.objects import ABSENT, DATABASE, Demand, Mirrored
+from clickhouse_sim.sql.mirror.objects import ABSENT, DATABASE, Mirrored
 from clickhouse_sim.sql.query import definitions, system_views
 from clickhouse_sim.sql.query.constants import Constants
 from clickhouse_sim.sql.query.demand import Condition, demand_on
@@ -35,7 +35,8 @@ from replica.definition.sql_engine.port import PRIVATE_MARK
 from replica.definition.sql_engine.syntax import Node, parse, parse_expressions, to_sql
 from replica.protocol.quoting import string_literal
 from replica.schema import Column, TableSchema, parse_type
-from replica.schema.virtual_columns import VIRTUAL_COLUMNS
+from replica.schema.virtual_columns import PART, VIRTUAL_COLUMNS
+from replica.storage.parts.row_mask import ROW_EXISTS
 
 _MAX_DEPTH = 32
 _SHARD_NUM = Column(SHARD_NUM, parse_type("UInt32"), "1", "ALIAS")
@@ -129,20 +130,20 @@ class Placement:
         context = replace(self._context, settings=dict(settings))
         return RemoteReads(context, self._source, self._constants.stage, self._add_private, self._constants.name)
 
-    def add_demands(self, *, is_transparent: bool) -> None:
+    def add_demands(self, *, is_transparent: bool, keeps_blocks: bool) -> None:
         """Tell the mirror what is read of each table. Without `is_transparent`, the query's text does not show it."""
         for name, table in self.objects.items():
             if not table.parts:
                 continue
             uses = self._uses.get(name, [])  # none for a table in a private database
             mentioned = self.mentioned.union(*(use.mentioned for use in uses))
-            is_whole = not uses or any(use.whole for use in uses)
+            if keeps_blocks:
+                mentioned.add(ROW_EXISTS)
+            if not is_transparent:
+                mentioned.add(PART.name)
+            is_whole = keeps_blocks or not is_transparent or not uses or any(use.whole for use in uses)
             filters = [each for use in uses for each in use.filters] if all(use.filters for use in uses) else []
-            if is_transparent:
-                demand = demand_on(table, mentioned, filters, whole=is_whole)
-            else:
-                demand = Demand(frozenset(table.schema.names), needs_names=True)
-            self.objects[name] = replace(table, demand=demand)
+            self.objects[name] = replace(table, demand=demand_on(table, mentioned, filters, whole=is_whole))
 
     def refuse_unstored_columns(self) -> None:
         if column := min(self.mentioned & set(self._unstored), default=""):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Callable, Generator, Sequence
+from collections.abc import Callable, Generator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -17,7 +17,7 @@ from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.query.constant_results import remembered
 from clickhouse_sim.sql.query.sources import Source
 from clickhouse_sim.sql.query.staging import TOTALS_MARK, staged
-from clickhouse_sim.sql.result_values import answer_text
+from clickhouse_sim.sql.result_values import LOSSLESS_JSON, answer_text
 from replica.api.errors import NotImplementedInModel
 from replica.definition.sql_engine.port import Connection, Output
 from replica.definition.sql_engine.syntax import Node, copied, parse
@@ -48,17 +48,25 @@ class QueryResult:
         """Return a new syntax tree of the query."""
         return parse(self.select) if isinstance(self.select, str) else copied(self.select)
 
-    def staged(self, looked_up: Sequence[tuple[str, str]] = ()) -> AbstractContextManager[tuple[Connection, str]]:
+    def staged(
+        self,
+        looked_up: Sequence[tuple[str, str]] = (),
+        *,
+        keeps_blocks: bool = False,
+        output: Mapping[str, str] | None = None,
+    ) -> AbstractContextManager[tuple[Connection, str]]:
         """Yield a connection that holds the query's tables and the `looked_up` dictionaries, and the query's SQL."""
         tree = parse(self.select) if isinstance(self.select, str) else self.select
-        return staged(tree, self.context, self.source, self.cancellation, looked_up)
+        return staged(
+            tree, self.context, self.source, self.cancellation, looked_up, keeps_blocks=keeps_blocks, output=output
+        )
 
     def answer(self) -> Answer:
         return decode_answer(self.answer_text())
 
     def answer_text(self) -> bytes:
         """Return the rows for `decode_answer`."""
-        with self.staged() as (connection, sql):
+        with self.staged(output=LOSSLESS_JSON) as (connection, sql):
             _refuse_totals(connection, sql)
             return answer_text(connection, sql)
 

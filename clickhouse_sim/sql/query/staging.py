@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from functools import partial
@@ -39,8 +39,15 @@ def staged(
     source: Source,
     cancellation: Cancellation,
     looked_up: Sequence[tuple[str, str]] = (),
+    *,
+    keeps_blocks: bool = False,
+    output: Mapping[str, str] | None = None,
 ) -> Iterator[tuple[Connection, str]]:
-    """Yield a session that holds the query's tables, and the SQL to run on it. Raises ClickHouseError."""
+    """Yield a session that holds the query's tables, and the SQL to run on it. Raises ClickHouseError.
+
+    With `keeps_blocks`, parts are cut into the same blocks whatever other queries have loaded. The session also has
+    the `output` settings.
+    """
     settings = select_settings(context.effective_settings)
     if isinstance(source, ClusterSource) and (rows := rows_for_limit(tree, settings)):
         source = replace(source, enough_rows={each.name: rows for each in references(tree, context.database)})
@@ -56,7 +63,7 @@ def staged(
                     sql += TOTALS_MARK
                 for name in looked_up:
                     plan.placement.place_looked_up("dictGet", TableName(*name), Use({}))
-                plan.placement.add_demands(is_transparent=plan.is_transparent)
+                plan.placement.add_demands(is_transparent=plan.is_transparent, keeps_blocks=keeps_blocks)
                 engine = stack.enter_context(MIRRORS.holding(plan.objects, cancellation.check))
                 break
             except DefinitionRefused as refusal:
@@ -75,6 +82,6 @@ def staged(
             preamble.append(WITH_TABLES)
         if context.database != "default":
             preamble.append(f"USE {backquote(context.database)}")
-        if settings:
+        if settings := {**settings, **(output or {})}:
             preamble.append(f"SET {assignments(settings)}")
         yield stack.enter_context(cancellation.connect(engine, "; ".join(preamble))), sql

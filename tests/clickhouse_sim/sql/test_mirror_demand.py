@@ -31,9 +31,9 @@ def loaded(monkeypatch):
     """The name and the columns of each part that the engine has written."""
     found, write = [], held_parts.write_parts
 
-    def noting(connection, table, parts, rows):
+    def noting(connection, table, parts, rows, **options):
         found.extend((str(part.name), " ".join(each.column_names)) for part, each in zip(parts, rows, strict=True))
-        return write(connection, table, parts, rows)
+        return write(connection, table, parts, rows, **options)
 
     monkeypatch.setattr(held_parts, "write_parts", noting)
     return found
@@ -105,6 +105,22 @@ async def test_a_query_with_other_needs_leaves_a_running_one_its_rows(sql, other
     assert await in_greenlet(run) == (await sql(f"{other} {EVERYTHING}"), "2\n")
 
 
+async def test_masked_rows_are_loaded_only_for_a_query_that_can_tell(sql, loaded):
+    await months(sql)
+    await sql("SYSTEM START MERGES t")
+    await sql("DELETE FROM t WHERE k IN (0, 1, 7)")
+    assert await sql("SELECT k FROM t WHERE d < '2024-03-01'") == "6\n"
+    assert await sql("SELECT k, _part_offset FROM t WHERE d < '2024-03-01'") == "6\t1\n"
+    assert await sql("SELECT count() FROM t WHERE v = 1 SETTINGS apply_deleted_mask = 0") == "12\n"
+
+
+async def test_the_blocks_of_insert_select_do_not_depend_on_earlier_queries(sql, loaded):
+    await months(sql)
+    await sql("CREATE TABLE copy (v UInt8) ENGINE = Memory")
+    await sql("INSERT INTO copy SELECT v FROM t WHERE d = '2024-02-10'")
+    assert loaded == [("202402_2_2_0", "d k v s")]
+
+
 CONDITIONS = (
     *("p = {p}", "T.p >= {p}", "NOT (p = {p})", "p IN ({p}, 150)", "p % 200 = {p}", "p = {p} OR v = 1", "p = 'x'"),
     *("d = '{d}'", "d < '{d}' AND p != {p}", "toYYYYMM(d) = toYYYYMM(toDate('{d}'))", "toString(d) >= '{d}'"),
@@ -126,6 +142,8 @@ QUERIES = (
     "SELECT k, (SELECT max(s) FROM merge('^T$')) FROM T WHERE {where}",
     "SELECT k FROM T ARRAY JOIN n WHERE {where}",
     "SELECT _part, _part_index, k FROM T WHERE {where}",
+    "SELECT _part_offset, k FROM T WHERE {where}",
+    "SELECT k FROM T WHERE {where} SETTINGS apply_deleted_mask = 0",
     "SELECT k FROM T WHERE {where} SETTINGS additional_table_filters = {{'T': 's != \\'0\\''}}",
 )
 CHANGES = (
