@@ -17,7 +17,7 @@ from clickhouse_sim.formats.blocks import cut
 from clickhouse_sim.formats.column_names import Target
 from clickhouse_sim.formats.ranges import LAST_SECOND, MOMENTS, leaves, unwrapped
 from clickhouse_sim.formats.streams import peeked
-from replica.api.errors import CannotParseText, ClickHouseError
+from replica.api.errors import CannotParseText, ClickHouseError, reporting_full_tmpdir
 from replica.definition.sql_engine.rows import arrow_stream
 from replica.schema import DataType, Kind, TableSchema, conform
 from replica.schema.conform import shown_value
@@ -84,7 +84,7 @@ def columnar_batches(source: BinaryIO, target: Target, block_rows: int, *, is_pa
 def opened_columnar(source: BinaryIO, *, is_parquet: bool) -> Iterator[tuple[pa.Schema, Iterable[pa.RecordBatch]]]:
     """Yield the file's schema and batches. Arrow's errors inside the block are raised as CannotParseText."""
     try:
-        with ExitStack() as stack:
+        with reporting_full_tmpdir("The copy of the piped file"), ExitStack() as stack:
             yield _opened(source, stack, is_parquet)
     except (pa.ArrowException, OSError, UnicodeDecodeError) as problem:
         kind = "Parquet file" if is_parquet else "Arrow file or stream"

@@ -723,6 +723,12 @@ def is_disk_full(problem: BaseException) -> bool:
     return isinstance(problem, OSError) and problem.errno in (errno.ENOSPC, errno.EDQUOT)
 
 
+def full_disk_advice(problem: OSError) -> str:
+    """Return what a command prints if `is_disk_full`. The error of a `write` names no file."""
+    disk = problem.filename or "TMPDIR or of the command's output"
+    return f"{problem.strerror}: free some space on the disk of {disk}, and try again"
+
+
 def full_tmpdir(writer: str) -> NotEnoughSpace:
     """Return the error of a `writer` that has no space for its temporary files."""
     import tempfile  # slow to import

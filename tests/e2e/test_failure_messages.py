@@ -1,5 +1,6 @@
 """When a process or a disk fails, commands name the cause and the next step."""
 
+import os
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
@@ -85,6 +86,13 @@ def test_a_full_tmpdir(small_disk, up, tmp_path):
     chsim.sql("INSERT INTO t SELECT randomString(1000) FROM numbers(10000)")
     message = f"The SQL engine has run out of space in TMPDIR ({small_disk}). Free some space"
     assert message in chsim.run("sql", "SELECT max(s) FROM t").stderr
+    insert = [sys.executable, "-m", "clickhouse_sim", "insert", "--dir", tmp_path / "cluster"]
+    for options in (["t", "-", "--input-format", "parquet"], ["u", "-", "--input-format", "csv", "--create"]):
+        environment = {**os.environ, "TMPDIR": str(small_disk)}
+        done = subprocess.run(
+            [*insert, *options], input=bytes(2**23), env=environment, capture_output=True, check=False
+        )
+        assert f"has run out of space in TMPDIR ({small_disk})" in done.stderr.decode()
     fill(small_disk)
     assert f"r1 cannot run queries. {message}" in chsim.run("status").stderr
 

@@ -34,7 +34,7 @@ from clickhouse_sim.sql.query.sources import SYSTEM
 from clickhouse_sim.sql.table_name import parse_table_name
 from clickhouse_sim.terminal.standard_streams import standard_input
 from replica.api.commands import InsertOptions
-from replica.api.errors import ClickHouseError, IllegalColumn, IllegalTypeOfArgument
+from replica.api.errors import ClickHouseError, IllegalColumn, IllegalTypeOfArgument, reporting_full_tmpdir
 from replica.definition.metadata.clauses import qualified
 from replica.definition.sql_engine.syntax import parse_expressions, to_sql
 from replica.protocol.configured import DEFAULT_USER
@@ -109,9 +109,12 @@ def _rereadable(request: FileInsert) -> Iterator[FileInsert]:
         yield request
         return
     with tempfile.NamedTemporaryFile(prefix="chsim-insert-") as copy:
-        with nullcontext(standard_input()) if request.file == STDIN else request.file.open("rb") as pipe:
-            shutil.copyfileobj(pipe, copy)
-        copy.flush()
+        with (
+            nullcontext(standard_input()) if request.file == STDIN else request.file.open("rb") as pipe,
+            reporting_full_tmpdir("The copy of the piped file"),
+            open(copy.name, "wb") as writer,  # closing it can fail too
+        ):
+            shutil.copyfileobj(pipe, writer)
         reading = replace(request.reading, format=format_of(request.file, request.reading))
         yield replace(request, spooled=Path(copy.name), reading=reading)
 

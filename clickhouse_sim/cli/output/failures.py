@@ -39,7 +39,7 @@ def failure_of(problem: Exception) -> Failure | None:
     from clickhouse_sim.inspector.errors import InvalidSource
     from clickhouse_sim.simulation.model.errors import NotARun, ScenarioError
     from coordinator.api import CoordinationError, CoordinatorUnreachable, SessionLost
-    from replica.api.errors import ClickHouseError, NetworkError, is_disk_full
+    from replica.api.errors import ClickHouseError, NetworkError, full_disk_advice, is_disk_full
 
     match problem:
         case NetworkError():
@@ -63,8 +63,7 @@ def failure_of(problem: Exception) -> Failure | None:
         case PartitionLogError():
             return Failure(str(problem), FAILED)
         case OSError() if is_disk_full(problem):
-            disk = problem.filename or "the output, the cluster folder or TMPDIR"
-            return Failure(f"{problem.strerror}: free some space on the disk of {disk}, and try again", FAILED)
+            return Failure(full_disk_advice(problem), FAILED)
         case OSError():
             where = f"{problem.filename}: " if problem.filename else ""
             return Failure(f"{where}{problem.strerror or problem}", FAILED)

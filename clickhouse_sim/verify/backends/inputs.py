@@ -12,7 +12,7 @@ from clickhouse_sim.formats.sql_text import read_sql
 from clickhouse_sim.formats.text import UndecodableText
 from clickhouse_sim.terminal.escaping import printable
 from clickhouse_sim.verify.options import BadOptions, Refused
-from replica.api.errors import ClickHouseError
+from replica.api.errors import ClickHouseError, full_disk_advice, is_disk_full
 
 
 @contextmanager
@@ -23,7 +23,8 @@ def as_bad_options() -> Iterator[None]:
     except Refused as problem:
         raise Refused(printable(redacted(str(problem)))) from None
     except (BadOptions, ClusterError, ClickHouseError, OSError) as problem:
-        raise BadOptions(printable(redacted(str(problem)))) from None
+        text = full_disk_advice(problem) if isinstance(problem, OSError) and is_disk_full(problem) else str(problem)
+        raise BadOptions(printable(redacted(text))) from None
 
 
 def schema_text(path: Path | None) -> str:
