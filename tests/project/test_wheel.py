@@ -36,7 +36,7 @@ def test_the_wheel_works_in_an_empty_environment(tmp_path: Path) -> None:
         create = "CREATE TABLE t (k UInt8) ENGINE = ReplicatedMergeTree('/t', '{replica}') ORDER BY k"
         _run(chsim, "sql", "--dir", cluster, create)
         _run(chsim, "sql", "--dir", cluster, "INSERT INTO t VALUES (1), (2)")
-        assert _run(chsim, "sql", "--dir", cluster, "SELECT count() FROM t") == '{"count()": 2}\n'
+        assert _run(chsim, "sql", "--dir", cluster, "SELECT count() FROM t") == '{"count()":2}\n'
     finally:
         _run(chsim, "down", "--dir", cluster)
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import click
 
 from clickhouse_sim.cli.output.messages import complain
@@ -73,11 +75,11 @@ def failure_of(problem: Exception) -> Failure | None:
 class PoliteGroup(click.Group):
     """A group of commands that end expected problems politely, with one sentence, and Ctrl-C without any."""
 
-    def parse_args(self, context: click.Context, arguments: list[str]) -> list[str]:
+    def make_context(self, *arguments: Any, **options: Any) -> click.Context:
         try:
-            return super().parse_args(context, arguments)
+            return super().make_context(*arguments, **options)
         except KeyboardInterrupt:  # click would print "Aborted!" and exit with 1
-            context.exit(INTERRUPTED)
+            raise click.exceptions.Exit(INTERRUPTED) from None
 
     def invoke(self, context: click.Context) -> object:
         try:

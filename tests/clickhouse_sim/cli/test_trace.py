@@ -196,7 +196,7 @@ def test_other_statements_are_traced(connected_cluster):
     assert "r2 made all_0_0_1 locally, registered it, and removed queue-0000000001" in lines
     selected = connected_cluster.chsim("sql", "--trace", "SELECT id FROM t")
     assert (selected.stdout, selected.stderr) == (
-        '{"id": 1}\n',
+        '{"id":1}\n',
         "The statement sent no request to the coordinator.\n",
     )
 
