@@ -15,6 +15,20 @@ from replica.schema import parse_type
 from replica.schema.types import plain
 from replica.schema.types.containers import is_list, pairs_of
 
+# These need no SQL engine, whose start takes as long as the insert of a small file.
+_USUAL_TYPES = {
+    **{
+        pa.type_for_alias(f"{sign}int{bits}"): f"{sign.upper()}Int{bits}"
+        for sign in ("", "u")
+        for bits in (8, 16, 32, 64)
+    },
+    **dict.fromkeys((pa.null(), pa.string(), pa.large_string(), pa.binary(), pa.large_binary()), "String"),
+    **{pa.timestamp(unit, "UTC"): f"DateTime64({3 * at}, 'UTC')" for at, unit in enumerate(("s", "ms", "us", "ns"))},
+    pa.float32(): "Float32",
+    pa.float64(): "Float64",
+    pa.bool_(): "Bool",
+}
+
 
 class ArrowType:
     """The type of a column or of a container's elements, and whether the values added so far had a NULL."""
@@ -62,12 +76,12 @@ def _children(values: pa.Array) -> list[pa.Array]:
 @cache
 def _scalar_type(arrow_type: pa.DataType) -> str:
     """Return the type that the engine reads an Arrow type as, unless that cannot store all its values."""
-    if pa.types.is_null(arrow_type):
-        return "String"
+    if arrow_type in _USUAL_TYPES:
+        return _USUAL_TYPES[arrow_type]
     if pa.types.is_date(arrow_type):
         return "Date32"
     if pa.types.is_timestamp(arrow_type) and (not arrow_type.tz or arrow_type.tz[0] in "+-"):  # no named zone
-        arrow_type = pa.timestamp(arrow_type.unit, "UTC")
+        return _USUAL_TYPES[pa.timestamp(arrow_type.unit, "UTC")]
     empty = arrow_stream(pa.table({"value": pa.nulls(0, arrow_type)}))
     with connect() as connection:
         try:

@@ -14,7 +14,7 @@ from clickhouse_sim.formats.reading import Reading
 from clickhouse_sim.formats.staging import Staging
 from replica.api.errors import ClickHouseError
 from replica.definition.sql_engine.engine import connect
-from replica.definition.sql_engine.rows import arrow_stream
+from replica.definition.sql_engine.rows import arrow_stream, describe
 from replica.schema import Column, TableSchema, parse_type
 
 FIRST_DAY, LAST_DAY = -719_528, 2_932_896  # 0000-01-01 and 9999-12-31
@@ -113,6 +113,11 @@ def test_the_ends_of_a_type_are_read_as_by_the_engine(write, values, format):
     path = write(values, format)
     schema, rows = read(path)
     assert rows == read_by_engine(path, format, schema)
+    if format == "ArrowStream":
+        with connect() as connection:
+            [(_, name)] = describe(connection, f"SELECT * FROM format({format}, x'{path.read_bytes().hex()}')")
+        found = schema.column("v").type.text
+        assert parse_type(name).with_nullable(False).text in (found, found.replace(", 'UTC'", ""))
 
 
 @pytest.mark.parametrize(
