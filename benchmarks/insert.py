@@ -76,7 +76,7 @@ def insert(one_row_blocks: int, *, on_zookeeper: bool) -> list[Row]:
         Load(1, 1, one_row_blocks, 1.0),
         Load(1, 4, max(1, one_row_blocks // 2)),
         Load(100_000, 1, 16, 0.7),
-        Load(100_000, 1, 8, 0.7, "TabSeparated"),
+        Load(100_000, 1, 8, 0.9, "TabSeparated"),
     )
     with pairs(on_zookeeper=on_zookeeper) as running:
         equal, durable = running.ours
