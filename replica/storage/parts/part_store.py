@@ -29,6 +29,7 @@ from replica.storage.parts.part_files import (
     CHECKSUMS_FILE,
     PartImage,
     checked_header,
+    in_part_order,
     load_part,
     part_schema,
     read_part,
@@ -336,7 +337,9 @@ class PartStore:
             ) from None
         if self._fsync:
             await self._disk.fsync_folder(folder)
-        return TemporaryPart(folder, PartImage(files, part.header))
+        # Later checks compare the files with this text, so it must be the one that was verified.
+        verified = in_part_order({**dict(files.files), CHECKSUMS_FILE: part.checksums})
+        return TemporaryPart(folder, PartImage(verified, part.header))
 
     def _remember(self, part: StoredPart) -> None:
         if part.name not in self._parts:

@@ -147,6 +147,14 @@ async def test_a_copy_in_detached_is_made_once(machine: ImagePath) -> None:
     assert (await store.detached.files("0_0_0_0")) == await store.files(part.name)
 
 
+async def test_a_copy_remembers_the_checksums_that_were_verified(machine: ImagePath) -> None:
+    store = await loaded(machine)
+    part = await published(store, "0_0_0_0")
+    await machine.disk().write("t/0_0_0_0/checksums.txt", part.checksums.replace(b"column ", b"column 1"))
+    copy = await store.publish(await store.copy(store, part), name("0_1_1_0"), 1.0)
+    assert copy.checksums == part.checksums
+
+
 async def test_what_only_a_detached_part_covered_counts_again(machine: ImagePath) -> None:
     store = await loaded(machine)
     for text in ("0_0_0_0", "0_1_1_0", "0_0_1_1", "0_2_2_0", "0_0_2_2"):
