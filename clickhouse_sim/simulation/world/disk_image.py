@@ -23,6 +23,7 @@ from replica.storage.runtime.environment import Chance, Links
 class _File:
     content: bytes
     durable: bytes = b""  # a file whose name outlives its content is there, and empty
+    before_corruption: bytes | None = None
 
 
 @dataclass(eq=False, slots=True)
@@ -209,6 +210,11 @@ class DiskImage:
         self._journal.clear()
         _fall_back(self._root, chance)
 
+    def read_uncorrupted(self, path: str) -> dict[str, bytes]:
+        """As `read_folder`, without the effects of `corrupt`."""
+        files = {name: self._file(f"{path}/{name}") for name in self.names(path)}
+        return {name: file.before_corruption or file.content for name, file in files.items()}
+
     def is_same_file(self, path: str, other: str) -> bool:
         return self._node(path) is self._node(other)
 
@@ -216,6 +222,7 @@ class DiskImage:
         """Flip a bit of one byte of a file, behind everybody's back; `position` wraps around its length."""
         file = self._file(path)
         if file.content:
+            file.before_corruption = file.before_corruption or file.content
             corrupted = bytearray(file.content)
             corrupted[position % len(corrupted)] ^= 1
             file.content = file.durable = bytes(corrupted)

@@ -10,7 +10,7 @@ import re
 
 from clickhouse_sim.simulation.model.mutation_statements import PARTITIONS
 from clickhouse_sim.simulation.model.standard_table import FOLDER
-from clickhouse_sim.simulation.properties.mutations.row_model import RowModel, rows_on_disk
+from clickhouse_sim.simulation.properties.mutations.row_model import RowModel, rows_in_files
 from clickhouse_sim.simulation.world.disk_image import DiskImage
 from replica.protocol.mutation_entry import MutationEntry
 from replica.protocol.part_name import PartName
@@ -41,7 +41,7 @@ class DiskFeed:
         elif match := _ENTRY.fullmatch(source):
             model.remove(match[1])
         elif part := PartName.try_parse(target.removeprefix(f"{FOLDER}/")):
-            rows, masked = rows_on_disk(image, target)
+            rows, masked = rows_in_files(image.read_folder(target))
             if sources := PartSet(each for each in self._parts() if each != part and part.contains(each)):
                 model.derive(part, sources)
                 model.check_part(replica, part, rows)

@@ -6,14 +6,14 @@ from clickhouse_sim.simulation.model.mutation_statements import Row
 from clickhouse_sim.simulation.model.places import TableTransaction, entry_of
 from clickhouse_sim.simulation.model.standard_table import FOLDER
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
-from clickhouse_sim.simulation.properties.mutations.row_model import DONE_IS_TRUE, LATE_BLOCK, RowModel, rows_on_disk
+from clickhouse_sim.simulation.properties.mutations.row_model import DONE_IS_TRUE, LATE_BLOCK, RowModel, rows_in_files
 from clickhouse_sim.simulation.world.disk_image import DiskImage
 from coordinator.core.tree import DataSet, NodeCreated, NodeDeleted
 from replica.protocol.log_entry import MERGE_TYPES, LogEntry
 from replica.protocol.mutation_entry import MutationEntry
 from replica.protocol.part_name import PartName
 from replica.protocol.part_set import PartSet
-from replica.storage.parts.file_names import EMPTY_PREFIX
+from replica.storage.parts.file_names import EMPTY_PREFIX, MUTATION_PREFIX
 
 
 class LogFeed:
@@ -34,7 +34,9 @@ class LogFeed:
         part = PartName.try_parse(target.removeprefix(f"{FOLDER}/"))
         if part is None or EMPTY_PREFIX in source:  # whether a lost part may be empty shows at the end
             return
-        rows, masked = rows_on_disk(image, target)
+        # A fault may corrupt a mutation's source, and so the links to its files, after the replica has verified it.
+        read = image.read_uncorrupted if MUTATION_PREFIX in source else image.read_folder
+        rows, masked = rows_in_files(read(target))
         if part in self._model.parts:
             self._model.check_part(replica, part, rows)
         else:

@@ -13,7 +13,6 @@ from math import inf
 
 from clickhouse_sim.simulation.model.mutation_statements import APPLY_MASK, MutationStatement, Row, model_rows
 from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
-from clickhouse_sim.simulation.world.disk_image import DiskImage
 from replica.protocol.log_entry import LogEntry
 from replica.protocol.part_name import PartName
 from replica.storage.parts.part_codec import ArrowCodec
@@ -187,9 +186,9 @@ class RowModel:
             )
 
 
-def rows_on_disk(image: DiskImage, path: str) -> tuple[list[Row], int]:
+def rows_in_files(files: dict[str, bytes]) -> tuple[list[Row], int]:
     """Return the rows of a part that are not masked, and the number of the others."""
-    stored = read_part(PartFiles(tuple(image.read_folder(path).items())), ArrowCodec())
+    stored = read_part(PartFiles(tuple(files.items())), ArrowCodec())
     rows = model_rows(stored)
     if ROW_EXISTS in stored.column_names:
         rows = list(compress(rows, stored[ROW_EXISTS].to_pylist()))

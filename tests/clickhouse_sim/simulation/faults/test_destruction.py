@@ -45,6 +45,15 @@ async def test_sources_of_a_broken_registered_part_are_not_copies(cluster: Clust
     assert set(await cluster.keys("r2")) == set(keys_of(1, 2)) - gone, "the ids of a lost part stay"
 
 
+async def test_corrupting_a_mutated_source_destroys_the_part_that_links_its_file(cluster: Cluster) -> None:
+    await cluster.start("r1")
+    await cluster.create("r1", min_bytes_for_wide_part="0")
+    await cluster.insert("r1", 1)
+    await cluster.sql("ALTER TABLE t UPDATE x = 1 WHERE 1 SETTINGS mutations_sync = 2")
+    cluster.destruction._corrupt("r1", PartName.parse("0_0_0_0"), "column0.arrow", 100)
+    assert cluster.destruction.keys == {key for key in keys_of(1) if key % 2 == 0}
+
+
 @pytest.mark.parametrize("file", ["checksums.txt", "columns.txt", "count.txt", "data.arrow"])
 async def test_a_clone_finishes_when_a_file_is_corrupted_in_every_copy(cluster: Cluster, file: str) -> None:
     await cluster.start("r1", "r2", "r3")
