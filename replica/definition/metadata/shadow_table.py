@@ -18,6 +18,7 @@ from replica.definition.metadata.stored_settings import UNCHECKED
 from replica.definition.metadata.table_syntax import table_definition
 from replica.definition.sql_engine.engine import connect
 from replica.definition.sql_engine.guard import check_access, is_lookup
+from replica.definition.sql_engine.port import Connection
 from replica.definition.sql_engine.syntax import Node, children, parse, to_sql, walk
 
 SHADOW = "shadow"
@@ -34,10 +35,6 @@ _AS_STORED = dict.fromkeys(SUSPICIOUS_TYPES, "1")
 # An existing table may have been created with these, whatever the session that alters it has set.
 _WAIVERS = ("allow_suspicious_ttl_expressions", "allow_suspicious_primary_key", "allow_suspicious_codecs")
 _SAMPLE_CHECK = "check_sample_column_is_correct"
-_MUTATION = (
-    "SELECT groupArray(command) FROM system.mutations "
-    "WHERE table = (SELECT '_tmp_' || toString(uuid) FROM system.tables WHERE database = '' AND is_temporary)"
-)
 KEY_SETTINGS = ("allow_nullable_key", "allow_floating_point_partition_key")
 
 
@@ -91,13 +88,20 @@ def _executed(
             _mark_moves(tree)
             connection.query(to_sql(tree))
         shown = parse(connection.query(f"SHOW CREATE TEMPORARY TABLE {SHADOW}", "RawBLOB").text)
-        commands = json.loads(connection.query(_MUTATION, "JSONCompactEachRow").text)[0] if trees[1:] else []
+        commands = _mutation_commands(connection) if trees[1:] else []
     _unmark_moves(shown)
     masked.restore(shown, is_altered=bool(trees[1:]))
     return table_definition(shown, "", SHADOW), tuple(commands)
 
 
 _cached = lru_cache(maxsize=1024)(_executed)
+
+
+def _mutation_commands(connection: Connection) -> list[str]:
+    """Two queries take less time than one with a subquery."""
+    uuid = connection.query("SELECT uuid FROM system.tables WHERE database = '' AND is_temporary").text.strip()
+    select = f"SELECT command FROM system.mutations WHERE table = '_tmp_{uuid}'"
+    return [json.loads(line)[0] for line in connection.query(select, "JSONCompactEachRow").text.split("\n") if line]
 
 
 def _local(definition: TableDefinition) -> TableDefinition:

@@ -20,7 +20,7 @@ from replica.replication.state.mutations import Failure, Mutation
 from replica.replication.state.stored_table import ServerShare, StoredTable
 from replica.storage.parts.expiry import ended_rules, has_expired, part_with_ttl, ttl_inputs, ttl_ranges
 from replica.storage.parts.part_draft import PartDraft
-from replica.storage.parts.part_files import COLUMNS_FILE, COUNT_FILE, PartImage, unchanged_data
+from replica.storage.parts.part_files import COLUMNS_FILE, COUNT_FILE, PartImage
 from replica.storage.parts.part_store import StoredPart
 from replica.storage.parts.ttl_file import TTL_FILE, stored_ttl
 from replica.storage.runtime.environment import OtherTables, PartCodec
@@ -86,8 +86,7 @@ async def _rewrite(
     structure, is_wide = table.structure, table.is_wide([source])
 
     def job() -> PartImage:
-        data = unchanged_data(files, environment.codec, source.header, source.checksums)
-        draft = PartDraft(files, data, structure)
+        draft = PartDraft(source, files, structure, environment.codec)
         mutator = PartMutator(draft, structure, RowMutator(structure.schema, name, environment.query_engine, others))
         for command in commands:
             partitions = command.partition_ids(structure.partition_key)

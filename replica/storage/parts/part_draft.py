@@ -27,23 +27,26 @@ from replica.storage.parts.part_files import (
     part_checksums,
     part_schema,
     stream_name,
+    unchanged_data,
 )
+from replica.storage.parts.part_store import StoredPart
 from replica.storage.parts.row_mask import has_mask, schema_of, with_mask
 from replica.storage.parts.ttl_file import TtlRange
-from replica.storage.runtime.environment import PartFiles
+from replica.storage.runtime.environment import PartCodec, PartFiles
 
 
 class PartDraft:
     """`schema` is the table's, with the mask if there is one. The `absent` columns follow their defaults.
 
-    The source must have been verified, with `data` as its data files. Raises as `check_rewritable`.
+    Verifies the files of `part`, except those of dropped columns. Raises as `unchanged_data` and `check_rewritable`.
     """
 
-    def __init__(self, source: PartFiles, data: DataFiles, structure: TableStructure) -> None:
-        check_rewritable(source, structure.schema)
+    def __init__(self, part: StoredPart, source: PartFiles, structure: TableStructure, codec: PartCodec) -> None:
         self._structure = structure
-        self._data = data
         self._written = part_schema(source)
+        live = conversion_inputs(self._written, with_mask(structure.schema), with_mask(structure.schema).stored.names)
+        self._data = unchanged_data(source, codec, part.header, part.checksums, tuple(live))
+        check_rewritable(source, structure.schema)
         self._checksums = part_checksums(source)
         self.schema = with_mask(structure.schema) if is_masked(source, structure.schema) else structure.schema
         self.absent = absent_columns(source, structure.schema)

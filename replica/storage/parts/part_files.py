@@ -261,9 +261,11 @@ def checked_data(part: PartFiles, codec: PartCodec, names: Sequence[str] | None 
 
 
 @_kept_for_small_parts
-def unchanged_data(part: PartFiles, codec: PartCodec, header: PartHeader, checksums: bytes) -> DataFiles:
+def unchanged_data(
+    part: PartFiles, codec: PartCodec, header: PartHeader, checksums: bytes, names: tuple[str, ...] | None = None
+) -> DataFiles:
     """As `checked_data`, and verify `checksums.txt` too, given that file and the header as they were verified."""
-    data = checked_data(part, codec)
+    data = checked_data(part, codec, names)
     compare(part_header(part), header)
     if dict(part.files)[CHECKSUMS_FILE] != checksums:  # a header does not tell the sizes in it
         raise CorruptedData(f"{CHECKSUMS_FILE} has changed since the part was last read")

@@ -106,6 +106,13 @@ async def test_a_corrupted_part_is_not_mutated(cluster, file, position):
     assert cluster.parts("r1") == [source]
 
 
+async def test_a_corrupted_column_can_be_dropped(cluster):
+    await filled(cluster, "MergeTree")
+    cluster.corrupt("r1", *cluster.parts("r1"), "column2.arrow")
+    await cluster.sql("ALTER TABLE t DROP COLUMN s")
+    assert await cluster.sql("CHECK TABLE t SETTINGS check_query_single_value_result = 1") == [(1,)]
+
+
 @pytest.mark.parametrize("is_replaced", [False, True])
 async def test_files_are_copied_if_the_source_has_gone(cluster, monkeypatch, is_replaced):
     await filled(cluster, "MergeTree")
