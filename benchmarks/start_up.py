@@ -121,7 +121,7 @@ def _create_row(chsim: Callable[..., str], file: Path, rounds: int) -> Row:
             chsim("sql", "SYSTEM SYNC REPLICA ON CLUSTER default t")  # fetches would slow the next insert down
         chsim("sql", "DROP TABLE t SYNC")
     ours, base = statistics.median(creating[1:]), statistics.median(plain[1:])
-    return compared(f"chsim insert --create t {file.name}, wall", ours, "without --create", base, _FORM, False)
+    return compared(f"chsim insert --create t {file.name}, wall", ours, "without --create", base, _FORM, False, 1.5)
 
 
 def _written(file: Path, count: int) -> Path:
