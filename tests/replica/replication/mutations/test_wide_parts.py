@@ -94,7 +94,7 @@ async def test_later_commands_see_the_columns_that_earlier_ones_changed(cluster)
 
 @pytest.mark.parametrize(
     ("file", "position"),
-    [("column2.arrow", 300), ("count.txt", 0), ("checksums.txt", 42), ("checksums.txt", 50)],
+    [("column2.arrow", 300), ("count.txt", 0), ("checksums.txt", 41), ("checksums.txt", 50)],
     ids=["kept column", "count", "size of a stream", "hash of a stream"],
 )
 async def test_a_corrupted_part_is_not_mutated(cluster, file, position):
