@@ -15,10 +15,10 @@ from clickhouse_sim.formats.doubts import BACKSLASH_OPTIONS, QUOTE_OPTIONS, Doub
 from clickhouse_sim.formats.reading import AmbiguousText, Reading
 from clickhouse_sim.formats.separators import with_decimal_point
 from clickhouse_sim.formats.streams import prepended
-from replica.api.errors import CannotParseText
+from replica.api.errors import CannotParseText, ClickHouseError
 from replica.protocol.plurals import counted
 from replica.protocol.quoting import abbreviated
-from replica.schema import DataType, Kind
+from replica.schema import DataType, Kind, parse_type
 
 _HEAD_BYTES = 1 << 20
 HEAD_LINES = 30
@@ -63,6 +63,7 @@ def delimited_batches(source: BinaryIO, target: Target, reading: Reading, *, is_
     if header or (header is None and _names_all_columns(head, dialects[0], target)):
         dialects = dialects_for(reading, is_csv=is_csv, has_header=True)
         dialect, names, head = _find_header(head, dialects, target, 1 if reading.header_line else HEAD_LINES)
+        head = _without_types(head, dialect, names, target)
         columns = target.match(_with_positional_names(names, _first_fields(head, dialect)))
     else:
         fitting = [each for each in dialects if len(_first_fields(head, each)) == len(columns) > 1]
@@ -149,6 +150,30 @@ def _find_header(
     if head[:start].strip():
         _skip_title(head[:start].splitlines(), dialect, names, target)
     return dialect, names, head[end:].removeprefix(b"\r").removeprefix(b"\n")
+
+
+def lists_types(names: Sequence[str], fields: Sequence[str], next_fields: Sequence[str]) -> bool:
+    """Return whether the row below a header has the columns' types, as in ClickHouse's CSVWithNamesAndTypes."""
+    if len(names) < 2 or len(fields) != len(names) or not all(names):
+        return False
+    return all(map(_is_type, fields)) and not (next_fields and all(map(_is_type, next_fields)))
+
+
+def _is_type(text: str) -> bool:
+    """Aliases such as `text` are ordinary words, and ClickHouse never writes them."""
+    try:
+        return text.startswith(parse_type(text).text.partition("(")[0])
+    except ClickHouseError:
+        return False
+
+
+def _without_types(head: bytes, dialect: Dialect, names: list[str], target: Target) -> bytes:
+    record = _first_record(head, dialect)
+    rest = head[len(record) :].removeprefix(b"\r").removeprefix(b"\n")
+    if not lists_types(names, dialect.names(record), _first_fields(rest, dialect)):
+        return head
+    target.warn(f"Skipped the line of types: {abbreviated(record.decode('utf-8', 'replace'))!r}.")
+    return rest
 
 
 def _with_positional_names(names: list[str], first_row: list[str]) -> list[str]:

@@ -48,4 +48,6 @@ def _advice(text: str, column: Column) -> str:
         return " Write dates as YYYY-MM-DD; other forms can be ambiguous."
     if (column.type.is_number or column.type.kind is Kind.DECIMAL) and re.search(r"\d[,'\s]\d", text):
         return f" {SEPARATOR_ADVICE}"
+    if column.type.kind in INTEGERS and re.fullmatch(r"-?\d+\.0", text):
+        return " pandas writes integers so if one is missing: convert with astype('Int64'), or use a Float column."
     return ""

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from statistics import mode
 from typing import BinaryIO, NamedTuple
 
-from clickhouse_sim.formats.delimited import HEAD_LINES, NOT_TEXT, dialects_for, head_of
+from clickhouse_sim.formats.delimited import HEAD_LINES, NOT_TEXT, dialects_for, head_of, lists_types
 from clickhouse_sim.formats.dialects import Dialect
 from clickhouse_sim.formats.inference.text_types import looks_typed
 from clickhouse_sim.formats.reading import AmbiguousText, Reading
@@ -95,6 +95,8 @@ def _rows(head: bytes, dialect: Dialect) -> list[_Row]:
             is_set_off = at > 0 and not any(lines[at - 1]) and all(map(any, lines[at + 1 : at + 2]))
             rows.append(_Row(line, fields, is_set_off))
         line += len(record.splitlines()) or 1
+    if rows[1:] and lists_types(rows[0].fields, rows[1].fields, rows[2].fields if rows[2:] else []):
+        del rows[1]
     return rows
 
 

@@ -51,4 +51,4 @@ def _cause(text: str) -> str:
         return f"A comma or point may separate decimals or thousands. {SEPARATOR_ADVICE}"
     if re.fullmatch(r"-?(?!0\d)[\d.]{17,}", text):
         return f"A Float64 would lose digits. For a Decimal or Int128, {_CHOOSE}"
-    return f"No other type holds every value unchanged. To choose one, {_CHOOSE}"
+    return f"No other inferred type fits every value. To choose one, {_CHOOSE}"

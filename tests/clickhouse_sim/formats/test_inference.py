@@ -158,7 +158,7 @@ def test_each_cause_gets_one_note(load, warnings):
         "year, because other forms can be ambiguous. Write them as YYYY-MM-DD.",
         f"Chose String for column 'h', because of '{2**64}'. A Float64 would lose digits. For a Decimal or Int128, "
         "first create the table with chsim sql.",
-        "Chose String for column 'i', because of '007'. No other type holds every value unchanged. To choose one, "
+        "Chose String for column 'i', because of '007'. No other inferred type fits every value. To choose one, "
         "first create the table with chsim sql.",
     ]
 
@@ -168,7 +168,7 @@ def test_each_cause_gets_one_note(load, warnings):
     [
         ("csv", "id,score\n1,64\n2,#NULL!\n", "use --null '#NULL!'"),
         ("csv", "id,score\n" + "1,.\n" * 50 + "2,64\n", "use --null '.'"),
-        ("csv", "a,b\nC:\\temp,2024-01-05T10:00:00-05:00\n", "No other type"),
+        ("csv", "a,b\nC:\\temp,2024-01-05T10:00:00-05:00\n", "No other inferred type"),
         ("json", '[{"code": "533"}]', "remove the quotes"),
     ],
 )
@@ -410,3 +410,18 @@ def test_parquet_is_nullable_only_where_it_has_nulls(load):
 def test_refused_files(load, data, extension, message):
     with pytest.raises(ClickHouseError, match=message):
         load(data, extension)
+
+
+@pytest.mark.parametrize(
+    ("text", "extension"),
+    [('"id","s"\n"UInt64","Nullable(String)"\n1,"a"\n', "csv"), ("id\ts\nUInt64\tString\n1\ta\n", "tsv")],
+)
+def test_the_line_of_types_in_an_export_of_clickhouse_is_no_row(load, warnings, text, extension):
+    assert load(text, extension) == {"id": ("Int64", [1]), "s": ("String", [b"a"])}
+    assert any("Skipped the line of types" in each for each in warnings)
+
+
+def test_other_lines_that_look_like_types_are_kept(load):
+    assert load("a,b\nDate,String\nUUID,Int8\n")["a"] == ("String", [b"Date", b"UUID"])
+    assert load("a,b\ndate,text\nx,y\n")["a"] == ("String", [b"date", b"x"])
+    assert list(load("Report,\nDate,Time\n2024-01-01,5\n")) == ["Date", "Time"]
