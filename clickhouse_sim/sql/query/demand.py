@@ -13,13 +13,17 @@ from typing import NamedTuple
 from clickhouse_sim.sql.mirror.objects import Demand, Mirrored
 from clickhouse_sim.sql.query.usage import are_harmless, mentioned_names, takes_all_columns
 from clickhouse_sim.sql.references import Reference
-from replica.definition.expression.settings import needs_engine
-from replica.definition.sql_engine.syntax import Node, children, copied, name_parts, parse, to_sql, walk
+from replica.definition.expression.settings import function_settings, needs_engine
+from replica.definition.sql_engine.syntax import Node, children, copied, name_parts, parse, settings_of, to_sql, walk
 from replica.storage.parts.row_mask import ROW_EXISTS
 
 _OF_EXECUTION = re.compile(
-    r"select_sequential_consistency|final|(max|min)_\w*block_size\w*|max_bytes_before_\w+|max_insert_threads"
-    r"|max_partitions_per_insert_block|deduplicate_\w+|optimize_on_insert"
+    r"""
+    select_sequential_consistency|final|do_not_merge_across_partitions_select_final|readonly
+    |(max|min)_\w*block_size\w*|max_bytes_(before|ratio)_\w+|max_insert_threads|max_partitions_per_insert_block
+    |(deduplicate|optimize|prefer|group_by|count_distinct|distributed_product)_\w+|aggregate_functions_null_for_empty
+    """,
+    re.VERBOSE,
 )
 """Besides the harmless ones, settings that add no column or part to what a query reads."""
 _OF_PARTS = re.compile(r"_part(_\w+)?|_block_\w+", re.IGNORECASE)
@@ -50,7 +54,10 @@ def is_transparent(settings: Mapping[str, str]) -> bool:
 
 def hides_reads(node: Node) -> bool:
     """Return whether a node of a query can read, or show, more of a table than it names."""
-    return node["type"] in ("ExplainQuery", "QueryParameter", "SetQuery") or node.get("name") == "viewExplain"
+    if node["type"] == "SetQuery":  # partitions are pruned under the statement's settings, not a subquery's
+        settings = settings_of(node)
+        return bool("final" in settings or function_settings(settings.items()) or not is_transparent(settings))
+    return node["type"] in ("ExplainQuery", "QueryParameter") or node.get("name") == "viewExplain"
 
 
 def filters_of(references: Sequence[Reference], tree: Node, settings: Mapping[str, str]) -> list[list[Condition]]:

@@ -134,6 +134,8 @@ QUERIES = (
     "SELECT COLUMNS('^s') FROM T WHERE {where}",
     "SELECT v FROM T FINAL WHERE {where}",
     "SELECT k FROM T WHERE {where} SETTINGS final = 1",
+    "SELECT k FROM (SELECT k FROM T WHERE {where} SETTINGS final = 1)",
+    "SELECT v FROM T FINAL WHERE {where} SETTINGS do_not_merge_across_partitions_select_final = 1",
     "SELECT v AS p, v AS z FROM T WHERE {where}",
     "SELECT * REPLACE (v AS p) FROM T WHERE {where}",
     "SELECT k, (SELECT max(s) FROM T) FROM T WHERE {where}",
@@ -196,7 +198,11 @@ async def test_answers_equal_those_from_a_table_that_is_loaded_whole(sql, engine
         for _ in range(3):
             query = chance.choice(QUERIES).format(where=chance.choice(CONDITIONS).format(**values()), **values())
             lazy, whole = (re.sub(r"\bT(?![A-Z])", table, query) for table in ("lazy", "whole"))
-            whole += f",{EVERYTHING.removeprefix('SETTINGS')}" if "SETTINGS" in whole else f" {EVERYTHING}"
+            whole += (
+                f",{EVERYTHING.removeprefix('SETTINGS')}"
+                if "SETTINGS" in whole and whole[-1] != ")"
+                else f" {EVERYTHING}"
+            )
             found = await outcome(sql, lazy)
             assert found == await outcome(sql, whole), lazy
             answered += isinstance(found, list) and bool(found)
