@@ -13,7 +13,7 @@ from collections.abc import Sequence
 import pyarrow as pa
 
 from clickhouse_sim.sql.mirror.objects import Demand, Mirrored, Part
-from clickhouse_sim.sql.mirror.part_folders import PartFolder, attach_statement, write_parts
+from clickhouse_sim.sql.mirror.part_folders import PartFolder, Scratch, attach_statement, write_parts
 from replica.definition.sql_engine.port import Connection
 from replica.protocol.quoting import string_literal
 from replica.storage.parts.row_mask import ROW_EXISTS
@@ -30,6 +30,7 @@ class HeldParts:
 
     def __init__(self) -> None:
         self._folders: dict[str, dict[_Key, PartFolder]] = defaultdict(dict)  # by owner
+        self._scratch = Scratch()
         self._attached: _Attached = {}
         self._definition = self._data_folder = ""  # of the engine's table, if that is known
         self._has_names = False
@@ -60,7 +61,7 @@ class HeldParts:
     ) -> None:
         """Write parts, given their rows with the columns of `Mirrored.columns_of`. Another query may have done so."""
         keeps_masks = ROW_EXISTS in demand.columns
-        for part, folder in list(write_parts(connection, table, parts, rows, keeps_masks=keeps_masks)):
+        for part, folder in list(write_parts(connection, self._scratch, table, parts, rows, keeps_masks=keeps_masks)):
             if self._of(table).setdefault(_key(table, part, demand), folder) is not folder:
                 connection.remove([folder.path])
 
@@ -107,6 +108,7 @@ class HeldParts:
     def remove_folders(self, connection: Connection) -> None:
         connection.remove([folder.path for folders in self._folders.values() for folder in folders.values()])
         self._folders.clear()
+        self._scratch.drop(connection)
 
     def _note(self, table: Mirrored, demand: Demand, attached: _Attached) -> None:
         self._definition, self._attached = table.definition, attached

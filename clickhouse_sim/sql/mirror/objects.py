@@ -6,6 +6,7 @@ import hashlib
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
 from functools import cached_property
+from typing import NamedTuple
 
 import pyarrow as pa
 
@@ -20,9 +21,8 @@ Filters = tuple[tuple[str, ...], ...]
 _NO_ROWS = TableSchema((Column("dummy", parse_type("UInt8")),))
 
 
-@dataclass(frozen=True, slots=True)
-class Part:
-    """Equal keys mean equal rows under one definition. `rows` includes those that a lightweight DELETE has masked."""
+class Part(NamedTuple):
+    """Equal keys mean equal names, and equal rows under one definition. `rows` includes the masked ones."""
 
     name: PartName
     key: str
@@ -96,7 +96,7 @@ class Mirrored:
     @cached_property
     def key(self) -> str:
         """Equal for objects that no query can distinguish."""
-        parts = [(str(each.name), each.key) for each in self.listed]
+        parts = "\n".join([each.key for each in self.listed])
         digest = hashlib.sha256(ascii((self.kind, self.definition, self.origin and self.origin.key, parts)).encode())
         digest.update(self.native if self.rows is None else arrow_stream(self.rows))
         return digest.hexdigest()

@@ -16,7 +16,7 @@ from itertools import count
 import numpy as np
 import pyarrow as pa
 
-from clickhouse_sim.sql.mirror.objects import Mirrored, Part
+from clickhouse_sim.sql.mirror.objects import LARGE_ROWS, Mirrored, Part
 from replica.api.errors import ClickHouseError
 from replica.definition.sql_engine.port import Connection
 from replica.definition.sql_engine.rows import insert_blocks
@@ -27,6 +27,8 @@ from replica.storage.parts.row_mask import ROW_EXISTS, existing
 SCRATCH_DATABASE = "`@chsim`"
 
 _BATCH_ROWS, _BATCH_PARTS = 1_000_000, 1000
+_KEPT_BLOCKS = 100
+_UNCOMPRESSED_ROWS = 2_000_000  # compression takes a quarter of a load's time, and only a larger table needs it
 _TRANSIENT = re.compile(r"ABORTED|MEMORY_LIMIT\w+|TIMEOUT\w+|NOT_ENOUGH_SPACE|CANNOT_\w+_FILE\w*|\w+_EXCEPTION|")
 _numbers = count(1)
 
@@ -73,14 +75,64 @@ def batches(parts: Sequence[Part]) -> Iterator[list[Part]]:
         yield batch
 
 
+class Scratch:
+    """The table in which the engine writes the parts of one name. It stays while it is small, for the next insert."""
+
+    def __init__(self) -> None:
+        self._definition = self._name = self._folder = ""
+        self._blocks = self._rows = 0
+
+    @contextmanager
+    def holding(
+        self, connection: Connection, table: Mirrored, parts: Sequence[tuple[Part, pa.Table]], *, alone: bool = False
+    ) -> Iterator[tuple[str, list[str]]]:
+        """Insert the rows of each part, and yield the table's name and the parts' folders.
+
+        With `alone`, the table has no other parts.
+        """
+        names = [name for name in table.schema.names if name in parts[0][1].column_names]
+        definition = _narrowed(table, names)
+        if sum(part.rows for part in table.listed) <= _UNCOMPRESSED_ROWS:
+            definition += ", default_compression_codec = 'NONE'"
+        if alone or definition != self._definition:
+            self.drop(connection)
+            name = f"{SCRATCH_DATABASE}.`{next(_numbers)}`"
+            statement, self._folder = _attachment(name, table.kind, definition)
+            with attaching(table):
+                connection.query(f"CREATE DATABASE IF NOT EXISTS {SCRATCH_DATABASE} ENGINE = Atomic; {statement}")
+            self._name = name
+        self._definition = ""  # after a failure, the next block number is not known
+        try:
+            insert_blocks(connection, self._name, [rows.select(names) for _, rows in parts], table.schema)
+            numbered = enumerate(parts, self._blocks + 1)
+            yield self._name, [f"{self._folder}/{part.name.partition_id}_{n}_{n}_0" for n, (part, _) in numbered]
+            self._blocks += len(parts)
+            self._rows += sum(rows.num_rows for _, rows in parts)
+            if not alone and self._blocks < _KEPT_BLOCKS and self._rows < LARGE_ROWS:
+                self._definition = definition
+        finally:
+            if not self._definition:
+                self.drop(connection)
+
+    def drop(self, connection: Connection) -> None:
+        name, self._name, self._definition, self._blocks, self._rows = self._name, "", "", 0, 0
+        if name:
+            connection.query(f"DROP TABLE {name}")
+
+
 def write_parts(
-    connection: Connection, table: Mirrored, parts: Sequence[Part], rows: Sequence[pa.Table], *, keeps_masks: bool
+    connection: Connection,
+    scratch: Scratch,
+    table: Mirrored,
+    parts: Sequence[Part],
+    rows: Sequence[pa.Table],
+    *,
+    keeps_masks: bool,
 ) -> Iterator[tuple[Part, PartFolder]]:
     """Write parts of a table, given the same columns of each. Raises the engine's errors.
 
     Unless it `keeps_masks`, masked rows are left out, because only a mutation can make the engine write a mask.
     """
-    names = [name for name in table.schema.names if name in rows[0].column_names]
     plain, masked = [], []
     for part, each in zip(parts, rows, strict=True):
         if not part.is_masked:
@@ -90,17 +142,14 @@ def write_parts(
         else:
             masked.append((part, each))
     if plain:
-        with _scratch_table(connection, table, names) as (name, folder):
-            insert_blocks(connection, name, [each.select(names) for _, each in plain], table.schema)
-            written = [f"{folder}/{part.name.partition_id}_{n}_{n}_0" for n, (part, _) in enumerate(plain, 1)]
+        with scratch.holding(connection, table, plain) as (_, written):
             yield from _keep(connection, table, plain, written)
     for part, each in masked:
-        with _scratch_table(connection, table, names) as (name, folder):
-            insert_blocks(connection, name, [each.select(names)], table.schema)
+        with scratch.holding(connection, table, [(part, each)], alone=True) as (name, written):
             bits = np.packbits(each[ROW_EXISTS].to_numpy(), bitorder="little").tobytes().hex()
             byte = f"reinterpretAsUInt8(substring(x'{bits}', intDiv(_part_offset, 8) + 1, 1))"
             connection.query(f"DELETE FROM {name} WHERE NOT bitTest({byte}, _part_offset % 8)")
-            yield from _keep(connection, table, [(part, each)], [f"{folder}/{part.name.partition_id}_1_1_0_2"])
+            yield from _keep(connection, table, [(part, each)], [f"{written[0]}_2"])
 
 
 def attach_statement(
@@ -126,18 +175,6 @@ def _narrowed(table: Mirrored, names: Sequence[str]) -> str:
     columns = children(tree["columns_list"], "columns")
     columns[:] = [column for column in columns if column["name"] not in others]
     return to_sql(tree).removeprefix("CREATE TABLE t ")
-
-
-@contextmanager
-def _scratch_table(connection: Connection, table: Mirrored, columns: Sequence[str]) -> Iterator[tuple[str, str]]:
-    name = f"{SCRATCH_DATABASE}.`{next(_numbers)}`"
-    statement, folder = _attachment(name, table.kind, _narrowed(table, columns))
-    with attaching(table):
-        connection.query(f"CREATE DATABASE IF NOT EXISTS {SCRATCH_DATABASE} ENGINE = Atomic; {statement}")
-    try:
-        yield name, folder
-    finally:
-        connection.query(f"DROP TABLE {name}")
 
 
 def _keep(

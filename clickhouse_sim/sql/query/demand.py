@@ -5,6 +5,7 @@ The engine takes a column that was not loaded for zeros, and a partition for emp
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from functools import lru_cache
@@ -14,7 +15,7 @@ from clickhouse_sim.sql.mirror.objects import Demand, Mirrored
 from clickhouse_sim.sql.query.usage import are_harmless, mentioned_names, takes_all_columns
 from clickhouse_sim.sql.references import Reference
 from replica.definition.expression.settings import function_settings, needs_engine
-from replica.definition.sql_engine.syntax import Node, children, copied, name_parts, parse, settings_of, to_sql, walk
+from replica.definition.sql_engine.syntax import Node, children, copied, name_parts, parse, settings_of, walk
 from replica.storage.parts.row_mask import ROW_EXISTS
 
 _OF_EXECUTION = re.compile(
@@ -38,13 +39,13 @@ class Condition(NamedTuple):
     qualifier: str
 
     def text(self, columns: Sequence[str]) -> str:
-        """Return it without the qualifier, unless that may be a column, as in `n.a`."""
+        """Return its JSON without the qualifier, unless that may be a column, as in `n.a`."""
         tree = copied(self.node)
         if all(name.partition(".")[0] != self.qualifier for name in columns):
             for node in walk(tree):
                 if node["type"] == "Identifier" and name_parts(node)[:-1] == [self.qualifier]:
                     node["name"] = node.pop("name_parts")[-1]
-        return to_sql(tree)
+        return json.dumps(tree)
 
 
 def is_transparent(settings: Mapping[str, str]) -> bool:

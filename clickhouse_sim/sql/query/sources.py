@@ -137,11 +137,7 @@ class ClusterSource:
                 found = replica.execute(
                     ListParts(name.database, name.table, self.sequential_consistency, self.settings)
                 )
-        listed = [
-            Part(PartName.parse(r["name"]), r["key"], r["rows"], r["is_masked"], r.get("uuid", ""))
-            for r in found
-            if r["rows"]
-        ]
+        listed = [_part(r["key"], r["rows"], r["is_masked"], r["uuid"]) for r in found if r["rows"]]
 
         def read(batch: Sequence[Part], names: Sequence[str], enough_rows: int | None = None) -> list[pa.Table]:
             schema = TableSchema(tuple(map(columns.column, names)))
@@ -174,6 +170,11 @@ class ClusterSource:
             )
 
 
+@lru_cache(maxsize=2**14)
+def _part(key: str, rows: int, is_masked: bool, uuid: str) -> Part:
+    return Part(PartName.parse(key.split(":")[1]), key, rows, is_masked, uuid)
+
+
 def _first_parts(parts: Sequence[Part], rows: int) -> list[Part]:
     """Return the parts that hold the first rows, the last one cut short; none if that saves nothing."""
     first: list[Part] = []
@@ -181,7 +182,7 @@ def _first_parts(parts: Sequence[Part], rows: int) -> list[Part]:
         if part.is_masked:
             first.append(part)
         elif part.rows > rows:
-            return [*first, replace(part, key=f"{part.key} {rows}", rows=rows)]
+            return [*first, part._replace(key=f"{part.key} {rows}", rows=rows)]
         elif rows := rows - part.rows:
             first.append(part)
         else:

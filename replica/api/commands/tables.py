@@ -328,10 +328,10 @@ class ListTables:
 
 @dataclass(frozen=True, slots=True)
 class ListParts:
-    """Returns one row per part that a SELECT would read now: `{name, key, rows, is_masked, version}`.
+    """Returns one row per part that a SELECT would read now: `{key, rows, is_masked, uuid, version}`.
 
-    A scan whose `paths` are such keys, up to any space, returns the rows of those parts. It computes the defaults of
-    columns that a part lacks under `settings`.
+    A key is `part:NAME:` and what tells this part from others of that name. A scan whose `paths` are such keys, up to
+    any space, returns the rows of those parts. It computes the defaults of absent columns under `settings`.
     """
 
     database: str
@@ -344,7 +344,8 @@ class ListParts:
 class PrunePartitions:
     """Returns one row: the ids of the `partitions` in which no row can match, and the table's `version`.
 
-    A row matches if it meets all conditions of one of the `filters`, under `settings`.
+    A row matches if it meets all conditions of one of the `filters`, under `settings`. A condition is the JSON of
+    the engine's syntax tree.
     """
 
     database: str

@@ -18,6 +18,7 @@ _SETTINGS = {
     **dict.fromkeys(("allow_nullable_key", "allow_floating_point_partition_key", "allow_suspicious_indices"), "1"),
     **dict.fromkeys(("deduplicate_merge_projection_mode", "lightweight_mutation_projection_mode"), "rebuild"),
     "check_sample_column_is_correct": "0",
+    "ratio_of_defaults_for_sparse_serialization": "1",  # counting the defaults slows down each load
     "max_suspicious_broken_parts": "0",  # fail instead of detaching a part
 }
 _PERSISTED = ("_block_number", "_block_offset")

@@ -21,6 +21,7 @@ ANY_TYPE = (
 )
 _CALENDAR = range(-719_528, 2_932_897)
 _INLINE_BYTES = 2**15  # fewer rows than the engine puts into one block
+_PIECE_BYTES = 2**21
 _INLINE_BLOCKS = 3  # so many statements take less time than one that is sent its data
 # A client's session may have changed any of these.
 _INPUT = (
@@ -30,10 +31,9 @@ _INPUT = (
 )
 INLINE_INPUT = f"{_INPUT}, {ANY_TYPE}"
 """The settings under which a query in any session reads `inline_rows` unchanged."""
-_WHOLE_BLOCKS = (
-    f"min_insert_block_size_rows = 0, min_insert_block_size_bytes = 0, max_insert_block_size = {2**40}, "
-    f"max_block_size = {2**31}, input_format_parallel_parsing = 0"
-)
+_UNCUT = f"max_insert_block_size = {2**40}, max_block_size = {2**31}, input_format_parallel_parsing = 0"
+_WHOLE_BLOCKS = f"min_insert_block_size_rows = 0, min_insert_block_size_bytes = 0, {_UNCUT}"
+_ONE_BLOCK = f"min_insert_block_size_rows = {2**40}, min_insert_block_size_bytes = 0, {_UNCUT}"
 _DESCRIBE = (
     "print_pretty_type_names = 0, describe_include_subcolumns = 0, max_result_rows = 0, max_result_bytes = 0, "
     "extremes = 0"
@@ -75,15 +75,17 @@ def insert_blocks(connection: Connection, target: str, blocks: Sequence[pa.Table
 
     The session must have no client's settings, which could cut the SELECT that supplies a small block.
     """
-    blocks = [each.combine_chunks() for each in blocks if each.num_rows]
+    blocks = [each for each in blocks if each.num_rows]
     if not blocks:
         return
     given = TableSchema(tuple(map(schema.column, blocks[0].column_names)))
     if len(blocks) <= _INLINE_BLOCKS and all(sources := [inline_rows(each, given) for each in blocks]):
         insert = f"INSERT INTO {target} ({', '.join(map(backquote, given.names))}) SETTINGS {_INPUT}"
         connection.query("; ".join(f"{insert} SELECT * FROM {source}" for source in sources))
+    elif len(blocks) == 1:
+        _insert(connection, target, blocks, schema, f"{_INPUT}, {_ONE_BLOCK}")
     else:
-        _insert(connection, target, blocks, schema, f"{_INPUT}, {_WHOLE_BLOCKS}")
+        _insert(connection, target, [each.combine_chunks() for each in blocks], schema, f"{_INPUT}, {_WHOLE_BLOCKS}")
 
 
 def _insert(
@@ -92,7 +94,7 @@ def _insert(
     rows = pa.concat_tables(tables)
     insert = f"INSERT INTO {target} ({', '.join(map(backquote, rows.column_names))}) SETTINGS {settings}"
     if _can_load_from_arrow(rows, schema):
-        connection.load(insert, "ArrowStream", [arrow_stream(rows)])
+        connection.load(insert, "ArrowStream", _stream_pieces(rows))
         return
     for rows in tables:
         if encoded := row_binary(connection, rows, schema):
@@ -130,16 +132,20 @@ def _has_only_calendar_days(values: pa.ChunkedArray, data_type: DataType) -> boo
 
 def arrow_stream(rows: pa.Table) -> memoryview:
     """Encode rows in the format ArrowStream."""
-    size = pa.MockOutputStream()  # a buffer that grows would be copied many times
-    _write_stream(size, rows)
-    buffer = pa.allocate_buffer(size.size())
-    _write_stream(pa.FixedSizeBufferWriter(buffer), rows)
-    return memoryview(buffer)
-
-
-def _write_stream(sink: pa.NativeFile, rows: pa.Table) -> None:
+    sink = pa.BufferOutputStream()
     with pa.ipc.new_stream(sink, rows.schema) as writer:
         writer.write_table(rows)
+    return memoryview(sink.getvalue())
+
+
+def _stream_pieces(rows: pa.Table) -> Iterator[memoryview]:
+    """Yield a large ArrowStream batch by batch, so that the engine reads one while the next is encoded."""
+    if rows.nbytes <= _PIECE_BYTES:
+        yield arrow_stream(rows)
+        return
+    yield memoryview(rows.schema.serialize())
+    for batch in rows.to_batches():
+        yield memoryview(batch.serialize())
 
 
 def describe(connection: Connection, select: str) -> list[tuple[str, str]]:

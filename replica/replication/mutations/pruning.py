@@ -10,6 +10,7 @@ from functools import partial
 from replica.api.commands import Mutate
 from replica.api.errors import ClickHouseError
 from replica.definition.metadata.table_structure import TableStructure
+from replica.definition.sql_engine.syntax import parse_expressions
 from replica.replication.mutations.commands import PRUNING, MutationCommand, parse_commands
 from replica.replication.state.partition_pruning import can_prune, pruned_partitions
 from replica.replication.state.stored_table import StoredTable
@@ -24,7 +25,10 @@ async def unaffected_partitions(table: StoredTable, statement: Mutate, text: str
     commands = await run("parse mutation", partial(parse_commands, text))
     if not await run("parse mutation", lambda: all(_has_bounds(command, structure) for command in commands)):
         return frozenset()
-    pruned = await pruned_partitions(table, [command.predicate for command in commands if not command.partitions])
+    predicates = [command.predicate for command in commands if not command.partitions]
+    pruned = await pruned_partitions(
+        table, await run("parse mutation", lambda: list(map(parse_expressions, predicates)))
+    )
     try:
         return await run("parse mutation", lambda: pruned.difference(*(each.partition_ids(key) for each in commands)))
     except ClickHouseError:  # not a value of the key: the mutation will report it
@@ -35,4 +39,6 @@ def _has_bounds(command: MutationCommand, structure: TableStructure) -> bool:
     """Return False if the command may change any partition."""
     if command.partitions:
         return True
-    return bool(command.predicate) and not command.has_subquery and can_prune(command.predicate, structure)
+    if not command.predicate or command.has_subquery:
+        return False
+    return can_prune(parse_expressions(command.predicate)[0], structure)

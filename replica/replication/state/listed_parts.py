@@ -17,25 +17,25 @@ from replica.protocol.part_name import PartName
 from replica.replication.state.scan import Readable, scan_parts
 from replica.replication.state.stored_table import StoredTable
 from replica.storage.parts.checksums import PartChecksums
-from replica.storage.parts.part_store import StoredPart
+from replica.storage.parts.part_store import PartState, StoredPart
 
 KEY_PREFIX = "part:"
 
 _reads = count()
 
 
-def listed_parts(table: StoredTable, readable: Readable, settings: Settings = ()) -> list[dict[str, Any]]:
+def listed_parts(table: StoredTable, readable: Readable, version: str, settings: Settings) -> list[dict[str, Any]]:
     """Return the rows of `ListParts`."""
     parts = (table.store[name] for name in readable(list(table.store.active)))
     return [
         {
-            "name": str(p.name),
-            "key": _key(table, p) + _variant(table, p, settings),
-            "rows": p.rows,
-            "is_masked": p.has_mask,
+            "key": _key(table, part) + _variant(table, part, settings),
+            "rows": part.rows,
+            "is_masked": part.has_mask,
+            "uuid": part.uuid,
+            "version": version,
         }
-        | ({"uuid": p.uuid} if p.uuid else {})
-        for p in parts
+        for part in parts
     ]
 
 
@@ -45,13 +45,13 @@ async def scan_listed(
     """As `scan_parts`, for the parts with these keys. Raises NoSuchDataPart unless all are still active."""
     query = max((key.partition("?")[2] for key in keys), default="")
     keys = [key.partition("?")[0] for key in keys]
-    serials = {key.rpartition(":")[0].rpartition(":")[2] for key in keys}
+    names = [PartName.try_parse(key.removeprefix(KEY_PREFIX).partition(":")[0]) for key in keys]
 
     def listed(_: Sequence[PartName]) -> list[PartName]:
-        active = {_key(table, part): part.name for part in table.store.active_parts() if str(part.serial) in serials}
-        if not active.keys() >= set(keys):
+        parts = [part for name in names if name and (part := table.store.get(name))]
+        if [_key(table, part) for part in parts if part.state is PartState.ACTIVE] != keys:
             raise NoSuchDataPart(f"The parts of {table.full_name} have changed since they were listed: try again")
-        return [active[key] for key in keys]
+        return [part.name for part in parts]
 
     return await scan_parts(table, columns, listed, enough_rows, tuple(parse_qsl(query, keep_blank_values=True)))
 
@@ -77,4 +77,5 @@ def _stored_columns(checksums: bytes) -> set[str]:
 
 def _key(table: StoredTable, part: StoredPart) -> str:
     """The serial number makes each replica read its own files, and read them again after a restart."""
-    return f"{KEY_PREFIX}{part.header.total}:{part.serial}:{table.definition.metadata_version}"
+    checksum = part.header.hash_of_all_files.hex()
+    return f"{KEY_PREFIX}{part.name}:{checksum}:{part.serial}:{table.definition.metadata_version}"

@@ -22,7 +22,7 @@ from replica.definition.metadata.table_structure import TableStructure
 from replica.definition.sql_engine.connection import ChildConnection
 from replica.definition.sql_engine.engine import ENGINE
 from replica.definition.sql_engine.rows import ANY_TYPE, assignments, column_list, insert_rows
-from replica.definition.sql_engine.syntax import Node, parse_expressions, to_sql, walk
+from replica.definition.sql_engine.syntax import Node, copied, parse_expressions, to_sql, walk
 from replica.protocol.quoting import backquote
 from replica.replication.state.scan import partition_samples
 from replica.replication.state.stored_table import StoredTable
@@ -38,10 +38,9 @@ _TABLE_SETTINGS = {
 _SESSION = f"SET {ANY_TYPE}, allow_suspicious_primary_key = 1, async_insert = 0, max_threads = 1"
 
 
-def can_prune(condition: str, structure: TableStructure) -> bool:
+def can_prune(condition: Node, structure: TableStructure) -> bool:
     """Return whether a condition depends on the row alone, and is constant or reads a column of the key. Blocks."""
-    nodes = list(walk(parse_expressions(condition)[0]))
-    functions = {node["name"].lower() for node in nodes if node["type"] == "Function"}
+    functions = {node["name"].lower() for node in walk(condition) if node["type"] == "Function"}
     if "lambda" in functions or functions & non_deterministic_functions():
         return False
     names = _names(condition)
@@ -50,27 +49,30 @@ def can_prune(condition: str, structure: TableStructure) -> bool:
     return not names or not names.isdisjoint(structure.partition_key.columns)
 
 
-async def pruned_partitions(table: StoredTable, conditions: Sequence[str], settings: Settings = ()) -> frozenset[str]:
-    """Return the ids of the local partitions in which none of the conditions can match.
+async def pruned_partitions(
+    table: StoredTable, filters: Sequence[Sequence[Node]], settings: Settings = ()
+) -> frozenset[str]:
+    """Return the ids of the local partitions in which no row can meet all conditions of any filter.
 
     Each condition must pass `can_prune`. A partition without a readable row is never pruned.
     """
     structure = table.structure
     samples = await partition_samples(table, table.store.active.partition_ids())
-    if not samples or not conditions:
+    if not samples or not filters:
         return frozenset(samples)
     try:
-        job = partial(_pruned, structure, conditions, samples, settings)
+        job = partial(_pruned, structure, filters, samples, settings)
         return await table.environment.workers.run("prune partitions", job)
     except ClickHouseError:  # such as a constant that cannot be compared: the statement will report it
         return frozenset()
 
 
 def _pruned(
-    structure: TableStructure, conditions: Sequence[str], samples: Mapping[str, pa.Table], settings: Settings
+    structure: TableStructure, filters: Sequence[Sequence[Node]], samples: Mapping[str, pa.Table], settings: Settings
 ) -> frozenset[str]:
     key = structure.partition_key
-    named = set(key.columns).union(*map(_names, conditions))
+    condition = _joined("or", [_joined("and", list(each)) for each in filters])
+    named = {*key.columns, *_names(condition)}
     columns = [Column(column.name, column.type) for column in structure.schema.stored.columns if column.name in named]
     schema = TableSchema((*columns, Column(_ID, parse_type("String"))))
     elements = dict.fromkeys(map(to_sql, _key_elements(key.text, schema)))
@@ -82,39 +84,48 @@ def _pruned(
         f"INDEX ranges ({', '.join(elements)}) TYPE minmax GRANULARITY 1",
         f"INDEX points ({', '.join(values.values())}) TYPE set(0) GRANULARITY 1",
     ]
+    hints = to_sql(
+        _joined("and", [_call("indexHint", [each]) for each in (condition, _substituted(condition, values))])
+    )
     # A session is reused for the same preamble, so the table is filled once for each set of partitions.
     preamble = (
         f"{_SESSION}; CREATE TEMPORARY TABLE samples ({', '.join(definitions)}) ENGINE = MergeTree ORDER BY () "
         f"SETTINGS {assignments(_TABLE_SETTINGS)} COMMENT '{hashlib.sha256(' '.join(samples).encode()).hexdigest()}'"
     )
-    pruned = set(samples)
     with closing(ChildConnection(ENGINE.start(), preamble)) as connection:
-        if connection.query("SELECT count() FROM samples").text == "0\n":
+        select = f"SELECT {backquote(_ID)} FROM samples WHERE {hints}"
+        if settings:
+            select += f" SETTINGS {assignments(dict(settings))}"
+        matching = connection.query(select).text
+        if not matching and connection.query("SELECT count() FROM samples").text == "0\n":
             rows = pa.concat_tables(samples.values()).combine_chunks().append_column(_ID, pa.array(list(samples)))
             insert_rows(connection, "samples", conform(rows, schema), schema)
-        for condition in conditions:
-            hints = f"indexHint({condition}) AND indexHint({_substituted(condition, values)})"
-            select = f"SELECT {backquote(_ID)} FROM samples WHERE {hints}"
-            if settings:
-                select += f" SETTINGS {assignments(dict(settings))}"
-            pruned.difference_update(connection.query(select).text.split())
-    return frozenset(pruned)
+            matching = connection.query(select).text
+    return frozenset(samples).difference(matching.split())
 
 
-def _names(condition: str) -> set[str]:
-    return {node["name"] for node in walk(parse_expressions(condition)[0]) if node["type"] == "Identifier"}
+def _names(condition: Node) -> set[str]:
+    return {node["name"] for node in walk(condition) if node["type"] == "Identifier"}
 
 
-def _substituted(predicate: str, columns: Mapping[str, str]) -> str:
+def _joined(operator: str, operands: list[Node]) -> Node:
+    return _call(operator, operands) if operands[1:] else operands[0]
+
+
+def _call(function: str, arguments: list[Node]) -> Node:
+    return {"type": "Function", "name": function, "arguments": {"type": "ExpressionList", "children": arguments}}
+
+
+def _substituted(condition: Node, columns: Mapping[str, str]) -> Node:
     """Replace the expressions that are keys of `columns` by those columns."""
-    (tree,) = parse_expressions(predicate)
+    tree = copied(condition)
     names = {parse_expressions(element)[0]["name"] for element in columns}
     for node in list(walk(tree)):
         # Formatting a node is a call to the engine, so only those with an element's name are compared.
         if node.get("name") in names and (column := columns.get(to_sql(node))):
             node.clear()
             node.update(parse_expressions(column)[0])
-    return to_sql(tree)
+    return tree
 
 
 def _key_elements(text: str, schema: TableSchema) -> list[Node]:

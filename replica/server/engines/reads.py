@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any
@@ -14,6 +15,7 @@ from replica.api.fault_points import Point
 from replica.cluster.distributed.table import DistributedTable
 from replica.definition.expression.conversion import converted
 from replica.definition.expression.defaults import with_columns
+from replica.definition.sql_engine.syntax import Node
 from replica.replication.state.listed_parts import KEY_PREFIX, listed_parts, scan_listed
 from replica.replication.state.memory import MemoryTable
 from replica.replication.state.partition_pruning import can_prune, pruned_partitions
@@ -69,16 +71,15 @@ class Reads:
         if isinstance(table, ReplicatedTable):
             readable = await table.readable(sequential=command.sequential_consistency)
         version = version_of(table.definition, table.state.structure.schema)
-        return [row | {"version": version} for row in listed_parts(table.state, readable, command.settings)]
+        return listed_parts(table.state, readable, version, command.settings)
 
     async def prune_partitions(self, command: PrunePartitions) -> list[dict[str, Any]]:
         table = self._with_parts((command.database, command.table))
         structure = table.state.structure
         version = version_of(table.definition, structure.schema)
 
-        def usable(conditions: Sequence[str]) -> str:
-            kept = [each for each in conditions if can_prune(each, structure)]
-            return kept[0] if len(kept) == 1 else " AND ".join(f"({each})" for each in kept)
+        def usable(conditions: Sequence[str]) -> list[Node]:
+            return [each for each in map(json.loads, conditions) if can_prune(each, structure)]
 
         filters = await self._workers.run("prune partitions", lambda: list(map(usable, command.filters)))
         pruned = await pruned_partitions(table.state, filters, command.settings) if all(filters) else ()

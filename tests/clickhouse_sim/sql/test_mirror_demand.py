@@ -31,9 +31,9 @@ def loaded(monkeypatch):
     """The name and the columns of each part that the engine has written."""
     found, write = [], held_parts.write_parts
 
-    def noting(connection, table, parts, rows, **options):
+    def noting(connection, scratch, table, parts, rows, **options):
         found.extend((str(part.name), " ".join(each.column_names)) for part, each in zip(parts, rows, strict=True))
-        return write(connection, table, parts, rows, **options)
+        return write(connection, scratch, table, parts, rows, **options)
 
     monkeypatch.setattr(held_parts, "write_parts", noting)
     return found
