@@ -10,7 +10,7 @@ import re
 from collections.abc import Mapping
 from functools import cache, lru_cache
 
-from replica.api.errors import Aborted, BadArguments, ClickHouseError, NotImplementedInModel
+from replica.api.errors import Aborted, ClickHouseError, NotImplementedInModel
 from replica.definition.metadata.clauses import settings_text
 from replica.definition.sql_engine.engine import connect
 
@@ -83,7 +83,7 @@ def check_stored_settings(settings: tuple[tuple[str, str], ...]) -> None:
 
 @lru_cache(maxsize=64)
 def stored_number(name: str, text: str) -> int:
-    """Return the value that the SQL engine gives to a table setting of bytes or milliseconds. Raises BadArguments."""
+    """Return the value that the SQL engine gives to a table setting of bytes or milliseconds, or raise its error."""
     of_same_type = "queue_max_wait_ms" if name.endswith("_ms") else "max_backup_bandwidth"
     sql = f"SELECT value FROM system.settings WHERE name = '{of_same_type}'"
     with connect() as connection:
@@ -91,5 +91,5 @@ def stored_number(name: str, text: str) -> int:
             return max(0, int(connection.query(f"{sql} SETTINGS {settings_text({of_same_type: text})}").text))
         except Aborted:
             raise
-        except ClickHouseError:  # its message names the other setting
-            raise BadArguments(f"Setting {name} takes a whole number, not {text!r}") from None
+        except ClickHouseError as error:  # its message names the other setting
+            raise type(error)(f"Setting {name} takes a whole number, not {text!r}") from None

@@ -129,4 +129,5 @@ async def test_files_are_copied_if_the_source_has_gone(cluster, monkeypatch, is_
 
     monkeypatch.setattr(PartStore, "write_temporary", without_source)
     await cluster.sql("ALTER TABLE t UPDATE d = d + 1 WHERE 1 SETTINGS mutations_sync = 2")
+    monkeypatch.undo()
     assert await cluster.sql("SELECT s FROM t ORDER BY k") == [("x",), ("y",), ("z",)]
