@@ -96,8 +96,10 @@ class Mirrored:
     @cached_property
     def key(self) -> str:
         """Equal for objects that no query can distinguish."""
-        parts = "\n".join([each.key for each in self.listed])
-        digest = hashlib.sha256(ascii((self.kind, self.definition, self.origin and self.origin.key, parts)).encode())
+        # Each owner has its own folders, so a query of another must not change the table under a running one.
+        parts = [self.parts.owner, *(each.key for each in self.listed)] if self.parts and self.listed else []
+        digest = hashlib.sha256(ascii((self.kind, self.definition, self.origin and self.origin.key)).encode())
+        digest.update("\n".join(parts).encode())
         digest.update(self.native if self.rows is None else arrow_stream(self.rows))
         return digest.hexdigest()
 

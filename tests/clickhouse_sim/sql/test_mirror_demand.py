@@ -11,6 +11,7 @@ from clickhouse_sim.sql.query.sources import ClusterSource
 from clickhouse_sim.sql.select import parse_select
 from clickhouse_sim.sql.servers import OneServer
 from replica.api.errors import ClickHouseError
+from replica.protocol.part_name import PartName
 from tests.support.sql_session import SqlSession
 
 pytestmark = pytest.mark.slow
@@ -103,6 +104,12 @@ async def test_a_query_with_other_needs_leaves_a_running_one_its_rows(sql, other
             return wait(sql(other)), connection.query(text).text
 
     assert await in_greenlet(run) == (await sql(f"{other} {EVERYTHING}"), "2\n")
+
+
+def test_queries_of_different_owners_do_not_share_a_table():
+    listed = [objects.Part(PartName.parse("all_1_1_0"), "key", 1)]
+    one, other = (objects.Mirrored("TABLE", parts=objects.Parts(owner, listed, None)) for owner in ("r1", "r1 LIMIT"))
+    assert one.key != other.key
 
 
 async def test_masked_rows_are_loaded_only_for_a_query_that_can_tell(sql, loaded):
