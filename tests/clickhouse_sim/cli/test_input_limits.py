@@ -15,7 +15,7 @@ from clickhouse_sim.formats import lines
 from clickhouse_sim.sql.query_settings import INSERT_SETTINGS, insert_options
 from clickhouse_sim.sql.statements import parse_statements
 from replica.api.commands import InsertOptions
-from replica.api.errors import BadArguments, CannotParseText, ClickHouseError
+from replica.api.errors import BadArguments, CannotParseInputAssertionFailed, CannotParseText, ClickHouseError
 from replica.definition.metadata.settings import SETTINGS, MergeTreeSettings, ServerSettings
 from replica.definition.metadata.table_structure import TableStructure
 from scripts.cli_reference import commands
@@ -144,5 +144,6 @@ def test_every_numeric_setting_rejects_non_finite_values(text):
     ):
         for setting in settings:
             if isinstance(setting.default, int | float):
-                with pytest.raises(BadArguments):
+                # The engine reads the sizes that may have a suffix, and gives them ClickHouse's error.
+                with pytest.raises((BadArguments, CannotParseInputAssertionFailed), match=setting.name):
                     parse({setting.name: text})
