@@ -65,6 +65,20 @@ async def test_only_the_named_partition_and_columns_are_loaded(sql, loaded, wher
     assert loaded == [("202402_2_2_0", "d k v")]
 
 
+@pytest.mark.parametrize(
+    ("query", "rows"),
+    [
+        ("SELECT toDate('2024-02-10') AS d FROM t WHERE d = '2024-02-10'", 12),
+        ("SELECT * REPLACE (toDate('2024-02-10') AS d) FROM t WHERE d = '2024-02-10'", 12),
+        ("SELECT k FROM t WHERE d = '2024-02-10' UNION ALL SELECT k FROM t", 14),
+        ("SELECT k FROM t WHERE d = '2024-02-10' AND (SELECT sum(v) FROM t) = 12", 2),
+    ],
+)
+async def test_a_condition_that_only_seems_to_exclude_partitions(sql, query, rows):
+    await months(sql)
+    assert len((await sql(query)).splitlines()) == rows
+
+
 async def test_columns_add_up_so_that_two_queries_do_not_replace_each_others(sql, loaded):
     await months(sql)
     for column in "vsvs":
