@@ -66,7 +66,7 @@ class HeldParts:
                 connection.remove([folder.path])
 
     def update(self, connection: Connection, name: str, table: Mirrored, demand: Demand) -> bool:
-        """Bring the engine's table up to date in place. Return False if it must be attached anew.
+        """Bring the engine's table up to date in place. Return False if it must be attached again.
 
         While the table's key and the demand stay the same, this only adds parts, so queries may be running.
         """

@@ -56,9 +56,9 @@ class Parts:
 class Demand:
     """What a query needs of a table's parts.
 
-    It reads only `columns` of the narrowed ones, and can tell masked rows from absent ones only if `_row_exists` is
+    It reads only `columns` of the narrowed ones, and needs masked rows only if `_row_exists` is
     among those. With `filters`, it reads only rows that meet all conditions of one.
-    With `needs_names`, it can tell which parts the table has, and their names.
+    With `needs_names`, it needs all parts, under their real names.
     """
 
     columns: frozenset[str] = frozenset()

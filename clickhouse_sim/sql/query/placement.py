@@ -131,7 +131,7 @@ class Placement:
         return RemoteReads(context, self._source, self._constants.stage, self._add_private, self._constants.name)
 
     def add_demands(self, *, is_transparent: bool, keeps_blocks: bool) -> None:
-        """Tell the mirror what is read of each table. Without `is_transparent`, the query's text does not show it."""
+        """Give each table the `Demand` of this query. Without `is_transparent`, that is all of the table."""
         for name, table in self.objects.items():
             if not table.parts:
                 continue

@@ -330,7 +330,7 @@ class ListTables:
 class ListParts:
     """Returns one row per part that a SELECT would read now: `{key, rows, is_masked, uuid, version}`.
 
-    A key is `part:NAME:` and what tells this part from others of that name. A scan whose `paths` are such keys, up to
+    A key is `part:NAME:`, then the checksum and a serial number. A scan whose `paths` are such keys, up to
     any space, returns the rows of those parts. It computes the defaults of absent columns under `settings`.
     """
 
