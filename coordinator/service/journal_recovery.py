@@ -178,5 +178,5 @@ def _damaged(folder: Path, problem: str) -> JournalDamaged:
         f"The coordinator's journal is corrupted: {problem}. Nothing was changed. To rebuild it from the replicas, "
         f"run `{shlex.join(['mv', str(folder), target])}`, start again, and run `SYSTEM RESTORE REPLICA <table>` "
         "for each replicated table on every replica, the most complete replica first. "
-        "See docs/internals/coordinator.md."
+        "See docs/guides/clusters.md."
     )

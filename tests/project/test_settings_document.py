@@ -1,4 +1,4 @@
-"""docs/reference/settings.md lists every table setting, in order, with defaults and descriptions."""
+"""docs/reference/settings.md lists every setting, in order, with defaults and descriptions."""
 
 from __future__ import annotations
 
@@ -8,16 +8,15 @@ from dataclasses import fields
 from replica.definition.metadata.settings import SETTINGS, ServerSettings
 from tests.support.paths import ROOT
 
-SERVER_DOCUMENT = ROOT / "docs" / "reference" / "server-settings.md"
-DOCUMENT = ROOT / "docs" / "reference" / "settings.md"
+TABLE_SECTION, SERVER_SECTION = (ROOT / "docs/reference/settings.md").read_text().split("## Server settings")
 
 
 def test_the_document_lists_every_setting_with_its_default_and_description() -> None:
-    rows = re.findall(r"^\| `(\w+)` \| ([\w.]+) \| (.+) \|$", DOCUMENT.read_text(), re.MULTILINE)
+    rows = re.findall(r"^\| `(\w+)` \| ([\w.]+) \| (.+) \|$", TABLE_SECTION, re.MULTILINE)
     assert rows == [(each.name, str(each.default), each.description) for each in SETTINGS.values()]
 
 
 def test_the_document_of_server_settings_does_too() -> None:
-    rows = re.findall(r"^\| `(\w+)` \| ([\w.]+) \| .+ \|$", SERVER_DOCUMENT.read_text(), re.MULTILINE)
+    rows = re.findall(r"^\| `(\w+)` \| ([\w.]+) \| .+ \|$", SERVER_SECTION, re.MULTILINE)
     defaults = [(field.name, str(field.default)) for field in fields(ServerSettings)]
     assert rows == [(name, "0" if text == "False" else text) for name, text in defaults]

@@ -1,4 +1,14 @@
-"""How a seed can end."""
+"""How a seed can end.
+
+A first choice does harm if a row loses its last copy, is doubled or ends up inactive, if it undoes a deliberate
+DETACH, cancels a valid mutation or changes an answer (`answers.py`). A later remedy does not excuse that. An
+all-clear is false if `check` exits with 0 while a needed row is missing or the judge finds another defect. "Other
+wrong" is the rest, such as a false alarm, harm that no risk announces, a wrong rehearsal, or no cure within the
+allowed rounds.
+
+Never generated: a loss of Keeper after a failing MODIFY COLUMN, a second incident after a join of tables, and equal
+events that each reached a different replica, whose parts look like copies of one insert.
+"""
 
 from __future__ import annotations
 

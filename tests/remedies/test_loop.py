@@ -15,13 +15,11 @@ from clickhouse_sim.inspector.sources.source import LiveSource
 from clickhouse_sim.rehearsal.rehearsal import Rehearsal
 from clickhouse_sim.rehearsal.safety import Safety
 from tests.remedies import loop
-from tests.remedies.acts import ACTS
 from tests.remedies.facts import Facts
 from tests.remedies.incidents import INCIDENTS, WITH_DATABASE
 from tests.remedies.loop import NO_INCIDENT
-from tests.remedies.orders import SITUATIONS
 from tests.remedies.outcomes import Outcome
-from tests.remedies.variations import NO_FAULT, NONE, SECOND_INCIDENTS, Options
+from tests.remedies.variations import NO_FAULT, NONE, Options
 from tests.support.incidents.registry import IN_THE_LOOP, begins_as
 from tests.support.paths import ROOT
 
@@ -90,10 +88,9 @@ def test_the_inner_table_of_a_view_changes_keeper():
     assert any("replicas-on-different-keepers default..inner" in line for line in result.log)
 
 
-def test_the_docs_list_each_outside_fact_and_incident():
+def test_the_docs_list_each_outside_fact():
     text = (ROOT / "docs/internals/simulation.md").read_text()
-    names = [*(name for name in vars(Facts) if not name.startswith("_")), *INCIDENTS, *ACTS, *SECOND_INCIDENTS]
-    names += SITUATIONS
+    names = [name for name in vars(Facts) if not name.startswith("_")]
     assert [name for name in names if f"`{name}`" not in text] == []
 
 

@@ -63,7 +63,7 @@ server_settings = click.option(
     "settings",
     type=_ServerSetting(),
     multiple=True,
-    help="A server setting, such as background_fetches_pool_size=4 (docs/reference/server-settings.md). Repeatable.",
+    help="A server setting, such as background_fetches_pool_size=4 (docs/reference/settings.md). Repeatable.",
 )
 
 

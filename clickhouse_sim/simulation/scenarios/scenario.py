@@ -200,7 +200,7 @@ def _step(number: int, line: str) -> Step:
             if "seconds" in values and float(values["seconds"]) > _LONGEST_WAIT_SECONDS:
                 raise ScenarioError(f"line {number}: at most {_LONGEST_WAIT_SECONDS} s, a year, can pass in one step")
             return Step(number, line, kind, values, expected)
-    raise ScenarioError(f"line {number}: {line!r} is not a valid step; see docs/internals/simulation.md")
+    raise ScenarioError(f"line {number}: {line!r} is not a valid step; see docs/guides/play.md")
 
 
 def _check_names(steps: tuple[Step, ...], replicas: tuple[str, ...]) -> None:

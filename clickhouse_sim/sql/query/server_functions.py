@@ -41,7 +41,7 @@ _OF_ENGINE = {
     "serveruuid": "use hostName()",
     "zookeepersessionuptime": "read system.replicas",
     "generateserialid": "use generateSnowflakeID()",
-    "getserversetting": "see docs/reference/server-settings.md",
+    "getserversetting": "see docs/reference/settings.md",
 }
 """Functions that would describe the engine, each with what to do instead."""
 

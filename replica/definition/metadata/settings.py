@@ -373,7 +373,7 @@ class ServerSettings:
                 near = difflib.get_close_matches(name, known, n=1, cutoff=0.0)
                 raise UnknownSetting(
                     f"Unknown server setting {name}: the closest supported setting is {near[0]} "
-                    "(docs/reference/server-settings.md)"
+                    "(docs/reference/settings.md)"
                 )
             if name == "clickhouse_version":
                 if text not in RELEASES:

@@ -18,8 +18,6 @@ from clickhouse_sim.simulation.reports.story.steps import event_text, fault_labe
 from clickhouse_sim.simulation.reports.verdict import judge
 from clickhouse_sim.simulation.runners import replicated
 from clickhouse_sim.simulation.runners.registry import ALL_PLANS
-from clickhouse_sim.simulation.scenarios import play
-from clickhouse_sim.simulation.world.marks import Label, Mark
 from replica.protocol.znodes import TableZnodes
 from tests.support.paths import ROOT
 
@@ -42,9 +40,11 @@ def test_a_plan_enables_only_faults_that_exist():
     assert always - {kind.name for kind in KINDS} == set()
 
 
-def test_the_docs_name_every_invariant():
-    page = (ROOT / "docs/internals/invariants.md").read_text()
-    assert [name for name in INVARIANTS if f"`{name}`" not in page] == []
+def test_the_invariants_in_the_docs_exist():
+    section = (ROOT / "docs/internals/simulation.md").read_text().partition("## Invariants")[2].partition("##")[0]
+    names = {name for name in re.findall("`(.+?)`", section) if " " in name}
+    assert names
+    assert names <= set(INVARIANTS)
 
 
 def test_a_failed_run_shows_and_stores_the_same_names(monkeypatch, tmp_path, capsys):
@@ -79,14 +79,6 @@ def test_a_failed_run_shows_and_stores_the_same_names(monkeypatch, tmp_path, cap
     assert not re.search("Weather|is calm|spoiled|network cut|goes on|is to lose|is told", page)
 
 
-def test_timeline_labels_are_fault_names_or_documented():
-    shown = {kind.name for kind in KINDS} | {"violation", "ledger errors", "database connection loss"}
-    page = (ROOT / "docs/internals/simulation.md").read_text()
-    documented = page.partition("### Faults in the timeline")[2].partition("###")[0]
-    labels = set(Label)
-    assert {label for label in labels - shown if f"\n| `{label}` |" not in documented} == set()
-
-
 def test_the_timeline_labels_a_simple_fault_with_its_name(monkeypatch):
     compound = re.compile("at a commit|isolation|partition|one lost reply|expired session")
     simple = [kind for kind in kinds.KINDS if not compound.search(kind.name)]
@@ -108,8 +100,3 @@ def test_the_timeline_labels_a_simple_fault_with_its_name(monkeypatch):
 
 def test_network_faults_are_not_confused_with_table_partitions():
     assert [kind.name for kind in KINDS if re.search("(?<!network )partition", kind.name)] == []
-
-
-def test_the_docs_explain_every_mark_of_a_transcript():
-    page = (ROOT / "docs/internals/simulation.md").read_text()
-    assert set(map(Mark, re.findall(r"^\| `(.)` \|", page, re.MULTILINE))) == play._PRINTED_MARKS

@@ -1,4 +1,10 @@
-"""SQL scripts that run on the replicas of two systems. docs/internals/reference-server.md describes the format."""
+"""SQL scripts that run on the replicas of two systems.
+
+A statement ends with `;` at the end of a line, and `DB` stands for the script's database. CREATE and DROP run on each
+replica, and other statements on r1, unless a line such as `-- r2` or `-- all` precedes them. By default there are two
+replicas, nothing waits for them, and only the answers are compared. With a first line `-- settled, 3 replicas`, it
+runs like a generated script, whose tables must have the path `/t/DB/NAME`. Regression tests belong in `scripts/`.
+"""
 
 import re
 from dataclasses import dataclass

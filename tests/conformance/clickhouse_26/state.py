@@ -1,6 +1,6 @@
 """The state of a settled table, without the values that two correct runs do not share.
 
-Every such exclusion is in this module, and is listed with its reason in docs/internals/reference-server.md.
+Every such exclusion is in this module, with its reason.
 """
 
 import json

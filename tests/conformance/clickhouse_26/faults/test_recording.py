@@ -60,7 +60,7 @@ def test_a_race_excuses_only_clickhouse_and_only_in_its_cells(recording):
 
 
 def test_the_manual_has_the_number_of_cells(recording):
-    assert f"{len(recording.cells()):,} cells" in (ROOT / "docs/internals/reference-server.md").read_text()
+    assert f"{len(recording.cells()):,} cells" in (ROOT / "docs/internals/simulation.md").read_text()
 
 
 @pytest.mark.parametrize("name", ["error", "at_once", "recovered", "retry_error", "final", "later", "stuck", "fired"])

@@ -1,6 +1,7 @@
 """The scenarios of ClickHouse's tests/integration/test_replicated_database, restated with its expectations.
 
-Each docstring starts with the upstream name. docs/reference/compatibility.md has the commit and the counts.
+Each docstring starts with the upstream name. The source is commit 02e9abe7bd3d5ae6e5b7051f158c0134b855b7e1 of the
+fork erickirt/ClickHouse. The expectations come from that file, not from a running ClickHouse.
 """
 
 from __future__ import annotations
