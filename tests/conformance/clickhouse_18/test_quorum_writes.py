@@ -71,7 +71,7 @@ async def test_the_commit(cluster: Cluster, parallel: bool) -> None:
 
 @pytest.mark.parametrize("parallel", [False, True])
 async def test_the_end_of_the_wait(cluster: Cluster, parallel: bool) -> None:
-    """The same, after our look at all voters (docs/reference/differences.md). A parallel one leaves nothing."""
+    """The same, after our look at all voters. A parallel one leaves nothing."""
     await fetches(cluster, "r3", stop=True)
     await cluster.replicas["r1"].insert(rows(1), insert_quorum="2", insert_quorum_parallel=parallel)
     real_end = one(real("04-quorum"), ("delete", STATUS))
@@ -84,7 +84,7 @@ async def test_the_end_of_the_wait(cluster: Cluster, parallel: bool) -> None:
 
 @pytest.mark.parametrize("parallel", [False, True])
 async def test_a_part_that_is_given_up(cluster: Cluster, parallel: bool) -> None:
-    """The same, with our look at the log and at those who are active: docs/reference/differences.md."""
+    """The same, with our look at the log and at those who are active."""
     await fetches(cluster, "r1", "r2", stop=True)
     outcome = await cluster.replicas["r3"].insert(
         rows(1), insert_quorum="2", insert_quorum_parallel=parallel, insert_quorum_timeout=200

@@ -113,7 +113,7 @@ INSERT_TIMES = {
 
 
 def without_carried_time(write: tuple[Change, ...]) -> tuple[Change, ...]:
-    """A pull that overtakes an entry's removal also writes that removal's time (docs/reference/differences.md)."""
+    """A pull that overtakes an entry's removal also writes that removal's time."""
     if ("setData", "/replicas/R/log_pointer") not in write:
         return write
     return tuple(each for each in write if each != ("setData", "/replicas/R/max_processed_insert_time"))
