@@ -24,7 +24,6 @@ from benchmarks.report import Row, compared, in_turns
 from benchmarks.source_tree import WORKING_TREE
 from clickhouse_sim.play.runs import free_cluster, run_scenario
 from clickhouse_sim.simulation.harness.recording import Recording
-from clickhouse_sim.simulation.model.standard_table import TABLE
 from clickhouse_sim.simulation.reports.batch import silence
 from clickhouse_sim.simulation.reports.story.page import document_page, story_page
 from clickhouse_sim.simulation.reports.verdict import Ending
@@ -149,7 +148,7 @@ def _scenario(last_step: int) -> str:
 
 
 def _simulate(scenario: str) -> Recording:
-    recording = Recording(TABLE)
+    recording = Recording()
     play_scenario(Scenario.parse(scenario), lambda line: None, recording, Tape.replaying(()))
     return recording
 

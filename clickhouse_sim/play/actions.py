@@ -9,10 +9,11 @@ from __future__ import annotations
 import re
 
 from clickhouse_sim.play.runs import Run, run_scenario
-from clickhouse_sim.simulation.frames.frame import Frame, Kind
+from clickhouse_sim.simulation.frames.frame import Frame
 from clickhouse_sim.simulation.model.errors import ScenarioError
 from clickhouse_sim.simulation.model.standard_table import DEFINITION
 from clickhouse_sim.simulation.scenarios.scenario import Step, written_lines
+from clickhouse_sim.simulation.world.events import Kind
 from replica.protocol.quoting import backquote_if_needed
 
 _CLIENT = "alice"
@@ -71,7 +72,7 @@ def repeated_insert(run: Run, number: int, replica: str) -> str:
 def _frame(run: Run, number: int) -> Frame:
     if not 0 <= number < len(run.frames):
         raise ScenarioError(f"The run has no step {number}.")
-    if any(change.kind is Kind.VIOLATION for change in run.frames[number].changes):
+    if any(event.kind is Kind.VIOLATION for event in run.frames[number].events):
         raise ScenarioError("The run ends at this violation. Go back one step to act.")
     return run.frames[number]
 

@@ -8,7 +8,6 @@ from functools import lru_cache
 from clickhouse_sim.simulation.frames.frame import Frame
 from clickhouse_sim.simulation.harness.recording import Recording
 from clickhouse_sim.simulation.model.errors import ScenarioError
-from clickhouse_sim.simulation.model.standard_table import TABLE
 from clickhouse_sim.simulation.reports.story.document import Document, story_document
 from clickhouse_sim.simulation.reports.verdict import Verdict, judged
 from clickhouse_sim.simulation.scenarios.narrator import Narrator
@@ -73,7 +72,7 @@ def run_scenario(text: str) -> Run:
             f"chsim play lets at most {MOST_HOURS} hours of virtual time pass. Act at an earlier step, or run the "
             "scenario with chsim simulate --scenario."
         )
-    recording = Recording(TABLE)
+    recording = Recording()
     verdict = judged(
         lambda: play_scenario(scenario, lambda line: None, recording, Tape.replaying(()), MOST_STEPS), recording
     )

@@ -317,7 +317,7 @@ class Rehearsal:
     def record(self, report: Report) -> Recording:
         """Repeat the report's last run for a timeline."""
         incident, chosen = self._incident(report.steps), report.with_steps or report.without
-        recording = Recording(incident.paths)
+        recording = Recording()
         self._play(incident, report.steps or None, chosen.seed if chosen else 1, recording)
         return recording
 

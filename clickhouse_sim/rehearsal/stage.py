@@ -16,7 +16,7 @@ from clickhouse_sim.rehearsal.obstacles import FailingDisk, Failures
 from clickhouse_sim.rehearsal.operations import set_znode
 from clickhouse_sim.simulation.harness.client import SimulatedClient
 from clickhouse_sim.simulation.harness.cluster import SimulatedCluster
-from clickhouse_sim.simulation.harness.recording import FOLLOWED_ENTRIES, Recording
+from clickhouse_sim.simulation.harness.recording import Recording
 from clickhouse_sim.simulation.world.disk import SimulatedDisk
 from clickhouse_sim.simulation.world.gate import Gate
 from clickhouse_sim.simulation.world.tape import Tape
@@ -107,9 +107,6 @@ class Stage(SimulatedCluster):
         await self._hold_locks()
         for replica in incident.table.replicas:
             await self._fill_disk(replica)
-            if self._recording:
-                for entry in replica.queue[:FOLLOWED_ENTRIES]:
-                    self._recording.add_queued(replica.name, entry.znode, f"{entry.type} {entry.new_part}")
         # No entry may run before SYSTEM STOP is in effect and the peers are active.
         for replica in incident.table.replicas:
             if replica.is_running:

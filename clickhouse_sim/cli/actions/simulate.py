@@ -21,9 +21,7 @@ from clickhouse_sim.cli.output.simulation_reports import (
     shrunk_lines,
     shrunk_values,
 )
-from clickhouse_sim.simulation.frames.frame import Kind
 from clickhouse_sim.simulation.harness.recording import Recording
-from clickhouse_sim.simulation.model.standard_table import TABLE
 from clickhouse_sim.simulation.properties.broken import INVARIANTS
 from clickhouse_sim.simulation.properties.defects import DEFECTS
 from clickhouse_sim.simulation.reports.batch import judge_seeds, silence
@@ -35,6 +33,7 @@ from clickhouse_sim.simulation.runners.registry import ALL_PLANS
 from clickhouse_sim.simulation.scenarios.lessons import is_lesson, scenario_text
 from clickhouse_sim.simulation.scenarios.play import play_scenario
 from clickhouse_sim.simulation.scenarios.scenario import Scenario
+from clickhouse_sim.simulation.world.events import Kind
 from clickhouse_sim.simulation.world.tape import Draw, Tape
 from clickhouse_sim.simulation.world.trace import first_difference
 from clickhouse_sim.terminal.escaping import printable
@@ -85,7 +84,7 @@ def scenario(file: Path, accept: bool, runs: Path) -> int:
     if accept and is_lesson(file):
         raise click.UsageError("--accept needs a scenario file, not a lesson.")
     silence()
-    recording, tape = Recording(TABLE), Tape.replaying(())
+    recording, tape = Recording(), Tape.replaying(())
     transcript: list[str] = []
 
     def print_line(line: str) -> None:
@@ -101,10 +100,9 @@ def scenario(file: Path, accept: bool, runs: Path) -> int:
         verdict = _compared(transcript, scenario_text(golden).splitlines(), golden)
     folder = _new_folder(runs, file.stem)
     write_run(folder, story.title, None, tape, verdict, recording)
-    for number, frame in enumerate(recording.recorder.frames):
-        for change in frame.changes:
-            if change.kind in (Kind.LOSES_ROWS, Kind.DUPLICATES_ROWS):
-                narrate(f"Step {number}: {change.text}")
+    for event in recording.events:
+        if event.kind in (Kind.LOSES_ROWS, Kind.DUPLICATES_ROWS):
+            narrate(f"Step {event.step}: {event.text}")
     narrate(_sentence(story.title, verdict))
     narrate(f"Timeline: {folder / 'story.html'}   events: {folder / 'events.log'}")
     return verdict.ending.exit_code
@@ -175,7 +173,7 @@ def _failing(run: RecordedRun, draws: Sequence[Draw]) -> Sequence[Draw] | None:
 
 def _record(seed: int, plan_name: str, tape: Tape, runs: Path) -> tuple[Verdict, Path]:
     silence()
-    recording = Recording(TABLE)
+    recording = Recording()
     verdict = judge(seed, ALL_PLANS[plan_name], tape=tape, recording=recording)
     folder = _new_folder(runs, seed)
     write_run(folder, f"seed {seed}", (seed, plan_name), tape, verdict, recording)

@@ -12,8 +12,8 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 
 from clickhouse_sim.simulation.faults.destruction import Destruction
+from clickhouse_sim.simulation.world.events import Kind
 from clickhouse_sim.simulation.world.fault_state import ClientBehavior
-from clickhouse_sim.simulation.world.marks import NO_DETAIL, Detail, Label, Mark
 from clickhouse_sim.simulation.world.network import (
     HEALTHY,
     INSERT_COMMIT,
@@ -44,8 +44,8 @@ class Scene:
     client_behavior: ClientBehavior
     destruction: Destruction | None = None
 
-    def note(self, who: str, what: str, mark: Mark, detail: Detail = NO_DETAIL) -> None:
-        self.world.trace.note(who, what, mark, detail)
+    def note(self, who: str, what: str, kind: Kind) -> None:
+        self.world.trace.note(who, what, kind)
 
     def start_if_down(self, name: str) -> None:
         if name not in self.world.running:
@@ -214,10 +214,10 @@ def _pause(scene: Scene, name: str) -> End | None:
 def _slow_down(scene: Scene, name: str) -> Iterator[None]:
     machine_faults = scene.world.machine_faults[name]
     machine_faults.slowdown = scene.chance.choose("slowdown", (3, 30, 300))
-    scene.note(name, f"works {machine_faults.slowdown} times as slowly", Mark.SLOW)
+    scene.note(name, f"works {machine_faults.slowdown} times as slowly", Kind.SLOW_WORKERS)
     yield
     machine_faults.slowdown = 1
-    scene.note(name, "works as fast as before", Mark.HEALED)
+    scene.note(name, "works as fast as before", Kind.HEALS)
 
 
 # --- disks and clocks ----------------------------------------------------------------------------------------
@@ -227,10 +227,10 @@ def _slow_down(scene: Scene, name: str) -> Iterator[None]:
 def fill_disk(scene: Scene, name: str) -> Iterator[None]:
     image = scene.world.images[name]
     image.full = True
-    scene.note(name, "has a full disk", Mark.DISK_FAULT)
+    scene.note(name, "has a full disk", Kind.FULL_DISK)
     yield
     image.full = False
-    scene.note(name, "has room on its disk", Mark.HEALED)
+    scene.note(name, "has room on its disk", Kind.HEALS)
 
 
 def _corrupt(scene: Scene, name: str) -> End | None:
@@ -245,15 +245,10 @@ _SKEWS = tuple(sign * seconds for seconds in (1.0, 60.0, 3600.0, 7 * 86_400.0) f
 def _skew_clock(scene: Scene, name: str) -> Iterator[None]:
     clock = scene.world.clocks[name]
     clock.skew_seconds = scene.chance.choose("skew of a clock", _SKEWS)
-    scene.note(name, f"has a clock that is {clock.skew_seconds:+.0f} s off", Mark.CLOCK_JUMP)
+    scene.note(name, f"has a clock that is {clock.skew_seconds:+.0f} s off", Kind.CLOCK_SKEW)
     yield
     clock.skew_seconds = 0.0
-    scene.note(
-        name,
-        "has a correct clock again",
-        Mark.CLOCK_JUMP,
-        Detail(ends_fault=True),
-    )
+    scene.note(name, "has a correct clock again", Kind.HEALS)
 
 
 # --- the coordination service ----------------------------------------------------------------------------------
@@ -271,14 +266,14 @@ def _expire_session(scene: Scene, name: str) -> End | None:
 def _lag_follower(scene: Scene, name: str) -> Iterator[None]:
     seconds = scene.chance.choose("follower lag", (0.1, 3, 20))
     scene.world.service.set_follower_lag(name, seconds)
-    scene.note(name, f"reads from a follower that lags by {seconds} s", Mark.SLOW, Detail(Label.LAGGING_FOLLOWER))
+    scene.note(name, f"reads from a follower that lags by {seconds} s", Kind.LAGGING_FOLLOWER)
     yield
     scene.world.service.set_follower_lag(name, 0)
-    scene.note(name, "reads current data again", Mark.HEALED)
+    scene.note(name, "reads current data again", Kind.HEALS)
 
 
 def _restart_coordinator(scene: Scene, name: str) -> End:
-    scene.note(COORDINATOR, "restarts", Mark.COORDINATOR_RESTART)
+    scene.note(COORDINATOR, "restarts", Kind.COORDINATOR_RESTART)
     scene.world.service.restart()
     return _over
 
@@ -375,11 +370,11 @@ def _time_out_write(scene: Scene, name: str) -> End:
     scene.world.service.time_out_next(name, matches, is_applied=is_applied)
     when = "after" if is_applied else "without"
     what = f"will time out the next {MULTI_NAMES.get(wanted, wanted)} of {name} {when} applying it"
-    scene.note(COORDINATOR, what, Mark.MUTED, Detail(Label.OPERATION_TIMEOUT))
+    scene.note(COORDINATOR, what, Kind.OPERATION_TIMEOUT)
 
     def end() -> None:
         scene.world.service.cancel_timeout(name)
-        scene.note(COORDINATOR, f"responds to the writes of {name} in time", Mark.HEALED)
+        scene.note(COORDINATOR, f"responds to the writes of {name} in time", Kind.HEALS)
 
     return end
 
@@ -425,10 +420,10 @@ _BAD_CONDITIONS = (
 def _degrade_network(scene: Scene, name: str) -> Iterator[None]:
     network = scene.world.network
     network.conditions = scene.chance.choose(_CONDITIONS, _BAD_CONDITIONS)
-    scene.note("network", str(network.conditions), Mark.BAD_NETWORK)
+    scene.note("network", str(network.conditions), Kind.NETWORK_DELAY)
     yield
     network.conditions = HEALTHY
-    scene.note("network", "is back to normal", Mark.HEALED)
+    scene.note("network", "is back to normal", Kind.HEALS)
 
 
 def _slow_down_link(scene: Scene, name: str) -> End:
@@ -442,10 +437,10 @@ def _slow_down_link(scene: Scene, name: str) -> End:
 def _corrupt_transfers(scene: Scene, name: str) -> Iterator[None]:
     machine_faults = scene.world.machine_faults[name]
     machine_faults.corrupt = lambda part: _corrupted(part, scene.chance)
-    scene.note(name, "receives corrupted parts", Mark.CORRUPTED_TRANSFER)
+    scene.note(name, "receives corrupted parts", Kind.CORRUPTION)
     yield
     machine_faults.corrupt = None
-    scene.note(name, "receives intact parts again", Mark.HEALED)
+    scene.note(name, "receives intact parts again", Kind.HEALS)
 
 
 def _corrupted(part: PartFiles, chance: Chance) -> PartFiles:
@@ -465,29 +460,29 @@ def _corrupted(part: PartFiles, chance: Chance) -> PartFiles:
 @_lasting
 def _shorten_timeout(scene: Scene, name: str) -> Iterator[None]:
     scene.client_behavior.timeout_seconds = scene.chance.choose("client timeout", (1.0, 0.2, 0.05))
-    scene.note("clients", f"wait no longer than {scene.client_behavior.timeout_seconds:g} s", Mark.IMPATIENT)
+    scene.note("clients", f"wait no longer than {scene.client_behavior.timeout_seconds:g} s", Kind.EARLY_RETRIES)
     yield
     scene.client_behavior.timeout_seconds = ClientBehavior().timeout_seconds
-    scene.note("clients", "use their normal timeout", Mark.HEALED)
+    scene.note("clients", "use their normal timeout", Kind.HEALS)
 
 
 @_lasting
 def _hang_up(scene: Scene, name: str) -> Iterator[None]:
     scene.client_behavior.hangs_up = True
     what = "disconnect during requests"
-    scene.note("clients", what, Mark.IMPATIENT, Detail(Label.CANCELLED_STATEMENTS))
+    scene.note("clients", what, Kind.CANCELLED_STATEMENTS)
     yield
     scene.client_behavior.hangs_up = False
-    scene.note("clients", "stay connected", Mark.HEALED)
+    scene.note("clients", "stay connected", Kind.HEALS)
 
 
 @_lasting
 def _send_twice(scene: Scene, name: str) -> Iterator[None]:
     scene.client_behavior.sends_twice = True
-    scene.note("clients", "send every insert twice", Mark.SENT_TWICE)
+    scene.note("clients", "send every insert twice", Kind.SENT_TWICE)
     yield
     scene.client_behavior.sends_twice = False
-    scene.note("clients", "send every insert once", Mark.HEALED)
+    scene.note("clients", "send every insert once", Kind.HEALS)
 
 
 KINDS = (

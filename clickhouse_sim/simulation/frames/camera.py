@@ -1,4 +1,4 @@
-"""Takes pictures of a cluster, and reports the changes at its servers and its coordinator."""
+"""Takes pictures of a cluster, and reports the events at its servers and its coordinator."""
 
 from __future__ import annotations
 
@@ -6,7 +6,6 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Protocol
 
 from clickhouse_sim.simulation.frames.frame import (
-    Change,
     Fault,
     Fetch,
     Picture,
@@ -22,8 +21,9 @@ from clickhouse_sim.simulation.frames.replicas import (
     read_virtual_parts,
 )
 from clickhouse_sim.simulation.frames.requests import RequestWatcher
-from clickhouse_sim.simulation.frames.sentences import expired
+from clickhouse_sim.simulation.frames.sentences import expired, opened
 from clickhouse_sim.simulation.frames.znodes import read_znodes
+from clickhouse_sim.simulation.world.events import Event
 from clickhouse_sim.simulation.world.world import World
 from coordinator.clients.delivery import Message
 from coordinator.clients.local_service import Exchange
@@ -44,12 +44,12 @@ class Cluster(Protocol):
 
 
 class Camera:
-    """Takes pictures of a cluster's shown table. `on_change` receives what its servers and its coordinator do."""
+    """Takes pictures of a cluster's shown table. `on_event` receives what its servers and its coordinator do."""
 
-    def __init__(self, cluster: Cluster, on_change: Callable[[Change], None]) -> None:
+    def __init__(self, cluster: Cluster, on_event: Callable[[Event], None]) -> None:
         self._cluster = cluster
         self._world = cluster.world
-        self._on_change = on_change
+        self._on_event = on_event
         self._requests = RequestWatcher(self._world.service, lambda path: TableZnodes(path) in self._windows)
         self._watchers: dict[str, ReplicaWatcher] = {}
         self._replicas: dict[str, ReplicaZnodes] = {}  # kept while a server is down
@@ -58,16 +58,13 @@ class Camera:
         self._tables: tuple[Znodes, ...] = ()
         self._world.network.on_multi.append(self._travels)
 
-    def watch(self, name: str) -> bool:
-        """Report what a server's last callback has changed, and return whether there was anything."""
+    def watch(self, name: str) -> None:
+        """Report what a server's last callback has changed."""
         table = self._cluster.shown_table(name)
-        if table is None:
-            return False
         if isinstance(table, TableState):
             self._replicas[name] = table.znodes
-        changes = self._watcher(name).changes(table)
-        self._report(changes)
-        return bool(changes)
+        if table is not None:
+            self._report(self._watcher(name).events(table))
 
     def notice_fault(self, name: str) -> None:
         """A fault has begun or ended at `name`, which may be the network."""
@@ -80,20 +77,22 @@ class Camera:
         session_id = exchange.session_id
         if exchange.what == "opened":
             self._owners[session_id] = exchange.client
+            self._on_event(opened(exchange))
         elif exchange.what == "expired":
             self._requests.end_session(session_id)
             locks = [lock for table in self._tables for lock in table.locks.rows if lock.session == session_id]
-            if locks or self._owners.get(session_id) in self._world.images:
-                self._on_change(expired(self._owners.get(session_id, "a client"), session_id, locks))
+            event = expired(self._owners.get(session_id, "a client"), session_id, locks)
+            event.is_step = bool(locks) or event.who in self._world.images
+            self._on_event(event)
         else:
             self._report(self._requests.hear(exchange))
 
     def _travels(self, message: Message, is_lost: bool) -> None:
         self._report(self._requests.travels(message, is_lost))
 
-    def _report(self, changes: Iterable[Change]) -> None:
-        for change in changes:
-            self._on_change(change)
+    def _report(self, events: Iterable[Event]) -> None:
+        for event in events:
+            self._on_event(event)
 
     def _watcher(self, name: str) -> ReplicaWatcher:
         if name not in self._watchers:

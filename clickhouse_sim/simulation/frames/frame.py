@@ -1,53 +1,13 @@
-"""A frame: the changes of one step, and the picture after them. The page draws the fields as they are."""
+"""A frame: the events of one step, and the picture after them. The page draws the fields as they are."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass
-from enum import StrEnum
 from typing import Generic, NamedTuple, TypeVar
 
+from clickhouse_sim.simulation.world.events import Event
+
 T = TypeVar("T", covariant=True)
-
-
-class Kind(StrEnum):
-    """What a server or a client does in a step. A scenario's `note when r1 commits: …` uses these words."""
-
-    SENDS = "sends a request"
-    IS_ANSWERED = "is answered"
-    ASKS_FOR_NUMBER = "asks for a block number"
-    GETS_NUMBER = "gets a block number"
-    RELEASES_NUMBER = "releases a block number"
-    SENDS_ENTRY = "sends a log entry"
-    COMMITS = "commits"
-    APPENDS = "appends to the log"
-    FINDS_DUPLICATE = "finds a duplicate"
-    IS_REFUSED = "is refused"
-    LOSES_MESSAGE = "loses a message"
-    COPIES = "copies the log"
-    STARTS_ENTRY = "starts an entry"
-    WAITS = "postpones an entry"
-    FAILS = "fails an entry"
-    FETCHES = "fetches"
-    MERGES = "merges"
-    REGISTERS = "registers a part"
-    FINISHES = "finishes an entry"
-    EVICTS = "removes a block id"
-    LOSES_SESSION = "loses its session"
-    BECOMES_READONLY = "becomes read-only"
-    BECOMES_WRITABLE = "becomes writable"
-    LOSES_ROWS = "finds lost rows"
-    DUPLICATES_ROWS = "finds duplicated rows"
-    VIOLATION = "finds a violation"
-    OTHER = "does something else"
-
-
-class Change(NamedTuple):
-    """One thing that happened at `who`. If `event` is set, the recorded event at that position replaces `text`."""
-
-    kind: Kind
-    who: str
-    text: str = ""
-    event: int | None = None
 
 
 class Rows(NamedTuple, Generic[T]):
@@ -214,11 +174,8 @@ class Note(NamedTuple):
 
 @dataclass(slots=True)
 class Frame:
-    """`events` are the positions of the events that were recorded in the same callback."""
-
     seconds: float
-    changes: tuple[Change, ...]
+    events: tuple[Event, ...]
     picture: Picture
-    events: range
     place: Place
     notes: tuple[Note, ...] = ()

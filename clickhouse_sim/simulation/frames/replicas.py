@@ -1,13 +1,15 @@
-"""Reads a replica's part of a picture from its memory, and notices the changes that are steps."""
+"""Reads a replica's part of a picture from its memory, and reports its changes as events."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
+from functools import partial
 from itertools import islice
 from typing import NamedTuple
 
-from clickhouse_sim.simulation.frames.frame import Change, Entry, Kind, Part, Pool, Rows
+from clickhouse_sim.simulation.frames.frame import Entry, Part, Pool, Rows
 from clickhouse_sim.simulation.frames.znodes import SHOWN_ROWS, entry_row, log_row, text_of
+from clickhouse_sim.simulation.world.events import Event, Kind, QueueEntry
 from coordinator.core.tree import Tree
 from replica.api.commands import Action
 from replica.protocol.pool_kinds import PoolKind, pool_of
@@ -38,39 +40,39 @@ class ReplicaWatcher:
         self._progress: dict[str, _Progress] = {}
         self._work: list[RunningFetch | RunningMerge] = []
         self._loaded: set[str] = set()  # the queue entries that have been in memory
-        self._attempts: set[Change] = set()
+        self._attempts: set[str] = set()  # their sentences
 
     def forget_attempts(self) -> None:
         """Let retries be steps again, because a fault has begun or ended."""
         self._attempts.clear()
 
-    def changes(self, table: StoredTable) -> list[Change]:
-        """Return what has happened since the last call. A retry that repeats an earlier attempt is left out."""
-        changes: list[Change] = []
+    def events(self, table: StoredTable) -> Iterator[Event]:
+        """Return what has happened since the last call."""
         if isinstance(table, TableState):
-            changes += self._session_changes(table)
-            changes += self._new_attempts(self._queue_changes(table))
+            yield from self._session_changes(table)
+            yield from map(self._attempt, self._queue_changes(table))
         work: list[RunningFetch | RunningMerge] = [*table.running.fetches, *table.running.merges]
         if work != self._work:
-            changes += self._new_attempts(self._begun(running) for running in work if running not in self._work)
+            yield from (self._attempt(self._begun(running)) for running in work if running not in self._work)
             self._work = work
-        return changes
 
-    def _new_attempts(self, changes: Iterator[Change]) -> list[Change]:
-        new = [change for change in changes if change not in self._attempts]
-        self._attempts.update(new)
-        return new
+    def _attempt(self, event: Event) -> Event:
+        """A retry that repeats an earlier attempt is not a step."""
+        if event.text in self._attempts:
+            event.is_step = False
+        self._attempts.add(event.text)
+        return event
 
-    def _session_changes(self, table: TableState) -> Iterator[Change]:
+    def _session_changes(self, table: TableState) -> Iterator[Event]:
         name = self._name
         if table.is_readonly and self._is_writable:
             self._is_writable = False
-            yield Change(Kind.BECOMES_READONLY, name, f"{name} becomes read-only: {table.readonly_reason}.")
+            yield Event(Kind.BECOMES_READONLY, name, f"{name} becomes read-only: {table.readonly_reason}.")
         elif not table.is_readonly and not self._is_writable:
             self._is_writable = True
-            yield Change(Kind.BECOMES_WRITABLE, name, f"{name} is active: it has a session and accepts inserts.")
+            yield Event(Kind.BECOMES_WRITABLE, name, f"{name} is active: it has a session and accepts inserts.")
 
-    def _queue_changes(self, table: TableState) -> Iterator[Change]:
+    def _queue_changes(self, table: TableState) -> Iterator[Event]:
         before, self._progress = self._progress, {}
         for queued in sorted(_shown_entries(table), key=lambda queued: not queued.currently_executing):
             name = queued.znode_name
@@ -81,28 +83,31 @@ class ReplicaWatcher:
 
     def _entry_changes(
         self, table: TableState, queued: QueuedEntry, before: _Progress, now: _Progress
-    ) -> Iterator[Change]:
+    ) -> Iterator[Event]:
         name, row = self._name, entry_row(queued.znode_name, queued.entry)
         entry = f"{row.name} ({row.type} {row.part}".rstrip() + ")"
+        event = partial(Event, entries=(QueueEntry(table.znodes.queue_entry(row.name), row.type, row.part),))
         if now.is_running:
             part = queued.entry.new_part
             ending = f" in the {_pool_of(table, queued)} pool"
             if part and queued.entry.drop_range is None and (present := table.store.active_containing(part)):
                 ending = f", and has nothing to do: it already has {present.name}"
-            yield Change(Kind.STARTS_ENTRY, name, f"{name} starts {entry}{ending}.")
+            yield event(Kind.STARTS_ENTRY, name, f"{name} starts {entry}{ending}.")
         elif before.is_running and now.error and queued.last_exception_time >= queued.last_attempt_time:
-            yield Change(Kind.FAILS, name, f"{name} fails {entry}, and will retry: {now.error}")
+            yield event(Kind.FAILS, name, f"{name} fails {entry}, and will retry: {now.error}")
         elif now.reason and not now.error:  # after an error, the reason is a backoff that keeps changing
-            yield Change(Kind.WAITS, name, f"{name} postpones {entry}: {now.reason}.")
+            yield event(Kind.WAITS, name, f"{name} postpones {entry}: {now.reason}.")
+        elif before.is_running:
+            yield event(Kind.ENDS_ATTEMPT, name, f"{name} ends its attempt at {entry}.", is_step=False)
 
-    def _begun(self, running: RunningFetch | RunningMerge) -> Change:
+    def _begun(self, running: RunningFetch | RunningMerge) -> Event:
         name = self._name
         if isinstance(running, RunningFetch):
-            return Change(Kind.FETCHES, name, f"{name} begins to fetch {running.part} from {running.replica.name}.")
+            return Event(Kind.FETCHES, name, f"{name} begins to fetch {running.part} from {running.replica.name}.")
         if running.is_mutation:
-            return Change(Kind.MERGES, name, f"{name} mutates {running.sources[0].name} into {running.part}.")
+            return Event(Kind.MERGES, name, f"{name} mutates {running.sources[0].name} into {running.part}.")
         sources = "part" if len(running.sources) == 1 else f"{len(running.sources)} parts"
-        return Change(Kind.MERGES, name, f"{name} merges its own {sources} into {running.part}.")
+        return Event(Kind.MERGES, name, f"{name} merges its own {sources} into {running.part}.")
 
     def queue(self, tree: Tree, znodes: ReplicaZnodes, table: TableState | None) -> Rows[Entry]:
         """Return the entries in memory in the order of selection, and then those that are only znodes."""

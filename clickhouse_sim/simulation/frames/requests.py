@@ -1,13 +1,17 @@
-"""Follows the writes to the coordinator: those in flight, and a sentence for each that is a step."""
+"""Decodes the writes to the coordinator into events, and follows those in flight.
+
+Only requests, replies and znodes are read, so the events do not depend on a replica's internal state.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 
-from clickhouse_sim.simulation.frames.frame import Change, Kind, Multi, Operation, Rows
-from clickhouse_sim.simulation.frames.sentences import applied, sent
+from clickhouse_sim.simulation.frames.frame import Multi, Operation, Rows
+from clickhouse_sim.simulation.frames.sentences import QUEUE_ENTRY, applied, lost_or_cloned, sent
 from clickhouse_sim.simulation.frames.znodes import SHOWN_ROWS, text_of
+from clickhouse_sim.simulation.world.events import Event, Kind
 from clickhouse_sim.timeline.requests import (
     BLOCK_ID,
     action_text,
@@ -27,7 +31,7 @@ _OP_NUMS = {ask.Delete: "Remove", ask.SetData: "Set"}
 
 
 class RequestWatcher:
-    """`is_shown` says whether the picture has the table with this path. Steps of other tables name theirs."""
+    """`is_shown` says whether the picture has the table with this path. Events of other tables name theirs."""
 
     def __init__(self, service: LocalService, is_shown: Callable[[str], bool]) -> None:
         self._service = service
@@ -47,7 +51,7 @@ class RequestWatcher:
         self._in_flight = {key: multi for key, multi in self._in_flight.items() if key[0] != session_id}
         self._latest = next(iter(self._in_flight.values()), None)
 
-    def travels(self, message: Message, is_lost: bool) -> Iterator[Change]:
+    def travels(self, message: Message, is_lost: bool) -> Iterator[Event]:
         """Fits `Network.on_multi`."""
         assert isinstance(message.about, ask.Multi)
         name = message.client
@@ -55,42 +59,45 @@ class RequestWatcher:
             if is_lost:
                 if multi := self._answered.get((message.session_id, message.xid)):
                     self._latest = multi._replace(state="reply lost")
-                yield Change(
-                    Kind.LOSES_MESSAGE, name, f"The reply to a multi is lost: {name} does not learn the result."
-                )
+                text = f"The reply to a multi is lost: {name} does not learn the result."
+                yield Event(Kind.LOSES_MESSAGE, name, text)
             return
         request = _traced(name, message.session_id, message.about)
         if is_lost:
             self._latest = _drawn(request, "lost")
-            yield Change(Kind.LOSES_MESSAGE, name, f"A multi of {name} is lost on its way to the coordinator.")
-        elif change := sent(request):
+            yield Event(Kind.LOSES_MESSAGE, name, f"A multi of {name} is lost on its way to the coordinator.")
+        elif event := sent(request):
             self._latest = self._in_flight[message.session_id, message.xid] = _drawn(request, "in flight")
-            yield self._naming_table(change, request)
+            yield self._naming_table(event, table_path_of(request))
 
-    def hear(self, exchange: Exchange) -> Iterator[Change]:
+    def hear(self, exchange: Exchange) -> Iterator[Event]:
         """The service reports a request, applies it, and reports its reply, with nothing in between."""
         match exchange.what, exchange.message:
-            case "request", ask.Multi() | ask.Create() | ask.Delete() as write:
+            case "request", ask.Multi() | ask.Create() | ask.Delete() | ask.SetData() as write:
                 self._in_flight.pop((exchange.session_id, exchange.xid), None)
                 request, tree = _traced(exchange.client, exchange.session_id, write), self._service.processor.tree
                 paths = (operation.path for operation in request.operations)
-                self._arrived = request, {path: text_of(tree, path) for path in paths if BLOCK_ID.fullmatch(path)}
+                read = (path for path in paths if BLOCK_ID.fullmatch(path) or QUEUE_ENTRY.fullmatch(path))
+                self._arrived = request, {path: text_of(tree, path) for path in read}
             case "reply", Reply() as reply if self._arrived is not None:
-                (request, stored_ids), self._arrived = self._arrived, None
+                (request, before), self._arrived = self._arrived, None
                 request = _answered(request, reply)
-                if change := applied(request, stored_ids):
-                    self._latest = _drawn(request, "applied" if request.is_ok else "refused")
-                    self._answered = {(exchange.session_id, exchange.xid): self._latest}
-                    yield self._naming_table(change, request)
+                for table, event in lost_or_cloned(request):
+                    event.is_step = self._is_shown(table)
+                    yield self._naming_table(event, table)
+                for event in applied(request, before):
+                    if event.is_step:
+                        self._latest = _drawn(request, "applied" if request.is_ok else "refused")
+                        self._answered = {(exchange.session_id, exchange.xid): self._latest}
+                    yield self._naming_table(event, table_path_of(request))
 
-    def _naming_table(self, change: Change, request: TracedRequest) -> Change:
-        path = table_path_of(request)
-        if not path or self._is_shown(path):
-            return change
-        return change._replace(text=f"In {path}: {change.text}")
+    def _naming_table(self, event: Event, table: str) -> Event:
+        if not table or self._is_shown(table):
+            return event
+        return replace(event, text=f"In {table}: {event.text}", entries=())  # the timeline follows only its queues
 
 
-def _traced(server: str, session_id: int, write: ask.Multi | ask.Create | ask.Delete) -> TracedRequest:
+def _traced(server: str, session_id: int, write: ask.Multi | ask.MultiOperation) -> TracedRequest:
     operations = write.operations if isinstance(write, ask.Multi) else (write,)
     return TracedRequest(server, session_id, 0, isinstance(write, ask.Multi), tuple(map(_operation, operations)))
 

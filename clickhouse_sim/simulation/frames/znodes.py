@@ -40,6 +40,13 @@ def log_row(name: str, text: str) -> LogRow:
         return LogRow(name, "UNKNOWN", "", "", "cannot be read")
 
 
+def source_parts(text: str) -> list[str]:
+    try:
+        return [str(part) for part in LogEntry.parse(text).source_parts]
+    except ClickHouseError:
+        return []
+
+
 def entry_row(name: str, entry: LogEntry) -> LogRow:
     sources = [str(part) for part in entry.source_parts]
     if len(sources) > 3:

@@ -12,9 +12,9 @@ from clickhouse_sim.simulation.harness.client import Answered, SimulatedClient, 
 from clickhouse_sim.simulation.harness.recording import Recording
 from clickhouse_sim.simulation.world.disk import SimulatedDisk
 from clickhouse_sim.simulation.world.disk_image import DiskImage
+from clickhouse_sim.simulation.world.events import Kind
 from clickhouse_sim.simulation.world.fault_state import ClientBehavior
 from clickhouse_sim.simulation.world.gate import Gate
-from clickhouse_sim.simulation.world.marks import Detail, Label, Mark
 from clickhouse_sim.simulation.world.network import HEALTHY
 from clickhouse_sim.simulation.world.tape import Tape
 from clickhouse_sim.simulation.world.world import World
@@ -93,7 +93,7 @@ class SimulatedCluster:
         self._recording = recording
         self._answered = answered
         if recording is not None:
-            recording.attach(self.world.now, self.world.trace, self.states, self)
+            recording.attach(self.world.now, self.world.trace, self)
         self._machines = count(1)
         for name in replicas:
             _give_identity(self.world.images[name], next(self._machines))
@@ -132,7 +132,7 @@ class SimulatedCluster:
         if name in self.world.running:
             self.world.crash(name, lose_unsynced=True)
         what = "is replaced by a new machine"
-        self.world.trace.note(name, what, Mark.DISK_FAULT, Detail(Label.LOST_MACHINE))
+        self.world.trace.note(name, what, Kind.LOST_MACHINE)
         self.world.images[name] = DiskImage()
         _give_identity(self.world.images[name], next(self._machines))
         self.start(name)
@@ -174,11 +174,6 @@ class SimulatedCluster:
         main = [table for table in tables if (table.database, table.name) == self.main_table]
         replicated = (table for table in (*main, *tables) if isinstance(table, TableState))
         return next(chain(replicated, main), None)
-
-    def states(self) -> dict[str, TableState]:
-        """Return the shown table of each running server, if it is replicated."""
-        tables = {name: self.shown_table(name) for name in self.world.running}
-        return {name: table for name, table in tables.items() if isinstance(table, TableState)}
 
     async def find_tables(self) -> None:
         """Make later waits cover the replicated tables that all running replicas have."""

@@ -35,7 +35,7 @@ from clickhouse_sim.simulation.ingest.dedupe_properties import EMPTIES, DedupeRe
 from clickhouse_sim.simulation.ingest.processes import CRASH, MESSAGE_LOSS, Processes, run_to_the_end, short_delay
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
 from clickhouse_sim.simulation.properties.no_unhandled_exception import run_checked
-from clickhouse_sim.simulation.world.marks import Detail, Label, Mark
+from clickhouse_sim.simulation.world.events import Kind
 from clickhouse_sim.simulation.world.tape import Tape
 from replica.api.errors import ClickHouseError
 from replica.storage.runtime.environment import Chance, Clock, Environment
@@ -294,16 +294,16 @@ class _Run:
 
     def _take_route(self, route: MonitorRoute) -> None:
         self._monitor.route = route
-        self._world.trace.note("monitor", f"takes the route {route}", Mark.CONFIGURED)
+        self._world.trace.note("monitor", f"takes the route {route}", Kind.CONFIGURES)
 
     async def _fail_claims(self) -> None:
         assert self._ledger is not None
         self._ledger.in_trouble = True
         what = "stores claims but reports errors"
-        self._world.trace.note("ledger", what, Mark.DISK_FAULT, Detail(Label.LEDGER_ERRORS))
+        self._world.trace.note("ledger", what, Kind.LEDGER_ERRORS)
         await self._pause()
         self._ledger.in_trouble = False
-        self._world.trace.note("ledger", "works", Mark.HEALED)
+        self._world.trace.note("ledger", "works", Kind.HEALS)
 
     # --- gateways ---------------------------------------------------------------------------------------------
 

@@ -38,7 +38,7 @@ from clickhouse_sim.simulation.ingest.partition_log_properties import LogModel, 
 from clickhouse_sim.simulation.ingest.processes import CRASH, MESSAGE_LOSS, Processes, run_to_the_end, short_delay
 from clickhouse_sim.simulation.properties.no_unhandled_exception import fail_run, run_checked
 from clickhouse_sim.simulation.world.clock import SimulatedClock
-from clickhouse_sim.simulation.world.marks import Detail, Label, Mark
+from clickhouse_sim.simulation.world.events import Kind
 from clickhouse_sim.simulation.world.tape import Tape
 from replica.storage.runtime.environment import Chance, Environment
 
@@ -320,20 +320,19 @@ class _Run:
 
     async def _break_transactions(self) -> None:
         self._storage.in_trouble = True
-        detail = Detail(Label.DATABASE_CONNECTION_LOSS)
-        self._note("database", "breaks connections before and after commits", Mark.DISK_FAULT, detail)
+        self._note("database", "breaks connections before and after commits", Kind.DATABASE_CONNECTION_LOSS)
         await self._pause()
         self._storage.in_trouble = False
-        self._note("database", "works", Mark.HEALED)
+        self._note("database", "works", Kind.HEALS)
 
     async def _configure(self) -> None:
         options = self.tape.choose("options", _OPTIONS)
         chosen = {"dedupWindowSeconds": options.dedup_window_seconds, "retentionSeconds": options.retention_seconds}
-        self._note("operator", f"configures {chosen}", Mark.CONFIGURED)
+        self._note("operator", f"configures {chosen}", Kind.CONFIGURES)
         await self._ask("configure", {"queue": _QUEUE, "options": chosen})
 
     async def _retain(self) -> None:
-        self._note("operator", "runs retention", Mark.CONFIGURED)
+        self._note("operator", "runs retention", Kind.CONFIGURES)
         await self._ask("retain", {})
 
     # --- brokers ----------------------------------------------------------------------------------------------

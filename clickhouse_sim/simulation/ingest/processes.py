@@ -13,7 +13,7 @@ from clickhouse_sim.simulation.harness.run import CONVERGENCE_SECONDS, pause, wi
 from clickhouse_sim.simulation.ingest.client import Process, endpoint_of
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
 from clickhouse_sim.simulation.world.clock import SimulatedClock
-from clickhouse_sim.simulation.world.marks import Mark
+from clickhouse_sim.simulation.world.events import Kind
 from clickhouse_sim.simulation.world.network import HEALTHY, NetworkConditions
 from clickhouse_sim.simulation.world.tape import Tape
 from clickhouse_sim.simulation.world.world import World
@@ -48,7 +48,7 @@ class Processes(Generic[S]):
         self._tape = tape
         self.pause = partial(pause, tape, pause_seconds, "pause")
         if recording is not None:
-            recording.attach(self.world.now, self.world.trace, dict)
+            recording.attach(self.world.now, self.world.trace)
 
     def start(self, *names: str) -> None:
         for name in names:
@@ -75,14 +75,14 @@ class Processes(Generic[S]):
         """Move the clock of `owner`, or of a random process, by one of the steps in seconds."""
         name, clock = owner or self._tape.choose("whose clock", list(self.world.clocks.items()))
         clock.skew_seconds += self._tape.choose("by how much", steps)
-        self.note(name, f"has a clock that is {clock.skew_seconds:+.0f} s off", Mark.CLOCK_JUMP)
+        self.note(name, f"has a clock that is {clock.skew_seconds:+.0f} s off", Kind.CLOCK_SKEW)
 
     async def lose_messages(self) -> None:
         self.world.network.conditions = lossy = NetworkConditions(loss_permille=300)
-        self.note("network", str(lossy), Mark.BAD_NETWORK)
+        self.note("network", str(lossy), Kind.NETWORK_DELAY)
         await self.pause()
         self.world.network.conditions = HEALTHY
-        self.note("network", str(HEALTHY), Mark.HEALED)
+        self.note("network", str(HEALTHY), Kind.HEALS)
 
 
 async def run_to_the_end(

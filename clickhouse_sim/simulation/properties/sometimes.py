@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator
 
 from clickhouse_sim.simulation.model.names import Names
 from clickhouse_sim.simulation.model.places import ID_DIRECTORIES, entry_of, place
-from clickhouse_sim.simulation.world.marks import Mark
+from clickhouse_sim.simulation.world.events import Kind
 from coordinator.clients.delivery import Message
 from coordinator.clients.local_service import Exchange
 from coordinator.core import requests as ask
@@ -149,14 +149,14 @@ class Sometimes:
 
     # --- faults --------------------------------------------------------------------------------------------------
 
-    def see(self, who: str, what: str, mark: Mark) -> None:
-        """Fits `Trace.on_mark`."""
-        match mark:
-            case Mark.PAUSED:
+    def see(self, who: str, what: str, kind: Kind) -> None:
+        """Fits `Trace.listeners`."""
+        match kind:
+            case Kind.PAUSE:
                 self._paused[who] = False
-            case Mark.RESUMED:
+            case Kind.RESUMES:
                 self._counts[RESUMED_DEAD] += self._paused.pop(who, False)
-            case Mark.CRASH:
+            case Kind.CRASH | Kind.POWER_LOSS:
                 self._paused.pop(who, None)
 
     def sent(self, message: Message, is_lost: bool) -> None:

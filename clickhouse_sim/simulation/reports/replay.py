@@ -5,7 +5,6 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from clickhouse_sim.simulation.harness.recording import Recording
-from clickhouse_sim.simulation.model.standard_table import TABLE
 from clickhouse_sim.simulation.reports.run_folder import RecordedRun
 from clickhouse_sim.simulation.reports.verdict import Verdict, judge
 from clickhouse_sim.simulation.world.tape import Tape
@@ -41,7 +40,7 @@ class Replay:
 
 def replay(run: RecordedRun) -> Replay:
     """Play it again. Raises nothing that the history raises."""
-    tape, recording = Tape.replaying(run.draws), Recording(TABLE)
+    tape, recording = Tape.replaying(run.draws), Recording()
     verdict = judge(run.seed, run.plan, tape=tape, recording=recording)
     difference = first_difference(run.events, [str(event) for event in recording.events])
     return Replay(run, verdict, recording.trace_hash(), len(tape), difference, tape.first_mismatch)

@@ -20,7 +20,7 @@ from clickhouse_sim.simulation.model.errors import NotARun
 from clickhouse_sim.simulation.reports.story import story_page
 from clickhouse_sim.simulation.reports.verdict import Ending, Verdict
 from clickhouse_sim.simulation.runners.registry import ALL_PLANS, AnyPlan
-from clickhouse_sim.simulation.world.marks import Mark
+from clickhouse_sim.simulation.world.events import Kind
 from clickhouse_sim.simulation.world.tape import Draw, Tape
 from coordinator.clients.local_service import Exchange
 
@@ -58,7 +58,7 @@ def write_run(
     """
     folder.mkdir(parents=True)
     _write_lines(folder / TAPE, (draw._asdict() for draw in tape.draws))
-    legend = (f"# {mark.value}  {mark.meaning}\n" for mark in Mark)
+    legend = (f"# {kind.mark}  {kind.does or kind.label}\n" for kind in Kind)
     (folder / EVENTS).write_text("".join([*legend, *(f"{event}\n" for event in recording.events)]), "utf-8")
     _write_lines(folder / HISTORY, map(asdict, recording.operations))
     _write_lines(folder / COORDINATOR, (_message(seconds, each) for seconds, each in recording.exchanges))

@@ -44,7 +44,7 @@ from clickhouse_sim.simulation.workloads.operator import intervene_now_and_again
 from clickhouse_sim.simulation.workloads.partitions import SOURCE_TABLE, fill_source
 from clickhouse_sim.simulation.workloads.stale_versions import StaleVersionWorkload
 from clickhouse_sim.simulation.workloads.table_statements import RENAMED, TableStatementWorkload
-from clickhouse_sim.simulation.world.marks import Mark
+from clickhouse_sim.simulation.world.events import Kind
 from clickhouse_sim.simulation.world.tape import Tape
 from coordinator.api import Session
 from coordinator.core.processor import Transaction
@@ -115,7 +115,7 @@ class _Run:
         )
         self._world = world = cluster.world
         self._feed = LogFeed(model) if plan.replicated else DiskFeed(model, world.images[names[0]])
-        world.trace.on_mark = self._see
+        world.trace.listeners.append(self._see)
         destruction = Destruction(world, TABLE)
         model.destroyed_keys, model.is_destroyed = destruction.keys, destruction.has_destroyed
         model.lost_by_defect = lambda block: any(part.contains(block) for part in followed.partition_defects.lost)
@@ -184,8 +184,8 @@ class _Run:
         if self._disk_faults is not None:
             self._disk_faults.moved(source, target)
 
-    def _see(self, who: str, what: str, mark: Mark) -> None:
-        if mark is Mark.RESTART and who in self._names and isinstance(self._feed, DiskFeed):
+    def _see(self, who: str, what: str, kind: Kind) -> None:
+        if kind is Kind.STARTS and who in self._names and isinstance(self._feed, DiskFeed):
             self._feed.restarted()
 
     async def _create_tables(self) -> None:

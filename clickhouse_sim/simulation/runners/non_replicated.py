@@ -31,8 +31,8 @@ from clickhouse_sim.simulation.properties.plain.parts_are_disjoint import check_
 from clickhouse_sim.simulation.properties.plain.parts_model import Keys
 from clickhouse_sim.simulation.workloads.inserts import insert_blocks
 from clickhouse_sim.simulation.workloads.plain_table import WINDOW, change_partitions, change_window, plain_table
+from clickhouse_sim.simulation.world.events import Kind
 from clickhouse_sim.simulation.world.loop import SimulatedLoop
-from clickhouse_sim.simulation.world.marks import Mark
 from clickhouse_sim.simulation.world.tape import Tape
 from replica.api.commands import BlockOutcome, InsertOptions
 from replica.api.errors import ClickHouseError
@@ -109,7 +109,7 @@ class _Run:
             self._world.images[SERVER], FOLDER, self._world.now, self._keys_of_id, self._window_now
         )
         self._followed.on_broken = lambda: fail_run(self._followed.broken)
-        self._world.trace.on_mark = self._see
+        self._world.trace.listeners.append(self._see)
         await self._cluster.client("operator").execute(SERVER, self._definition)
         scene = Scene(self._world, self._tape, [SERVER], self._cluster.start, self._cluster.client_behavior)
         self._moments = AtDiskOperations(scene, SERVER, FOLDER)
@@ -148,8 +148,8 @@ class _Run:
     def _answered(self, options: InsertOptions, outcome: BlockOutcome) -> None:
         self._followed.answered(outcome)
 
-    def _see(self, who: str, what: str, mark: Mark) -> None:
-        if mark is Mark.RESTART and who == SERVER:
+    def _see(self, who: str, what: str, kind: Kind) -> None:
+        if kind is Kind.STARTS and who == SERVER:
             self._followed.life_begins()
 
     def _keys_of_id(self, block_id: str) -> Keys:

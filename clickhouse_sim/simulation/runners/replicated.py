@@ -110,7 +110,7 @@ class _Run:
             query_engine=ViewEngine() if self._plan.views else None,
         )
         self._world = self._cluster.world
-        self._world.trace.on_mark = self._sometimes.see
+        self._world.trace.listeners.append(self._sometimes.see)
         self._world.network.on_multi.append(self._sometimes.sent)
         self._destruction = Destruction(self._world, TABLE)
         self._at_rest = PropertiesAtRest(

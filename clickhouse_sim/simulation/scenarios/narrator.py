@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from clickhouse_sim.simulation.frames.frame import Change, Fault, Kind, Note, Place, RowCheck
+from clickhouse_sim.simulation.frames.frame import Fault, Note, Place, RowCheck
 from clickhouse_sim.simulation.frames.recorder import Script
 from clickhouse_sim.simulation.harness.cluster import SimulatedCluster
 from clickhouse_sim.simulation.harness.recording import Recording
@@ -12,6 +12,7 @@ from clickhouse_sim.simulation.scenarios.expectations import EXPECTATIONS
 from clickhouse_sim.simulation.scenarios.faults import ScenarioFaults
 from clickhouse_sim.simulation.scenarios.rows import RowLedger
 from clickhouse_sim.simulation.scenarios.scenario import Step
+from clickhouse_sim.simulation.world.events import Event, Kind
 from replica.api.commands import BlockOutcome, InsertStatus
 from replica.api.errors import ClickHouseError, NetworkError
 from replica.protocol.plurals import counted
@@ -45,7 +46,7 @@ class Narrator(Script):
     def faults(self, name: str) -> Iterable[Fault]:
         return self._faults.of_server(name)
 
-    def check_rows(self) -> tuple[RowCheck, list[Change]]:
+    def check_rows(self) -> tuple[RowCheck, list[Event]]:
         return self.rows.check(self._cluster)
 
     def after_step(self) -> None:
@@ -56,7 +57,7 @@ class Narrator(Script):
         self._recording.recorder.begin(self)
         servers = counted(len(self._cluster.replicas), "replica")
         self._say(Kind.OTHER, "", f"The cluster is ready: {servers} with the table {table}.")
-        self._recording.end_step()
+        self._recording.recorder.end_step()
 
     def begin_line(self, step: Step) -> None:
         self.place = Place(step.line, is_running=True)
@@ -68,10 +69,10 @@ class Narrator(Script):
     def end_line(self, step: Step) -> None:
         """End the step. A line whose effects have no sentence of their own is quoted."""
         self.place = Place(step.line)
-        is_described = bool(self._recording.recorder.changes) and step.kind != "lose disk"
+        is_described = self._recording.recorder.has_step and step.kind != "lose disk"
         if not is_described and step.kind not in ("note", "answer"):
             self._say(Kind.OTHER, step.values.get("who", ""), _sentence(step))
-        self._recording.end_step()
+        self._recording.recorder.end_step()
 
     def answered(self, step: Step, result: Result | ClickHouseError) -> None:
         client = step.values["who"]
@@ -87,7 +88,8 @@ class Narrator(Script):
         if "does" in step.values:
             wanted = step.values["does"], step.values["who"]
             for number in range(self._last_noted, len(frames)):
-                if not frames[number].notes and any(change[:2] == wanted for change in frames[number].changes):
+                happened = [(event.kind.does, event.who) for event in frames[number].events]
+                if not frames[number].notes and wanted in happened:
                     break
             else:
                 return False
@@ -96,7 +98,7 @@ class Narrator(Script):
         return True
 
     def _say(self, kind: Kind, who: str, text: str) -> None:
-        self._recording.add_change(Change(kind, who, text))
+        self._recording.recorder.add(Event(kind, who, text))
 
 
 def outcome_text(result: Result) -> str:

@@ -22,7 +22,6 @@ from clickhouse_sim.simulation.scenarios.scenario import Scenario, Step
 from clickhouse_sim.simulation.scenarios.sql import Link
 from clickhouse_sim.simulation.scenarios.tables import ScenarioTables
 from clickhouse_sim.simulation.world.loop import SimulatedLoop, SimulationError
-from clickhouse_sim.simulation.world.marks import Mark
 from clickhouse_sim.simulation.world.tape import Tape
 from clickhouse_sim.sql.context import CLI
 from clickhouse_sim.sql.lexer import tokens
@@ -37,9 +36,7 @@ from replica.protocol.topology import Shard, Topology
 
 EXPECTED = INVARIANTS.add("an expectation of the scenario")
 _LONGEST_WAIT_SECONDS = 3600
-_PRINTED_MARKS = frozenset(
-    {Mark.LOG_WRITTEN, Mark.CONFLICT, Mark.LOST, Mark.CLONED, Mark.PART_REGISTERED, Mark.SESSION_EXPIRED}
-)
+_PRINTED_MARKS = frozenset("+P~eLC")
 _POLL_SECONDS = 0.01
 _LONGEST_APPROACH_SECONDS = 30
 
@@ -182,8 +179,8 @@ class _Play:
         """Add a line, and the protocol's events since the previous one, to the transcript."""
         self._print(f"  {step.text.removesuffix(f' -> {step.expected}')}{f'  -> {outcome}' if outcome else ''}")
         for event in self._recording.events[self._events_printed :]:
-            if event.mark in _PRINTED_MARKS and event.who not in ("checker", "operator"):
-                self._print(f"      {event.mark.value} {event.who}  {event.what}")
+            if event.kind.mark in _PRINTED_MARKS and event.who not in ("checker", "operator"):
+                self._print(f"      {event.kind.mark} {event.full_text}")
         self._events_printed = len(self._recording.events)
 
     # --- the lines -------------------------------------------------------------------------------------------

@@ -12,9 +12,10 @@ from collections.abc import Iterable
 
 import pyarrow as pa
 
-from clickhouse_sim.simulation.frames.frame import Change, Kind, RowCheck
+from clickhouse_sim.simulation.frames.frame import RowCheck
 from clickhouse_sim.simulation.harness.cluster import SimulatedCluster
 from clickhouse_sim.simulation.world.disk_image import DiskImage
+from clickhouse_sim.simulation.world.events import Event, Kind
 from clickhouse_sim.simulation.world.peers import table_to_bytes
 from replica.api.commands import (
     AlterSettings,
@@ -91,7 +92,7 @@ class RowLedger:
     def acknowledged(self, block: pa.Table) -> None:
         self._acknowledged.append(block)
 
-    def check(self, cluster: SimulatedCluster) -> tuple[RowCheck, list[Change]]:
+    def check(self, cluster: SimulatedCluster) -> tuple[RowCheck, list[Event]]:
         """Return the state of the rows, and an alarm for those that are newly lost or duplicated."""
         assert self.definition is not None
         name = self.definition.database, self.definition.table
@@ -118,7 +119,7 @@ class RowLedger:
         }
         return self._judge(self.definition.table, stored)
 
-    def _not_checked(self) -> tuple[RowCheck, list[Change]]:
+    def _not_checked(self) -> tuple[RowCheck, list[Event]]:
         return RowCheck(f"Rows are not checked {self._why_not_checked}."), []
 
     def _look_at(self, server: str, table: StoredTable, cluster: SimulatedCluster) -> None:
@@ -173,7 +174,7 @@ class RowLedger:
         columns = [rows.column(name).to_pylist() for name in self._columns if name in rows.column_names]
         return [f"({', '.join(_literal(column[row]) for column in columns)})" for row in range(rows.num_rows)]
 
-    def _judge(self, table: str, stored: dict[str, dict[PartName, list[str]]]) -> tuple[RowCheck, list[Change]]:
+    def _judge(self, table: str, stored: dict[str, dict[PartName, list[str]]]) -> tuple[RowCheck, list[Event]]:
         found = {row for parts in stored.values() for rows in parts.values() for row in rows}
         if not found <= self._expected.keys():
             self._why_not_checked = "in a table that also gets them through another one"
@@ -185,11 +186,11 @@ class RowLedger:
         if lost:
             texts.append(f"LOST: {_described(lost)}, acknowledged but on no replica's disk.")
             if len(lost) > self._found[0]:
-                alarms.append(Change(Kind.LOSES_ROWS, "checker", texts[-1]))
+                alarms.append(Event(Kind.LOSES_ROWS, "checker", texts[-1]))
         if duplicated:
             texts.append(f"DUPLICATED: {_described(duplicated)}, on {', '.join(extra)}.")
             if len(duplicated) > self._found[1]:
-                alarms.append(Change(Kind.DUPLICATES_ROWS, "checker", texts[-1]))
+                alarms.append(Event(Kind.DUPLICATES_ROWS, "checker", texts[-1]))
         self._found = len(lost), len(duplicated)
         self._result = RowCheck(" ".join(texts) or f"No lost or duplicated rows in {table}.", is_alarm=bool(texts))
         return self._result, alarms

@@ -11,8 +11,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 from types import MappingProxyType
 
-from clickhouse_sim.simulation.frames.frame import Kind
 from clickhouse_sim.simulation.model.errors import ScenarioError
+from clickhouse_sim.simulation.world.events import Kind
 from replica.api.errors import ClickHouseError
 from replica.api.fault_points import Point
 from replica.definition.metadata.settings import ServerSettings
@@ -79,6 +79,7 @@ _LONGEST_WAIT_SECONDS = 365 * 86400
 _ASKED = frozenset({"insert", "answer", "ask"})
 _CLIENTS = _ASKED | {"begin", "begin asking", "cancel", "note"}
 _DECLARATIONS = ("replicas", "shard", "table", "settings")
+_DOINGS = [kind.does for kind in Kind if kind.does]
 
 
 @dataclass(frozen=True, slots=True)
@@ -195,8 +196,8 @@ def _step(number: int, line: str) -> Step:
             values = {name: value for name, value in match.groupdict().items() if value is not None}
             if "point" in values and values["point"] not in list(Point):
                 raise ScenarioError(f"line {number}: there is no such point; use one of {', '.join(Point)}")
-            if "does" in values and values["does"] not in list(Kind):
-                raise ScenarioError(f"line {number}: a note cannot wait for that; use one of {', '.join(Kind)}")
+            if "does" in values and values["does"] not in _DOINGS:
+                raise ScenarioError(f"line {number}: a note cannot wait for that; use one of {', '.join(_DOINGS)}")
             if "seconds" in values and float(values["seconds"]) > _LONGEST_WAIT_SECONDS:
                 raise ScenarioError(f"line {number}: at most {_LONGEST_WAIT_SECONDS} s, a year, can pass in one step")
             return Step(number, line, kind, values, expected)

@@ -11,8 +11,8 @@ from contextvars import copy_context
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
 
+from clickhouse_sim.simulation.world.events import Kind
 from clickhouse_sim.simulation.world.gate import Gate, context_of
-from clickhouse_sim.simulation.world.marks import Detail, Label, Mark
 from clickhouse_sim.simulation.world.trace import Trace, fingerprint
 from coordinator.clients.delivery import Message
 from coordinator.core import requests as ask
@@ -98,7 +98,7 @@ class Network:
             for listener in self.on_multi:
                 listener(multi, lost)
         if lost:
-            self._trace.note("network", f"from {source} to {target} ({what})", Mark.MESSAGE_LOST)
+            self._trace.note("network", f"from {source} to {target} ({what})", Kind.LOST_MESSAGE)
             return None
         share = self._chance.choose("message delay", _SHARES) / 1000
         usual = conditions.quickest_seconds + share * (conditions.slowest_seconds - conditions.quickest_seconds)
@@ -114,7 +114,7 @@ class Network:
         if not one_way:
             self._cuts.add((other, one))
         way = f"from {one} to {other}" if one_way else f"between {one} and {other}"
-        self._trace.note("network", f"drops all messages {way}", Mark.CUT)
+        self._trace.note("network", f"drops all messages {way}", Kind.PARTITION)
 
     def cut_off_from(self, name: str) -> list[str]:
         """Return the machines that this one cannot reach, or that cannot reach it."""
@@ -123,31 +123,30 @@ class Network:
     def slow_down(self, one: str, other: str, conditions: NetworkConditions) -> None:
         """Apply these conditions to the link between two machines, instead of those of the network."""
         self._slow[one, other] = self._slow[other, one] = conditions
-        detail = Detail(Label.SLOW_LINK)
-        self._trace.note("network", f"{conditions} between {one} and {other}", Mark.BAD_NETWORK, detail)
+        self._trace.note("network", f"{conditions} between {one} and {other}", Kind.SLOW_LINK)
 
     def heal(self, one: str, other: str) -> None:
         """Undo `cut` and `slow_down` in both directions, if there are any."""
         self._cuts -= {(one, other), (other, one)}
         for way in ((one, other), (other, one)):
             self._slow.pop(way, None)
-        self._trace.note("network", f"heals the link between {one} and {other}", Mark.HEALED)
+        self._trace.note("network", f"heals the link between {one} and {other}", Kind.HEALS)
 
     def lose_multi_replies(self, client: str) -> None:
         """Lose the reply to each later multi of this client. The coordinator still applies the multis."""
         self._without_multis[client] = "reply"
-        self._trace.note("network", f"loses multi replies to {client}", Mark.MUTED, Detail(Label.LOST_MULTI_REPLIES))
+        self._trace.note("network", f"loses multi replies to {client}", Kind.LOST_MULTI_REPLIES)
 
     def lose_multi_requests(self, client: str) -> None:
         """Lose each later multi of this client before it reaches the coordinator."""
         self._without_multis[client] = "request"
-        self._trace.note("network", f"loses multi requests of {client}", Mark.MUTED)
+        self._trace.note("network", f"loses multi requests of {client}", Kind.LOST_MULTI_REQUESTS)
 
     def deliver_multis(self, client: str) -> None:
         """End every loss and delay of this client's multis, if there is any."""
         undone = [each.pop(client, None) for each in (self._without_multis, self._next_lost, self._next_late)]
         if any(undone):
-            self._trace.note("network", f"delivers multis of {client}", Mark.HEALED)
+            self._trace.note("network", f"delivers multis of {client}", Kind.HEALS)
 
     def lose_next_reply(
         self, client: str, multi: str, then: Callable[[], None] = lambda: None, *, also_in_flight: bool = False
@@ -157,8 +156,8 @@ class Network:
         `then` is called at the moment when it is. With `also_in_flight`, the multi may have been sent already.
         """
         self._next_lost[client] = multi, "any reply" if also_in_flight else "reply", then
-        label = Label.LOST_COMMIT if multi == INSERT_COMMIT else Label.LOST_REPLY
-        self._announce("lose the reply to", multi, client, label)
+        kind = Kind.LOST_COMMIT if multi == INSERT_COMMIT else Kind.LOST_REPLY
+        self._announce("lose the reply to", multi, client, kind)
 
     def will_lose_reply(self, client: str) -> bool:
         """Return whether `lose_next_reply` still waits for its multi."""
@@ -167,8 +166,8 @@ class Network:
     def lose_next_request(self, client: str, multi: str) -> None:
         """The client's next multi that begins with these operations does not arrive."""
         self._next_lost[client] = multi, "request", lambda: None
-        label = Label.LOST_COMMIT if multi == INSERT_COMMIT else Label.LOST_MULTI_REQUESTS
-        self._announce("lose", multi, client, label)
+        kind = Kind.LOST_COMMIT if multi == INSERT_COMMIT else Kind.LOST_MULTI_REQUESTS
+        self._announce("lose", multi, client, kind)
 
     def delay_next_request(
         self, client: str, multi: str, seconds: float, then: Callable[[], None] = lambda: None
@@ -178,12 +177,12 @@ class Network:
         `*` stands for any operations. `then` is called once the multi is sent.
         """
         self._next_late[client] = multi, seconds, then
-        label = Label.DELAYED_COMMIT if multi == PART_COMMIT else Label.DELAYED_MULTI
-        self._announce("deliver", multi, client, label, f" {seconds:g} s late")
+        kind = Kind.DELAYED_COMMIT if multi == PART_COMMIT else Kind.DELAYED_MULTI
+        self._announce("deliver", multi, client, kind, f" {seconds:g} s late")
 
-    def _announce(self, verb: str, multi: str, client: str, label: Label, ending: str = "") -> None:
+    def _announce(self, verb: str, multi: str, client: str, kind: Kind, ending: str = "") -> None:
         what = f"will {verb} the next {MULTI_NAMES.get(multi, multi)} of {client}{ending}"
-        self._trace.note("network", what, Mark.MUTED, Detail(label))
+        self._trace.note("network", what, kind)
 
     def _lateness(self, message: Message) -> float:
         wanted, seconds, then = self._next_late.get(message.client, ("", 0.0, None))

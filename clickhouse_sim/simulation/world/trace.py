@@ -9,10 +9,7 @@ from collections.abc import Callable, Sequence
 from hashlib import blake2b
 from typing import NamedTuple
 
-from clickhouse_sim.simulation.world.marks import NO_DETAIL, Detail, Mark
-
-Listener = Callable[[str, str, "Mark | None", Detail], None]
-"""Called with the arguments of each `Trace.note`."""
+from clickhouse_sim.simulation.world.events import Kind
 
 _LINES_PER_HASHING = 1000
 
@@ -21,31 +18,29 @@ class Trace:
     """Lines in the order of events: `<virtual seconds> <who> <what>` for effects, `choice …` for draws.
 
     `now` returns the virtual time in seconds, and `draws` the hash of all choices so far, which is part of the
-    trace's hash. Lines are kept only with `keep_lines`; the hash is always computed. `listener`, if set, is called
-    for each effect, and `on_mark` for those with a mark. They must not change anything.
+    trace's hash. Lines are kept only with `keep_lines`; the hash is always computed. `listeners` get each
+    effect that is an event. They must not change anything.
     """
 
     def __init__(
         self, now: Callable[[], float], draws: Callable[[], bytes] = bytes, *, keep_lines: bool = False
     ) -> None:
-        self.listener: Listener | None = None
-        self.on_mark: Callable[[str, str, Mark], None] | None = None
+        self.listeners: list[Callable[[str, str, Kind], None]] = []
         self._now = now
         self._draws = draws
         self._kept: list[str] | None = [] if keep_lines else None
         self._pending: list[str] = []
         self._hash = blake2b(digest_size=16)
 
-    def note(self, who: str, what: str, mark: Mark | None = None, detail: Detail = NO_DETAIL) -> None:
-        """An effect: a request, a reply, a disk operation, a message, a crash."""
+    def note(self, who: str, what: str, kind: Kind | None = None) -> None:
+        """An effect: a request, a reply, a disk operation, a message, a crash. One with a `kind` is an event."""
         line = f"{self._now():.6f} {who} {what}"
         self._pending.append(line.replace("\n", "\\n") if "\n" in line else line)
         if len(self._pending) >= _LINES_PER_HASHING:
             self._hash_pending()
-        if mark is not None and self.on_mark is not None:
-            self.on_mark(who, what, mark)
-        if self.listener is not None:
-            self.listener(who, what, mark, detail)
+        if kind is not None:
+            for listener in self.listeners:
+                listener(who, what, kind)
 
     def choice(self, label: str, options: int, index: int) -> None:
         """Keep the line of a draw; fits `Tape.observer`."""

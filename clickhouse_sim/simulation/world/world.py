@@ -16,10 +16,10 @@ from typing import Any, Generic, Protocol, TypeVar, cast
 from clickhouse_sim.simulation.world.clock import SimulatedClock
 from clickhouse_sim.simulation.world.disk import SimulatedDisk
 from clickhouse_sim.simulation.world.disk_image import DiskImage
+from clickhouse_sim.simulation.world.events import Kind
 from clickhouse_sim.simulation.world.fault_state import MachineFaults
 from clickhouse_sim.simulation.world.gate import Gate, belongs_to, context_of
 from clickhouse_sim.simulation.world.loop import SimulatedLoop, SimulatedTask, SimulationError
-from clickhouse_sim.simulation.world.marks import Detail, Label, Mark
 from clickhouse_sim.simulation.world.network import Network
 from clickhouse_sim.simulation.world.peers import SimulatedPeers, answer_peers, peer_address
 from clickhouse_sim.simulation.world.tape import Tape
@@ -108,7 +108,7 @@ class World(Generic[S]):
         """Begin a new life of a replica that is not running. Raises SimulationError if it is."""
         if name in self._lives:
             raise SimulationError(f"replica {name} is running already")
-        self.trace.note(name, "starts", Mark.RESTART)
+        self.trace.note(name, "starts", Kind.STARTS)
         gate = Gate()
         environment = self.environment(name, gate)
         disk, coordinator = environment.disk, environment.coordinator
@@ -149,8 +149,8 @@ class World(Generic[S]):
         self.before_crash(name, lose_unsynced)
         del self._lives[name]
         self.resume(name)
-        what, label = ("loses power", Label.POWER_LOSS) if lose_unsynced else ("is killed", Label.CRASH)
-        self.trace.note(name, what, Mark.CRASH, Detail(label))
+        what, kind = ("loses power", Kind.POWER_LOSS) if lose_unsynced else ("is killed", Kind.CRASH)
+        self.trace.note(name, what, kind)
         life.disk.crash(lose_unsynced=lose_unsynced)
         life.coordinator.sever()
         self._drop_tasks(life)
@@ -161,7 +161,7 @@ class World(Generic[S]):
         The names of the tasks that it leaves behind; they end with the life.
         """
         life = self.life(name)
-        self.trace.note(name, "stops", Mark.STOP)
+        self.trace.note(name, "stops", Kind.STOPS)
         life.task.cancel()
         await asyncio.wait([life.task])
         if life.gate.open:
@@ -186,13 +186,13 @@ class World(Generic[S]):
     def pause(self, name: str) -> None:
         """Stop a life as SIGSTOP does: nothing of it happens until `resume`. Fine if it is paused."""
         self._paused[name] = self.life(name).gate
-        self.trace.note(name, "is paused", Mark.PAUSED)
+        self.trace.note(name, "is paused", Kind.PAUSE)
         self._freeze()
 
     def resume(self, name: str) -> None:
         """Undo `pause`, if the process is paused."""
         if self._paused.pop(name, None) is not None:
-            self.trace.note(name, "resumes", Mark.RESUMED)
+            self.trace.note(name, "resumes", Kind.RESUMES)
             self._freeze()
 
     def is_paused(self, name: str) -> bool:

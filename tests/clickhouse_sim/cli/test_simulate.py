@@ -15,14 +15,13 @@ from clickhouse_sim.cli.commands.simulate import PLAN_NAMES
 from clickhouse_sim.cli.main import main
 from clickhouse_sim.simulation.harness.recording import Recording
 from clickhouse_sim.simulation.model.errors import DidNotConverge
-from clickhouse_sim.simulation.model.standard_table import TABLE
 from clickhouse_sim.simulation.properties import at_rest
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
 from clickhouse_sim.simulation.reports.verdict import judge
 from clickhouse_sim.simulation.runners import registry as plays
 from clickhouse_sim.simulation.runners.registry import ALL_PLANS
+from clickhouse_sim.simulation.world.events import Kind
 from clickhouse_sim.simulation.world.loop import SimulationError
-from clickhouse_sim.simulation.world.marks import Mark
 
 
 def chsim(*arguments: str) -> Result:
@@ -64,8 +63,8 @@ def test_the_folder_of_a_run_has_everything(run: Path) -> None:
 
 def test_events_stand_in_fixed_columns_with_a_mark_each(run: Path) -> None:
     lines = [line for line in (run / "events.log").read_text().splitlines() if not line.startswith("#")]
-    marks = {mark.value for mark in Mark}
-    assert len(marks) == len(Mark)
+    marks = {kind.mark for kind in Kind}
+    assert {line[2] for line in (run / "events.log").read_text().splitlines() if line.startswith("#")} == marks
     assert len(lines) > 2 * 30, "at least a request and a response per block"
     for line in lines:
         float(line[:12])
@@ -124,7 +123,7 @@ def test_a_folder_that_holds_no_run_is_wrong_usage(tmp_path: Path) -> None:
 @pytest.mark.slow
 @pytest.mark.timeout(3600)
 def test_recording_changes_nothing() -> None:
-    recording = Recording(TABLE)
+    recording = Recording()
     recorded = judge(5, ALL_PLANS["standard"], recording=recording)
     plain = judge(5, ALL_PLANS["standard"])
     assert recorded.report is not None

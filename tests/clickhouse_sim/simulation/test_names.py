@@ -14,11 +14,9 @@ from clickhouse_sim.simulation.model.plans import Plan
 from clickhouse_sim.simulation.properties import loss_is_reported, sometimes
 from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from clickhouse_sim.simulation.properties.plain import sometimes as local_sometimes
-from clickhouse_sim.simulation.reports.story.steps import event_text, fault_label
 from clickhouse_sim.simulation.reports.verdict import judge
 from clickhouse_sim.simulation.runners import replicated
 from clickhouse_sim.simulation.runners.registry import ALL_PLANS
-from replica.protocol.znodes import TableZnodes
 from tests.support.paths import ROOT
 
 JARGON = re.compile(
@@ -82,18 +80,18 @@ def test_a_failed_run_shows_and_stores_the_same_names(monkeypatch, tmp_path, cap
 def test_the_timeline_labels_a_simple_fault_with_its_name(monkeypatch):
     compound = re.compile("at a commit|isolation|partition|one lost reply|expired session")
     simple = [kind for kind in kinds.KINDS if not compound.search(kind.name)]
-    recording, labels = Recording(TableZnodes("/t")), {}
+    recording, labels = Recording(), {}
 
     async def inject_each(faults, count, pause_seconds):
         for kind in simple:
             before = len(recording.events)
             kind.begin(faults._scene, "r1")()
-            labels[kind.name] = next(filter(None, map(fault_label, recording.events[before:])), "")
+            labels[kind.name] = next(event.kind.label for event in recording.events[before:] if event.kind.label)
 
     monkeypatch.setattr("clickhouse_sim.simulation.faults.injection.Faults.inject", inject_each)
     judge(1, SHORT, recording=recording)
     assert labels == {kind.name: kind.name for kind in simple}
-    texts = [event_text(event, recording) for event in recording.events]
+    texts = [event.text for event in recording.events]
     assert "Delayed commit: network will deliver the next part commit of r1" in "\n".join(texts)
     assert "r1 has a correct clock again" in texts
 

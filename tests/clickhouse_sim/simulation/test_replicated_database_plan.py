@@ -7,7 +7,6 @@ import json
 import pytest
 
 from clickhouse_sim.simulation.harness.recording import Recording
-from clickhouse_sim.simulation.model.standard_table import TABLE
 from clickhouse_sim.simulation.properties import database_log
 from clickhouse_sim.simulation.reports.run_folder import VERDICT, write_run
 from clickhouse_sim.simulation.reports.verdict import judge
@@ -26,7 +25,7 @@ def test_a_failed_run_is_saved(monkeypatch, tmp_path):
         raise OSError("a defect")
 
     monkeypatch.setattr(database_log.DatabaseLog, "check_at_rest", fail)
-    tape, recording = Tape(1), Recording(TABLE)
+    tape, recording = Tape(1), Recording()
     verdict = judge(1, PLAN, tape=tape, recording=recording)
     write_run(tmp_path / "run", "seed 1", (1, "replicated-database"), tape, verdict, recording)
     saved = json.loads((tmp_path / "run" / VERDICT).read_text())

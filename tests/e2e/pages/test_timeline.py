@@ -6,7 +6,6 @@ from itertools import combinations
 import pytest
 
 from clickhouse_sim.simulation.harness.recording import Recording
-from clickhouse_sim.simulation.model.standard_table import TABLE
 from clickhouse_sim.simulation.reports.story import story_page
 from clickhouse_sim.simulation.scenarios.play import play_scenario
 from clickhouse_sim.simulation.scenarios.scenario import Scenario
@@ -33,7 +32,7 @@ alice inserts block 1 into r2
 
 
 def retry_page(failure):
-    recording = Recording(TABLE)
+    recording = Recording()
     play_scenario(Scenario.parse(RETRY), lambda line: None, recording, Tape.replaying(()))
     if failure:
         recording.break_property("equal parts", failure)

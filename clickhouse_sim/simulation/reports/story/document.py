@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-from bisect import bisect_right
-from collections import defaultdict
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
-from clickhouse_sim.simulation.frames.frame import Change, Kind, Picture
+from clickhouse_sim.simulation.frames.frame import Picture
 from clickhouse_sim.simulation.harness.recording import Recording
 from clickhouse_sim.simulation.reports.story.lanes import lanes_of
-from clickhouse_sim.simulation.reports.story.steps import REQUEST_MARKS, event_text, fault_label
-from clickhouse_sim.simulation.reports.story.subjects import Subject, Subjects, parts_in
+from clickhouse_sim.simulation.reports.story.subjects import Subjects
+from clickhouse_sim.simulation.world.events import Kind
 from clickhouse_sim.simulation.world.world import COORDINATOR
 
 Document = dict[str, Any]
@@ -43,7 +41,7 @@ def story_document(
 ) -> Document:
     """See `story_page`."""
     steps = list(_steps(recording)) or [Step(0, "", ("The run has recorded no step.",), (), (), Picture())]
-    table, ends = _ValueTable(), [frame.events.stop for frame in recording.recorder.frames]
+    table = _ValueTable()
     return {
         "title": title,
         "ending": ending,
@@ -56,15 +54,15 @@ def story_document(
         "faults": [
             {
                 "seconds": round(event.seconds, 6),
-                "step": min(bisect_right(ends, position), len(steps) - 1),
-                "label": label,
+                "step": event.step,
+                "label": event.kind.label,
                 "who": event.who,
-                "text": event_text(event, recording),
+                "text": event.text,
             }
-            for position, event in enumerate(recording.events)
-            if (label := fault_label(event))
+            for event in recording.events
+            if event.kind.label
         ],
-        "subjects": [subject._asdict() for subject in _subjects(recording, failure, steps)],
+        "subjects": [subject._asdict() for subject in Subjects(recording).all(failure, len(steps))],
         "steps": [table.add(step) for step in steps],
         "shapes": list(table.shapes),
         "values": table.values,
@@ -72,44 +70,21 @@ def story_document(
 
 
 def _steps(recording: Recording) -> Iterator[Step]:
-    def text(change: Change) -> str:
-        return change.text if change.event is None else event_text(recording.events[change.event], recording)
-
     answer = ""
     for frame in recording.recorder.frames:
-        first = frame.changes[0]
-        answer = next((change.text for change in frame.changes if change.kind is Kind.IS_ANSWERED), answer)
+        first = frame.events[0]
+        for event in frame.events:
+            if event.kind is Kind.IS_ANSWERED and event.operation is None:
+                answer = event.text
         yield Step(
             round(frame.seconds, 6),
             COORDINATOR if first.kind is Kind.LOSES_SESSION else first.who,
-            tuple(text(change) for change in frame.changes if change.kind not in _ALARMS),
-            tuple(Alarm(_ALARMS[change.kind], text(change)) for change in frame.changes if change.kind in _ALARMS),
+            tuple(event.text for event in frame.events if event.kind not in _ALARMS),
+            tuple(Alarm(_ALARMS[event.kind], event.text) for event in frame.events if event.kind in _ALARMS),
             tuple(note.text for note in frame.notes),
             frame.picture,
             answer,
         )
-
-
-def _subjects(recording: Recording, failure: str, steps: list[Step]) -> list[Subject]:
-    """Turn each subject's events into the steps that have them. The first subject is shown initially."""
-    numbers = {event: number for number, frame in enumerate(recording.recorder.frames) for event in frame.events}
-    latest = None
-    for position, event in enumerate(recording.events):
-        latest = numbers.get(position, latest)
-        if event.mark in REQUEST_MARKS and latest is not None:  # a scenario announces a request before sending it
-            numbers[position] = latest
-    mentions: dict[str, set[int]] = defaultdict(set)
-    for number, step in enumerate(steps):
-        for part in parts_in(" ".join(step.sentences)):
-            mentions[part].add(number)
-    subjects = []
-    for subject in Subjects(recording).all(failure):
-        shown = {numbers[event] for event in subject.steps if event in numbers} | mentions[subject.key]
-        if shown or subject.repeats:
-            subjects.append(subject._replace(steps=sorted(shown)))
-    position = 1 if subjects and subjects[0].key == "violation" else 0
-    subjects.insert(position, Subject("Run", "all", "All steps", list(range(len(steps)))))
-    return subjects
 
 
 class _ValueTable:

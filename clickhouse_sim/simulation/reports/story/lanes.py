@@ -2,13 +2,38 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass, field
 from typing import Any
 
-from clickhouse_sim.simulation.harness.recording import EntryLife, Operation, Recording
-from clickhouse_sim.simulation.reports.story.steps import request_name, request_text, servers_of
-from clickhouse_sim.simulation.reports.story.subjects import parts_in
-from clickhouse_sim.simulation.world.marks import Mark
+from clickhouse_sim.simulation.harness.operations import Operation, request_name, request_text
+from clickhouse_sim.simulation.harness.recording import Recording
+from clickhouse_sim.simulation.world.events import Event, Kind, QueueEntry
 from replica.protocol.log_entry import INSERT_TYPES, MERGE_TYPES
+
+_ENDS_OF_LIFE = (Kind.CRASH, Kind.POWER_LOSS, Kind.STOPS)
+
+
+@dataclass(slots=True)
+class _EntryLife:
+    """An entry in one replica's queue. An attempt is its beginning and its end."""
+
+    replica: str
+    entry: QueueEntry
+    queued: float
+    removed: float | None = None
+    attempts: list[tuple[float, float | None]] = field(default_factory=list)
+    reasons: list[Event] = field(default_factory=list)
+
+    def follow(self, event: Event) -> None:
+        """Any further event of the entry ends its running attempt."""
+        if self.attempts and self.attempts[-1][1] is None:
+            self.attempts[-1] = self.attempts[-1][0], event.seconds
+        if event.kind is Kind.STARTS_ENTRY:
+            self.attempts.append((event.seconds, None))
+        elif event.kind in (Kind.WAITS, Kind.FAILS):
+            self.reasons.append(event)
+        elif event.kind is Kind.FINISHES:
+            self.removed = event.seconds
 
 
 def lanes_of(recording: Recording) -> list[dict[str, Any]]:
@@ -21,20 +46,36 @@ def lanes_of(recording: Recording) -> list[dict[str, Any]]:
         }
         for client in clients
     ]
-    for replica in servers_of(recording):
+    entries = _entry_lives(recording.events)
+    for replica in sorted({each.replica for each in recording.operations} | {life.replica for life in entries}):
         lanes.append({"who": replica, "name": replica, "bars": _lives(replica, recording)})
         for pool in ("fetches", "merges", "common"):
-            own = [life for life in recording.entries if life.replica == replica and _pool(life) == pool]
+            own = [life for life in entries if life.replica == replica and _pool(life.entry) == pool]
             if own:
                 lanes.append({"who": "", "name": f"{replica} {pool}", "bars": [_entry(life) for life in own]})
     return lanes
 
 
-def _pool(life: EntryLife) -> str:
-    kind = life.type or life.text.partition(" ")[0]
-    if kind in INSERT_TYPES:
+def _entry_lives(events: list[Event]) -> list[_EntryLife]:
+    lives = []
+    latest: dict[str, _EntryLife] = {}  # by path, which a replica that is created again reuses
+    for event in events:
+        if event.kind in (*_ENDS_OF_LIFE, Kind.BECOMES_READONLY):
+            for life in latest.values():
+                if life.replica == event.who:
+                    life.follow(event)
+        for entry in event.entries:
+            if event.kind in (Kind.COPIES, Kind.QUEUES) or entry.path not in latest:  # or it is older than the run
+                latest[entry.path] = _EntryLife(event.who, entry, event.seconds)
+                lives.append(latest[entry.path])
+            latest[entry.path].follow(event)
+    return lives
+
+
+def _pool(entry: QueueEntry) -> str:
+    if entry.type in INSERT_TYPES:
         return "fetches"
-    return "merges" if kind in MERGE_TYPES else "common"
+    return "merges" if entry.type in MERGE_TYPES else "common"
 
 
 def _operation(operation: Operation) -> dict[str, Any]:
@@ -50,16 +91,16 @@ def _operation(operation: Operation) -> dict[str, Any]:
     }
 
 
-def _entry(life: EntryLife) -> dict[str, Any]:
-    reasons = "\n".join(f"{seconds:.1f}  {reason}" for seconds, reason in life.reasons[-5:])
-    part = next(iter(parts_in(life.text)), "")
+def _entry(life: _EntryLife) -> dict[str, Any]:
+    entry = life.entry
+    reasons = "\n".join(f"{event.seconds:.1f}  {event.text}" for event in life.reasons[-5:])
     return {
-        "label": part or life.text,
-        "subject": part,
-        "from": life.pulled,
+        "label": entry.part or entry.type,
+        "subject": entry.part,
+        "from": life.queued,
         "to": life.removed,
         "kind": "entry",
-        "says": f"{life.znode} = {life.text}\nattempts: {len(life.attempts)}\n{reasons}".rstrip(),
+        "says": f"{entry.type} {entry.part}\nattempts: {len(life.attempts)}\n{reasons}".rstrip(),
         "inner": life.attempts,
     }
 
@@ -70,7 +111,7 @@ def _lives(replica: str, recording: Recording) -> list[dict[str, Any]]:
     for event in recording.events:
         if event.who != replica:
             continue
-        if event.mark is Mark.RESTART:
+        if event.kind is Kind.STARTS:
             bars.append(
                 {
                     "from": event.seconds,
@@ -81,6 +122,6 @@ def _lives(replica: str, recording: Recording) -> list[dict[str, Any]]:
                     "inner": [],
                 }
             )
-        elif event.mark in (Mark.CRASH, Mark.STOP) and bars:
+        elif event.kind in _ENDS_OF_LIFE and bars:
             bars[-1]["to"] = event.seconds
     return bars

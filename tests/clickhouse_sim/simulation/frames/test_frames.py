@@ -6,7 +6,6 @@ from clickhouse_sim.play.runs import run_scenario
 from clickhouse_sim.simulation.frames import recorder
 from clickhouse_sim.simulation.frames.camera import Camera
 from clickhouse_sim.simulation.harness.recording import Recording
-from clickhouse_sim.simulation.model.standard_table import TABLE
 from clickhouse_sim.simulation.reports.story import story_page
 from clickhouse_sim.simulation.reports.verdict import judge
 from clickhouse_sim.simulation.runners.registry import ALL_PLANS
@@ -174,14 +173,14 @@ def test_a_retry_that_fails_in_the_same_way_is_not_a_step():
 
 @pytest.mark.parametrize("plan", ["plain", "ddl", "dedupe", pytest.param("standard", marks=pytest.mark.slow)])
 def test_frames_do_not_change_a_run(plan):
-    recording = Recording(TABLE)
+    recording = Recording()
     assert judge(5, ALL_PLANS[plan], recording=recording) == judge(5, ALL_PLANS[plan])
     assert len(recording.recorder.frames) > 100
 
 
 def test_a_run_with_too_many_steps_says_so_and_keeps_its_violation(monkeypatch):
     monkeypatch.setattr(recorder, "MOST_FRAMES", 10)
-    recording = Recording(TABLE)
+    recording = Recording()
     judge(5, ALL_PLANS["ddl"], recording=recording)
     recording.break_property("an invariant", "its evidence")
     document = document_in(story_page("seed 5", "broken", "its evidence", "", recording))

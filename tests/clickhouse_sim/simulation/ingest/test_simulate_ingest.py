@@ -14,7 +14,6 @@ from clickhouse_sim.ingest.gateway import DedupeGateway
 from clickhouse_sim.ingest.gateway.window_memory import WindowMemory
 from clickhouse_sim.ingest.partition_log import PartitionLog, consume
 from clickhouse_sim.simulation.harness.recording import Recording
-from clickhouse_sim.simulation.model.standard_table import TABLE
 from clickhouse_sim.simulation.reports.verdict import judge
 from clickhouse_sim.simulation.runners.registry import ALL_PLANS
 from tests.support.seeds import SEARCH
@@ -57,7 +56,7 @@ def test_many_seeds_tell_what_they_reached(name: str, tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("name", NAMES)
 def test_recording_changes_nothing(name: str) -> None:
-    recorded = judge(5, ALL_PLANS[name], recording=Recording(TABLE)).report
+    recorded = judge(5, ALL_PLANS[name], recording=Recording()).report
     plain = judge(5, ALL_PLANS[name]).report
     assert recorded == plain is not None
 
@@ -130,7 +129,7 @@ def test_a_bug_is_an_unhandled_exception_and_not_a_history_without_end(
 
 
 def _has_a_crash_and_an_unknown_outcome(plan: str, seed: int) -> bool:
-    recording = Recording(TABLE)
+    recording = Recording()
     report = judge(seed, ALL_PLANS[plan], recording=recording).report
     return "crash" in report.faults and any(each.outcome == "unknown" for each in recording.operations)
 

@@ -14,7 +14,6 @@ from clickhouse_sim.ingest.gateway import DedupeGateway
 from clickhouse_sim.ingest.partition_log import PartitionLog
 from clickhouse_sim.simulation.harness.recording import Recording
 from clickhouse_sim.simulation.model.plans import PlainPlan, Plan
-from clickhouse_sim.simulation.model.standard_table import TABLE
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
 from clickhouse_sim.simulation.properties.no_unhandled_exception import NAME, fail_run, run_checked
 from clickhouse_sim.simulation.reports.verdict import judge, judged
@@ -65,7 +64,7 @@ def test_one_error_fails_the_run(
 def test_one_error_fails_a_scenario(monkeypatch: pytest.MonkeyPatch) -> None:
     fail_once(monkeypatch, executor, "execute", NameError)
     scenario = Scenario.parse("Title\nalice inserts block 1 into r1\neverything is done")
-    verdict = judged(lambda: play_scenario(scenario, print, Recording(TABLE), Tape.replaying(())), None)
+    verdict = judged(lambda: play_scenario(scenario, print, Recording(), Tape.replaying(())), None)
     assert (verdict.property, verdict.message) == (NAME, "NameError: a bug")
 
 

@@ -9,7 +9,7 @@ import pytest
 
 from clickhouse_sim.simulation.properties import sometimes as states
 from clickhouse_sim.simulation.properties.sometimes import NAMES, Sometimes
-from clickhouse_sim.simulation.world.marks import Mark
+from clickhouse_sim.simulation.world.events import Kind
 from coordinator.clients.delivery import Message
 from coordinator.clients.local_service import Exchange
 from coordinator.core import requests as ask
@@ -49,7 +49,7 @@ class Seen(NamedTuple):
 
     who: str
     what: str
-    mark: Mark
+    kind: Kind
 
 
 Happening = Exchange | Transaction | Told | Seen | Message | PartEvent
@@ -105,8 +105,8 @@ def expired(session: int = 1, client: str = "r1") -> Exchange:
     return Exchange(client, session, "expired")
 
 
-PAUSED, RESUMED = Seen("r1", "is paused", Mark.PAUSED), Seen("r1", "resumes", Mark.RESUMED)
-CRASH = Seen("r1", "loses power", Mark.CRASH)
+PAUSED, RESUMED = Seen("r1", "is paused", Kind.PAUSE), Seen("r1", "resumes", Kind.RESUMES)
+CRASH = Seen("r1", "loses power", Kind.CRASH)
 WRITES_LOG = ask.Create("/t/log/log-", b"", CreateFlag.SEQUENTIAL)
 FREES_LOCK = ask.Delete(LOCK, -1)
 MAKES_ID = ask.Create(ID, b"p_1_1_0")

@@ -9,14 +9,13 @@ from pathlib import Path
 import pytest
 
 from clickhouse_sim.simulation.harness.client import SimulatedClient
-from clickhouse_sim.simulation.harness.protocol_events import ProtocolReader
-from clickhouse_sim.simulation.harness.recording import Event, Operation, Recording
+from clickhouse_sim.simulation.harness.operations import Operation, request_text
+from clickhouse_sim.simulation.harness.recording import Recording
 from clickhouse_sim.simulation.reports.run_folder import write_run
 from clickhouse_sim.simulation.reports.story.path import path_to
-from clickhouse_sim.simulation.reports.story.steps import event_text, request_text
 from clickhouse_sim.simulation.reports.verdict import Ending, Verdict
+from clickhouse_sim.simulation.world.events import Event, Kind
 from clickhouse_sim.simulation.world.fault_state import ClientBehavior
-from clickhouse_sim.simulation.world.marks import Mark
 from clickhouse_sim.simulation.world.tape import Tape
 from coordinator.clients.local_service import Exchange
 from coordinator.core import requests as ask
@@ -24,35 +23,33 @@ from coordinator.core.codes import ErrorCode
 from coordinator.core.requests import Reply
 from replica.api import commands
 from replica.api.commands import DropTable
-from replica.protocol.znodes import TableZnodes
 from tests.support.stories import document_in
 
-TABLE = TableZnodes("/t")
 PART = "/t/replicas/r2/parts/p_1_1_0"
 
 
-def happened(*what: tuple[Mark, str, str]) -> list[Event]:
+def happened(*what: tuple[Kind, str, str]) -> list[Event]:
     """One event a second."""
-    return [Event(float(second), mark, who, text) for second, (mark, who, text) in enumerate(what)]
+    return [Event(kind, who, text, seconds=second) for second, (kind, who, text) in enumerate(what)]
 
 
 def told(path: list[Event]) -> list[str]:
-    return [event.what for event in path]
+    return [event.text for event in path]
 
 
 def test_the_way_is_what_names_the_same_and_its_kin_and_ends_with_what_is_broken() -> None:
     events = happened(
-        (Mark.ANSWERED, "c0", "#1 ok: stored p_0_0_0"),
-        (Mark.PART_REGISTERED, "r1", "q_7_7_0"),
-        (Mark.LOG_WRITTEN, "r1", "log-0000000001 = MERGE_PARTS p_0_1_1 of p_0_0_0, p_1_1_0"),
-        (Mark.BROKEN, "checker", "a promise: p_0_1_1 is not there"),
+        (Kind.IS_ANSWERED, "c0", "#1 ok: stored p_0_0_0"),
+        (Kind.REGISTERS, "r1", "q_7_7_0"),
+        (Kind.APPENDS, "r1", "log-0000000001 = MERGE_PARTS p_0_1_1 of p_0_0_0, p_1_1_0"),
+        (Kind.VIOLATION, "checker", "a promise: p_0_1_1 is not there"),
     )
-    assert told(path_to("p_0_1_1 is not there", events)) == [events[each].what for each in (0, 2, 3)]
+    assert told(path_to("p_0_1_1 is not there", events)) == [events[each].text for each in (0, 2, 3)]
 
 
 def test_where_there_is_too_much_the_nearest_is_kept() -> None:
-    many = [(Mark.ANSWERED, "c0", f"#{number} ok: stored p_1_1_0") for number in range(100)]
-    merge = (Mark.LOG_WRITTEN, "r1", "log-0000000001 = MERGE_PARTS p_0_1_1 of p_0_0_0, p_1_1_0")
+    many = [(Kind.IS_ANSWERED, "c0", f"#{number} ok: stored p_1_1_0") for number in range(100)]
+    merge = (Kind.APPENDS, "r1", "log-0000000001 = MERGE_PARTS p_0_1_1 of p_0_0_0, p_1_1_0")
     way = told(path_to("p_0_1_1 is not there", happened(merge, *many)))
     assert way[0] == merge[2]
     assert way[-1] == "#99 ok: stored p_1_1_0"
@@ -60,36 +57,24 @@ def test_where_there_is_too_much_the_nearest_is_kept() -> None:
 
 
 def test_where_nobody_names_what_the_evidence_names_the_last_events_are_told() -> None:
-    events = happened(*[(Mark.PART_REGISTERED, "r1", f"p_{number}_{number}_0") for number in range(30)])
+    events = happened(*[(Kind.REGISTERS, "r1", f"p_{number}_{number}_0") for number in range(30)])
     assert path_to("an id without its entry", events) == events[-20:]
     assert path_to("an id without its entry", []) == []
 
 
 def test_faults_of_those_who_take_part_belong_to_the_way_and_those_between_them() -> None:
     events = happened(
-        (Mark.PART_REGISTERED, "r1", "p_1_1_0"),
-        (Mark.MUTED, "network", "loses multi replies to r1"),
-        (Mark.MUTED, "network", "loses multi replies to r3"),
-        (Mark.CRASH, "r2", "loses power"),
-        (Mark.DONE, "r1", "queue-0000000001 = GET_PART p_1_1_0"),
+        (Kind.REGISTERS, "r1", "p_1_1_0"),
+        (Kind.LOST_MULTI_REQUESTS, "network", "loses multi replies to r1"),
+        (Kind.LOST_MULTI_REQUESTS, "network", "loses multi replies to r3"),
+        (Kind.CRASH, "r2", "loses power"),
+        (Kind.FINISHES, "r1", "queue-0000000001 = GET_PART p_1_1_0"),
     )
     assert path_to("p_1_1_0 is not there", events) == [events[0], events[1], events[4]]
 
 
-def test_a_question_whether_a_znode_is_not_there_makes_and_removes_nothing() -> None:
-    reader = ProtocolReader(TABLE)
-    own = "/t/replicas/r1/parts/p_1_1_0"
-    undo = ask.Delete(PART, -1)
-    operations, results = (ask.Create(PART, b""), undo, ask.Create(own, b"")), (ask.Done(undo),) * 3
-    read = [
-        *reader.read(Exchange("r1", 1, "request", 1, ask.Multi(operations))),
-        *reader.read(Exchange("r1", 1, "reply", 1, Reply(1, ErrorCode.OK, ask.MultiResults(results)))),
-    ]
-    assert [(event.mark, event.who, event.what) for event in read] == [(Mark.PART_REGISTERED, "r1", "p_1_1_0")]
-
-
 def test_messages_are_written_with_the_names_of_what_they_hold(tmp_path: Path) -> None:
-    recording = Recording(TABLE)
+    recording = Recording()
     recording.hear(Exchange("r1", 1, "request", 7, ask.Delete(PART, 3)))
     recording.hear(Exchange("r1", 1, "reply", 7, Reply(5, ErrorCode.NO_NODE)))
     write_run(tmp_path / "run", "seed 1", (1, "standard"), Tape(1), Verdict(Ending.HELD), recording)
@@ -107,7 +92,7 @@ def test_messages_are_written_with_the_names_of_what_they_hold(tmp_path: Path) -
     ],
 )
 def test_the_page_has_the_verdict_also_without_steps(verdict, ending, failure, tmp_path):
-    write_run(tmp_path / "run", "seed 1", (1, "standard"), Tape(1), verdict, Recording(TABLE))
+    write_run(tmp_path / "run", "seed 1", (1, "standard"), Tape(1), verdict, Recording())
     document = document_in((tmp_path / "run" / "story.html").read_text())
     assert (document["ending"], document["failure"], len(document["steps"])) == (ending, failure, 1)
 
@@ -118,7 +103,7 @@ async def test_who_stops_waiting_has_not_been_answered() -> None:
             await asyncio.sleep(3600)
             return b""
 
-    recording = Recording(TABLE)
+    recording = Recording()
     client = SimulatedClient("c0", Silent(), 60, ClientBehavior(), recording)  # type: ignore[arg-type]
     asking = asyncio.create_task(client.execute("r1", DropTable("default", "t")))
     await asyncio.sleep(1)
@@ -130,9 +115,9 @@ async def test_who_stops_waiting_has_not_been_answered() -> None:
 
 def test_a_fault_that_began_shortly_before_is_on_the_way() -> None:
     events = happened(
-        (Mark.CORRUPTED_TRANSFER, "r2", "gets spoiled parts, too"),
-        (Mark.CORRUPTED_TRANSFER, "r3", "gets spoiled parts"),
-        (Mark.PART_REGISTERED, "r3", "p_1_1_0"),
+        (Kind.CORRUPTION, "r2", "gets spoiled parts, too"),
+        (Kind.CORRUPTION, "r3", "gets spoiled parts"),
+        (Kind.REGISTERS, "r3", "p_1_1_0"),
     )
     assert told(path_to("p_1_1_0 is not whole", events)) == ["gets spoiled parts", "p_1_1_0"]
 
@@ -174,10 +159,10 @@ def test_commands_are_named_by_their_sql_keywords(command: commands.Command, tex
 
 
 def test_a_queued_insert_is_shown_as_a_response() -> None:
-    recording = Recording(TABLE)
+    recording = Recording()
     operation = recording.begin("partitions", "r1", {"what": "insert"})
     recording.end(operation, "unknown", "any text", commands.InsertStatus.QUEUED)
-    assert [event_text(event, recording) for event in recording.events] == [
+    assert [event.text for event in recording.events] == [
         'Client "partitions" sends #0 to r1: insert',
         "r1 responds to #0 (insert): queued for an asynchronous insert, so the rows may or may not be stored later",
     ]

@@ -9,7 +9,6 @@ import pytest
 
 from clickhouse_sim.simulation.harness.recording import Recording
 from clickhouse_sim.simulation.model.errors import ScenarioError
-from clickhouse_sim.simulation.model.standard_table import TABLE
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
 from clickhouse_sim.simulation.scenarios.play import EXPECTED, play_scenario
 from clickhouse_sim.simulation.scenarios.scenario import Scenario
@@ -60,7 +59,7 @@ def inputs(seed, count):
 
 def read(text, _=None) -> bool:
     try:
-        play_scenario(Scenario.parse(text), lambda _: None, Recording(TABLE), Tape.replaying(()))
+        play_scenario(Scenario.parse(text), lambda _: None, Recording(), Tape.replaying(()))
     except ScenarioError:
         return False
     except PropertyBroken as broken:
@@ -101,4 +100,4 @@ def test_mistakes(step):
 
 def test_expectations_are_checked_after_a_restart_of_the_coordinator():
     text = "Title\nthe coordinator restarts\nthe queue of r1 has 0 entries\neverything is done\nr1 is writable"
-    play_scenario(Scenario.parse(text), lambda _: None, Recording(TABLE), Tape.replaying(()))
+    play_scenario(Scenario.parse(text), lambda _: None, Recording(), Tape.replaying(()))

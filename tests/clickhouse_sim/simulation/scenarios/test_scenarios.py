@@ -160,8 +160,7 @@ def test_events_are_shown_for_any_path_and_replica_name(path, tmp_path):
         alice asks r1: INSERT INTO others VALUES (1)
         everything is done"""
     )
-    lines = [line.strip() for line in play(story, tmp_path)[1].splitlines()]
-    assert {"+ r1  log-0000000000 = GET_PART all_0_0_0", "P r2  all_0_0_0", "P r2  all_0_0_0 (in /others)"} <= {
-        *lines
-    }
-    assert " (  r2            queue-0000000000 attempt 1" in (tmp_path / "latest/events.log").read_text()
+    transcript = play(story, tmp_path)[1]
+    for event in ("+ r1 commits all_0_0_0", "P r2 now has all_0_0_0", "P In /others: r2 now has all_0_0_0"):
+        assert event in transcript
+    assert " (  r2            r2 starts queue-0000000000" in (tmp_path / "latest/events.log").read_text()

@@ -1,4 +1,4 @@
-"""Describe the recorded faults and requests as sentences."""
+"""A client's request, and the sentences of its events."""
 
 from __future__ import annotations
 
@@ -6,23 +6,12 @@ import ast
 import re
 from collections.abc import Iterable
 from contextlib import suppress
+from dataclasses import dataclass
+from typing import Any
 
-from clickhouse_sim.simulation.harness.recording import Event, Operation, Recording
-from clickhouse_sim.simulation.world.marks import FAULT_LABELS, Mark
 from replica.api.commands import InsertStatus
 from replica.protocol.quoting import abbreviated
 
-REQUEST_MARKS = (Mark.ASKED, Mark.ANSWERED, Mark.FAILED, Mark.UNKNOWN)
-
-# {rest} is the event's text. The frames have their own sentences for the other events of the protocol.
-_SENTENCES = {
-    Mark.SESSION_OPENED: "{who} opens {rest}",
-    Mark.SESSION_EXPIRED: "{who}, {rest}",
-    Mark.CLONED: "{who} has cloned another replica",
-    Mark.LOST: "{who} is lost, {rest}",
-    Mark.BROKEN: "{rest}",
-    Mark.MESSAGE_LOST: "{rest}",
-}
 _EMPTY: tuple[object, ...] = ("", None, [], (), {})
 # The commands whose class name is not their SQL keywords.
 _KEYWORDS = {
@@ -35,18 +24,37 @@ _KEYWORDS = {
 _IN_KEYWORDS = ("kind", "what", "action", "stop", "detach")
 
 
-def fault_label(event: Event) -> str:
-    """Return "" if the event is not a fault."""
-    return "" if event.detail.ends_fault else event.detail.label or FAULT_LABELS.get(event.mark, "")
+@dataclass(slots=True)
+class Operation:
+    """A client's request to a replica. Until the response arrives, `ended` is None and `outcome` is empty.
+
+    `outcome` is `ok`, `fail` (it is known that nothing was done) or `unknown`. `status` is that of an insert that got
+    a response.
+    """
+
+    number: int
+    client: str
+    replica: str
+    asked: dict[str, Any]
+    began: float
+    ended: float | None = None
+    outcome: str = ""
+    answer: str = ""
+    status: InsertStatus | None = None
 
 
-def servers_of(recording: Recording) -> list[str]:
-    return sorted({life.replica for life in recording.entries} | {each.replica for each in recording.operations})
+def request_sentence(operation: Operation) -> str:
+    return f'Client "{operation.client}" sends #{operation.number} to {operation.replica}: {request_text(operation)}'
 
 
-def operation_of(event: Event, recording: Recording) -> Operation:
-    assert event.operation is not None
-    return recording.operations[event.operation]
+def response_sentence(operation: Operation) -> str:
+    answer = abbreviated(operation.answer or "OK", 300)
+    if operation.status is InsertStatus.QUEUED:
+        answer = "queued for an asynchronous insert, so the rows may or may not be stored later"
+    elif operation.outcome == "unknown":
+        return f'Client "{operation.client}" does not know the outcome of #{operation.number}: {answer}'
+    verb = "rejects" if operation.outcome == "fail" else "responds to"
+    return f"{operation.replica} {verb} #{operation.number} ({request_name(operation)}): {answer}"
 
 
 def request_name(operation: Operation) -> str:
@@ -87,26 +95,3 @@ def _value_text(name: str, value: object) -> str:
             with suppress(ValueError, SyntaxError, TypeError):
                 return " … ".join(ast.literal_eval(value)) if value.startswith("[") else value
     return str(value)
-
-
-def event_text(event: Event, recording: Recording) -> str:
-    """Return the sentence of a request, a response or a fault."""
-    if event.mark in REQUEST_MARKS:
-        return _request_text(event, operation_of(event, recording))
-    text = _SENTENCES.get(event.mark, "{who} {rest}").format(who=event.who, rest=event.what)
-    label = fault_label(event)
-    return f"{label.capitalize()}: {text}" if label else text
-
-
-def _request_text(event: Event, operation: Operation) -> str:
-    client, server, number = f'Client "{operation.client}"', operation.replica, f"#{operation.number}"
-    if event.mark is Mark.ASKED:
-        return f"{client} sends {number} to {server}: {request_text(operation)}"
-    answer = abbreviated(operation.answer or "OK", 300)
-    if operation.status is InsertStatus.QUEUED:
-        answer = "queued for an asynchronous insert, so the rows may or may not be stored later"
-    elif event.mark is Mark.UNKNOWN:
-        return f"{client} does not know the outcome of {number}: {answer}"
-    number += f" ({request_name(operation)})"
-    verb = "rejects" if event.mark is Mark.FAILED else "responds to"
-    return f"{server} {verb} {number}: {answer}"
