@@ -1,4 +1,4 @@
-"""Run the console examples of the README, the tutorial and the verify guide, and check the output that they show."""
+"""Run the console examples of the README, the tutorial and the guides, and check the output that they show."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def tour(page: str) -> list[tuple[str, list[str]]]:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("page", ["README.md", "docs/tutorial.md"])
+@pytest.mark.parametrize("page", ["README.md", "docs/tutorial.md", "docs/guides/inspector.md"])
 def test_console_examples_match_the_output(page: str, tmp_path: Path) -> None:
     assert tour(page)
     (tmp_path / "examples").symlink_to(ROOT / "examples")
@@ -56,6 +56,7 @@ def test_console_examples_match_the_output(page: str, tmp_path: Path) -> None:
         ("fresh_timestamp.py", "", 1),
         ("staging.py", "", 1),
         ("recreate_view.sql", "", 1),
+        ("modify_query.sql", "", 0),
         ("fresh_timestamp_fixed.py", "--faults lost-response", 0),
         pytest.param("fresh_timestamp_fixed.py", "", 0, marks=pytest.mark.exhaustive),
     ],
@@ -126,7 +127,7 @@ class Terminal:
         while True:
             said = self.run(command)
             missing = [line for line in shown if not any(_fits(line, each) for each in said)]
-            if not missing or not re.search("SELECT|chsim (queue|log)", command) or time.monotonic() > deadline:
+            if not missing or not re.search("SELECT|chsim (queue|log|check)", command) or time.monotonic() > deadline:
                 return missing
             time.sleep(0.5)
 

@@ -12,7 +12,7 @@ from clickhouse_sim.verify.report import Cause, Report, Run
 from clickhouse_sim.verify.reports.junit_report import junit_xml
 from scripts import verify_writers as script
 
-PAGE = (script.ROOT / "docs/reference/verify-tools.md").read_text()
+PAGE = (script.EXAMPLES / "README.md").read_text()
 WRITERS = script.writers()
 
 
@@ -32,6 +32,12 @@ def test_the_page_has_a_command_for_each_finding():
 def test_the_page_confirms_the_writers_that_have_cells_for_the_reference():
     confirmed = re.findall(r"^\| `(\S+)` .*\| Confirmed \|", PAGE, re.MULTILINE)
     assert set(confirmed) == {name for name, writer in WRITERS.items() if writer.confirm}
+
+
+def test_the_guide_names_the_pinned_versions_of_confirmed_writers():
+    section = (script.ROOT / "docs/guides/verify.md").read_text().partition("## Published tools")[2]
+    versions = re.findall(r"^\| \S+ ([\d.]+) \|", section, re.MULTILINE)
+    assert set(versions) == {writer.version for writer in WRITERS.values() if writer.confirm}
 
 
 def test_the_reference_gets_the_cells_of_the_finding(monkeypatch):

@@ -1,7 +1,7 @@
 """The reactions that runs have shown, and the cells that they make alike.
 
 A fault is a situation, which is what happens to the statement, and a signal, which is what the program receives. The
-tables depend only on the situation and on what the program does next. docs/concepts/verify.md has examples.
+tables depend only on the situation and on what the program does next.
 """
 
 from __future__ import annotations

@@ -33,8 +33,8 @@ def test_a_stored_pass_with_a_warning_opens_but_does_not_merge_into_a_pass():
     assert lines[-1] == "NOT VERIFIED: 1 open (earlier-warning), 2 right."
 
 
-def test_the_reference_explains_every_gap():
-    page = (ROOT / "docs/reference/verify.md").read_text()
+def test_the_guide_explains_every_gap():
+    page = (ROOT / "docs/guides/verify.md").read_text()
     assert [gap for gap in GAPS if f"| `{gap}` |" not in page] == []
 
 

@@ -1,4 +1,4 @@
-"""The recipes of docs/guides/sources.md and a NATS consumer, each as written and with its usual mistake."""
+"""The recipes of docs/guides/verify.md and a NATS consumer, each as written and with its usual mistake."""
 
 import json
 import os
@@ -201,7 +201,7 @@ def test_the_recipe_passes_its_complete_plan(name, folder):
     assert [service["faulted"] for service in services] == ([True] if RECIPES[name].source else [])
 
 
-@pytest.mark.parametrize("name", IN_GUIDE)
-def test_the_guide_shows_the_recipe(name):
-    section = (ROOT / "docs/guides/sources.md").read_text().partition(f"/sources/{name}/")[2].partition("\n## ")[0]
-    assert f"```toml\n{(EXAMPLES / 'sources' / name / 'chsim.toml').read_text()}```" in section
+def test_the_guide_links_each_recipe_and_shows_that_of_kafka():
+    guide = (ROOT / "docs/guides/verify.md").read_text()
+    assert [name for name in IN_GUIDE if f"(../../examples/sources/{name})" not in guide] == []
+    assert f"```toml\n{(EXAMPLES / 'sources/kafka/chsim.toml').read_text()}```" in guide

@@ -13,7 +13,6 @@ from clickhouse_sim.verify.history.statements import History
 from clickhouse_sim.verify.plan.places import Cursor, Places
 from clickhouse_sim.verify.plan.sweeps import Tried, cover, unmasked
 from replica.api.commands import InsertOptions
-from tests.support.paths import ROOT
 
 RIGHT, LOST, OPEN = Verdict.EXACTLY_ONCE, Verdict.LOST, Verdict.INCONCLUSIVE
 SURVIVED = Cells("lost-request", RIGHT, inserts=(1,))
@@ -36,11 +35,6 @@ SURVIVED = Cells("lost-request", RIGHT, inserts=(1,))
 )
 def test_the_verdict_is_the_worst_cell_that_is_not_an_accepted_gap(table, accepted, verdict):
     assert verdict_of(table, accepted) is verdict
-
-
-def test_the_reference_describes_every_gap():
-    gaps = (ROOT / "docs/reference/verify.md").read_text().partition("### Gaps")[2].partition("###")[0]
-    assert [gap for gap in GAPS if f"`{gap}`" not in gaps] == []
 
 
 def cells(count, shapes=1):
