@@ -164,7 +164,7 @@ def _action_row(scenario: str) -> Row:
         _post(url, "run", scenario=shown)
 
     def insert() -> None:
-        if _post(url, "insert", scenario=shown, step=_SHORT, replica="r1")["failure"]:
+        if _post(url, "insert", scenario=shown, step=_SHORT, client="bob", replica="r1")["failure"]:
             raise NotMeasured("the run with the insert failed")
 
     with _served() as url:

@@ -4,7 +4,8 @@ import {byId, load, pause, play, player, seek} from "../reports/story/player.js"
 
 const SLOW_SECONDS = 30;
 const {menu} = player.story;
-const earlier = [];  // the story and the step before each action
+const FIELDS = ["sender", "target", "sql"];
+let earlier = [];  // the scenario and the step before each action
 
 function actionButton(text, line) {
   const button = withProperties(element("button", text), {type: "button"});
@@ -44,7 +45,11 @@ function replicaActions(replica, picture) {
 }
 
 function closeFaultMenus(except) {
-  for (const details of document.querySelectorAll(".actions details")) if (details !== except) details.open = false;
+  for (const details of document.querySelectorAll(".actions details[open]")) {
+    if (details === except) continue;
+    if (details.contains(document.activeElement)) details.querySelector("summary").focus();
+    details.open = false;
+  }
 }
 
 function showProblem(text) {
@@ -70,32 +75,39 @@ async function request(route, parameters) {
   }
 }
 
-function listTargets() {
-  const target = byId("target"), chosen = target.value;
-  const names = player.steps[0].picture.replicas.map(replica => replica.name);
-  target.replaceChildren(...names.map(name => new Option(name, name, false, name === chosen)));
-  byId("undo").disabled = !earlier.length;
+function offer(select, values, chosen) {
+  if (values.join("\n") !== [...select.options].map(option => option.value).join("\n")) {
+    select.replaceChildren(...values.map(value => new Option(value, value)));
+  }
+  select.value = values.includes(chosen) ? chosen : values[0];
 }
 
-function replaceStory(story, step) {
-  earlier.push([player.story, player.step]);
+function drawChoices({replicas, table, table_choices: tables}) {
+  offer(byId("target"), replicas.map(replica => replica.name), byId("target").value);
+  offer(byId("table"), tables, table);
+  byId("undo").ariaDisabled = !earlier.length;
+}
+
+// Shows the story of a response, if there is one, with the earlier ones that Undo returns to.
+function show(story, step, history = [...earlier, [player.story.scenario, player.step]]) {
+  if (!story) return false;
+  earlier = history;
   load(story, step);
-  listTargets();
+  return true;
 }
 
 async function act(route, parameters) {
-  const step = player.step, story = await request(route, parameters);
-  if (!story) return;
-  replaceStory(story, step + 1);
-  if (player.step < player.steps.length - 1) play();
+  const step = player.step;
+  if (!show(await request(route, parameters), step + 1)) seek(step);
+  else if (player.step < player.steps.length - 1) play();
 }
 
-async function openScenario(scenario, step = 0) {
-  const story = await request("run", {scenario});
-  if (!story) return;
-  replaceStory(story, step);
+const send = (route, parameters) => act(route, {client: byId("sender").value, replica: byId("target").value, ...parameters});
+
+async function openScenario(scenario) {
+  if (!show(await request("run", {scenario}), 0)) return;
   byId("menu").close();
-  document.activeElement.blur();  // so that the space bar plays
+  byId("play").focus();  // so that the space bar plays
 }
 
 function download(text, extension) {
@@ -120,16 +132,23 @@ byId("player").addEventListener("click", ({target}) => {
   closeFaultMenus(details);
 });
 document.addEventListener("keydown", ({key}) => { if (key === "Escape") closeFaultMenus(); });
-byId("client").addEventListener("focusin", pause);
+for (const type of ["focusin", "input"]) byId("client").addEventListener(type, pause);
 byId("client").addEventListener("submit", event => {
   event.preventDefault();
-  act("act", {line: `alice begins to ask ${byId("target").value}: ${byId("sql").value}`});
+  send("sql", {sql: byId("sql").value});
 });
-for (const route of ["insert", "repeat"]) byId(route).onclick = () => act(route, {replica: byId("target").value});
-byId("undo").onclick = () => {
-  showProblem("");
-  load(...earlier.pop());
-  listTargets();
+byId("sql").addEventListener("keydown", event => {
+  if (event.key !== "Enter" || event.shiftKey || event.isComposing) return;
+  event.preventDefault();
+  byId("client").requestSubmit();
+});
+for (const route of ["insert", "repeat"]) byId(route).onclick = () => send(route);
+byId("table").onfocus = pause;
+byId("table").onchange = ({target}) => act("act", {line: `the picture shows ${target.value}`});
+byId("undo").onclick = async () => {
+  if (!earlier.length) return;
+  const [scenario, step] = earlier.at(-1);
+  show(await request("run", {scenario}), step, earlier.slice(0, -1));
 };
 byId("save").onclick = () => download(player.story.scenario, "txt");
 byId("record").onclick = async () => {
@@ -146,15 +165,19 @@ byId("open").onchange = async ({target}) => {
   target.value = "";
 };
 
-player.replicaActions = replicaActions;
+Object.assign(player, {replicaActions, onSeek: drawChoices});
 seek(player.step);
-listTargets();
 
-// A reload keeps what was played.
-const reloaded = JSON.parse(sessionStorage.getItem(location.pathname));
+// A reload changes nothing. Until the saved run is back, the page must not replace it with its first one.
+const saved = JSON.parse(sessionStorage.getItem(location.pathname));
+let isRestored = !saved;
 window.addEventListener("pagehide", () => {
-  if (earlier.length) sessionStorage.setItem(location.pathname, JSON.stringify([player.story.scenario, player.step]));
-  else sessionStorage.removeItem(location.pathname);
+  if (!isRestored && !earlier.length) return;
+  const fields = FIELDS.map(id => byId(id).value), isMenuOpen = byId("menu").open;
+  sessionStorage.setItem(location.pathname, JSON.stringify({scenario: player.story.scenario, step: player.step, earlier, fields, isMenuOpen}));
 });
-if (reloaded) openScenario(...reloaded);
-else if (menu.is_open) byId("menu").showModal();
+if (saved) {
+  isRestored = show(await request("run", {scenario: saved.scenario}), saved.step, saved.earlier);
+  FIELDS.forEach((id, index) => { byId(id).value = saved.fields[index]; });
+}
+if (saved ? saved.isMenuOpen : menu.is_open) byId("menu").showModal();

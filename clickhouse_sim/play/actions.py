@@ -7,66 +7,101 @@ simulator is deterministic, so running it again repeats the past.
 from __future__ import annotations
 
 import re
+from typing import NamedTuple
 
 from clickhouse_sim.play.runs import Run, run_scenario
 from clickhouse_sim.simulation.frames.frame import Frame
 from clickhouse_sim.simulation.model.errors import ScenarioError
 from clickhouse_sim.simulation.model.standard_table import DEFINITION
-from clickhouse_sim.simulation.scenarios.scenario import Step, written_lines
+from clickhouse_sim.simulation.scenarios.scenario import REQUESTS, Step, request_line, written_lines
 from clickhouse_sim.simulation.world.events import Kind
+from clickhouse_sim.sql.context import Context
+from clickhouse_sim.sql.insert import InsertStatement
+from clickhouse_sim.sql.script import split_script
+from clickhouse_sim.sql.session import ContextChange
+from clickhouse_sim.sql.statements import parse_script
 from replica.protocol.quoting import backquote_if_needed
 
-_CLIENT = "alice"
-_INSERT = re.compile(r"insert\b", re.IGNORECASE)
 _NUMBER_TYPE = re.compile(r"(?:Nullable\(|LowCardinality\()*(?:U?Int\d+|Float\d+)\)*")
 _STRING_TYPE = re.compile(r"(?:Nullable\(|LowCardinality\()*String\)*")
 
 
-def act(run: Run, number: int, line: str) -> Run:
-    """Return the run in which `line` follows the step with this number. Raises ScenarioError."""
-    if len(line.splitlines()) != 1:
+class Sender(NamedTuple):
+    client: str
+    replica: str
+
+
+class _Insert(NamedTuple):
+    """`sql` is empty for a block of the standard table. `context` are the client's SET and USE statements so far."""
+
+    step: Step
+    sql: str = ""
+    context: tuple[str, ...] = ()
+
+
+def act(run: Run, number: int, *lines: str) -> Run:
+    """Return the run in which these lines follow the step with this number. Raises ScenarioError."""
+    if any(len(line.splitlines()) != 1 for line in lines):
         raise ScenarioError("An action must be one line.")
     past = _lines_until(run, number)
     try:
-        return run_scenario("\n".join([*past, line, "the cluster runs on", ""]))
+        return run_scenario("\n".join([*past, *lines, "the cluster runs on", ""]))
     except ScenarioError as problem:  # the user does not see the lines' numbers
-        raise ScenarioError(str(problem).removeprefix(f"line {len(past) + 1}: ")) from problem
+        raise ScenarioError(str(problem).removeprefix(f"line {len(past) + len(lines)}: ")) from problem
 
 
-def new_insert(run: Run, number: int, replica: str) -> str:
-    """Return the line of an insert that differs from the earlier ones. Raises ScenarioError."""
-    earlier = _inserts_until(run, number)
-    if run.table is DEFINITION:
-        block = 1 + max((int(step.values.get("block", 0)) for step in earlier), default=0)
-        return f"{_CLIENT} begins to insert block {block} into {replica}"
-    assert run.table is not None
+def run_sql(run: Run, number: int, sender: Sender, sql: str) -> Run:
+    """Return the run in which the SQL is sent, and a table that it creates is drawn. Raises ScenarioError."""
+    lines = _in_turn(run, number, sender, request_line(*sender, sql))
+    future = act(run, number, *lines)
+    sent = next(frame for frame in future.frames if frame.place.line == future.scenario.steps[-2].line)
+    created = [name for name in future.frames[-1].picture.table_choices if name not in sent.picture.table_choices]
+    if not created:
+        return future
+    return act(run, number, *lines[:-1], f"the picture shows {created[0]}", lines[-1])
+
+
+def insert_row(run: Run, number: int, sender: Sender) -> Run:
+    """Return the run in which the drawn table gets a row that differs from the earlier ones. Raises ScenarioError."""
+    earlier, name = _inserts_until(run, number), _frame(run, number).picture.table
+    if (table := run.tables.get(name)) is None:
+        raise ScenarioError(f"There is no table {name} with parts. Choose another, or write the INSERT as SQL.")
+    if table == DEFINITION:
+        block = 1 + max((int(insert.step.values.get("block", 0)) for insert in earlier), default=0)
+        line = f"{sender.client} begins to insert block {block} into {sender.replica}"
+        return act(run, number, *_in_turn(run, number, sender, line))
     row, values = len(earlier) + 1, {}
-    for column in run.table.columns:
+    for column in table.columns:
         if column.default is None and _NUMBER_TYPE.fullmatch(column.type):
             values[backquote_if_needed(column.name)] = str(row)
         elif column.default is None and _STRING_TYPE.fullmatch(column.type):
             values[backquote_if_needed(column.name)] = f"'row {row}'"
     if not values:
         raise ScenarioError("The table has no number or String column to fill. Write the INSERT as SQL.")
-    table = backquote_if_needed(run.table.table)
-    if run.table.database != DEFINITION.database:
-        table = f"{backquote_if_needed(run.table.database)}.{table}"
-    sql = f"INSERT INTO {table} ({', '.join(values)}) VALUES ({', '.join(values.values())})"
-    return f"{_CLIENT} begins to ask {replica}: {sql}"
+    return run_sql(
+        run, number, sender, f"INSERT INTO {name} ({', '.join(values)}) VALUES ({', '.join(values.values())})"
+    )
 
 
-def repeated_insert(run: Run, number: int, replica: str) -> str:
-    """Return the line that sends the latest insert again. Raises ScenarioError."""
+def repeat_insert(run: Run, number: int, sender: Sender) -> Run:
+    """Return the run in which the latest insert is sent again, with its settings. Raises ScenarioError."""
     if not (earlier := _inserts_until(run, number)):
         raise ScenarioError("There is no insert before this step that could be repeated. Insert a row first.")
-    values = earlier[-1].values
-    if "sql" in values:
-        return f"{values['who']} begins to ask {replica}: {values['sql']}"
-    line = f"{values['who']} begins to insert block {values['block']} into {replica}"
+    step, sql, context = earlier[-1]
+    if sql:
+        return run_sql(run, number, sender, "; ".join([*context, sql]))
+    line = f"{sender.client} begins to insert block {step.values['block']} into {sender.replica}"
     for option in ("token", "settings"):
-        if option in values:
-            line += f" with {option} {values[option]}"
-    return line
+        if option in step.values:
+            line += f" with {option} {step.values[option]}"
+    return act(run, number, *_in_turn(run, number, sender, line))
+
+
+def _in_turn(run: Run, number: int, sender: Sender, line: str) -> list[str]:
+    """A client sends its next request after the answer to the previous one."""
+    if sender.client in _frame(run, number).picture.busy_clients:
+        return [f"{sender.client} is answered", line]
+    return [line]
 
 
 def _frame(run: Run, number: int) -> Frame:
@@ -77,13 +112,24 @@ def _frame(run: Run, number: int) -> Frame:
     return run.frames[number]
 
 
-def _inserts_until(run: Run, number: int) -> list[Step]:
+def _inserts_until(run: Run, number: int) -> list[_Insert]:
     last_line = _frame(run, number).place.line
-    return [
-        step
-        for step in run.scenario.steps
-        if step.line <= last_line and "replica" in step.values and _INSERT.match(step.values.get("sql", "insert"))
-    ]
+    inserts: list[_Insert] = []
+    contexts: dict[str, tuple[str, ...]] = {}  # by client
+    for step in run.scenario.steps:
+        if step.line > last_line or step.kind not in REQUESTS:
+            continue
+        if "sql" not in step.values:
+            inserts.append(_Insert(step))
+            continue
+        client, script = step.values["who"], step.values["sql"]
+        for text, parsed in zip(split_script(script), parse_script(script, Context()), strict=True):
+            context = contexts.get(client, ())
+            if any(isinstance(each, ContextChange) for each in parsed.steps):
+                contexts[client] = (*(each for each in context if each != text.sql), text.sql)
+            elif any(isinstance(each, InsertStatement) for each in parsed.steps):
+                inserts.append(_Insert(step, text.with_data, context))
+    return inserts
 
 
 def _lines_until(run: Run, number: int) -> list[str]:

@@ -9,9 +9,10 @@ from clickhouse_sim.simulation.frames.frame import Frame
 from clickhouse_sim.simulation.harness.recording import Recording
 from clickhouse_sim.simulation.model.errors import ScenarioError
 from clickhouse_sim.simulation.reports.story.document import Document, story_document
-from clickhouse_sim.simulation.reports.verdict import Verdict, judged
-from clickhouse_sim.simulation.scenarios.narrator import Narrator
+from clickhouse_sim.simulation.reports.verdict import Ending, Verdict, judged
+from clickhouse_sim.simulation.scenarios.narrator import Narrator, row_findings
 from clickhouse_sim.simulation.scenarios.play import play_scenario
+from clickhouse_sim.simulation.scenarios.rows import table_label
 from clickhouse_sim.simulation.scenarios.scenario import Scenario
 from clickhouse_sim.simulation.world.tape import Tape
 from replica.api.commands import CreateTable
@@ -28,20 +29,22 @@ table CREATE TABLE events (id UInt32, name String) \
 ENGINE = ReplicatedMergeTree('/clickhouse/tables/events', '{{replica}}') ORDER BY id
 
 note: Insert a row or run SQL with the bar below the picture. Each replica has buttons for its faults. \
-You can act at any step, also after going back.
+You can act at any step, also after going back. SQL runs on one replica, so create a table of your own \
+with ON CLUSTER default.
 """
 
 
 @dataclass(frozen=True, slots=True)
 class Run:
-    """A scenario and what happened in it. `table` is its first table, if that was created."""
+    """A scenario and what happened in it. `tables` has those with parts, by their names in SQL."""
 
     text: str
     scenario: Scenario
     verdict: Verdict
     frames: list[Frame]
-    table: CreateTable | None
+    tables: dict[str, CreateTable]
     document: Document
+    row_findings: list[str]
 
 
 def free_cluster(replicas: int) -> str:
@@ -78,5 +81,7 @@ def run_scenario(text: str) -> Run:
     )
     document = story_document(scenario.title, verdict.ending.text, verdict.failure_text(), "", recording)
     script = recording.recorder.script
-    table = script.rows.definition if isinstance(script, Narrator) else None
-    return Run(text, scenario, verdict, recording.recorder.frames, table, document)
+    definitions = script.rows.definitions if isinstance(script, Narrator) else {}
+    tables = {table_label(name): definition for name, definition in definitions.items()}
+    findings = list(row_findings(recording, are_expected=verdict.ending is Ending.HELD))
+    return Run(text, scenario, verdict, recording.recorder.frames, tables, document, findings)

@@ -6,7 +6,7 @@ import json
 import threading
 from typing import Any
 
-from clickhouse_sim.play.actions import act, new_insert, repeated_insert
+from clickhouse_sim.play.actions import Sender, act, insert_row, repeat_insert, run_sql
 from clickhouse_sim.play.runs import MOST_REPLICAS, Run, free_cluster, run_scenario
 from clickhouse_sim.simulation.model.errors import ScenarioError
 from clickhouse_sim.simulation.reports.story.document import Document
@@ -77,9 +77,15 @@ def _respond(name: str, request: Any) -> Document:
             return {"page": document_page(run_scenario(text).document)}
         case "act", {"scenario": str(text), "step": int(step), "line": str(line)}:
             return _document(act(run_scenario(text), step, line))
-        case "insert" | "repeat", {"scenario": str(text), "step": int(step), "replica": str(replica)}:
-            run, line_of = run_scenario(text), new_insert if name == "insert" else repeated_insert
-            return _document(act(run, step, line_of(run, step, replica)))
+        case _, {"scenario": str(text), "step": int(step), "client": str(client), "replica": str(replica)}:
+            run, sender = run_scenario(text), Sender(client, replica)
+            match name, request:
+                case "insert", _:
+                    return _document(insert_row(run, step, sender))
+                case "repeat", _:
+                    return _document(repeat_insert(run, step, sender))
+                case "sql", {"sql": str(sql)}:
+                    return _document(run_sql(run, step, sender, sql))
     raise ScenarioError("The server does not understand this request. Reload the page.")
 
 

@@ -12,7 +12,7 @@ import pyarrow as pa
 
 from clickhouse_sim.inspector.model.entries import decode_part
 from clickhouse_sim.rehearsal.incident import Incident
-from clickhouse_sim.simulation.scenarios.sql import Link
+from clickhouse_sim.simulation.scenarios.sql import Link, SentBlock
 from clickhouse_sim.sql.ddl.create import DerivedCreate
 from clickhouse_sim.sql.insert import InsertStatement
 from clickhouse_sim.sql.session import Session
@@ -58,12 +58,10 @@ class Identifiers:
     def executing(self, command: Command) -> None:
         pass
 
-    def inserting(
-        self, table: tuple[str, str], block: pa.Table, options: commands.InsertOptions, number: int
-    ) -> None:
+    def inserting(self, sent: SentBlock) -> None:
         pass
 
-    def inserted(self, table: tuple[str, str], block: pa.Table, outcome: BlockOutcome) -> None:
+    def inserted(self, sent: SentBlock, outcome: BlockOutcome) -> None:
         pass
 
     def new_uuid(self) -> str:

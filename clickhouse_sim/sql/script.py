@@ -39,6 +39,14 @@ class StatementText:
     data: str | None = None
 
     @property
+    def with_data(self) -> str:
+        """The text that `split_script` reads as this statement again."""
+        if self.data is None:
+            return self.sql
+        separator = " " if self.sql.upper().endswith("VALUES") else "\n"
+        return f"{self.sql}{separator}{self.data}"
+
+    @property
     def beginning(self) -> str:
         """The first words, for messages."""
         text = f"{self.sql} {self.data or ''}" if self.sql.upper().endswith("VALUES") else self.sql

@@ -44,6 +44,8 @@ def record(source: Path, file: Path) -> int:
     silence()
     run = run_scenario(scenario_text(source))
     file.write_text(document_page(run.document), "utf-8")
+    for finding in run.row_findings:
+        narrate(finding)
     if failure := run.verdict.failure_text():
         narrate(f"{run.scenario.title}: {run.document['ending']}\n  {failure}")
     narrate(f"Wrote {file}")

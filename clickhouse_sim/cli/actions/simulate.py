@@ -31,9 +31,9 @@ from clickhouse_sim.simulation.reports.shrink import Shrinker
 from clickhouse_sim.simulation.reports.verdict import Ending, Verdict, judge, judged
 from clickhouse_sim.simulation.runners.registry import ALL_PLANS
 from clickhouse_sim.simulation.scenarios.lessons import is_lesson, scenario_text
+from clickhouse_sim.simulation.scenarios.narrator import row_findings
 from clickhouse_sim.simulation.scenarios.play import play_scenario
 from clickhouse_sim.simulation.scenarios.scenario import Scenario
-from clickhouse_sim.simulation.world.events import Kind
 from clickhouse_sim.simulation.world.tape import Draw, Tape
 from clickhouse_sim.simulation.world.trace import first_difference
 from clickhouse_sim.terminal.escaping import printable
@@ -100,9 +100,8 @@ def scenario(file: Path, accept: bool, runs: Path) -> int:
         verdict = _compared(transcript, scenario_text(golden).splitlines(), golden)
     folder = _new_folder(runs, file.stem)
     write_run(folder, story.title, None, tape, verdict, recording)
-    for event in recording.events:
-        if event.kind in (Kind.LOSES_ROWS, Kind.DUPLICATES_ROWS):
-            narrate(f"Step {event.step}: {event.text}")
+    for finding in row_findings(recording, are_expected=verdict.ending is Ending.HELD):
+        narrate(finding)
     narrate(_sentence(story.title, verdict))
     narrate(f"Timeline: {folder / 'story.html'}   events: {folder / 'events.log'}")
     return verdict.ending.exit_code

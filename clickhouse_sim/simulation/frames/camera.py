@@ -66,6 +66,16 @@ class Camera:
         if table is not None:
             self._report(self._watcher(name).events(table))
 
+    def turn(self) -> None:
+        """The cluster shows another table from now on. What that has done so far makes no steps."""
+        self._watchers.clear()
+        self._replicas.clear()
+        for name in self._world.running:
+            if table := self._cluster.shown_table(name):
+                self._watcher(name).events(table)
+                if isinstance(table, TableState):
+                    self._replicas[name] = table.znodes
+
     def notice_fault(self, name: str) -> None:
         """A fault has begun or ended at `name`, which may be the network."""
         if name not in self._world.running:

@@ -48,6 +48,15 @@ class BlockId(NamedTuple):
     part: str
 
 
+class Quorum(NamedTuple):
+    """A part whose insert waits until `required` replicas have it."""
+
+    part: str
+    required: int
+    holders: tuple[str, ...]
+    others: tuple[str, ...]
+
+
 class Znodes(NamedTuple):
     """The coordinator's state of one table or shard. `log` ends with the newest entry, and `ids` begins with it."""
 
@@ -57,6 +66,7 @@ class Znodes(NamedTuple):
     locks: Rows[Lock]
     ids: Rows[BlockId]
     window: int | None
+    quorums: tuple[Quorum, ...]
 
 
 # --- a replica -----------------------------------------------------------------------------------------------
@@ -149,8 +159,19 @@ class RowCheck(NamedTuple):
     is_alarm: bool = False
 
 
+class ResultTable(NamedTuple):
+    """The result of a query. A cell is None for NULL."""
+
+    columns: tuple[str, ...]
+    rows: Rows[tuple[str | None, ...]]
+
+
 class Picture(NamedTuple):
-    """`multis` has the latest request that made a step, followed by the others that are in flight."""
+    """`multis` has the latest request that made a step, followed by the others that are in flight.
+
+    Only a scenario fills the fields from `row_check` on. `result` is set while the latest answer is that of a query,
+    and `table` is the shown table as SQL names it.
+    """
 
     tables: tuple[Znodes, ...] = ()
     replicas: tuple[Replica, ...] = ()
@@ -158,6 +179,10 @@ class Picture(NamedTuple):
     fetches: tuple[Fetch, ...] = ()
     requests: tuple[Request, ...] = ()
     row_check: RowCheck = RowCheck()
+    result: ResultTable | None = None
+    table: str = ""
+    table_choices: tuple[str, ...] = ()
+    busy_clients: tuple[str, ...] = ()
 
 
 class Place(NamedTuple):

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 
 from clickhouse_sim.simulation.frames.camera import Camera
-from clickhouse_sim.simulation.frames.frame import Fault, Frame, Picture, Place, Request, RowCheck
+from clickhouse_sim.simulation.frames.frame import Fault, Frame, Picture, Place, Request
 from clickhouse_sim.simulation.world.events import Event, Kind
 
 MOST_FRAMES = 20_000
@@ -23,9 +23,9 @@ class Script:
     def faults(self, name: str) -> Iterable[Fault]:
         return ()
 
-    def check_rows(self) -> tuple[RowCheck, list[Event]]:
-        """Return whether rows are lost or duplicated now, and an alarm for those that were not before."""
-        return RowCheck(), []
+    def complete(self, picture: Picture) -> tuple[Picture, list[Event]]:
+        """Return the picture with the script's fields, and an alarm for rows that are newly lost or duplicated."""
+        return picture, []
 
     def after_step(self) -> None:
         pass
@@ -79,8 +79,7 @@ class FrameRecorder:
             picture = Picture()
             if self.camera is not None:
                 picture = self.camera.picture(self.script.faults, list(self.waiting.values()))
-            row_check, alarms = self.script.check_rows()
-            picture = picture._replace(row_check=row_check)
+            picture, alarms = self.script.complete(picture)
             for alarm in alarms:
                 self.add(alarm)
         self._take_pending(picture)

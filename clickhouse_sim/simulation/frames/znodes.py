@@ -5,13 +5,14 @@ from __future__ import annotations
 from collections.abc import Mapping
 from functools import lru_cache
 
-from clickhouse_sim.simulation.frames.frame import BlockId, Lock, LogRow, Pointer, Rows, Znodes
+from clickhouse_sim.simulation.frames.frame import BlockId, Lock, LogRow, Pointer, Quorum, Rows, Znodes
 from clickhouse_sim.timeline.requests import short_ids
 from coordinator.core.tree import Tree
 from replica.api.errors import ClickHouseError
 from replica.dedup.hashes import HashKind
 from replica.protocol.log_entry import LogEntry
 from replica.protocol.znodes import ReplicaZnodes, TableZnodes
+from replica.replication.quorum.status import QuorumStatus
 
 SHOWN_ROWS = 12
 
@@ -22,7 +23,13 @@ def read_znodes(tree: Tree, table: TableZnodes, owners: Mapping[int, str], windo
     entries = tuple(log_row(name, text_of(tree, f"{table.log}/{name}")) for name in log[-SHOWN_ROWS:])
     pointers = tuple(_pointer(tree, table.replica(name)) for name in sorted(tree.names(table.replicas)))
     return Znodes(
-        table.root, Rows(len(log), entries), pointers, _locks(tree, table, owners), _ids(tree, table), window
+        table.root,
+        Rows(len(log), entries),
+        pointers,
+        _locks(tree, table, owners),
+        _ids(tree, table),
+        window,
+        _quorums(tree, table),
     )
 
 
@@ -71,6 +78,21 @@ def _locks(tree: Tree, table: TableZnodes, owners: Mapping[int, str]) -> Rows[Lo
         if (node := tree.node(f"{table.partition(partition)}/{name}"))
     ]
     return Rows(len(locks), tuple(sorted(locks)[:SHOWN_ROWS]))
+
+
+def _quorums(tree: Tree, table: TableZnodes) -> tuple[Quorum, ...]:
+    parallel = sorted(tree.names(table.quorum_parallel))[:SHOWN_ROWS]
+    quorums = []
+    for path in (table.quorum_status, *(f"{table.quorum_parallel}/{name}" for name in parallel)):
+        try:
+            status = QuorumStatus.parse(text_of(tree, path).encode())
+        except ClickHouseError:  # there is none
+            continue
+        others = set(tree.names(table.replicas)) - status.replicas
+        quorums.append(
+            Quorum(str(status.part), status.required, tuple(sorted(status.replicas)), tuple(sorted(others)))
+        )
+    return tuple(quorums)
 
 
 def _ids(tree: Tree, table: TableZnodes) -> Rows[BlockId]:

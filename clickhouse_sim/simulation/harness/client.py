@@ -11,6 +11,7 @@ from typing import Any, NamedTuple, Protocol
 import pyarrow as pa
 
 from clickhouse_sim.simulation.harness.recording import Recording
+from clickhouse_sim.simulation.model.row_text import row_text
 from clickhouse_sim.simulation.world.fault_state import ClientBehavior
 from clickhouse_sim.simulation.world.network import Answer, Network
 from clickhouse_sim.simulation.world.peers import table_from_bytes, table_to_bytes
@@ -170,7 +171,7 @@ class SimulatedClient:
         return await self._outcome(replica, header, block)
 
     async def _outcome(self, replica: str, header: dict[str, Any], block: pa.Table) -> BlockOutcome:
-        description = {"what": "insert", "into": header["table"], "rows": str(_ends(block))}
+        description = {"what": "insert", "into": header["table"], "rows": _ends(block)}
         with self._recorded(replica, description) as answered:
             deadline = min(self._deadline_seconds, self._client_behavior.timeout_seconds)
             times = 1 + self._client_behavior.sends_twice
@@ -235,7 +236,7 @@ def _ending(outcome: BlockOutcome) -> _Ending:
     return _Ending(_OUTCOMES[outcome.status], fates, outcome.status)
 
 
-def _ends(block: pa.Table) -> list[str]:
-    """The first and the last row, enough to know a block again."""
+def _ends(block: pa.Table) -> str:
+    """Return the first and the last row, which are enough to know a block again."""
     rows = block.to_pylist()
-    return [str(row) for row in (rows[:1] + rows[1:][-1:])]
+    return " … ".join(row_text(row.values()) for row in (rows[:1] + rows[1:][-1:]))

@@ -39,7 +39,7 @@ from replica.storage.runtime.fault_points import FaultPoints
 DEFAULTS = ServerSettings()
 NO_TARGETS: Mapping[str, TableZnodes] = MappingProxyType({})
 
-_CLIENT_DEADLINE_SECONDS = 60
+CLIENT_DEADLINE_SECONDS = 60
 
 
 class SimulatedCluster:
@@ -90,6 +90,7 @@ class SimulatedCluster:
         self.table = table
         self.main_table = (database, table_name)
         self.tables = {(database, name): each for name, each in {table_name: table, **targets}.items()}
+        self._is_watched = False
         self._recording = recording
         self._answered = answered
         if recording is not None:
@@ -161,7 +162,7 @@ class SimulatedCluster:
     def client(self, name: str) -> SimulatedClient:
         """A client's machine."""
         return SimulatedClient(
-            name, self.world.network, _CLIENT_DEADLINE_SECONDS, self.client_behavior, self._recording
+            name, self.world.network, CLIENT_DEADLINE_SECONDS, self.client_behavior, self._recording
         )
 
     async def observer(self) -> Session:
@@ -172,8 +173,16 @@ class SimulatedCluster:
         """Return the table of a running server that recordings follow: `main_table`, or else a replicated one."""
         tables = self.server(name).stored_tables()
         main = [table for table in tables if (table.database, table.name) == self.main_table]
+        if self._is_watched:
+            return next(iter(main), None)
         replicated = (table for table in (*main, *tables) if isinstance(table, TableState))
         return next(chain(replicated, main), None)
+
+    def watch(self, name: tuple[str, str], znodes: TableZnodes) -> None:
+        """Make recordings follow only this table from now on, even if no server has it yet."""
+        self.main_table, self.table, self._is_watched = name, znodes, True
+        if self._recording is not None and self._recording.recorder.camera is not None:
+            self._recording.recorder.camera.turn()
 
     async def find_tables(self) -> None:
         """Make later waits cover the replicated tables that all running replicas have."""

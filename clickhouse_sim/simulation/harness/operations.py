@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import ast
 import re
 from collections.abc import Iterable
-from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
@@ -21,7 +19,7 @@ _KEYWORDS = {
     "CreatePlainView": "CREATE VIEW",
     "FlushAsyncInserts": "SYSTEM FLUSH ASYNC INSERT QUEUE",
 }
-_IN_KEYWORDS = ("kind", "what", "action", "stop", "detach")
+_IN_WORDS = ("kind", "what", "action", "stop", "detach", "database", "table", "uuid")
 
 
 @dataclass(slots=True)
@@ -74,24 +72,33 @@ def request_name(operation: Operation) -> str:
 
 
 def request_text(operation: Operation, length: int = 160) -> str:
-    """Return the request's name and its other arguments, without the empty and false ones."""
-    arguments = (each for each in operation.asked.items() if each[0] not in _IN_KEYWORDS and each[1] is not False)
-    return abbreviated(f"{request_name(operation)} {_arguments_text(arguments)}".rstrip(), length)
+    """Return the request's name, its table, and its other arguments without the empty and false ones."""
+    asked, words = operation.asked, request_name(operation)
+    if "into" in asked:
+        return abbreviated(f"{words} into {asked['into']}: {asked['rows']}", length)
+    if asked.get("table"):
+        words += f" {asked['table']}"
+    if arguments := _arguments_text(each for each in asked.items() if each[0] not in _IN_WORDS):
+        words += f": {arguments}"
+    return abbreviated(words, length)
 
 
 def _arguments_text(arguments: Iterable[tuple[str, object]]) -> str:
-    return ", ".join(f"{name}={_value_text(name, value)}" for name, value in arguments if value not in _EMPTY)
+    texts = []
+    for name, value in arguments:
+        if value is True:
+            texts.append(name.replace("_", " "))
+        elif value is not False and value not in _EMPTY:
+            texts.append(f"{name.replace('_', ' ')} {_value_text(value)}")
+    return ", ".join(texts)
 
 
-def _value_text(name: str, value: object) -> str:
+def _value_text(value: object) -> str:
     match value:
         case {"name": column, "type": type_name}:
             return f"{column} {type_name}"
         case dict():
             return f"({_arguments_text(value.items())})"
         case list() | tuple():
-            return f"({', '.join(_value_text(name, each) for each in value)})"
-        case str() if name == "rows":  # an insert records the repr of a list with its first and last row
-            with suppress(ValueError, SyntaxError, TypeError):
-                return " … ".join(ast.literal_eval(value)) if value.startswith("[") else value
+            return f"({', '.join(map(_value_text, value))})"
     return str(value)

@@ -8,7 +8,7 @@ from enum import StrEnum
 
 from clickhouse_sim.simulation.harness.recording import Recording
 from clickhouse_sim.simulation.harness.report import Course
-from clickhouse_sim.simulation.model.errors import DidNotConverge, ScenarioError
+from clickhouse_sim.simulation.model.errors import DidNotConverge, ScenarioError, WrongRows
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
 from clickhouse_sim.simulation.properties.no_unhandled_exception import NAME as NO_UNHANDLED_EXCEPTION
 from clickhouse_sim.simulation.runners.registry import AnyPlan, AnyReport, play
@@ -17,12 +17,13 @@ from clickhouse_sim.simulation.world.tape import Tape
 
 
 class Ending(StrEnum):
-    """The four ways in which a history ends."""
+    """How a run ends. Only a scenario can have `WRONG_ROWS`, which violate no invariant."""
 
     HELD = "held"
     BROKEN = "broken"
     UNDECIDED = "undecided"
     DID_NOT_CONVERGE = "did not converge"
+    WRONG_ROWS = "rows lost or duplicated"
 
     @property
     def text(self) -> str:
@@ -31,7 +32,7 @@ class Ending(StrEnum):
 
     @property
     def exit_code(self) -> int:
-        return list(Ending).index(self)
+        return 1 if self is Ending.WRONG_ROWS else list(Ending).index(self)
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,6 +67,8 @@ def judged(history: Callable[[], AnyReport | None], recording: Recording | None)
         verdict = Verdict(Ending.HELD, report=history())
     except ScenarioError:
         raise
+    except WrongRows as problem:
+        return Verdict(Ending.WRONG_ROWS, message=str(problem))
     except Exception as problem:
         verdict = _verdict_on(_innermost(problem))
     if recording is not None and verdict.ending is not Ending.HELD:

@@ -2,29 +2,30 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 
-from clickhouse_sim.simulation.frames.frame import Fault, Note, Place, RowCheck
+from clickhouse_sim.simulation.frames.frame import Fault, Note, Picture, Place, ResultTable
 from clickhouse_sim.simulation.frames.recorder import Script
 from clickhouse_sim.simulation.harness.cluster import SimulatedCluster
 from clickhouse_sim.simulation.harness.recording import Recording
+from clickhouse_sim.simulation.scenarios.clients import Answer, Clients, outcome_text
 from clickhouse_sim.simulation.scenarios.expectations import EXPECTATIONS
 from clickhouse_sim.simulation.scenarios.faults import ScenarioFaults
-from clickhouse_sim.simulation.scenarios.rows import RowLedger
-from clickhouse_sim.simulation.scenarios.scenario import Step
+from clickhouse_sim.simulation.scenarios.results import QueryRows
+from clickhouse_sim.simulation.scenarios.rows import RowChecker, table_label
+from clickhouse_sim.simulation.scenarios.scenario import REQUESTS, Step
 from clickhouse_sim.simulation.world.events import Event, Kind
 from replica.api.commands import BlockOutcome, InsertStatus
 from replica.api.errors import ClickHouseError, NetworkError
 from replica.protocol.plurals import counted
 from replica.protocol.quoting import abbreviated
 
-Result = BlockOutcome | str | None
-
-REQUESTS = ("insert", "ask", "begin", "begin asking")
+_LONGEST_TEXT = 10_000
+_ALARMS = {"lost": Kind.LOSES_ROWS, "duplicated": Kind.DUPLICATES_ROWS}
 
 
 class Narrator(Script):
-    """`after_step` is called after each step. `rows` checks the scenario's first table."""
+    """`after_step` is called after each step."""
 
     describes_requests = True
 
@@ -32,22 +33,34 @@ class Narrator(Script):
         self,
         recording: Recording,
         cluster: SimulatedCluster,
-        rows: RowLedger,
+        rows: RowChecker,
         faults: ScenarioFaults,
+        clients: Clients,
         after_step: Callable[[], None],
     ) -> None:
         self.rows = rows
         self._recording = recording
         self._cluster = cluster
         self._faults = faults
+        self._clients = clients
+        self._result: ResultTable | None = None
         self._after_step = after_step
         self._last_noted = 0
 
     def faults(self, name: str) -> Iterable[Fault]:
         return self._faults.of_server(name)
 
-    def check_rows(self) -> tuple[RowCheck, list[Event]]:
-        return self.rows.check(self._cluster)
+    def complete(self, picture: Picture) -> tuple[Picture, list[Event]]:
+        alarms = [Event(_ALARMS[alarm.problem], "checker", alarm.text) for alarm in self.rows.check()]
+        shown = self._cluster.main_table
+        picture = picture._replace(
+            row_check=self.rows.summary(shown),
+            result=self._result,
+            table=table_label(shown),
+            table_choices=tuple(map(table_label, dict.fromkeys([*self.rows.replicated, shown]))),
+            busy_clients=tuple(sorted({step.values["who"] for step in self._clients.unanswered})),
+        )
+        return picture, alarms
 
     def after_step(self) -> None:
         self._after_step()
@@ -63,8 +76,7 @@ class Narrator(Script):
         self.place = Place(step.line, is_running=True)
         if step.kind in REQUESTS:
             client, replica = step.values["who"], step.values["replica"]
-            request = step.values.get("sql") or f"insert block {step.values['block']}"
-            self._say(Kind.SENDS, client, f"{client} asks {replica}: {abbreviated(request, 300)}")
+            self._say(Kind.SENDS, client, f"{client} asks {replica}: {abbreviated(step.request, _LONGEST_TEXT)}")
 
     def end_line(self, step: Step) -> None:
         """End the step. A line whose effects have no sentence of their own is quoted."""
@@ -74,9 +86,12 @@ class Narrator(Script):
             self._say(Kind.OTHER, step.values.get("who", ""), _sentence(step))
         self._recording.recorder.end_step()
 
-    def answered(self, step: Step, result: Result | ClickHouseError) -> None:
+    def answered(self, step: Step, answer: Answer) -> None:
+        self._result = answer.table() if isinstance(answer, QueryRows) else None
         client = step.values["who"]
-        self._say(Kind.IS_ANSWERED, client, abbreviated(_answer(client, step.values["replica"], result), 600))
+        self._say(
+            Kind.IS_ANSWERED, client, abbreviated(_answer(client, step.values["replica"], answer), _LONGEST_TEXT)
+        )
 
     def add_note(self, step: Step) -> bool:
         """Attach a note to the latest step, or to the first one of its kind from the previous note on.
@@ -101,39 +116,41 @@ class Narrator(Script):
         self._recording.recorder.add(Event(kind, who, text))
 
 
-def outcome_text(result: Result) -> str:
-    """Return the outcome of a request as a scenario expects it."""
-    if isinstance(result, BlockOutcome):
-        parts = ", ".join(part.part_name for part in result.parts if part.part_name)
-        return result.status + (f" ({parts})" if parts else "")
-    if result is None:
-        return "done"
-    return f"rows {result}" if result else "no rows"
+def row_findings(recording: Recording, *, are_expected: bool) -> Iterator[str]:
+    """Describe each step of a run that lost or duplicated rows, and the rows that it could not check."""
+    ending = " The scenario expects this." if are_expected else ""
+    for event in recording.events:
+        if event.kind in _ALARMS.values():
+            yield f"Step {event.step}: {event.text}{ending}"
+    if isinstance(narrator := recording.recorder.script, Narrator):
+        yield from narrator.rows.doubts()
 
 
-def _answer(client: str, replica: str, result: Result | ClickHouseError) -> str:
-    if isinstance(result, NetworkError):
-        return f"{client} gets no response from {replica}, so the outcome is unknown: {result.message}"
-    if isinstance(result, ClickHouseError):
-        return f"{replica} refuses the request of {client} ({result.name}): {result.message}"
-    text = f"{replica} answers {client}: {outcome_text(result)}"
-    if isinstance(result, BlockOutcome):
-        if failure := result.failure():
+def _answer(client: str, replica: str, answer: Answer) -> str:
+    if isinstance(answer, NetworkError):
+        return f"{client} gets no response from {replica}, so the outcome is unknown: {answer.message}"
+    if isinstance(answer, ClickHouseError):
+        return f"{replica} refuses the request of {client} ({answer.name}): {answer.message}"
+    if isinstance(answer, QueryRows):
+        return f"{replica} answers {client} with {counted(len(answer.rows), 'row')}."
+    text = f"{replica} answers {client}: {outcome_text(answer)}"
+    if isinstance(answer, BlockOutcome):
+        if failure := answer.failure():
             return f"{text}: {failure.message}"
-        if result.status is InsertStatus.DUPLICATE:
+        if answer.status is InsertStatus.DUPLICATE:
             return f"{text}. The insert succeeds, but stores nothing."
     return f"{text}."
 
 
 def _sentence(step: Step) -> str:
-    if step.kind in EXPECTATIONS:
+    if step.kind in (*EXPECTATIONS, "rows"):
         return f"Checked: {step.sentence}."
     match step.kind:
         case "wait" | "run on":
             return f"The clock has advanced by {step.seconds:g} s."
         case "quiet":
             return "Everything is done: all queues are empty."
-        case "restart" | "slow":
+        case "restart" | "slow" | "watch":
             return f"{step.sentence[0].upper()}{step.sentence[1:]}."
         case "lose disk":
             return f"The disk of {step.values['who']} is wiped: its parts are gone, though still registered."

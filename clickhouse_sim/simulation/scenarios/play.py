@@ -10,33 +10,32 @@ from functools import partial
 from clickhouse_sim.simulation.harness.cluster import SimulatedCluster
 from clickhouse_sim.simulation.harness.recording import Recording
 from clickhouse_sim.simulation.harness.sharded import ShardedCluster
-from clickhouse_sim.simulation.model.client_history import block_of
-from clickhouse_sim.simulation.model.errors import ScenarioError
+from clickhouse_sim.simulation.model.errors import ScenarioError, WrongRows
 from clickhouse_sim.simulation.model.standard_table import DEFINITION, TABLE
 from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from clickhouse_sim.simulation.properties.no_unhandled_exception import run_checked
+from clickhouse_sim.simulation.scenarios.clients import Answer, Clients, check_request, is_expected, outcome_text
 from clickhouse_sim.simulation.scenarios.expectations import EXPECTATIONS, cluster_work, unmet
 from clickhouse_sim.simulation.scenarios.faults import ScenarioFaults
-from clickhouse_sim.simulation.scenarios.narrator import Narrator, outcome_text
-from clickhouse_sim.simulation.scenarios.scenario import Scenario, Step
+from clickhouse_sim.simulation.scenarios.narrator import Narrator
+from clickhouse_sim.simulation.scenarios.scenario import REQUESTS, Scenario, Step
 from clickhouse_sim.simulation.scenarios.sql import Link
 from clickhouse_sim.simulation.scenarios.tables import ScenarioTables
 from clickhouse_sim.simulation.world.loop import SimulatedLoop, SimulationError
 from clickhouse_sim.simulation.world.tape import Tape
-from clickhouse_sim.sql.context import CLI
-from clickhouse_sim.sql.lexer import tokens
-from clickhouse_sim.sql.query_settings import insert_options
+from clickhouse_sim.sql.context import CLI, Context
 from clickhouse_sim.sql.session import Session
-from clickhouse_sim.sql.statements import parse_statements
 from clickhouse_sim.sql.view_select import ViewEngine
-from replica.api.commands import InsertOptions
-from replica.api.errors import ClickHouseError, NetworkError
-from replica.definition.sql_engine.syntax import parse, settings_of
+from replica.api.errors import ClickHouseError
+from replica.definition.sql_engine.syntax import parse
+from replica.protocol.quoting import abbreviated
 from replica.protocol.topology import Shard, Topology
+from replica.protocol.znodes import TableZnodes
 
 EXPECTED = INVARIANTS.add("an expectation of the scenario")
 _LONGEST_WAIT_SECONDS = 3600
 _PRINTED_MARKS = frozenset("+P~eLC")
+_NO_ZNODES = TableZnodes("/not/created/yet")
 _POLL_SECONDS = 0.01
 _LONGEST_APPROACH_SECONDS = 30
 
@@ -46,8 +45,8 @@ def play_scenario(
 ) -> None:
     """Run a scenario, passing each line of its transcript to `tell`.
 
-    Raises PropertyBroken, also for an unmet expectation, ScenarioError for a line that cannot run and after
-    `most_steps` steps, and SimulationError.
+    Raises PropertyBroken, also for an unmet expectation, WrongRows, ScenarioError for a line that cannot run and
+    after `most_steps` steps, and SimulationError.
     """
     run_checked(_Play(scenario, tell, recording, tape, most_steps).run(), tape)
 
@@ -75,14 +74,12 @@ class _Play:
         self._events_printed = 0
         self._remaining = iter(scenario.steps)
         self._running: Step | None = None
-        self._begun: dict[str, asyncio.Task[str]] = {}
-        self._sessions: dict[str, Session] = {}
         self._faults = ScenarioFaults(lambda: self._cluster)
         lost = any(step.kind == "lose disk" or step.values.get("fault") == "lost-disk" for step in scenario.steps)
         self._tables = ScenarioTables(lambda: self._cluster, disks_are_lost=lost, shards=len(scenario.shards) or 1)
         self._tables.on_broken = self._record_violation
         for step in scenario.steps:
-            _check_sql(step)
+            check_request(step)
 
     async def run(self) -> None:
         scenario = self._scenario
@@ -105,17 +102,25 @@ class _Play:
         await self._everything_is_done("at the beginning")
         self._events_printed = len(self._recording.events)
         self._print(scenario.title)
-        self._narrator = Narrator(self._recording, self._cluster, self._tables.rows, self._faults, self._after_step)
+        self._clients = Clients(self._link, self._table, self._answered)
+        self._narrator = Narrator(
+            self._recording, self._cluster, self._tables.rows, self._faults, self._clients, self._after_step
+        )
         self._narrator.begin(self._table[1])
         self._last_runner: asyncio.Future[asyncio.Task[str]] = asyncio.get_running_loop().create_future()
         self._start_runner()
         (await self._last_runner).result()
-        async for loss in self._tables.losses(self._cluster):
-            self._print(f"LOST: {loss}")
+        rows = self._tables.rows
+        rows.check()  # a long run has steps without frames
+        for alarm in rows.alarms():
+            self._print(alarm.text)
         is_open_ended = bool(scenario.steps) and scenario.steps[-1].kind == "run on"
         if not is_open_ended and (unreached := next(self._faults.unreached(), None)):
             raise PropertyBroken(EXPECTED, unreached)
         await self._session.close()
+        if rows.unexpected:
+            alarm = rows.unexpected[-1]
+            raise WrongRows(f"{alarm.text} A scenario expects that with the line `rows are {alarm.problem}`.")
 
     def _record_violation(self, broken: PropertyBroken | None) -> None:
         assert broken is not None
@@ -134,19 +139,22 @@ class _Play:
     async def _take_remaining(self) -> str:
         """Return the outcome of the line that was interrupted, if any."""
         for step in self._remaining:
-            self._tables.line = step.line
             self._running = step
             self._narrator.begin_line(step)
             with _mistakes_in(f"line {step.line}: {step.text!r}"):
                 outcome = await self._take(step)
-                is_expected = not step.expected or _matches(outcome, step.expected)
+                is_met = not step.expected or is_expected(outcome, step.expected)
             if self._running is not step:
                 return outcome
             self._running = None
             self._narrator.end_line(step)
             self._print_line(step, outcome)
             self._tables.check()
-            if not is_expected:
+            if step.until is not None and (last := self._recording.recorder.steps - 1) < step.until:
+                raise ScenarioError(
+                    f"line {step.line}: step {step.until} is never reached: the line ends at step {last}"
+                )
+            if not is_met:
                 raise PropertyBroken(EXPECTED, f"line {step.line}: {step.text!r}, but it was {outcome}")
         self._recording.recorder.is_stopped = True
         return ""
@@ -167,7 +175,7 @@ class _Play:
         self._print_line(step, "")
         self._tables.check()
         if step.kind in ("insert", "ask", "answer"):
-            self._begun[step.values["who"]] = self._runner
+            self._clients.leave_pending(step, self._runner)
         elif step.kind != "restart":  # it has to open the checker's next session
             self._runner.cancel()
         self._start_runner()
@@ -200,13 +208,13 @@ class _Play:
     async def _take(self, step: Step) -> str:
         match step.kind:
             case "insert" | "ask":
-                return await self._request(step)
+                return await self._clients.ask(step)
             case "begin" | "begin asking":
-                self._begun[step.values["who"]] = asyncio.create_task(self._request(step))
+                self._clients.begin(step)
             case "answer":
-                return await self._pending(step)
+                return await self._clients.take_pending(step)
             case "cancel":
-                self._pending(step).cancel()
+                self._clients.cancel(step)
                 self._cluster.world.network.cancel_requests_of(step.values["who"])
             case "wait" | "run on":
                 await asyncio.sleep(step.seconds)
@@ -218,6 +226,10 @@ class _Play:
                 self._session = await self._cluster.observer()  # the restart has ended the previous one
             case "quiet":
                 await self._everything_is_done(f"line {step.line}")
+            case "rows":
+                self._expect_alarm(step)
+            case "watch":
+                self._watch(step)
             case "at point":
                 await self._wait_for_pause(step)
             case kind if kind in EXPECTATIONS:
@@ -227,26 +239,29 @@ class _Play:
                 self._faults.inject(step)
         return ""
 
-    async def _request(self, step: Step) -> str:
-        link = self._link(step.values["who"], step.values["replica"])
-        try:
-            if "sql" in step.values:
-                result = await link.run(
-                    step.values["sql"], self._sessions.setdefault(step.values["who"], Session(CLI))
-                )
-            else:
-                result = await link.send(self._table, _options(step), block_of(int(step.values["block"])))
-        except ClickHouseError as problem:
-            self._narrator.answered(step, problem)
-            return "unknown" if isinstance(problem, NetworkError) else f"refused ({problem.name})"
-        self._narrator.answered(step, result)
-        return outcome_text(result)
+    def _answered(self, step: Step, answer: Answer) -> None:
+        self._narrator.answered(step, answer)
+        if self._running is not step and not self._is_awaited(step):
+            self._print(f"      < {step.values['who']}  {abbreviated(step.request, 60)}  -> {outcome_text(answer)}")
 
-    def _pending(self, step: Step) -> asyncio.Task[str]:
-        try:
-            return self._begun.pop(step.values["who"])
-        except KeyError:
-            raise ScenarioError(f"line {step.line}: {step.values['who']} has no pending request") from None
+    def _is_awaited(self, request: Step) -> bool:
+        """Return whether a later line will put the request's answer into the transcript."""
+        for step in self._scenario.steps:
+            is_later = step.line > request.line and step.values.get("who") == request.values["who"]
+            if is_later and step.kind in (*REQUESTS, "answer"):
+                return step.kind == "answer" and step.until is None
+        return False
+
+    def _expect_alarm(self, step: Step) -> None:
+        rows, problem = self._tables.rows, step.values["problem"]
+        if not any(alarm.problem == problem for alarm in (*rows.unexpected, *rows.alarms())):
+            reason = " ".join(rows.doubts())
+            raise PropertyBroken(EXPECTED, f"line {step.line}: {step.text!r}, but none was seen. {reason}".rstrip())
+        rows.unexpected = [alarm for alarm in rows.unexpected if alarm.problem != problem]
+
+    def _watch(self, step: Step) -> None:
+        name = Context().table_of(parse(f"OPTIMIZE TABLE {step.values['table']}"))  # only parsed, for the name
+        self._cluster.watch(name, self._tables.rows.replicated.get(name, _NO_ZNODES))
 
     async def _wait_for_pause(self, step: Step) -> None:
         for _ in range(round(_LONGEST_APPROACH_SECONDS / _POLL_SECONDS)):
@@ -278,24 +293,3 @@ def _mistakes_in(where: str) -> Iterator[None]:
         yield
     except (ClickHouseError, SimulationError) as problem:
         raise ScenarioError(f"{where} cannot be executed: {problem}") from problem
-
-
-def _check_sql(step: Step) -> None:
-    """Report invalid SQL and settings before the run begins."""
-    try:
-        _options(step)
-        if "sql" in step.values:
-            parse_statements(step.values["sql"])
-    except ClickHouseError as problem:
-        raise ScenarioError(f"line {step.line}: {problem.message}") from problem
-
-
-def _options(step: Step) -> InsertOptions:
-    settings = settings_of(parse(f"SET {step.values['settings']}")) if "settings" in step.values else {}
-    return insert_options({"insert_deduplication_token": step.values.get("token", ""), **settings})
-
-
-def _matches(outcome: str, expected: str) -> bool:
-    if expected.startswith("rows "):
-        return [each[0] for each in tokens(outcome)] == [each[0] for each in tokens(expected)]
-    return expected in (outcome, outcome.partition(" (")[0])

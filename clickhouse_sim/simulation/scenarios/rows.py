@@ -1,37 +1,32 @@
-"""Finds the step at which a row of a scenario's first table is lost or duplicated.
+"""Finds the step at which a row of any table of a scenario is lost or duplicated.
 
-A block that is sent again with the same rows and token is a retry, so its rows are expected once. A row is duplicated
-if a query that reads one replica of each shard can get more copies of it than all distinct blocks have together. It
-is lost if its insert was acknowledged and no replica has it in a part on its disk, whether that replica runs or not.
+It hears the clients' blocks and the servers' answers, and reads the parts from the disks. `ledger` compares them.
 """
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
-from collections.abc import Iterable
-
-import pyarrow as pa
+from collections import Counter
+from collections.abc import Callable, Hashable, Iterator
+from dataclasses import asdict, dataclass, field
+from typing import NamedTuple
 
 from clickhouse_sim.simulation.frames.frame import RowCheck
 from clickhouse_sim.simulation.harness.cluster import SimulatedCluster
-from clickhouse_sim.simulation.world.disk_image import DiskImage
-from clickhouse_sim.simulation.world.events import Event, Kind
+from clickhouse_sim.simulation.scenarios.ledger import Answer, Block, Holder, Ledger, Row
+from clickhouse_sim.simulation.scenarios.sql import SentBlock
 from clickhouse_sim.simulation.world.peers import table_to_bytes
-from replica.api.commands import (
-    AlterSettings,
-    Command,
-    CreateTable,
-    CreateView,
-    OptimizeTable,
-    SystemCommand,
-)
+from replica.api import commands
+from replica.api.commands import BlockOutcome, Command, CreateTable, InsertStatus, RowSource, ViewOutcome
 from replica.api.errors import ClickHouseError
+from replica.cluster.distributed.table import ROOT as SEND_QUEUES
 from replica.protocol.part_name import PartName
 from replica.protocol.plurals import counted
-from replica.protocol.quoting import abbreviated
+from replica.protocol.quoting import abbreviated, backquote_if_needed
+from replica.protocol.znodes import TableZnodes
 from replica.replication.state.replicated import TableState
 from replica.replication.state.stored_table import StoredTable
 from replica.schema import TableSchema, conform
+from replica.server.service.registry import DEFAULT_DATABASE
 from replica.storage.parts.file_names import table_folder
 from replica.storage.parts.part_codec import ArrowCodec
 from replica.storage.parts.part_files import read_part
@@ -40,185 +35,325 @@ from replica.storage.runtime.environment import PartFiles
 
 MOST_ROWS = 10_000
 
-Files = tuple[tuple[str, bytes], ...]
+Name = tuple[str, str]
+
+_FROM_ELSEWHERE = "it also gets rows through another table"
 
 
-class RowLedger:
-    """`definition` is that of the first table. Rows are compared in the columns that all blocks have."""
+class Alarm(NamedTuple):
+    """`problem` is `lost` or `duplicated`. `amount` counts the rows, or the parts where rows are not checked."""
 
-    def __init__(self) -> None:
-        self.definition: CreateTable | None = None
-        self._schema: TableSchema | None = None
-        self._why_not_checked = ""
-        self._sent: set[tuple[bytes, str, int]] = set()  # each block, its token and its number in the statement
-        self._blocks: list[pa.Table] = []
-        self._acknowledged: list[pa.Table] = []
-        self._columns: list[str] = []
-        self._expected: Counter[str] = Counter()
-        self._needed: set[str] = set()
-        self._parts: dict[Files, list[str]] = {}
-        self._visible: dict[str, list[PartName]] = {}  # kept while a server is down
-        self._shards: dict[str, str] = {}  # of each server: its table's path, or else the name of its shard
-        self._compared: object = None
-        self._counted = 0, 0
-        self._found = 0, 0
-        self._result = RowCheck()
+    problem: str
+    amount: int
+    text: str
+
+
+class _Seen(NamedTuple):
+    """A table on a server when that last ran. `znodes` is None unless it is replicated."""
+
+    znodes: TableZnodes | None
+    visible: list[PartName]
+
+
+@dataclass(slots=True)
+class _Table:
+    """The tables of one name, and those of other names that share their log. `seen` is by server and name."""
+
+    label: str
+    ledger: Ledger = field(default_factory=Ledger)
+    seen: dict[tuple[str, Name], _Seen] = field(default_factory=dict)
+    schema: TableSchema | None = None
+    is_view_target: bool = False
+    view_parts: set[tuple[str, PartName]] = field(default_factory=set)  # in the ledger, with their logs
+    why_not_checked: str = ""
+    compared: object = None  # what `alarms` and `doubt` were computed from
+    alarms: list[Alarm] = field(default_factory=list)
+    doubt: str = ""
+
+
+class RowChecker:
+    """`unexpected` has the alarms that no line of the scenario has expected yet.
+
+    `definitions` has every table with parts that a server has had, and `replicated` the znodes of those with a log.
+    """
+
+    def __init__(self, cluster: Callable[[], SimulatedCluster]) -> None:
+        self.definitions: dict[Name, CreateTable] = {}
+        self.replicated: dict[Name, TableZnodes] = {}
+        self.unexpected: list[Alarm] = []
+        self._cluster = cluster
+        self._tables: dict[Name, _Table] = {}
+        self._targets: dict[Name, Name] = {}  # of the tables that pass their rows on unchanged
+        self._parts: dict[tuple[tuple[str, bytes], ...], Block | None] = {}  # by files
+
+    # --- what clients send, and what they are told -----------------------------------------------------------
 
     def executing(self, command: Command) -> None:
-        if isinstance(command, CreateTable):
-            self.definition = self.definition or command
-        elif self._may_change_rows(command):
-            self._why_not_checked = "after a statement that may add, change or remove them"
+        if _may_change_rows(command):
+            self._look()
+            for table in self._named_by(command):
+                table.why_not_checked = "a statement may have added, changed or removed some"
+        elif isinstance(command, CreateTable) and self._is_dropped(name := (command.database, command.table)):
+            del self._tables[name]
+        if isinstance(command, commands.CreateView) and command.target_table:
+            self._table((command.target_database, command.target_table)).is_view_target = True
+        if isinstance(command, commands.CreateDistributed | commands.CreateAlias | commands.CreateView):
+            self._targets[command.database, command.table] = command.target_database, command.target_table
+        elif isinstance(command, commands.Definition):
+            self._targets.pop((command.database, command.table), None)
 
-    def _may_change_rows(self, command: Command) -> bool:
-        if self.definition is None:
-            return False
-        if isinstance(command, CreateView):
-            return command.target_table == self.definition.table
-        if isinstance(command, OptimizeTable):
-            return command.deduplicate
-        return not isinstance(command, SystemCommand | AlterSettings)
-
-    def sent(self, block: pa.Table, token: str, number: int) -> None:
-        if self._why_not_checked:
+    def sent(self, sent: SentBlock) -> None:
+        self._look()
+        table, key = self._receiver(sent.table), _retry_key(sent)
+        if table.why_not_checked or table.schema is None or key in table.ledger.sent:
             return
-        key = table_to_bytes(block), token, number  # as bytes, because NaN differs from itself
-        if key not in self._sent:
-            self._sent.add(key)
-            self._blocks.append(block)
-        if sum(block.num_rows for block in self._blocks) > MOST_ROWS:
-            self._why_not_checked = f"beyond {MOST_ROWS:,} rows"
+        if sent.block.num_rows + sum(block.size for block in table.ledger.sent.values()) > MOST_ROWS:
+            table.why_not_checked = f"it has more than {MOST_ROWS:,}"
+            return
+        stored = [name for name in sent.block.column_names if name in table.schema.stored]
+        try:
+            table.ledger.sent[key] = Block(conform(sent.block.select(stored), table.schema))
+        except ClickHouseError:  # the server will refuse it too
+            return
 
-    def acknowledged(self, block: pa.Table) -> None:
-        self._acknowledged.append(block)
+    def answered(self, sent: SentBlock, outcome: BlockOutcome) -> None:
+        if outcome.failure() is not None:
+            return
+        self._look()
+        table, key = self._receiver(sent.table), _retry_key(sent)
+        if block := table.ledger.sent.get(key):
+            table.ledger.acknowledged[key, _answer(outcome)] = block
+        elif not table.why_not_checked and table.seen:
+            table.why_not_checked = "the server has converted some"
+        for view in outcome.views:
+            self._answered_for_view(sent, view)
 
-    def check(self, cluster: SimulatedCluster) -> tuple[RowCheck, list[Event]]:
-        """Return the state of the rows, and an alarm for those that are newly lost or duplicated."""
-        assert self.definition is not None
-        name = self.definition.database, self.definition.table
+    def _answered_for_view(self, sent: SentBlock, view: ViewOutcome) -> None:
+        """No client has sent a view's rows, so they are read from the parts that the server names."""
+        names = [name for name in (*self._targets, *self._tables) if ".".join(name) == view.table]
+        if not names:
+            return
+        table = self._receiver(names[0])
+        table.is_view_target = True
+        for part in view.parts:
+            if table.why_not_checked or not part.rows:
+                continue
+            holders, name = self._holders(table), PartName.try_parse(part.part_name)
+            log = next((each.log for each in holders if each.server == (part.server or sent.replica)), "")
+            if (log, name) in table.view_parts:
+                continue
+            block = next((each.parts[name] for each in holders if each.log == log and name in each.parts), None)
+            if name is None or block is None:
+                table.why_not_checked = _FROM_ELSEWHERE
+                continue
+            table.view_parts.add((log, name))
+            key = _retry_key(sent), view.views, log, part.partition_id
+            table.ledger.acknowledged.setdefault((key, Answer.STORED), block)
+
+    def _table(self, name: Name) -> _Table:
+        if name not in self._tables:
+            self._tables[name] = _Table(table_label(name))
+        return self._tables[name]
+
+    def _receiver(self, name: Name) -> _Table:
+        return self._table(self._targets.get(name, name))
+
+    def _named_by(self, command: Command) -> list[_Table]:
+        """Commands name their tables in many ways, so any equal word counts."""
+        if isinstance(command, commands.DropDatabase):
+            return [table for name, table in self._tables.items() if name[0] == command.database]
+        words = set(_words(asdict(command)))
+        return [table for name, table in self._tables.items() if set(name) <= words]
+
+    def _is_dropped(self, name: Name) -> bool:
+        if name not in self._tables or not self._tables[name].why_not_checked:
+            return False
+        images = self._cluster().world.images
+        return not any(images[server].exists(table_folder(*each)) for server, each in self._tables[name].seen)
+
+    # --- what the servers have -------------------------------------------------------------------------------
+
+    def _look(self) -> None:
+        cluster = self._cluster()
         for server in cluster.world.running:
-            for table in cluster.server(server).stored_tables():
-                if (table.database, table.name) == name:
-                    self._look_at(server, table, cluster)
-        if self._why_not_checked:
-            return self._not_checked()
-        folder, images = table_folder(*name), cluster.world.images
-        on_disk = {server: image.names(folder) if image.exists(folder) else [] for server, image in images.items()}
-        state = on_disk, dict(self._visible), cluster.world.running, len(self._blocks), len(self._acknowledged)
-        if state == self._compared:
-            return self._result, []
-        self._compared = state
-        self._count_blocks()
-        stored = {
-            server: {
-                part: self._rows(images[server], f"{folder}/{part}")
-                for part in map(PartName.try_parse, names)
-                if part
-            }
-            for server, names in on_disk.items()
-        }
-        return self._judge(self.definition.table, stored)
+            for stored in cluster.server(server).stored_tables():
+                self._look_at(server, stored)
 
-    def _not_checked(self) -> tuple[RowCheck, list[Event]]:
-        return RowCheck(f"Rows are not checked {self._why_not_checked}."), []
-
-    def _look_at(self, server: str, table: StoredTable, cluster: SimulatedCluster) -> None:
+    def _look_at(self, server: str, stored: StoredTable) -> None:
         """Note the parts that queries read. A committed part counts even before its replica gets the reply."""
-        self._schema = table.structure.schema
-        if table.definition.merging_mode or table.definition.ttl:
-            self._why_not_checked = "in a table whose merges change them"
-        visible, tree = list(table.store.active), cluster.world.service.processor.tree
-        self._shards[server] = cluster.config(server).shard
-        if isinstance(table, TableState):
-            self._shards[server] = table.znodes.table.root
-            for part in table.store.parts():
-                is_committed = part.state is PartState.PRE_ACTIVE and tree.node(table.znodes.part(str(part.name)))
+        name, definition = (stored.database, stored.name), stored.definition
+        visible, znodes = list(stored.store.active), None
+        if isinstance(stored, TableState):
+            znodes = stored.znodes.table
+            if name not in self.replicated:
+                self._share_log(name, znodes)
+            self.replicated[name] = znodes
+            tree = self._cluster().world.service.processor.tree
+            for part in stored.store.parts():
+                is_committed = part.state is PartState.PRE_ACTIVE and tree.node(stored.znodes.part(str(part.name)))
                 if is_committed and all(part.name.is_disjoint(other) for other in visible):
                     visible.append(part.name)
-        self._visible[server] = visible
+        self.definitions[name] = definition
+        table = self._table(name)
+        table.seen[server, name], table.schema = _Seen(znodes, visible), stored.structure.schema
+        if definition.merging_mode or definition.ttl or any(column.ttl for column in definition.columns):
+            table.why_not_checked = "its merges change them"
+        elif sum(part.rows for part in stored.store.active_parts()) > MOST_ROWS:
+            table.why_not_checked = f"it has more than {MOST_ROWS:,}"
 
-    def _count_blocks(self) -> None:
-        """Add the blocks since the last call. One with fewer columns makes everything be counted again."""
-        if not self._blocks:
-            return
-        columns = [
-            column
-            for column in self._blocks[0].column_names
-            if all(column in block.column_names for block in self._blocks)
-        ]
-        if columns != self._columns:
-            self._columns, self._counted = columns, (0, 0)
-            self._expected, self._needed, self._parts = Counter(), set(), {}
-        blocks, acknowledged = self._counted
-        self._expected.update(row for block in self._blocks[blocks:] for row in self._block_rows(block))
-        self._needed.update(row for block in self._acknowledged[acknowledged:] for row in self._block_rows(block))
-        self._counted = len(self._blocks), len(self._acknowledged)
+    def _share_log(self, name: Name, znodes: TableZnodes) -> None:
+        """Replicas of one table may have different names, as after RENAME."""
+        for other, known in self.replicated.items():
+            if known == znodes and other in self._tables and not self._is_dropped(other):
+                self._tables[name] = self._tables[other]
 
-    def _block_rows(self, block: pa.Table) -> list[str]:
-        assert self._schema is not None
-        try:
-            return self._texts(conform(block, self._schema))
-        except ClickHouseError:  # the replica refuses it too
-            return []
+    def _folders(self, table: _Table) -> dict[tuple[str, Name], list[str]]:
+        folders = {}
+        for server, name in table.seen:
+            image, folder = self._cluster().world.images[server], table_folder(*name)
+            folders[server, name] = image.names(folder) if image.exists(folder) else []
+        return folders
 
-    def _rows(self, image: DiskImage, path: str) -> list[str]:
-        files = tuple(image.read_folder(path).items())
+    def _holders(self, table: _Table) -> list[Holder]:
+        holders = []
+        for (server, name), entries in self._folders(table).items():
+            parts = {}
+            for entry in entries:
+                part = PartName.try_parse(entry)
+                if part and (block := self._read(server, f"{table_folder(*name)}/{entry}")):
+                    parts[part] = block
+            znodes, visible = table.seen[server, name]
+            log, shard = (znodes.root, znodes.root) if znodes else (server, self._cluster().config(server).shard)
+            holders.append(Holder(server, log, shard, parts, visible))
+        return holders
+
+    def _read(self, server: str, path: str) -> Block | None:
+        files = tuple(self._cluster().world.images[server].read_folder(path).items())
         if files not in self._parts:
             try:
-                self._parts[files] = self._texts(read_part(PartFiles(files), ArrowCodec()))
+                self._parts[files] = Block(read_part(PartFiles(files), ArrowCodec()))
             except ClickHouseError:  # it is broken
-                self._parts[files] = []
+                self._parts[files] = None
         return self._parts[files]
 
-    def _texts(self, rows: pa.Table) -> list[str]:
-        columns = [rows.column(name).to_pylist() for name in self._columns if name in rows.column_names]
-        return [f"({', '.join(_literal(column[row]) for column in columns)})" for row in range(rows.num_rows)]
+    def _has_queued_rows(self) -> bool:
+        """Return whether rows wait in a server's memory for their batch, or on its disk for a shard."""
+        cluster = self._cluster()
+        if any(cluster.server(server).has_unflushed_inserts for server in cluster.world.running):
+            return True
+        for image in cluster.world.images.values():
+            paths = image.entries_below(SEND_QUEUES) if image.exists(SEND_QUEUES) else []
+            if any(path.endswith(".bin") and "/broken/" not in path for path in paths):
+                return True
+        return False
 
-    def _judge(self, table: str, stored: dict[str, dict[PartName, list[str]]]) -> tuple[RowCheck, list[Event]]:
-        found = {row for parts in stored.values() for rows in parts.values() for row in rows}
-        if not found <= self._expected.keys():
-            self._why_not_checked = "in a table that also gets them through another one"
-            return self._not_checked()
-        lost = self._needed - found
-        extra = self._surplus(stored)
-        duplicated = {row for rows in extra.values() for row in rows}
-        texts, alarms = [], []
+    def _lost_parts(self, table: _Table) -> int:
+        tree = self._cluster().world.service.processor.tree
+        paths = {seen.znodes.lost_part_count for seen in table.seen.values() if seen.znodes}
+        return sum(int(node.data or b"0") for path in paths if (node := tree.node(path)))
+
+    # --- the result ------------------------------------------------------------------------------------------
+
+    def check(self) -> list[Alarm]:
+        """Return an alarm for the rows that are lost or duplicated now, but were not at the last call."""
+        self._look()
+        is_queued, new = self._has_queued_rows(), []
+        for table in self._checked():
+            ledger, lost_parts = table.ledger, self._lost_parts(table)
+            state = self._folders(table), dict(table.seen), len(ledger.sent), len(ledger.acknowledged)
+            if (compared := (*state, is_queued, lost_parts, table.why_not_checked)) != table.compared:
+                before = {alarm.problem: alarm.amount for alarm in table.alarms}
+                table.alarms, table.doubt = self._judge(table, is_queued, lost_parts)
+                table.compared = compared
+                new += [alarm for alarm in table.alarms if alarm.amount > before.get(alarm.problem, 0)]
+        self.unexpected += new
+        return new
+
+    def alarms(self) -> list[Alarm]:
+        """Return those that held at the last `check`."""
+        return [alarm for table in self._checked() for alarm in table.alarms]
+
+    def doubts(self) -> list[str]:
+        """Return what the last `check` could not tell."""
+        return [table.doubt for table in self._checked() if table.doubt]
+
+    def summary(self, shown: Name) -> RowCheck:
+        """Return the alarms of all tables, or else the state of the shown one."""
+        if alarms := self.alarms():
+            return RowCheck(" ".join(alarm.text for alarm in alarms), is_alarm=True)
+        table = self._tables.get(shown)
+        if table is None or not table.seen:
+            return RowCheck()
+        return RowCheck(table.doubt or f"No lost or duplicated rows in {table.label}.")
+
+    def _checked(self) -> list[_Table]:
+        return list({id(table): table for table in self._tables.values() if table.seen}.values())
+
+    def _judge(self, table: _Table, is_queued: bool, lost_parts: int) -> tuple[list[Alarm], str]:
+        """Return the table's alarms, and what is not known of it."""
+        ledger, label, alarms = table.ledger, table.label, []
+        holders = [] if table.why_not_checked else self._holders(table)
+        if not table.is_view_target and not ledger.explains(holders):
+            table.why_not_checked = _FROM_ELSEWHERE
+        if table.why_not_checked:
+            if lost_parts:
+                text = f"LOST: {counted(lost_parts, 'part')} of {label}, which no replica had any more."
+                alarms.append(Alarm("lost", lost_parts, text))
+            return alarms, f"The rows of {label} are not checked, because {table.why_not_checked}."
+        lost = ledger.missing(holders, (Answer.STORED, Answer.PRESENT) if is_queued else tuple(Answer))
         if lost:
-            texts.append(f"LOST: {_described(lost)}, acknowledged but on no replica's disk.")
-            if len(lost) > self._found[0]:
-                alarms.append(Event(Kind.LOSES_ROWS, "checker", texts[-1]))
-        if duplicated:
-            texts.append(f"DUPLICATED: {_described(duplicated)}, on {', '.join(extra)}.")
-            if len(duplicated) > self._found[1]:
-                alarms.append(Event(Kind.DUPLICATES_ROWS, "checker", texts[-1]))
-        self._found = len(lost), len(duplicated)
-        self._result = RowCheck(" ".join(texts) or f"No lost or duplicated rows in {table}.", is_alarm=bool(texts))
-        return self._result, alarms
-
-    def _surplus(self, stored: dict[str, dict[PartName, list[str]]]) -> dict[str, list[str]]:
-        """Return the duplicated rows of each server that has any."""
-        copies = {
-            server: Counter(row for part in self._visible[server] for row in parts.get(part, ()))
-            for server, parts in stored.items()
-            if server in self._visible
-        }
-        in_shard: defaultdict[str, Counter[str]] = defaultdict(Counter)
-        for server, counts in copies.items():
-            in_shard[self._shards[server]] |= counts
-        total = sum(in_shard.values(), Counter[str]())
-        surplus = {}
-        for server, counts in copies.items():
-            elsewhere = total - in_shard[self._shards[server]]
-            if rows := [row for row, count in counts.items() if count + elsewhere[row] > self._expected[row]]:
-                surplus[server] = rows
-        return surplus
+            text = f"LOST: {_described(lost, label)}, acknowledged but on no replica's disk."
+            alarms.append(Alarm("lost", lost.total(), text))
+        if table.is_view_target:
+            return alarms, f"Only lost rows are looked for in {label}, because a view fills it."
+        if extra := ledger.duplicated(holders):
+            rows = Counter(set[Row]().union(*extra.values()))
+            text = f"DUPLICATED: {_described(rows, label)}, on {', '.join(extra)}."
+            alarms.append(Alarm("duplicated", rows.total(), text))
+        if is_queued and (queued := ledger.missing(holders, [Answer.QUEUED])):
+            return alarms, f"Acknowledged, but only queued so far: {_described(queued, label)}."
+        return alarms, ""
 
 
-def _literal(value: object) -> str:
-    return repr(value).removeprefix("b") if isinstance(value, bytes | str) else str(value)
+def table_label(name: Name) -> str:
+    """Return a table's name as SQL has it."""
+    return ".".join(map(backquote_if_needed, name[1:] if name[0] == DEFAULT_DATABASE else name))
 
 
-def _described(rows: Iterable[str]) -> str:
-    first, *others = sorted(rows)
-    example = abbreviated(first, 60)
-    return f"{counted(len(others) + 1, 'row')}, such as {example}" if others else f"the row {example}"
+def _may_change_rows(command: Command) -> bool:
+    if isinstance(command, commands.Definition):
+        return command.or_replace
+    if isinstance(command, commands.OptimizeTable):
+        return command.deduplicate
+    if isinstance(command, commands.RestoreReplica):  # it moves the parts through detached/
+        return True
+    return not isinstance(command, commands.SystemCommand | commands.AlterSettings | commands.CheckTable)
+
+
+def _words(value: object) -> Iterator[str]:
+    if isinstance(value, str):
+        yield value
+    elif isinstance(value, dict | list | tuple):
+        for item in value.values() if isinstance(value, dict) else value:
+            yield from _words(item)
+
+
+def _retry_key(sent: SentBlock) -> Hashable:
+    """A SELECT may copy the rows of an earlier insert, so only the same statement is its retry."""
+    statement = "" if sent.options.row_source is RowSource.DATA else sent.statement
+    return table_to_bytes(sent.block), sent.options.insert_deduplication_token, sent.number, statement
+
+
+def _answer(outcome: BlockOutcome) -> Answer:
+    if outcome.status is InsertStatus.QUEUED:
+        return Answer.QUEUED
+    if any(part.status is not InsertStatus.STORED or part.removed_rows for part in outcome.parts):
+        return Answer.PRESENT
+    return Answer.STORED
+
+
+def _described(rows: Counter[Row], table: str) -> str:
+    example = abbreviated(f"({', '.join(min(rows))})", 60)
+    if rows.total() == 1:
+        return f"the row {example} of {table}"
+    return f"{rows.total():,} rows of {table}, such as {example}"

@@ -1,13 +1,16 @@
 """Parses scenarios: one step or expectation per line.
 
 The first line is the title, and `#` starts a comment. A client step may end with `-> OUTCOME`, and any step may
-begin with `until step N:`. `GRAMMAR` defines the steps.
+begin with `until step N:`. Neither `#` nor `->` counts within quotes, and SQL may be written as a JSON string.
+`GRAMMAR` defines the steps.
 """
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Iterator
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from types import MappingProxyType
 
@@ -19,6 +22,8 @@ from replica.definition.metadata.settings import ServerSettings
 
 OUTCOMES = ("stored", "queued", "duplicate", "not stored", "unknown", "done", "refused", "no rows")
 _EXPECTATION = re.compile(rf"(.*?) -> ((?:{'|'.join(OUTCOMES)})(?: \(.*\))?|rows \(.*)")
+_QUOTED = re.compile("|".join(rf"(?<!\w){quote}(?:[^{quote}\\]|\\.)*{quote}" for quote in "'`\""))
+_COMMENT = re.compile(r"(?:^|\s)#")
 _UNTIL = re.compile(r"until step ([0-9]{1,9}): (.+)")
 
 _SECONDS = r"(?P<seconds>\d+(?:\.\d+)?)"
@@ -67,6 +72,8 @@ GRAMMAR = MappingProxyType(
         "queue": rf"the queue of {_WHO} has (?P<count>\d{{1,15}}) entr(?:y|ies)",
         "readonly": rf"{_WHO} is read-only",
         "writable": rf"{_WHO} is writable",
+        "rows": r"rows are (?P<problem>lost|duplicated)",
+        "watch": r"the picture shows (?P<table>.+)",
         "note": rf"note(?: when {_WHO} (?P<does>[a-z -]+))?: (?P<text>.+)",
     }
 )
@@ -74,6 +81,8 @@ GRAMMAR = MappingProxyType(
 
 RUN_ON_SECONDS = 90
 """Longer than the timeouts of a session, a client and a fetch."""
+
+REQUESTS = ("insert", "ask", "begin", "begin asking")
 
 _LONGEST_WAIT_SECONDS = 365 * 86400
 _ASKED = frozenset({"insert", "answer", "ask"})
@@ -101,6 +110,11 @@ class Step:
         """The line without its `until` and its expected outcome."""
         text = self.text if self.until is None else self.text.partition(": ")[2]
         return text.removesuffix(f" -> {self.expected}")
+
+    @property
+    def request(self) -> str:
+        """What a line of the kinds `REQUESTS` asks for."""
+        return self.values.get("sql") or f"insert block {self.values['block']}"
 
     @property
     def seconds(self) -> float:
@@ -171,9 +185,36 @@ def _server_settings(steps: list[Step]) -> ServerSettings:
 def written_lines(text: str) -> Iterator[tuple[int, str]]:
     """Yield each line that is not blank or a comment, with its number."""
     for number, line in enumerate(text.splitlines(), start=1):
-        line = re.sub(r"((?<!\w)'(?:[^'\\]|\\.)*')|(?:^|\s)#.*", r"\1", line).strip()
-        if line:
+        if comment := _COMMENT.search(_masked(line)):
+            line = line[: comment.start()]
+        if line := line.strip():
             yield number, line
+
+
+def request_line(client: str, replica: str, sql: str) -> str:
+    """Return the line that begins a request with exactly this SQL. It is quoted if it would not be read back."""
+    start = f"{client} begins to ask {replica}: "
+    with suppress(ScenarioError):
+        if [_step(*line).values.get("sql") for line in written_lines(start + sql)] == [sql]:
+            return start + sql
+    return start + json.dumps(sql)
+
+
+def _masked(line: str) -> str:
+    """Return the line with its quoted texts blanked out, at the same positions."""
+    return _QUOTED.sub(lambda quoted: "_" * len(quoted[0]), line)
+
+
+def _unquoted(number: int, sql: str) -> str:
+    """No statement begins with a double quote, so such text is a JSON string."""
+    if not sql.startswith('"'):
+        return sql
+    try:
+        text: str = json.loads(sql)
+        text.encode()
+    except ValueError as problem:
+        raise ScenarioError(f"line {number}: SQL in double quotes must be one JSON string: {problem}") from None
+    return text
 
 
 def _step(number: int, line: str) -> Step:
@@ -182,8 +223,9 @@ def _step(number: int, line: str) -> Step:
         if step.expected or step.until is not None or step.kind in _DECLARATIONS:
             raise ScenarioError(f"line {number}: `until step` needs one step without an outcome: {line!r}")
         return replace(step, text=line, until=int(until[1]))
-    arrow = _EXPECTATION.fullmatch(line)
-    sentence, expected = arrow.groups() if arrow else (line, "")
+    sentence, expected = line, ""
+    if arrow := _EXPECTATION.fullmatch(_masked(line)):
+        sentence, expected = line[: arrow.end(1)], line[arrow.start(2) :]
     if word := re.search(r" -> ([\w ]+)$", sentence):  # a lambda in SQL cannot end a statement
         raise ScenarioError(
             f"line {number}: {word[1]!r} is not a valid outcome; use one of {', '.join(OUTCOMES)}, rows (…)"
@@ -194,6 +236,8 @@ def _step(number: int, line: str) -> Step:
             if arrow and kind not in _ASKED:
                 raise ScenarioError(f"line {number}: only a client request can have an outcome: {line!r}")
             values = {name: value for name, value in match.groupdict().items() if value is not None}
+            if "sql" in values:
+                values["sql"] = _unquoted(number, values["sql"])
             if "point" in values and values["point"] not in list(Point):
                 raise ScenarioError(f"line {number}: there is no such point; use one of {', '.join(Point)}")
             if "does" in values and values["does"] not in _DOINGS:

@@ -12,13 +12,14 @@ from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, closing, nullcontext
 from dataclasses import dataclass, field, replace
 from itertools import count
-from typing import Any, Protocol, TypeVar
+from typing import Any, NamedTuple, Protocol, TypeVar
 
 import pyarrow as pa
 from greenlet import getcurrent, greenlet
 
 from clickhouse_sim.simulation.harness.client import SimulatedClient
-from clickhouse_sim.simulation.harness.cluster import SimulatedCluster
+from clickhouse_sim.simulation.harness.cluster import CLIENT_DEADLINE_SECONDS, SimulatedCluster
+from clickhouse_sim.simulation.scenarios.results import QueryRows, read_rows
 from clickhouse_sim.simulation.world.world import World
 from clickhouse_sim.sql.context import CLICKHOUSE
 from clickhouse_sim.sql.ddl.functions import stored_functions
@@ -35,13 +36,28 @@ from replica.server.service.server import Server
 
 T = TypeVar("T")
 
+Result = BlockOutcome | QueryRows | None
+
+_RESUME_POLL_SECONDS = 0.1
+
+
+class SentBlock(NamedTuple):
+    """The `number`-th block of an INSERT to `replica`. `statement` is its SQL without the data, if it has any."""
+
+    replica: str
+    table: tuple[str, str]
+    block: pa.Table
+    options: InsertOptions
+    number: int
+    statement: str
+
 
 class Witness(Protocol):
     def executing(self, command: Command) -> None: ...
 
-    def inserting(self, table: tuple[str, str], block: pa.Table, options: InsertOptions, number: int) -> None: ...
+    def inserting(self, sent: SentBlock) -> None: ...
 
-    def inserted(self, table: tuple[str, str], block: pa.Table, outcome: BlockOutcome) -> None: ...
+    def inserted(self, sent: SentBlock, outcome: BlockOutcome) -> None: ...
 
     def new_uuid(self) -> str: ...
 
@@ -50,7 +66,7 @@ class Witness(Protocol):
 class Link:
     """A client's connection to one replica. It implements both `Servers` and `Replica`.
 
-    Inserts and commands cross the simulated network. Reads do not, and fail only if the replica is down. With
+    Inserts and commands cross the simulated network. Reads do not, and need only a replica that runs. With
     `is_worker` it serves the replica's own DDL worker, and nothing crosses the network.
     """
 
@@ -59,20 +75,33 @@ class Link:
     replica: str
     witness: Witness
     is_worker: bool = field(default=False, kw_only=True)
+    statement: str = field(default="", kw_only=True)
 
-    async def run(self, sql: str, session: Session, *, pinned: bool = True) -> BlockOutcome | str | None:
-        """Return the last result: a block's outcome, or rows in Values format. Stops at a block that fails."""
+    async def run(self, sql: str, session: Session, *, pinned: bool = True) -> Result:
+        """Return the last result: a block's outcome, or a query's rows. Stops at a block that fails."""
+        await self._connect()
         return await in_greenlet(lambda: self._run(sql, session, pinned))
 
-    def _run(self, sql: str, session: Session, pinned: bool) -> BlockOutcome | str | None:
-        last: BlockOutcome | str | None = None
-        dispatcher = Dispatcher(self, session, io.BytesIO(), pinned=pinned, new_uuid=self.witness.new_uuid)
+    async def _connect(self) -> None:
+        """Even a statement that reads no table needs its server."""
+        try:
+            async with asyncio.timeout(CLIENT_DEADLINE_SECONDS):
+                while self.replica in self.cluster.world.running and self.cluster.world.is_paused(self.replica):
+                    await asyncio.sleep(_RESUME_POLL_SECONDS)
+        except TimeoutError:
+            raise NetworkError(f"no answer from {self.replica} within {CLIENT_DEADLINE_SECONDS} s") from None
+        self._server()
+
+    def _run(self, sql: str, session: Session, pinned: bool) -> Result:
+        last: Result = None
         for parsed in parse_script(sql, replace(session.context, functions=lambda: stored_functions(self))):
+            link = replace(self, statement=parsed.sql)
+            dispatcher = Dispatcher(link, session, io.BytesIO(), pinned=pinned, new_uuid=self.witness.new_uuid)
             with closing(dispatcher.execute(parsed)) as results:
                 for result in results:
                     last = None
                     if isinstance(result, QueryResult):
-                        last = "".join(output.text for output in result.formatted("Values"))
+                        last = read_rows(result)
                     elif isinstance(result, ExecutedOnCluster):
                         result.check()
                     elif isinstance(result, PendingInsert):
@@ -138,18 +167,22 @@ class Link:
     async def send(
         self, table: tuple[str, str], options: InsertOptions, block: pa.Table, number: int = 0
     ) -> BlockOutcome:
-        self.witness.inserting(table, block, options, number)
+        sent = SentBlock(self.replica, table, block, options, number, self.statement)
+        self.witness.inserting(sent)
         if self.is_worker:
             outcome = await self.cluster.server(self.replica).insert(*table, options, number, block)
         else:
             outcome = await self.client.insert(self.replica, table[1], options, block, number, database=table[0])
-        self.witness.inserted(table, block, outcome)
+        self.witness.inserted(sent, outcome)
         return outcome
 
-    def _read(self, read: Callable[[Server], Awaitable[T]]) -> T:
+    def _server(self) -> Server:
         if self.replica not in self.cluster.world.running:
-            raise NetworkError(f"{self.replica} is down")
-        server = self.cluster.server(self.replica)
+            raise NetworkError(f"{self.replica} is down, so the connection is refused")
+        return self.cluster.server(self.replica)
+
+    def _read(self, read: Callable[[Server], Awaitable[T]]) -> T:
+        server = self._server()
         wait(server.started.wait())
         return wait(read(server))
 

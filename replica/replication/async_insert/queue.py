@@ -88,6 +88,11 @@ class AsyncInserts:
         """Those that wait, the oldest first."""
         return iter(self._buffers)
 
+    @property
+    def has_unflushed(self) -> bool:
+        """True while an insert waits, or is being flushed."""
+        return bool(self._answers)
+
     async def run(self) -> None:
         """Flush what is due; until cancelled, and then everything that still waits."""
         loop = asyncio.get_running_loop()

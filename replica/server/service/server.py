@@ -120,6 +120,10 @@ class Server:
             return False
         return not any(each.state.is_readonly for each in self.started_replicas())
 
+    @property
+    def has_unflushed_inserts(self) -> bool:
+        return self._async_inserts.has_unflushed
+
     def started_replicas(self) -> list[ReplicatedTable]:
         """Return the replicated tables, except those whose start is deferred."""
         return [each for each in self._tables.values() if isinstance(each, ReplicatedTable) and not each.is_deferred]

@@ -43,7 +43,7 @@ def test_an_action_needs_the_token_and_the_pages_own_origin(server):
         ("other", KILL, "does not understand"),
         ("run", {"scenario": ""}, "the scenario is empty"),
         ("run", {"scenario": "Title\nalice asks r1: SELECT '\ud800'"}, "not UTF-8"),
-        ("repeat", {**KILL, "replica": "r1"}, "Insert a row first"),
+        ("repeat", {**KILL, "client": "alice", "replica": "r1"}, "Insert a row first"),
     ],
 )
 def test_a_bad_request_gets_a_message(server, route, body, problem):

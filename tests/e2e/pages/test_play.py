@@ -3,6 +3,7 @@
 import signal
 import subprocess
 import sys
+from contextlib import contextmanager
 from itertools import combinations
 
 import pytest
@@ -34,10 +35,40 @@ def replica(page, name):
 def act(page, button):
     """Press a button, and pause at the step of its action."""
     step = position(page)
-    with page.expect_response(lambda response: response.request.method == "POST"):
+    with waiting(page):
         button.click()
-    page.locator("body:not(.busy)").wait_for()
     page.fill("#slider", str(step + 1))
+
+
+@contextmanager
+def waiting(page):
+    """Wait until the page has drawn the response to the request that the block causes."""
+    with page.expect_response(lambda response: response.request.method == "POST"):
+        yield
+    page.locator("body:not(.busy)").wait_for()
+
+
+def undo(page):
+    with waiting(page):
+        page.click("#undo")
+
+
+def reload(page):
+    with waiting(page):
+        page.reload()
+
+
+def run_sql(page, sql):
+    """Type a statement, and go to the end of the run."""
+    page.fill("#sql", sql)
+    with waiting(page):
+        page.keyboard.press("Enter")
+    assert page.is_hidden("#problem"), page.inner_text("#problem")
+    page.press("#slider", "End")
+
+
+def result(page):
+    return [row.locator("th, td").all_text_contents() for row in page.locator("#result tr").all()]
 
 
 def downloaded(page, button, path):
@@ -98,15 +129,14 @@ def test_act_in_the_past_then_save_and_replay(page, tmp_path):
 
         scenario = downloaded(page, "#save", tmp_path / "saved.txt")
         recording = downloaded(page, "#record", tmp_path / "recording.html")
-        page.click("#undo")
-        page.click("#undo")
+        undo(page)
+        undo(page)
         assert (sentences(page), position(page)) == (original, step)
         page.click("#show-menu")
         page.set_input_files("#open", scenario)
         page.locator("#menu").wait_for(state="hidden")
         assert sentences(page) == played
-        page.reload()
-        page.locator("#undo:enabled").wait_for()
+        reload(page)
         assert sentences(page) == played
 
     assert Chsim(tmp_path).run("simulate", "--scenario", str(scenario), "--runs", str(tmp_path)).returncode == 0
@@ -153,8 +183,122 @@ def test_markup_stays_text_and_a_mistake_changes_nothing(page):
         page.fill("#sql", f"SELECT '{MARKUP}'")
         act(page, page.get_by_role("button", name="Run SQL"))
         page.keyboard.press("End")
-        assert f"Last answer: r1 answers alice: rows ('{MARKUP}')" in page.inner_text("#narration")
+        assert result(page)[1] == [MARKUP]
         assert page.is_hidden("#problem")
+
+
+def test_a_reload_changes_nothing(page):
+    with serving(free_cluster(2)) as server:
+        page.goto(server.url)
+        run_sql(page, "INSERT INTO events VALUES (1, 'a')")
+        first = sentences(page), position(page)
+        page.select_option("#target", "r2")
+        run_sql(page, "SELECT name FROM events")
+        second = sentences(page), position(page)
+        page.reload(wait_until="commit")  # and again before the run is back
+        for _ in range(2):
+            reload(page)
+            page.locator("#undo[aria-disabled=false]").wait_for()
+            assert (sentences(page), position(page)) == second
+        assert (page.input_value("#target"), page.input_value("#sql")) == ("r2", "SELECT name FROM events")
+        undo(page)
+        assert (sentences(page), position(page)) == first
+        reload(page)
+        undo(page)
+        assert (len(sentences(page)), page.get_attribute("#undo", "aria-disabled")) == (1, "true")
+
+
+def test_a_table_of_ones_own_is_drawn_and_checked(page):
+    with serving(free_cluster(2)) as server:
+        page.goto(server.url)
+        create = "CREATE TABLE mine ON CLUSTER default (a UInt8, b String DEFAULT 'x')"
+        run_sql(page, f"{create} ENGINE = ReplicatedMergeTree('/mine', '{{replica}}') ORDER BY a")
+        assert (page.input_value("#table"), page.inner_text("#coordinator h2")) == ("mine", "Coordinator /mine")
+        run_sql(page, "INSERT INTO mine VALUES (1, 'a'); INSERT INTO mine (a) VALUES (2)")
+        run_sql(page, "INSERT INTO mine SELECT * FROM mine WHERE a = 1")
+        assert page.inner_text("#rows") == "No lost or duplicated rows in mine."
+        run_sql(page, "SYSTEM STOP FETCHES")
+        page.select_option("#target", "r2")
+        run_sql(page, "SET async_insert = 0; INSERT INTO mine VALUES (3, 'c')")
+        act(page, page.locator("#repeat"))
+        assert "(3, 'c')" in page.inner_text("#sentence")
+        page.press("#slider", "End")
+        assert "r2 answers alice: duplicate" in page.inner_text("#narration")
+        replica(page, "r2").locator("summary").click()
+        act(page, replica(page, "r2").get_by_role("button", name="wipe its disk"))
+        assert "LOST: the row (3, 'c') of mine" in page.inner_text("#rows")
+        assert "rows lost or duplicated" in page.inner_text("#verdict")
+        with waiting(page):
+            page.select_option("#table", "events")
+        assert "/clickhouse/tables/events" in page.inner_text("#coordinator h2")
+        assert "insert into mine: (3, 'c')" in page.inner_text("#subject")
+
+
+def test_sql_is_sent_as_typed_and_its_result_is_a_table(page):
+    with serving(free_cluster(2)) as server:
+        page.goto(server.url)
+        sql = "--\nSELECT 'log-0000000042' AS a, 'x  #y -> done' AS b, arrayMap(x -> x + 1, [1]) AS c, NULL AS d"
+        run_sql(page, sql)
+        assert result(page) == [list("abcd"), ["log-0000000042", "x  #y -> done", "[2]", "NULL"]]
+        assert page.locator("#result td").nth(1).inner_text() == "x  #y -> done"
+        assert sql in sentences(page)[1]
+        run_sql(page, "SELECT number FROM numbers(1500)")
+        assert page.locator("#result tbody tr").count() == 1000
+        assert "first 1,000 of 1,500 rows" in page.inner_text("#result")
+        act(page, replica(page, "r1").get_by_role("button", name="Kill", exact=True))
+        run_sql(page, "SELECT 1")
+        assert "the connection is refused" in page.inner_text("#narration")
+        assert page.is_hidden("#result")
+
+
+def test_a_quorum_insert_shows_for_whom_it_waits_and_its_client_waits_too(page):
+    insert = "alice begins to ask r1: INSERT INTO events SETTINGS insert_quorum = 2, async_insert = 0 VALUES (1, 'a')"
+    with serving(f"{free_cluster(3)}r2 is killed\nr3 is killed\n{insert}\n1 s pass") as server:
+        page.goto(server.url)
+        page.keyboard.press("End")
+        assert "all_0_0_0 is on r1, and waits for 1 of r2, r3." in page.inner_text(".quorums")
+        run_sql(page, "SELECT 1")
+        requests = [text for text in sentences(page) if "alice" in text]
+        assert ["asks" in text for text in requests] == [True, False, True, False]
+
+
+def test_the_keyboard_alone_keeps_its_focus(page):
+    def focused():
+        return page.evaluate("document.activeElement.id || document.activeElement.textContent")
+
+    def tab_to(name):
+        for _ in range(80):
+            if focused().startswith(name):
+                return
+            page.keyboard.press("Tab")
+        raise AssertionError(f"{name} cannot be reached")
+
+    def press(name):
+        tab_to(name)
+        with waiting(page):
+            page.keyboard.press("Enter")
+
+    with serving(None) as server:
+        page.goto(server.url)
+        press("2 replicas")
+        assert focused() == "play"
+        press("insert")
+        assert focused() == "insert"
+        tab_to("sql")
+        page.keyboard.type("SELECT name FROM events")
+        press("sql")
+        assert focused() == "sql"
+        press("Kill")
+        assert focused() == "Start"
+        for leave in (lambda: page.keyboard.press("Escape"), lambda: press("Slow its merges")):
+            tab_to("Faults")
+            page.keyboard.press("Enter")
+            page.keyboard.press("Tab")
+            leave()
+            assert focused() == "Faults"
+        while page.get_attribute("#undo", "aria-disabled") == "false":
+            press("undo")
+            assert focused() == "undo"
 
 
 def test_the_command_lists_the_lessons_and_stops_at_ctrl_c(page):

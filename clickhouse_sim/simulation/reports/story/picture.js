@@ -34,6 +34,9 @@ function lockTable({list, marked}) {
   return [element("table", rows), listNote(list, "No number is locked.")];
 }
 
+const quorumLine = ({part, required, holders, others}) =>
+  element("p", element("code", part), ` is on ${holders.join(", ")}, and waits for ${required - holders.length} of ${others.join(", ")}.`);
+
 function coordinatorPanels(table, before, hasShards, sentences) {
   const ids = compared(table.ids, before?.ids);
   const markedId = (node, item) => {
@@ -48,6 +51,7 @@ function coordinatorPanels(table, before, hasShards, sentences) {
   return keyed(table.path, element("div.table",
     hasShards && element("code", table.path),
     panel(".log", "Log", "newest first, with the replicas' pointers", sharedLog(table.log, table.pointers, marked)),
+    table.quorums.length > 0 && panel(".quorums", "Waiting for a quorum", "", table.quorums.map(quorumLine)),
     panel(".locks", "Block number locks", "", lockTable(compared(table.locks, before?.locks))),
     panel(".ids", "Deduplication window", size, blockIds(ids.list, markedId))));
 }
@@ -101,8 +105,8 @@ function poolRow(pool, before) {
 function queueEntries({list, marked}) {
   const entries = list.rows.map(entry => keyed(entry.name, marked(withProperties(element(`div.entry.is-${entry.state}`,
     element("i", ENTRY_STATES[entry.state][0]), entryLine(entry), " ", element("small", ENTRY_STATES[entry.state][1]),
-    entry.error && note(`Last error: ${shortNames(entry.error)}`),
-    entry.reason && note(`Waits: ${shortNames(entry.reason)}`)), {title: `${entry.state} ${entry.detail}`}), entry)));
+    entry.error && note(`Last error: ${entry.error}`),
+    entry.reason && note(`Waits: ${entry.reason}`)), {title: `${entry.state} ${entry.detail}`}), entry)));
   return [entries, listNote(list, "Empty.")];
 }
 
@@ -129,8 +133,6 @@ function replicaPanel(replica, before, actions) {
     actions));
 }
 
-export const shortNames = text => text.replace(/\b(?:log|queue|block)-\d{10}\b/g, shortName);
-
 // Only the coordinator and the step's own replica are compared with `before`: other replicas' changes have their own steps.
 export function drawPicture({picture, who, sentences}, before, replicaActions) {
   const {tables, replicas, row_check: rows} = picture;
@@ -140,7 +142,7 @@ export function drawPicture({picture, who, sentences}, before, replicaActions) {
     section(who === "coordinator" ? "#coordinator.acting" : "#coordinator", "Coordinator", tables.length === 1 && tables[0].path,
       element("div.body", tables.length
         ? tables.map(table => coordinatorPanels(table, before?.tables.find(other => other.path === table.path), tables.length > 1, sentences))
-        : note("There is no replicated table.")),
+        : note(picture.table ? `No replica has a replicated table ${picture.table}.` : "There is no replicated table.")),
       rowCheck),
     element("div#servers",
       element("div#traffic", flightPanel(picture, before), fetchArrows(picture.fetches, before?.fetches, replicas.map(replica => replica.name))),

@@ -1,6 +1,6 @@
 // Steps through a story, as document.py writes it. All steps are in the page, so time needs no server.
-import {badge, counted, element, number, patch, withProperties} from "../../../web/dom.js";
-import {drawPicture, shortNames} from "./picture.js";
+import {badge, counted, element, note, number, patch, withProperties} from "../../../web/dom.js";
+import {drawPicture} from "./picture.js";
 import {drawTimeline, markMoment} from "./timeline.js";
 
 const STEP_MS = 1000, NOTE_MS_PER_LETTER = 45;
@@ -8,7 +8,7 @@ const STEP_MS = 1000, NOTE_MS_PER_LETTER = 45;
 export const byId = id => document.getElementById(id);
 
 // `shown` has the numbers of the steps that the chosen subject selects.
-export const player = {story: null, steps: [], shown: [], step: 0, timer: null, replicaActions: () => null};
+export const player = {story: null, steps: [], shown: [], step: 0, timer: null, replicaActions: () => null, onSeek: () => {}};
 
 function decodeSteps({values, shapes, steps}) {
   const decoded = [];
@@ -23,11 +23,11 @@ function decodeSteps({values, shapes, steps}) {
   return steps.map(position => decoded[position]);
 }
 
-const stepTexts = step => [...step.sentences, ...step.alarms.map(alarm => `⚠ ${alarm.text}`)].map(shortNames);
+const stepTexts = step => [...step.sentences, ...step.alarms.map(alarm => `⚠ ${alarm.text}`)];
 const nextNote = () => player.shown.find(step => step > player.step && player.steps[step].notes.length);
 
 function narration({sentences, alarms, notes, answer}) {
-  const [first, ...others] = sentences.map(shortNames);
+  const [first, ...others] = sentences;
   return [
     first && element("p#sentence", first, others.length > 0 && element("span", others.map(text => ` · ${text}`))),
     ...alarms.map(alarm => element("p.alarm", `⚠ ${alarm.text}`)),
@@ -36,11 +36,32 @@ function narration({sentences, alarms, notes, answer}) {
   ].filter(Boolean);
 }
 
+function resultTable({columns, rows: {rows, total}}) {
+  const cell = value => value === null ? element("td.null", "NULL") : element("td", value);
+  return [
+    element("table", element("thead", element("tr", columns.map(name => element("th", name)))),
+      element("tbody", rows.map(values => element("tr", values.map(cell))))),
+    total > rows.length && note(`These are the first ${number(rows.length)} of ${number(total)} rows.`),
+  ].filter(Boolean);
+}
+
+// Steps share their result, so it is drawn once and keeps its scroll position.
+let drawnResult = null;
+function drawResult(result) {
+  if (result === drawnResult) return;
+  drawnResult = result;
+  byId("result").hidden = !result;
+  byId("result").replaceChildren(...result ? resultTable(result) : []);
+}
+
 export function seek(step) {
   const {steps, shown} = player, current = steps[step], position = shown.indexOf(step);
   player.step = step;
   patch(byId("narration"), narration(current));
-  patch(byId("picture"), drawPicture(current, steps[step - 1]?.picture, player.replicaActions));
+  drawResult(current.picture.result);
+  const before = steps[step - 1]?.picture, focusedCard = document.activeElement.closest(".replica");
+  patch(byId("picture"), drawPicture(current, before?.table === current.picture.table ? before : undefined, player.replicaActions));
+  if (focusedCard && !focusedCard.contains(document.activeElement)) focusedCard.querySelector("button")?.focus();
   for (const changed of document.querySelectorAll("#picture .scroll :is(.changed, .removed)")) revealIn(changed.closest(".scroll"), changed);
   withProperties(byId("slider"), {max: shown.length - 1, value: position});
   byId("position").textContent = `Step ${number(step)} of ${number(steps.length - 1)}, at ${current.seconds.toFixed(4)} s`;
@@ -50,6 +71,7 @@ export function seek(step) {
   byId("steps").querySelector("[aria-current]")?.removeAttribute("aria-current");
   revealIn(byId("steps"), withProperties(byId("steps").children[position], {ariaCurrent: "step"}));
   markMoment(current.seconds);
+  player.onSeek(current.picture);
 }
 
 // Unlike scrollIntoView, this leaves the page itself where it is.
@@ -122,7 +144,7 @@ function drawHeader({title, ending, failure, success, replay, omitted}) {
   withProperties(document.querySelector("h1"), {textContent: title, title});
   const firstAlarms = new Map();
   player.steps.forEach(({alarms}, step) => { for (const {label} of alarms) firstAlarms.set(label, firstAlarms.get(label) ?? step); });
-  // Lost and duplicated rows violate no invariant, but must not stand beside a green badge.
+  // Rows that a scenario expects to be lost or duplicated must not stand beside a green badge.
   let verdict = badge(failure ? "error" : "done", ending);
   if (!failure && firstAlarms.size) verdict = element("small", `${ending}, but`);
   byId("verdict").replaceChildren(verdict, ...[...firstAlarms].map(([label, step]) =>
@@ -152,7 +174,7 @@ const KEYS = {
 
 document.addEventListener("keydown", event => {
   const {key, target} = event, action = KEYS[key.length === 1 ? key.toLowerCase() : key];
-  if (!action || event.ctrlKey || event.metaKey || event.altKey || target.closest("input:not(#slider), dialog")) return;
+  if (!action || event.ctrlKey || event.metaKey || event.altKey || target.closest("input:not(#slider), textarea, dialog, #result")) return;
   if (key === " " && target.matches(":is(button, summary, select):focus-visible:not(.clicked)")) return;
   event.preventDefault();
   action();

@@ -52,7 +52,7 @@ class Subjects:
 
     def all(self, failure: str, steps: int) -> Iterator[Subject]:
         """The first subject is shown initially."""
-        if failure and (path := _steps(path_to(failure, self._recording.events))):
+        if self._recording.recorder.has_violation and (path := _steps(path_to(failure, self._recording.events))):
             yield Subject("Run", "violation", "Steps to the violation", path)
         yield Subject("Run", "all", "All steps", list(range(steps)))
         if summary := set(self._faults).union(*self._by_request.values()):

@@ -127,11 +127,10 @@ def test_a_fault_that_began_shortly_before_is_on_the_way() -> None:
     [
         (
             {"kind": "CreateTable", "columns": [{"name": "k", "type": "UInt64", "codec": ""}], "settings": {}},
-            "CREATE TABLE columns=(k UInt64)",
+            "CREATE TABLE: columns (k UInt64)",
         ),
-        ({"kind": "AlterSettings", "settings": {"a": "1", "b": 0}}, "ALTER TABLE settings=(a=1, b=0)"),
-        ({"what": "insert", "rows": str([str({"k": 1}), str({"k": 4})])}, "insert rows={'k': 1} … {'k': 4}"),
-        ({"what": "insert", "rows": "[not a list"}, "insert rows=[not a list"),
+        ({"kind": "AlterSettings", "settings": {"a": "1", "b": 0}}, "ALTER TABLE: settings (a 1, b 0)"),
+        ({"what": "insert", "into": "t", "rows": "(1) … (4)"}, "insert into t: (1) … (4)"),
     ],
 )
 def test_requests_are_shown_without_nested_quoting(asked: dict[str, object], text: str) -> None:
@@ -143,14 +142,14 @@ def test_requests_are_shown_without_nested_quoting(asked: dict[str, object], tex
     [
         (commands.SwitchAction(commands.Action.FETCHES, stop=True), "SYSTEM STOP FETCHES"),
         (commands.SwitchAction(commands.Action.MERGES, stop=False), "SYSTEM START MERGES"),
-        (commands.RestartReplica("", "t"), "SYSTEM RESTART REPLICA table=t"),
-        (commands.DropPartition("", "t", "0"), "DROP PARTITION table=t, partition=0, alter_sync=1"),
-        (commands.DropPartition("", "t"), "DROP PARTITION ALL table=t, alter_sync=1"),
-        (commands.DropPart("", "t", "0_1_1_0", detach=True), "DETACH PART table=t, part=0_1_1_0, alter_sync=1"),
-        (commands.AttachPartition("", "t", part="0_1_1_0"), "ATTACH PART table=t, part=0_1_1_0"),
+        (commands.RestartReplica("", "t"), "SYSTEM RESTART REPLICA t"),
+        (commands.DropPartition("", "t", "0"), "DROP PARTITION t: partition 0, alter sync 1"),
+        (commands.DropPartition("", "t"), "DROP PARTITION ALL t: alter sync 1"),
+        (commands.DropPart("", "t", "0_1_1_0", detach=True), "DETACH PART t: part 0_1_1_0, alter sync 1"),
+        (commands.AttachPartition("", "t", part="0_1_1_0"), "ATTACH PART t: part 0_1_1_0"),
         (
             commands.ReplacePartition("", "t", "", "u", "0", replace=False),
-            "ATTACH PARTITION FROM table=t, from_table=u, partition=0, alter_sync=1, allow_empty_source=True",
+            "ATTACH PARTITION FROM t: from table u, partition 0, alter sync 1, allow empty source",
         ),
     ],
 )

@@ -111,6 +111,54 @@ def test_comments_and_empty_lines_say_nothing() -> None:
     assert [step.kind for step in scenario.steps] == ["crash"]
 
 
+@pytest.mark.parametrize(
+    ("line", "sql", "expected"),
+    [
+        ("SELECT 'a -> rows (1)', `b #c` # why -> done", "SELECT 'a -> rows (1)', `b #c`", ""),
+        ("SELECT ' -> done' -> rows (' -> done')", "SELECT ' -> done'", "rows (' -> done')"),
+        ('"SELECT 1 # it\'s\\n+ 1" -> rows (2) # two', "SELECT 1 # it's\n+ 1", "rows (2)"),
+    ],
+)
+def test_quotes_protect_sql(line, sql, expected):
+    (step,) = Scenario.parse(f"Title\nalice asks r1: {line}").steps
+    assert (step.values["sql"], step.expected) == (sql, expected)
+
+
+LOSS = "r2 is cut off from r1\nalice inserts block 1 into r1 -> stored\nr1 loses its disk\n"
+TWICE = "alice inserts block 1 into r2 with settings deduplicate_insert = 'disable'\n" * 2
+
+
+@pytest.mark.parametrize(
+    ("steps", "exit_code", "said"),
+    [
+        (LOSS, 1, "Title: rows lost or duplicated\n  LOST: 4 rows of t"),
+        (LOSS + "rows are lost", 0, "The scenario expects this."),
+        (LOSS + "rows are duplicated", 1, "but none was seen"),
+        (TWICE, 1, "`rows are duplicated`"),
+        (TWICE + "rows are duplicated", 0, "all invariants held"),
+        (TWICE + "rows are duplicated\n" + TWICE.replace("block 1", "block 2"), 1, "DUPLICATED: 8 rows"),
+        ("alice asks r1: TRUNCATE TABLE t", 0, "The rows of t are not checked"),
+        ("until step 99: alice inserts block 1 into r1", 2, "line 3: step 99 is never reached"),
+    ],
+)
+def test_the_exit_code_covers_the_rows(steps, exit_code, said, tmp_path):
+    story = tmp_path / "story.txt"
+    story.write_text(f"Title\nreplicas r1 r2\n{steps}")
+    simulated = play(story, tmp_path)
+    assert (simulated[0], said in simulated[1]) == (exit_code, True), simulated[1]
+    assert CliRunner().invoke(main, ["play", str(story), "--record", str(tmp_path / "a.html")]).exit_code == exit_code
+
+
+def test_the_transcript_has_each_answer_once(tmp_path):
+    story = tmp_path / "story.txt"
+    story.write_text(
+        "Title\nalice begins to ask r1: SELECT 7\nbob begins to ask r1: SELECT 8\n1 s pass\nbob is answered"
+    )
+    output = play(story, tmp_path)[1]
+    assert "< alice  SELECT 7  -> rows (7)" in output
+    assert output.count("rows (8)") == 1
+
+
 OWN_TABLE = "table CREATE TABLE t (%s) ENGINE = ReplicatedMergeTree('/clickhouse/tables/{shard}/t', '{replica}') %s"
 
 
