@@ -10,14 +10,16 @@ from collections.abc import Iterable
 
 _CREATE_RULESET, _ADD_RULE, _RESTRICT_SELF = 444, 445, 446
 _PR_SET_NO_NEW_PRIVS = 38
-_EXECUTE, _READ_FILE, _READ_DIR = 1, 4, 8
-_FILE_RIGHTS_BY_VERSION = {1: 13, 2: 14, 3: 15, 4: 15}  # 16 from version 5 on
-_TCP = _SIGNALS_AND_ABSTRACT_SOCKETS = 0b11
+_EXECUTE, _READ_FILE, _READ_DIR, _RESOLVE_UNIX = 1, 4, 8, 1 << 16
+# The number of file rights by the ABI version that added the last. Version 9 adds connecting to Unix sockets by path.
+_FILE_RIGHTS = {1: 13, 2: 14, 3: 15, 5: 16, 9: 17}
+_TCP, _UDP = 0b0011, 0b1100  # for each, to bind, and to connect or send
+_SIGNALS_AND_ABSTRACT_SOCKETS = 0b11
 _LIBC = ctypes.CDLL(None, use_errno=True)
 
 
 def landlock_version() -> int:
-    """Return the kernel's ABI version, or 0 if it has no Landlock. TCP is restricted from version 4 on."""
+    """Return the kernel's ABI version, or 0 if it has no Landlock."""
     if sys.platform != "linux":
         return 0
     try:
@@ -27,22 +29,24 @@ def landlock_version() -> int:
 
 
 def restrict(readable: Iterable[str], writable: str, *, listable: Iterable[str] = ()) -> None:
-    """Deny all other files, execution and TCP, as far as the kernel can. Raises OSError.
+    """Deny all other files, execution, Unix sockets, TCP and UDP, as far as the kernel can. Raises OSError.
 
     Below a `listable` folder, only the names can be read.
     """
     version = landlock_version()
     if not version:
         return
-    rights = (1 << _FILE_RIGHTS_BY_VERSION.get(version, 16)) - 1
+    rights = (1 << max(count for since, count in _FILE_RIGHTS.items() if since <= version)) - 1
     network = _TCP if version >= 4 else 0
+    if version >= 10:
+        network |= _UDP
     scopes = _SIGNALS_AND_ABSTRACT_SOCKETS if version >= 6 else 0
     handled = struct.pack("=QQQ", rights, network, scopes)
     ruleset = _call(_CREATE_RULESET, handled, len(handled), 0)
     rules = {path: _READ_DIR for path in listable if os.path.isdir(path)}
     for path in filter(os.path.exists, readable):
         rules[path] = _READ_FILE | _READ_DIR if os.path.isdir(path) else _READ_FILE
-    for path, allowed in {**rules, writable: rights & ~_EXECUTE}.items():
+    for path, allowed in {**rules, writable: rights & ~(_EXECUTE | _RESOLVE_UNIX)}.items():
         descriptor = os.open(path, os.O_PATH)
         _call(_ADD_RULE, ruleset, 1, struct.pack("=Qi", allowed, descriptor), 0)
         if not path.startswith("/proc/"):  # there, the rule would be lost with its inode

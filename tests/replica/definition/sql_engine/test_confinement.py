@@ -1,10 +1,12 @@
-"""A confined engine can import all of the standard library, and can read no other Python files."""
+"""A confined engine can import all of the standard library, and can read no other Python files and use no socket."""
 
 import json
 import os
+import socket
 import subprocess
 import sys
 import sysconfig
+import tempfile
 from pathlib import Path
 
 import pytest
@@ -16,7 +18,7 @@ from tests.support.paths import ROOT
 pytestmark = pytest.mark.skipif(not landlock_version(), reason="this kernel has no Landlock")
 
 CONFINED = """
-import json, sys
+import json, socket, sys
 from pathlib import Path
 root, scratch, confined, *extra = sys.argv[1:]
 standard = [*sys.path, *extra]
@@ -72,3 +74,30 @@ def test_only_standard_modules_are_readable(tmp_path):
     paths = [*(library / name for name in names), *installed, "/etc/passwd", f"/proc/{os.getpid()}/environ"]
     readable = f"[path for path in {list(map(str, paths))} if works(open, path)]"
     assert results(readable, scratch, library) == [str(library / "json/decoder.py")]
+
+
+@pytest.mark.parametrize(
+    ("version", "family", "kind", "use"),
+    [
+        (4, "AF_INET", "SOCK_STREAM", "connect"),
+        (9, "AF_UNIX", "SOCK_STREAM", "connect"),
+        (9, "AF_UNIX", "SOCK_DGRAM", "connect"),
+        (10, "AF_INET", "SOCK_DGRAM", "connect"),
+        (10, "AF_INET", "SOCK_DGRAM", "sendto"),
+    ],
+)
+def test_a_local_server_cannot_be_reached(version, family, kind, use):
+    if landlock_version() < version:
+        pytest.skip(f"this needs Landlock ABI {version}")
+    # Even a socket in the scratch folder is out of reach. Its path must be short.
+    with (
+        tempfile.TemporaryDirectory() as scratch,
+        socket.socket(getattr(socket, family), getattr(socket, kind)) as own,
+    ):
+        own.bind(f"{scratch}/socket" if family == "AF_UNIX" else ("127.0.0.1", 0))
+        if kind == "SOCK_STREAM":
+            own.listen()
+        arguments = (b"data", own.getsockname()) if use == "sendto" else (own.getsockname(),)
+        reaches = f"works(lambda client: client.{use}(*{arguments}), socket.socket(socket.{family}, socket.{kind}))"
+        assert results(reaches, scratch, confined=False)
+        assert not results(reaches, scratch)
