@@ -7,8 +7,12 @@ through it.
 from __future__ import annotations
 
 import secrets
+import tempfile
+import threading
+import webbrowser
 from contextlib import suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
 
 from clickhouse_sim.access.http_guard import HttpGuard
 from clickhouse_sim.cluster.errors import ClusterError
@@ -19,6 +23,7 @@ class LoopbackServer(ThreadingHTTPServer):
     """Listens from its construction on. Raises ClusterError if the port is in use."""
 
     def __init__(self, handler: type[PageHandler], port: int) -> None:
+        self._redirect: Path | None = None
         try:
             super().__init__((LOOPBACK, port), handler)
         except OSError as error:
@@ -26,6 +31,26 @@ class LoopbackServer(ThreadingHTTPServer):
         self.guard = HttpGuard(LOOPBACK, content_type="application/json", environment={})
         self.prefix = f"/{secrets.token_hex(12)}"
         self.url = f"http://{LOOPBACK}:{self.server_port}{self.prefix}/"
+
+    def open_browser(self) -> None:
+        """Open the page through a private file that redirects to it, because any user can read a command line.
+
+        The file is in the home folder: a browser in a snap can read neither /tmp nor hidden folders. Raises OSError,
+        or RuntimeError if there is no home folder.
+        """
+        descriptor, name = tempfile.mkstemp(prefix="chsim-open-", suffix=".html", dir=Path.home())
+        self._redirect = Path(name)
+        with open(descriptor, "w", encoding="utf-8") as file:
+            file.write(f'<!doctype html><meta http-equiv="refresh" content="0; url={self.url}">\n')
+        threading.Thread(target=webbrowser.open, args=(self._redirect.as_uri(),), daemon=True).start()
+
+    def remove_redirect(self) -> None:
+        if self._redirect is not None:
+            self._redirect.unlink(missing_ok=True)
+
+    def server_close(self) -> None:
+        self.remove_redirect()
+        super().server_close()
 
 
 class PageHandler(BaseHTTPRequestHandler):
@@ -43,9 +68,15 @@ class PageHandler(BaseHTTPRequestHandler):
     def requested_name(self) -> str | None:
         """Return the path after the token, or refuse the request and return None."""
         prefix, _, name = self.path.partition("?")[0].rpartition("/")
-        if refusal := self.server.guard.check(self.command, self.headers.items()):
+        has_token = secrets.compare_digest(prefix.encode(), self.server.prefix.encode())
+        headers = self.headers.items()
+        if has_token and not name and self.command == "GET" and self.headers["Sec-Fetch-Dest"] == "document":
+            # A tab opens the page. To a browser, the file that redirects to it is another site.
+            headers = [(field, value) for field, value in headers if field.lower() != "sec-fetch-site"]
+            self.server.remove_redirect()
+        if refusal := self.server.guard.check(self.command, headers):
             self.send_text(refusal.status, refusal.message)
-        elif not secrets.compare_digest(prefix.encode(), self.server.prefix.encode()):
+        elif not has_token:
             self.send_text(404, f"Open the full URL that `{self.chsim_command}` printed.")
         else:
             return name

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import os
 import sys
-import threading
-import webbrowser
+from contextlib import suppress
 from pathlib import Path
 
 import click
@@ -33,7 +32,8 @@ def serve(source: Path | None, port: int, *, open_browser: bool) -> None:
         write(f"{server.url}\n")
         narrate("Open this URL in a browser. Press Ctrl-C to stop.")
         if open_browser and _has_desktop():
-            threading.Thread(target=webbrowser.open, args=(server.url,), daemon=True).start()
+            with suppress(OSError, RuntimeError):  # without a writable home folder, the printed URL remains
+                server.open_browser()
         server.serve_forever()
 
 

@@ -57,14 +57,32 @@ def test_the_example_in_the_help_of_simulate_runs_outside_a_checkout():
     assert (result.exit_code, "-> duplicate" in result.stdout) == (0, True)
 
 
-def test_the_page_opens_on_a_desktop_and_sql_has_a_time_limit(monkeypatch):
-    opened = queue.Queue()
+def test_the_page_opens_through_a_private_file_and_sql_has_a_time_limit(monkeypatch, tmp_path):
+    opened, seen = queue.Queue(), []
+
+    def serve(server):
+        (file,) = tmp_path.iterdir()
+        seen.extend([opened.get(timeout=60), file.as_uri(), file.stat().st_mode & 0o777, file.read_text()])
+
     monkeypatch.setenv("DISPLAY", ":0")
+    monkeypatch.setenv("HOME", str(tmp_path))
     monkeypatch.setattr(webbrowser, "open", opened.put)
-    monkeypatch.setattr(PlayServer, "serve_forever", lambda server: None)
+    monkeypatch.setattr(PlayServer, "serve_forever", serve)
     url = chsim("play").stdout.strip()
+    argument, file, mode, redirect = seen
     assert url.startswith("http://127.0.0.1:")
-    assert (opened.get(timeout=60), ENGINE.limits.seconds) == (url, 10)
+    assert (argument, mode, ENGINE.limits.seconds) == (file, 0o600, 10)
+    assert url in redirect
+    assert url.split("/")[3] not in argument
+    assert list(tmp_path.iterdir()) == []
+
+
+def test_the_url_is_printed_if_the_home_folder_is_missing(monkeypatch, tmp_path):
+    monkeypatch.setenv("DISPLAY", ":0")
+    monkeypatch.setenv("HOME", str(tmp_path / "missing"))
+    monkeypatch.setattr(PlayServer, "serve_forever", lambda server: None)
+    result = chsim("play")
+    assert (result.exit_code, result.stdout.startswith("http://127.0.0.1:")) == (0, True)
 
 
 def test_simulate_names_the_step_of_a_duplicate():
