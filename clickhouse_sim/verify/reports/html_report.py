@@ -45,7 +45,7 @@ def html_page(report: Report) -> str:
 <meta name="viewport" content="width=device-width">
 <meta http-equiv="Content-Security-Policy" content="default-src 'none'; style-src 'unsafe-inline'">
 <title>chsim verify: {report.verdict}</title>
-<style>{files(__package__).joinpath("report.css").read_text()}{sequence.sequence_style()}</style>
+<style>{_style()}</style>
 <h1 class="exit-{report.verdict.exit_code}">{escape(conclusion(report))}</h1>
 <p><code>{escape(report.command)}</code></p>
 {_each("p", [headline(report)])}
@@ -54,6 +54,11 @@ def html_page(report: Report) -> str:
 {"".join(details)}{_variants(report)}
 </html>
 """)
+
+
+def _style() -> str:
+    sheets = (files("clickhouse_sim.web") / "theme.css", files(__package__) / "report.css")
+    return "".join(sheet.read_text("utf-8") for sheet in sheets) + sequence.sequence_style()
 
 
 def _coverage(report: Report, anchors: dict[int, str]) -> str:

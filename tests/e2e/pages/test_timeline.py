@@ -1,5 +1,6 @@
 """The simulator's timeline and the verify report in a browser."""
 
+import re
 from concurrent.futures import ThreadPoolExecutor
 from itertools import combinations
 
@@ -87,6 +88,20 @@ def test_labels_do_not_overlap(page, tmp_path):
         assert len(boxes) > 10
         for one, other in combinations(boxes, 2):
             assert abs(one["y"] - other["y"]) > 11 or one["right"] <= other["left"] or other["right"] <= one["left"]
+
+
+@pytest.mark.parametrize("scheme", ["light", "dark"])
+def test_the_verify_report_has_the_theme_and_fits_a_phone(page, scheme):
+    steps = (Step("program", "r1", "INSERT " * 40, "request", 1), Step("r1", "r1", "lost", "fault", 1))
+    run = Run("lost-response", 1, Verdict.DUPLICATED, "x" * 300, Cause("kind", "y" * 300, "z"), steps=steps)
+    page.emulate_media(color_scheme=scheme)
+    page.set_viewport_size({"width": 375, "height": 700})
+    page.set_content(html_page(Report("c" * 300, "current", 1, runs=[run])))
+    assert page.evaluate("document.documentElement.scrollWidth") == 375
+    for selector in ("body", "h1", "details", "details pre", ".sequence header", ".sequence .fault"):
+        style = page.locator(selector).first.evaluate("node => ({...getComputedStyle(node)})")
+        is_bright = [max(map(int, re.findall(r"\d+", style[name]))) > 200 for name in ("color", "backgroundColor")]
+        assert is_bright == [scheme == "dark", scheme == "light"], selector
 
 
 def test_the_verify_report_draws_arrows_between_lifelines(page):
