@@ -72,7 +72,7 @@ class Camera:
         self._replicas.clear()
         for name in self._world.running:
             if table := self._cluster.shown_table(name):
-                self._watcher(name).events(table)
+                list(self._watcher(name).events(table))
                 if isinstance(table, TableState):
                     self._replicas[name] = table.znodes
 

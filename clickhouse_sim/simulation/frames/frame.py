@@ -169,8 +169,8 @@ class ResultTable(NamedTuple):
 class Picture(NamedTuple):
     """`multis` has the latest request that made a step, followed by the others that are in flight.
 
-    Only a scenario fills the fields from `row_check` on. `result` is set while the latest answer is that of a query,
-    and `table` is the shown table as SQL names it.
+    Only a scenario fills the fields from `row_check` on. `result` is that of a query, until the next request or
+    answer. `table` is the shown table as SQL names it.
     """
 
     tables: tuple[Znodes, ...] = ()

@@ -75,6 +75,7 @@ class Narrator(Script):
     def begin_line(self, step: Step) -> None:
         self.place = Place(step.line, is_running=True)
         if step.kind in REQUESTS:
+            self._result = None
             client, replica = step.values["who"], step.values["replica"]
             self._say(Kind.SENDS, client, f"{client} asks {replica}: {abbreviated(step.request, _LONGEST_TEXT)}")
 

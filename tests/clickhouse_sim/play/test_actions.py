@@ -224,6 +224,10 @@ def test_a_violation_shows_at_its_step_and_ends_the_run(monkeypatch):
     with pytest.raises(ScenarioError, match="Go back one step"):
         act(run, len(run.frames) - 1, "r1 is killed")
 
+    create = "CREATE TABLE later ON CLUSTER default (id UInt8) ENGINE = ReplicatedMergeTree ORDER BY id"
+    run = run_scenario.__wrapped__(f"Title\nalice asks r1: {create}; INSERT INTO later VALUES (1)")
+    assert run.verdict.property == "an invariant"
+
 
 @pytest.mark.parametrize(
     ("step", "line", "problem"),
