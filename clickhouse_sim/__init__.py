@@ -4,6 +4,6 @@ import sys
 
 from clickhouse_sim._imports import Finder
 
-__version__ = "0.7.0"
+__version__ = "0.8.0"
 
 sys.meta_path.insert(0, Finder)

@@ -6,7 +6,7 @@ Parts, the log, the queue and the pools. All I/O uses `coordinator.api` or the p
 
 import logging
 
-__version__ = "0.7.0"  # that of clickhouse_sim, which may not import this package early
+__version__ = "0.8.0"  # that of clickhouse_sim, which may not import this package early
 
 # The application configures logging.
 logging.getLogger(__name__).addHandler(logging.NullHandler())
