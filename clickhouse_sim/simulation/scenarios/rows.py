@@ -1,6 +1,6 @@
 """Finds the step at which a row of any table of a scenario is lost or duplicated.
 
-It hears the clients' blocks and the servers' answers, and reads the parts from the disks. `ledger` compares them.
+It keeps the clients' blocks and the servers' answers in a `Ledger` for each table, and compares that with the disks.
 """
 
 from __future__ import annotations
@@ -12,30 +12,22 @@ from typing import NamedTuple
 
 from clickhouse_sim.simulation.frames.frame import RowCheck
 from clickhouse_sim.simulation.harness.cluster import SimulatedCluster
-from clickhouse_sim.simulation.scenarios.ledger import Answer, Block, Holder, Ledger, Row
+from clickhouse_sim.simulation.scenarios.ledger import Answer, Block, Ledger, Row
 from clickhouse_sim.simulation.scenarios.sql import SentBlock
+from clickhouse_sim.simulation.scenarios.stored_rows import Name, Seen, StoredRows
 from clickhouse_sim.simulation.world.peers import table_to_bytes
 from replica.api import commands
 from replica.api.commands import BlockOutcome, Command, CreateTable, InsertStatus, RowSource, ViewOutcome
 from replica.api.errors import ClickHouseError
-from replica.cluster.distributed.table import ROOT as SEND_QUEUES
 from replica.protocol.part_name import PartName
 from replica.protocol.plurals import counted
 from replica.protocol.quoting import abbreviated, backquote_if_needed
 from replica.protocol.znodes import TableZnodes
-from replica.replication.state.replicated import TableState
 from replica.replication.state.stored_table import StoredTable
 from replica.schema import TableSchema, conform
 from replica.server.service.registry import DEFAULT_DATABASE
-from replica.storage.parts.file_names import table_folder
-from replica.storage.parts.part_codec import ArrowCodec
-from replica.storage.parts.part_files import read_part
-from replica.storage.parts.part_store import PartState
-from replica.storage.runtime.environment import PartFiles
 
 MOST_ROWS = 10_000
-
-Name = tuple[str, str]
 
 _FROM_ELSEWHERE = "it also gets rows through another table"
 
@@ -48,20 +40,13 @@ class Alarm(NamedTuple):
     text: str
 
 
-class _Seen(NamedTuple):
-    """A table on a server when that last ran. `znodes` is None unless it is replicated."""
-
-    znodes: TableZnodes | None
-    visible: list[PartName]
-
-
 @dataclass(slots=True)
 class _Table:
     """The tables of one name, and those of other names that share their log. `seen` is by server and name."""
 
     label: str
     ledger: Ledger = field(default_factory=Ledger)
-    seen: dict[tuple[str, Name], _Seen] = field(default_factory=dict)
+    seen: dict[tuple[str, Name], Seen] = field(default_factory=dict)
     schema: TableSchema | None = None
     is_view_target: bool = False
     view_parts: set[tuple[str, PartName]] = field(default_factory=set)  # in the ledger, with their logs
@@ -83,8 +68,8 @@ class RowChecker:
         self.unexpected: list[Alarm] = []
         self._cluster = cluster
         self._tables: dict[Name, _Table] = {}
-        self._targets: dict[Name, Name] = {}  # of the tables that pass their rows on unchanged
-        self._parts: dict[tuple[tuple[str, bytes], ...], Block | None] = {}  # by files
+        self._targets: dict[tuple[str, Name], Name] = {}  # by server, for an answer that outlives it
+        self._stored = StoredRows(cluster)
 
     # --- what clients send, and what they are told -----------------------------------------------------------
 
@@ -97,14 +82,10 @@ class RowChecker:
             del self._tables[name]
         if isinstance(command, commands.CreateView) and command.target_table:
             self._table((command.target_database, command.target_table)).is_view_target = True
-        if isinstance(command, commands.CreateDistributed | commands.CreateAlias | commands.CreateView):
-            self._targets[command.database, command.table] = command.target_database, command.target_table
-        elif isinstance(command, commands.Definition):
-            self._targets.pop((command.database, command.table), None)
 
     def sent(self, sent: SentBlock) -> None:
         self._look()
-        table, key = self._receiver(sent.table), _retry_key(sent)
+        table, key = self._receiver(sent), _retry_key(sent)
         if table.why_not_checked or table.schema is None or key in table.ledger.sent:
             return
         if sent.block.num_rows + sum(block.size for block in table.ledger.sent.values()) > MOST_ROWS:
@@ -120,7 +101,7 @@ class RowChecker:
         if outcome.failure() is not None:
             return
         self._look()
-        table, key = self._receiver(sent.table), _retry_key(sent)
+        table, key = self._receiver(sent), _retry_key(sent)
         if block := table.ledger.sent.get(key):
             table.ledger.acknowledged[key, _answer(outcome)] = block
         elif not table.why_not_checked and table.seen:
@@ -130,15 +111,15 @@ class RowChecker:
 
     def _answered_for_view(self, sent: SentBlock, view: ViewOutcome) -> None:
         """No client has sent a view's rows, so they are read from the parts that the server names."""
-        names = [name for name in (*self._targets, *self._tables) if ".".join(name) == view.table]
+        names = [name for name in self._tables if ".".join(name) == view.table]
         if not names:
             return
-        table = self._receiver(names[0])
+        table = self._tables[names[0]]
         table.is_view_target = True
         for part in view.parts:
             if table.why_not_checked or not part.rows:
                 continue
-            holders, name = self._holders(table), PartName.try_parse(part.part_name)
+            holders, name = self._stored.holders(table.seen), PartName.try_parse(part.part_name)
             log = next((each.log for each in holders if each.server == (part.server or sent.replica)), "")
             if (log, name) in table.view_parts:
                 continue
@@ -155,8 +136,15 @@ class RowChecker:
             self._tables[name] = _Table(table_label(name))
         return self._tables[name]
 
-    def _receiver(self, name: Name) -> _Table:
-        return self._table(self._targets.get(name, name))
+    def _receiver(self, sent: SentBlock) -> _Table:
+        """Return the table that stores the rows, if the named one passes them on unchanged."""
+        cluster, name = self._cluster(), sent.table
+        if sent.replica in cluster.world.running:
+            definition = cluster.server(sent.replica).views.find(name)
+            if isinstance(definition, commands.CreateDistributed | commands.CreateAlias | commands.CreateView):
+                name = definition.target_database, definition.target_table
+            self._targets[sent.replica, sent.table] = name
+        return self._table(self._targets.get((sent.replica, sent.table), name))
 
     def _named_by(self, command: Command) -> list[_Table]:
         """Commands name their tables in many ways, so any equal word counts."""
@@ -168,8 +156,7 @@ class RowChecker:
     def _is_dropped(self, name: Name) -> bool:
         if name not in self._tables or not self._tables[name].why_not_checked:
             return False
-        images = self._cluster().world.images
-        return not any(images[server].exists(table_folder(*each)) for server, each in self._tables[name].seen)
+        return not self._stored.folders(self._tables[name].seen)
 
     # --- what the servers have -------------------------------------------------------------------------------
 
@@ -180,22 +167,14 @@ class RowChecker:
                 self._look_at(server, stored)
 
     def _look_at(self, server: str, stored: StoredTable) -> None:
-        """Note the parts that queries read. A committed part counts even before its replica gets the reply."""
-        name, definition = (stored.database, stored.name), stored.definition
-        visible, znodes = list(stored.store.active), None
-        if isinstance(stored, TableState):
-            znodes = stored.znodes.table
+        name, definition, seen = (stored.database, stored.name), stored.definition, self._stored.see(stored)
+        if seen.znodes:
             if name not in self.replicated:
-                self._share_log(name, znodes)
-            self.replicated[name] = znodes
-            tree = self._cluster().world.service.processor.tree
-            for part in stored.store.parts():
-                is_committed = part.state is PartState.PRE_ACTIVE and tree.node(stored.znodes.part(str(part.name)))
-                if is_committed and all(part.name.is_disjoint(other) for other in visible):
-                    visible.append(part.name)
+                self._share_log(name, seen.znodes)
+            self.replicated[name] = seen.znodes
         self.definitions[name] = definition
         table = self._table(name)
-        table.seen[server, name], table.schema = _Seen(znodes, visible), stored.structure.schema
+        table.seen[server, name], table.schema = seen, stored.structure.schema
         if definition.merging_mode or definition.ttl or any(column.ttl for column in definition.columns):
             table.why_not_checked = "its merges change them"
         elif sum(part.rows for part in stored.store.active_parts()) > MOST_ROWS:
@@ -207,60 +186,15 @@ class RowChecker:
             if known == znodes and other in self._tables and not self._is_dropped(other):
                 self._tables[name] = self._tables[other]
 
-    def _folders(self, table: _Table) -> dict[tuple[str, Name], list[str]]:
-        folders = {}
-        for server, name in table.seen:
-            image, folder = self._cluster().world.images[server], table_folder(*name)
-            folders[server, name] = image.names(folder) if image.exists(folder) else []
-        return folders
-
-    def _holders(self, table: _Table) -> list[Holder]:
-        holders = []
-        for (server, name), entries in self._folders(table).items():
-            parts = {}
-            for entry in entries:
-                part = PartName.try_parse(entry)
-                if part and (block := self._read(server, f"{table_folder(*name)}/{entry}")):
-                    parts[part] = block
-            znodes, visible = table.seen[server, name]
-            log, shard = (znodes.root, znodes.root) if znodes else (server, self._cluster().config(server).shard)
-            holders.append(Holder(server, log, shard, parts, visible))
-        return holders
-
-    def _read(self, server: str, path: str) -> Block | None:
-        files = tuple(self._cluster().world.images[server].read_folder(path).items())
-        if files not in self._parts:
-            try:
-                self._parts[files] = Block(read_part(PartFiles(files), ArrowCodec()))
-            except ClickHouseError:  # it is broken
-                self._parts[files] = None
-        return self._parts[files]
-
-    def _has_queued_rows(self) -> bool:
-        """Return whether rows wait in a server's memory for their batch, or on its disk for a shard."""
-        cluster = self._cluster()
-        if any(cluster.server(server).has_unflushed_inserts for server in cluster.world.running):
-            return True
-        for image in cluster.world.images.values():
-            paths = image.entries_below(SEND_QUEUES) if image.exists(SEND_QUEUES) else []
-            if any(path.endswith(".bin") and "/broken/" not in path for path in paths):
-                return True
-        return False
-
-    def _lost_parts(self, table: _Table) -> int:
-        tree = self._cluster().world.service.processor.tree
-        paths = {seen.znodes.lost_part_count for seen in table.seen.values() if seen.znodes}
-        return sum(int(node.data or b"0") for path in paths if (node := tree.node(path)))
-
     # --- the result ------------------------------------------------------------------------------------------
 
     def check(self) -> list[Alarm]:
         """Return an alarm for the rows that are lost or duplicated now, but were not at the last call."""
         self._look()
-        is_queued, new = self._has_queued_rows(), []
+        is_queued, new = self._stored.are_any_queued(), []
         for table in self._checked():
-            ledger, lost_parts = table.ledger, self._lost_parts(table)
-            state = self._folders(table), dict(table.seen), len(ledger.sent), len(ledger.acknowledged)
+            ledger, lost_parts = table.ledger, self._stored.lost_parts(table.seen)
+            state = self._stored.folders(table.seen), dict(table.seen), len(ledger.sent), len(ledger.acknowledged)
             if (compared := (*state, is_queued, lost_parts, table.why_not_checked)) != table.compared:
                 before = {alarm.problem: alarm.amount for alarm in table.alarms}
                 table.alarms, table.doubt = self._judge(table, is_queued, lost_parts)
@@ -292,7 +226,7 @@ class RowChecker:
     def _judge(self, table: _Table, is_queued: bool, lost_parts: int) -> tuple[list[Alarm], str]:
         """Return the table's alarms, and what is not known of it."""
         ledger, label, alarms = table.ledger, table.label, []
-        holders = [] if table.why_not_checked else self._holders(table)
+        holders = [] if table.why_not_checked else self._stored.holders(table.seen)
         if not table.is_view_target and not ledger.explains(holders):
             table.why_not_checked = _FROM_ELSEWHERE
         if table.why_not_checked:

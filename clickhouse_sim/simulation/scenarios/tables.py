@@ -10,8 +10,9 @@ from itertools import count
 from clickhouse_sim.simulation.harness.cluster import SimulatedCluster
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
 from clickhouse_sim.simulation.properties.every_step import StepInvariants
-from clickhouse_sim.simulation.scenarios.rows import Name, RowChecker
+from clickhouse_sim.simulation.scenarios.rows import RowChecker
 from clickhouse_sim.simulation.scenarios.sql import SentBlock
+from clickhouse_sim.simulation.scenarios.stored_rows import Name
 from coordinator.core.processor import Transaction
 from replica.api.commands import (
     BlockOutcome,

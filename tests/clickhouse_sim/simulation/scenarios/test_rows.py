@@ -63,6 +63,11 @@ def asked(*statements):
     ("before", "insert", "lost"),
     [
         ([OTHER], "INSERT INTO o VALUES (7)", "the row (7) of o"),
+        (
+            [OTHER, "CREATE TABLE o AS e ENGINE = Distributed(default, default, e)"],
+            "INSERT INTO o VALUES (7)",
+            "the row (7) of o",
+        ),
         ([OTHER, "TRUNCATE TABLE e"], "INSERT INTO o VALUES (7)", "the row (7) of o"),
         ([OTHER, "DROP TABLE o ON CLUSTER default SYNC", OTHER], "INSERT INTO o VALUES (7)", "the row (7) of o"),
         (["INSERT INTO e VALUES (1, 'a')"], "INSERT INTO e SELECT * FROM e", "the row (1, 'a') of e"),
