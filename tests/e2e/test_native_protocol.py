@@ -83,5 +83,5 @@ def test_clickhouse_client(chsim, option):
     run("INSERT INTO c VALUES (1, 'c'), (2, 'd')", *settings, "--network_zstd_compression_level=2")
     assert run("SELECT k, count() FROM c GROUP BY k WITH TOTALS ORDER BY k") == "1\t2\n2\t2\n\n0\t4\n"
     run("DROP TABLE c", "--readonly=1", status=164)
-    run("DROP TABLE c")
+    run("DROP TABLE c SYNC")
     run("SELECT * FROM c", status=60)

@@ -24,7 +24,7 @@ from clickhouse_sim.sql.insert_target import schema_of
 from clickhouse_sim.sql.optimize import Optimization
 from clickhouse_sim.sql.run import optimize_command
 from clickhouse_sim.sql.statements import parse_statements
-from replica.api.commands import InsertStatus
+from replica.api.commands import DropTable, InsertStatus
 from replica.api.errors import ClickHouseError, UnknownStatusOfInsert
 from replica.protocol.log_entry import LogEntry
 from replica.storage.telemetry.part_log import error_code
@@ -322,7 +322,12 @@ class OurCluster:
 
 
 def _without_waiting(command: Any) -> Any:
-    """The same with `alter_sync` = 0 where there is that: the replica that is asked may have its queue stopped."""
+    """The same with `alter_sync` = 0 where there is that: the replica that is asked may have its queue stopped.
+
+    A DROP is synchronous, as in the Ordinary databases of 18.16.
+    """
+    if isinstance(command, DropTable):
+        return replace(command, sync=True)
     return replace(command, alter_sync=0) if hasattr(command, "alter_sync") else command
 
 
