@@ -4,8 +4,8 @@ import json
 import re
 from functools import partial
 
-from benchmarks.zookeeper import ZooKeeper
 from tests.support.cluster import ROOT
+from tests.support.incidents.cases.replicas import NO_START
 from tests.support.incidents.reference_site import Keeper
 from tests.support.incidents.registry import incident
 
@@ -94,7 +94,7 @@ def use_second_zookeeper(site):
     site.start("r2")
     site.stop("r2")
     config = site.folder("r2").parents[3] / "config.xml"
-    second = site.stack.enter_context((ZooKeeper if site.is_old else Keeper)(config.parent / "zookeeper"))
+    second = site.stack.enter_context(Keeper(config.parent / "zookeeper"))
     right = config.read_text()
     config.write_text(re.sub(r"</host><port>\d+", f"</host><port>{second.address.partition(':')[2]}", right))
     return lambda: config.write_text(right)
@@ -116,7 +116,7 @@ def hide_other_root(snapshot):
         row["zookeeper_path"] = row["zookeeper_path"].removeprefix("/other")
 
 
-@incident("replicas-on-different-keepers", [1, 2], when=R1, then="znodes-missing", then_when=R1)
+@incident("replicas-on-different-keepers", [1, 2], when=R1, then="znodes-missing", then_when=R1, not_on_18=NO_START)
 def two_keepers(site):
     if site.is_real:
         correct = use_second_zookeeper(site)
