@@ -70,7 +70,8 @@ def test_clickhouse_client(chsim, option):
         assert done.returncode == status, done.stderr
         return done.stdout
 
-    run("CREATE TABLE c (k UInt8, s String DEFAULT 'd') ENGINE = ReplicatedMergeTree('/c', 'r1') ORDER BY k")
+    path = f"/c/{option}"  # a dropped table keeps its path, and this client cannot parse SYNC
+    run(f"CREATE TABLE c (k UInt8, s String DEFAULT 'd') ENGINE = ReplicatedMergeTree('{path}', 'r1') ORDER BY k")
     run("INSERT INTO c VALUES (1, 'a'), (2, 'b')")
     run("INSERT INTO c FORMAT CSV", data="1,a\n2,b\n")
     assert run("SELECT * FROM c ORDER BY k FORMAT CSV") == '1,"a"\n2,"b"\n'
@@ -83,5 +84,5 @@ def test_clickhouse_client(chsim, option):
     run("INSERT INTO c VALUES (1, 'c'), (2, 'd')", *settings, "--network_zstd_compression_level=2")
     assert run("SELECT k, count() FROM c GROUP BY k WITH TOTALS ORDER BY k") == "1\t2\n2\t2\n\n0\t4\n"
     run("DROP TABLE c", "--readonly=1", status=164)
-    run("DROP TABLE c SYNC")
+    run("DROP TABLE c")
     run("SELECT * FROM c", status=60)
