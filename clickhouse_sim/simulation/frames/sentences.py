@@ -105,6 +105,8 @@ def _refused(request: TracedRequest, before: Mapping[str, str]) -> Event | None:
         reason = f"{replica} has registered {part} meanwhile. This race is normal"
     elif failed.error == "ZBADVERSION" and znode_name(failed.path) == "log":
         reason = f"the log has changed since {request.server} read it. This race is normal"
+    elif failed.error == "ZBADVERSION" and znode_name(failed.path) == "replicas":
+        reason = "another replica has joined the table meanwhile. This race is normal"
     elif table := TABLE_PATH.match(f"{failed.path}/-"):
         reason = f"{failed.error} at {failed.path.removeprefix(f'{table[1]}/')}"
     elif table_path_of(request):

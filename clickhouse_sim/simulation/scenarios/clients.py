@@ -19,6 +19,7 @@ from clickhouse_sim.sql.statements import parse_statements
 from replica.api.commands import BlockOutcome, InsertOptions
 from replica.api.errors import ClickHouseError, NetworkError
 from replica.definition.sql_engine.syntax import parse, settings_of
+from replica.protocol.quoting import abbreviated
 
 Answer = Result | ClickHouseError
 
@@ -87,7 +88,7 @@ def check_request(step: Step) -> None:
         if "sql" in step.values:
             parse_statements(step.values["sql"])
     except ClickHouseError as problem:
-        raise ScenarioError(f"line {step.line}: {problem.message}") from problem
+        raise ScenarioError(f"line {step.line}: {abbreviated(problem.message, 400)}") from problem
 
 
 def outcome_text(answer: Answer) -> str:

@@ -27,6 +27,7 @@ class Block:
     """Rows with their values as text, so that NaN equals itself."""
 
     def __init__(self, rows: pa.Table) -> None:
+        self._rows = rows
         self.size: int = rows.num_rows
         self.columns: Columns = tuple(rows.column_names)
         self._values = {name: list(map(value_text, rows.column(name).to_pylist())) for name in self.columns}
@@ -38,6 +39,12 @@ class Block:
             size = self.size if set(columns) <= set(self.columns) else 0
             self._projections[columns] = [tuple(self._values[name][row] for name in columns) for row in range(size)]
         return self._projections[columns]
+
+    def equal_part(self, other: Block) -> Block:
+        """Return the columns whose values the other block has too."""
+        return Block(
+            self._rows.select([name for name in self.columns if self._values[name] == other._values.get(name)])
+        )
 
 
 class Answer(Enum):
@@ -63,10 +70,14 @@ class Holder(NamedTuple):
 
 @dataclass(slots=True)
 class Ledger:
-    """`sent` and `acknowledged` have each distinct block once, by a key that its retries share."""
+    """`sent` and `acknowledged` have each distinct block once, by a key that its exact retries share.
+
+    `changed_retries` has the columns that stayed the same, for each retry with new values such as `now()`.
+    """
 
     sent: dict[Hashable, Block] = field(default_factory=dict)
     acknowledged: dict[tuple[Hashable, Answer], Block] = field(default_factory=dict)
+    changed_retries: dict[Hashable, Block] = field(default_factory=dict)
 
     def missing(self, holders: Sequence[Holder], answers: Iterable[Answer]) -> Counter[Row]:
         """Return the rows with these answers that no disk has.
@@ -90,10 +101,10 @@ class Ledger:
         stored = (block for holder in holders for block in holder.parts.values())
         return _counted(stored, columns).keys() <= _counted(self.sent.values(), columns).keys()
 
-    def duplicated(self, holders: Sequence[Holder]) -> dict[str, set[Row]]:
-        """Return the duplicated rows of each server that has any, in the columns that all blocks have."""
-        columns = _shared(self.sent.values())
-        expected = _counted(self.sent.values(), columns)
+    def duplicated(self, holders: Sequence[Holder]) -> dict[str, Counter[Row]]:
+        """Return the surplus rows of each server that has any, in the columns that all blocks have."""
+        columns = _shared([*self.sent.values(), *self.changed_retries.values()])
+        expected = _counted((block for key, block in self.sent.items() if key not in self.changed_retries), columns)
         copies = [
             _counted((holder.parts[part] for part in holder.visible if part in holder.parts), columns)
             for holder in holders
@@ -105,7 +116,7 @@ class Ledger:
         surplus = {}
         for holder, counts in zip(holders, copies, strict=True):
             elsewhere = total - in_shard[holder.shard]
-            if rows := {row for row, count in counts.items() if count + elsewhere[row] > expected[row]}:
+            if rows := counts & (counts + elsewhere - expected):
                 surplus[holder.server] = rows
         return surplus
 

@@ -124,6 +124,8 @@ def row_findings(recording: Recording, *, are_expected: bool) -> Iterator[str]:
         if event.kind in _ALARMS.values():
             yield f"Step {event.step}: {event.text}{ending}"
     if isinstance(narrator := recording.recorder.script, Narrator):
+        for problem in sorted({alarm.problem for alarm in narrator.rows.unexpected}):
+            yield f"If the scenario shows this on purpose, add the line `rows are {problem}`."
         yield from narrator.rows.doubts()
 
 

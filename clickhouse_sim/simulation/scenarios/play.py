@@ -119,8 +119,7 @@ class _Play:
             raise PropertyBroken(EXPECTED, unreached)
         await self._session.close()
         if rows.unexpected:
-            alarm = rows.unexpected[-1]
-            raise WrongRows(f"{alarm.text} A scenario expects that with the line `rows are {alarm.problem}`.")
+            raise WrongRows(rows.unexpected[0].text)
 
     def _record_violation(self, broken: PropertyBroken | None) -> None:
         assert broken is not None

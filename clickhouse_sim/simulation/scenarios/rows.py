@@ -8,6 +8,8 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterator
 from dataclasses import asdict, dataclass, field
+from functools import reduce
+from operator import or_
 from typing import NamedTuple
 
 from clickhouse_sim.simulation.frames.frame import RowCheck
@@ -47,6 +49,8 @@ class _Table:
     label: str
     ledger: Ledger = field(default_factory=Ledger)
     seen: dict[tuple[str, Name], Seen] = field(default_factory=dict)
+    attempts: dict[tuple[str, int], tuple[Hashable, str]] = field(default_factory=dict)  # latest key and client
+    unchanged: dict[Hashable, Block] = field(default_factory=dict)  # since the statement's previous attempt
     schema: TableSchema | None = None
     is_view_target: bool = False
     view_parts: set[tuple[str, PartName]] = field(default_factory=set)  # in the ledger, with their logs
@@ -86,6 +90,8 @@ class RowChecker:
     def sent(self, sent: SentBlock) -> None:
         self._look()
         table, key = self._receiver(sent), _retry_key(sent)
+        previous = table.attempts.get((sent.statement, sent.number))
+        table.attempts[sent.statement, sent.number] = key, sent.client
         if table.why_not_checked or table.schema is None or key in table.ledger.sent:
             return
         if sent.block.num_rows + sum(block.size for block in table.ledger.sent.values()) > MOST_ROWS:
@@ -96,6 +102,8 @@ class RowChecker:
             table.ledger.sent[key] = Block(conform(sent.block.select(stored), table.schema))
         except ClickHouseError:  # the server will refuse it too
             return
+        if sent.statement and previous and previous[0] in table.ledger.sent:
+            _note_new_values(table, sent, key, *previous)
 
     def answered(self, sent: SentBlock, outcome: BlockOutcome) -> None:
         if outcome.failure() is not None:
@@ -103,7 +111,11 @@ class RowChecker:
         self._look()
         table, key = self._receiver(sent), _retry_key(sent)
         if block := table.ledger.sent.get(key):
-            table.ledger.acknowledged[key, _answer(outcome)] = block
+            answer = _answer(outcome)
+            # With a token, the rows of an earlier attempt stand in for those with new values.
+            table.ledger.acknowledged[key, answer] = (
+                block if answer is Answer.STORED else table.unchanged.get(key, block)
+            )
         elif not table.why_not_checked and table.seen:
             table.why_not_checked = "the server has converted some"
         for view in outcome.views:
@@ -241,7 +253,7 @@ class RowChecker:
         if table.is_view_target:
             return alarms, f"Only lost rows are looked for in {label}, because a view fills it."
         if extra := ledger.duplicated(holders):
-            rows = Counter(set[Row]().union(*extra.values()))
+            rows = reduce(or_, extra.values())
             text = f"DUPLICATED: {_described(rows, label)}, on {', '.join(extra)}."
             alarms.append(Alarm("duplicated", rows.total(), text))
         if is_queued and (queued := ledger.missing(holders, [Answer.QUEUED])):
@@ -278,6 +290,17 @@ def _retry_key(sent: SentBlock) -> Hashable:
     return table_to_bytes(sent.block), sent.options.insert_deduplication_token, sent.number, statement
 
 
+def _note_new_values(table: _Table, sent: SentBlock, key: Hashable, previous: Hashable, client: str) -> None:
+    """The same statement has made other rows, as with `now()`. That is a retry if its client is still unanswered."""
+    block, earlier = table.ledger.sent[key], table.ledger.sent[previous]
+    unchanged = block.equal_part(earlier)
+    if sent.options.row_source is not RowSource.DATA and not unchanged.columns:  # a SELECT has read other rows
+        return
+    table.unchanged[key] = unchanged
+    if client == sent.client and not any((previous, answer) in table.ledger.acknowledged for answer in Answer):
+        table.ledger.changed_retries[key] = unchanged
+
+
 def _answer(outcome: BlockOutcome) -> Answer:
     if outcome.status is InsertStatus.QUEUED:
         return Answer.QUEUED
@@ -287,6 +310,8 @@ def _answer(outcome: BlockOutcome) -> Answer:
 
 
 def _described(rows: Counter[Row], table: str) -> str:
+    if not any(rows):  # no column tells them apart
+        return f"{counted(rows.total(), 'row')} of {table}"
     example = abbreviated(f"({', '.join(min(rows))})", 60)
     if rows.total() == 1:
         return f"the row {example} of {table}"

@@ -20,6 +20,8 @@ from greenlet import getcurrent, greenlet
 from clickhouse_sim.simulation.harness.client import SimulatedClient
 from clickhouse_sim.simulation.harness.cluster import CLIENT_DEADLINE_SECONDS, SimulatedCluster
 from clickhouse_sim.simulation.scenarios.results import QueryRows, read_rows
+from clickhouse_sim.simulation.scenarios.virtual_time import at_time
+from clickhouse_sim.simulation.world.clock import EPOCH
 from clickhouse_sim.simulation.world.world import World
 from clickhouse_sim.sql.context import CLICKHOUSE
 from clickhouse_sim.sql.ddl.functions import stored_functions
@@ -27,6 +29,7 @@ from clickhouse_sim.sql.ddl_statements import DispatchedStatements
 from clickhouse_sim.sql.dispatch import Dispatcher
 from clickhouse_sim.sql.query.result import QueryResult
 from clickhouse_sim.sql.results import ExecutedOnCluster, PendingInsert
+from clickhouse_sim.sql.script import split_script
 from clickhouse_sim.sql.servers import BlockSink, Member, Replica, Servers
 from clickhouse_sim.sql.session import Session
 from clickhouse_sim.sql.statements import parse_script
@@ -42,8 +45,9 @@ _RESUME_POLL_SECONDS = 0.1
 
 
 class SentBlock(NamedTuple):
-    """The `number`-th block of an INSERT to `replica`. `statement` is its SQL without the data, if it has any."""
+    """The `number`-th block of an INSERT to `replica`. `statement` is its SQL as written, if it has any."""
 
+    client: str
     replica: str
     table: tuple[str, str]
     block: pa.Table
@@ -94,8 +98,10 @@ class Link:
 
     def _run(self, sql: str, session: Session, pinned: bool) -> Result:
         last: Result = None
-        for parsed in parse_script(sql, replace(session.context, functions=lambda: stored_functions(self))):
-            link = replace(self, statement=parsed.sql)
+        context = replace(session.context, functions=lambda: stored_functions(self))
+        script = parse_script(at_time(sql, EPOCH + self.cluster.world.now()), context)
+        for text, parsed in zip(split_script(sql), script, strict=True):
+            link = replace(self, statement=text.with_data)
             dispatcher = Dispatcher(link, session, io.BytesIO(), pinned=pinned, new_uuid=self.witness.new_uuid)
             with closing(dispatcher.execute(parsed)) as results:
                 for result in results:
@@ -167,7 +173,7 @@ class Link:
     async def send(
         self, table: tuple[str, str], options: InsertOptions, block: pa.Table, number: int = 0
     ) -> BlockOutcome:
-        sent = SentBlock(self.replica, table, block, options, number, self.statement)
+        sent = SentBlock(self.client.name, self.replica, table, block, options, number, self.statement)
         self.witness.inserting(sent)
         if self.is_worker:
             outcome = await self.cluster.server(self.replica).insert(*table, options, number, block)

@@ -149,7 +149,8 @@ function drawHeader({title, ending, failure, success, replay, omitted}) {
   if (!failure && firstAlarms.size) verdict = element("small", `${ending}, but`);
   byId("verdict").replaceChildren(verdict, ...[...firstAlarms].map(([label, step]) =>
     withProperties(element("button.alarm", `⚠ ${label} at step ${step}`), {onclick: () => reveal("all", step)})));
-  withProperties(byId("failure"), {textContent: failure, hidden: !failure});
+  const isAboutRows = firstAlarms.size > 0 && !firstAlarms.has("violation");  // the picture has those as they are at its step
+  withProperties(byId("failure"), {textContent: failure, hidden: !failure || isAboutRows});
   byId("summary").replaceChildren(element("span", !failure && `${success} `, replay && element("code", replay),
     omitted > 0 && ` The run was too long to record all steps: ${counted(omitted, "later step")} are left out.`));
 }

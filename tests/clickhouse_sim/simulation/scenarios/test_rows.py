@@ -71,6 +71,11 @@ def asked(*statements):
         ([OTHER, "TRUNCATE TABLE e"], "INSERT INTO o VALUES (7)", "the row (7) of o"),
         ([OTHER, "DROP TABLE o ON CLUSTER default SYNC", OTHER], "INSERT INTO o VALUES (7)", "the row (7) of o"),
         (["INSERT INTO e VALUES (1, 'a')"], "INSERT INTO e SELECT * FROM e", "the row (1, 'a') of e"),
+        (
+            ["INSERT INTO e VALUES (1, 'a'), (2, 'b')", "OPTIMIZE TABLE e FINAL"],
+            "INSERT INTO e VALUES (1, 'a')",
+            "the row (1, 'a')",
+        ),
         (["INSERT INTO e VALUES (1, 'x')"], "INSERT INTO e (id) VALUES (1), (1)", "2 rows of e"),
         (
             ["CREATE TABLE d AS e ENGINE = Distributed(default, default, e)"],
@@ -98,6 +103,36 @@ def test_a_retry_after_the_loss_ends_the_alarm_but_not_the_verdict():
     insert = f"{INSERT} SETTINGS deduplicate_insert = 'disable' VALUES (1, 'a') -> stored"
     run = run_lines(ALONE, insert, WIPE, "r1 starts", "r2 reaches r1 again", "everything is done", insert)
     assert (len(alarms(run)), run.frames[-1].picture.row_check.is_alarm) == (1, False)
+
+
+@pytest.mark.parametrize("value", ["toString(now())", "toString(now64(6, 'UTC'))", "toString(generateUUIDv4())"])
+@pytest.mark.parametrize(
+    ("fault", "token", "answer", "verdict"),
+    [
+        (["r1 gets the fault lost-response"], "", "stored", "DUPLICATED: the row (1) of e"),
+        (["r1 gets the fault lost-response"], "t", "duplicate", "No lost"),
+        ([], "t", "duplicate", "No lost"),
+        ([], "", "stored", "No lost"),
+    ],
+)
+def test_a_statement_that_makes_new_values_is_a_retry_only_without_an_answer(value, fault, token, answer, verdict):
+    insert = f"{INSERT} SETTINGS insert_deduplication_token = '{token}' VALUES (1, {value})"
+    run = run_lines(*fault, insert, "2 s pass", f"{insert} -> {answer}")
+    assert run.frames[-1].picture.row_check.text.startswith(verdict)
+
+
+def test_sql_reads_the_simulated_clock_but_a_definition_keeps_its_call():
+    run = run_lines(
+        "100 s pass",
+        "alice asks r1: CREATE TABLE today (at DateTime DEFAULT now()) ENGINE = Memory",
+        "alice asks r1: SELECT default_expression FROM system.columns WHERE table = 'today' -> rows ('now()')",
+        "alice asks r1: INSERT INTO today (at) VALUES (now() - 60), (now()); SET session_timezone = 'UTC'",
+        "alice asks r1: SELECT now(), NOW() n, now('Asia/Tokyo') t, today(), min(at) m, 'now()' s FROM today",
+    )
+    columns, (_, [row]) = run.frames[-1].picture.result
+    assert columns == ("now()", "n", "t", "today()", "m", "s")
+    day = "2026-01-01"
+    assert row == (f"{day} 00:01:40", f"{day} 00:01:40", f"{day} 09:01:40", day, f"{day} 00:00:40", "now()")
 
 
 def test_queued_rows_are_lost_with_their_queue():

@@ -136,7 +136,7 @@ TWICE = "alice inserts block 1 into r2 with settings deduplicate_insert = 'disab
         (LOSS + "rows are duplicated", 1, "but none was seen"),
         (TWICE, 1, "`rows are duplicated`"),
         (TWICE + "rows are duplicated", 0, "all invariants held"),
-        (TWICE + "rows are duplicated\n" + TWICE.replace("block 1", "block 2"), 1, "DUPLICATED: 8 rows"),
+        (TWICE + "rows are duplicated\n" + TWICE.replace("block 1", "block 2"), 1, "DUPLICATED: 8 rows of t"),
         ("alice asks r1: TRUNCATE TABLE t", 0, "The rows of t are not checked"),
         ("until step 99: alice inserts block 1 into r1", 2, "line 3: step 99 is never reached"),
     ],
