@@ -340,7 +340,7 @@ class Rehearsal:
             yield f"Block numbers were used again for {listed(reused)}, and the model identifies rows by them."
         names = {replica.name for replica in table.replicas}
         if strangers := {found.replica for found in self.findings if found.kind in _UNREGISTERED} - {"", *names}:
-            yield f"The table has znodes, but none for {listed(sorted(strangers))}, and only its replicas are loaded."
+            yield f"The simulator cannot rebuild a replica that has lost its znodes: {listed(sorted(strangers))}."
         if differing := _differing_part(table):
             yield f"The replicas have different rows in part {differing}, which the model cannot distinguish."
         if not table.replicas:
