@@ -14,6 +14,7 @@ from itertools import count
 from clickhouse_sim.rehearsal.statements import Identifiers
 from clickhouse_sim.simulation.harness.sharded import ShardedCluster
 from clickhouse_sim.simulation.model.client_history import InsertHistory, keys_of, rows_of
+from clickhouse_sim.simulation.scenarios.results import QueryRows
 from clickhouse_sim.simulation.scenarios.sql import Link
 from clickhouse_sim.simulation.workloads.inserts import NO_QUORUM, insert_blocks
 from clickhouse_sim.simulation.workloads.operator import optimize_now_and_again
@@ -174,7 +175,9 @@ class Deployment(ShardedCluster):
         return Link(self, self.client("operator"), server, self._identifiers)
 
     async def sql(self, server: str, text: str):
-        return await self.link(server).run(text, Session(CLICKHOUSE))
+        """Return the rows of a query in the format Values, or else the outcome."""
+        result = await self.link(server).run(text, Session(CLICKHOUSE))
+        return result.values() if isinstance(result, QueryRows) else result
 
     async def succeeds(self, server: str, text: str) -> bool:
         try:
