@@ -184,7 +184,7 @@ def conclusion(report: Report) -> str:
     if not report.passed:
         word = "FAILED" if report.verdict.exit_code == 1 else "NOT VERIFIED"
         planned = [cells for cells in counted_cells if not _is_placeholder(cells)]
-        return f"{word}{part}: {tally(report, planned)}.{_unchecked(report)}"
+        return f"{word}{part}: {tally(report, planned) or 'no cell has a result'}.{_unchecked(report)}"
     shown = "the same rows as without faults"
     if "--expect" in report.stated:
         shown = "every row of --expect was stored exactly once"

@@ -26,7 +26,8 @@ def served(route: Route) -> Iterator[int]:
                     while True:
                         connection.send(route(connection.recv()))
             finally:
-                ours.shutdown(socket.SHUT_RDWR)  # the monitor must not wait for an answer that cannot come
+                with suppress(OSError):  # an interrupt during this thread's start closes the socket first
+                    ours.shutdown(socket.SHUT_RDWR)  # the monitor must not wait for an answer that cannot come
 
         thread = threading.Thread(target=answer, name="chsim routes", daemon=True)
         thread.start()
