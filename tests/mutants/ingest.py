@@ -63,8 +63,8 @@ INGEST_MUTANTS = [
         f"{GATEWAY}/gateway",
         "now - _milliseconds(self._window_seconds)",
         "now - _milliseconds(self._windows.max_seconds)",
-        "test_dedupe_model",
-        "",
+        "test_dedupe_gateway",
+        "test_a_changed_window_counts_for_what_is_remembered_already",
     ),
     _mutant(
         "an identity expires at the window boundary",
