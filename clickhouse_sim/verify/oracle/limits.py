@@ -13,7 +13,7 @@ from clickhouse_sim.verify.oracle.comparison import varying_columns
 from clickhouse_sim.verify.oracle.proxy_limits import needs_model
 from clickhouse_sim.verify.oracle.shards import scattered_versions, skipping_read, untested_key
 from clickhouse_sim.verify.report import Cause
-from replica.api.commands import Mutate, PartitionCommand
+from replica.api.commands import MovePartition, Mutate, PartitionCommand
 from replica.protocol.plurals import counted, listed
 
 _WAIT_FOR_ALL = (
@@ -47,7 +47,10 @@ def ended_lag(seen: Observation) -> Cause | None:
     statements = seen.history.statements
     for change in (statement for statement in statements if statement.released):
         for read in statements:
-            if read is change or (read.ended and read.ended < change.started):
+            if read.ended and read.ended < change.started:
+                continue
+            # Only a MOVE reads a table whose queue it then waits for.
+            if read is change and not any(isinstance(command, MovePartition) for command in change.commands):
                 continue
             for table, missing in read.stale.items():
                 if change.released.intersection(missing):

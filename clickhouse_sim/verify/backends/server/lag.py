@@ -19,6 +19,7 @@ from clickhouse_sim.verify.backends.server.waits import (
     has_one_leader,
     is_leader,
     is_lightweight,
+    moves_partition,
     mutates_rows,
     waits_of,
 )
@@ -115,6 +116,8 @@ class Lag:
             for replica in waits.awaited:  # so that every run merges the same parts
                 self._sync(replica, with_mutations=not self.policy.is_visible)
         else:
+            if table in waits.awaited and moves_partition(described):  # it would have moved what the copy has so far
+                statement.released.update(statement.stale.get(str(table.name), ()))
             self.catch_up(waits.awaited)
         for replica in waits.lagging:
             self._hold(replica, statement)

@@ -71,6 +71,10 @@ def is_lightweight(write: Description) -> bool:
     return all(command["command_type"].endswith("_PARTITION") for command in write.alterations)
 
 
+def moves_partition(write: Description) -> bool:
+    return any(command["command_type"] == "MOVE_PARTITION" for command in write.alterations)
+
+
 def mutates_rows(statement: Description) -> bool:
     return statement.type in ("Delete", "Update") or any(
         command["command_type"].startswith(_MUTATIONS) or command.get("clear_column")

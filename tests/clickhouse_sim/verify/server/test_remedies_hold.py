@@ -30,6 +30,8 @@ FAIL_ONLY_ON_THE_MODEL = {
     ("stale-detach", "before the DETACH"),
     ("unfinished-mutation", "mutations_sync = 2"),
 }
+# A MOVE waits for the queue of its source, which the proxy must therefore start first.
+GAP_ON_A_SERVER = {("stale-read", "which overwrites that partition")}
 _NEEDS_MODEL = re.compile(
     r"--(replicas|deployment|clickhouse-version)|(?<!SYNC REPLICA )ON CLUSTER|clusterAllReplicas|insert_quorum=3"
 )
@@ -48,7 +50,11 @@ def runs_on_the_reference(case):
 def test_the_remedy_holds_on_clickhouse(verify, reference, tmp_path, case):
     if (case.kind, case.advice) not in FAIL_ONLY_ON_THE_MODEL:
         result = verify(f"{reference.both} {case.options}", PIPELINE + SYNC_EACH + case.faulty, case.schema)
-        assert result.exit_code == 1, [run["cause"] for run in failures(result)]
+        causes = [run["cause"] for run in failures(result)]
+        if (case.kind, case.advice) in GAP_ON_A_SERVER:
+            assert (result.exit_code, "ended-lag" in result.stdout) == (3, True), causes
+        else:
+            assert result.exit_code == 1, causes
 
     (expected := tmp_path / "events.jsonl").write_text("\n".join(json.dumps({"id": n, "name": s}) for n, s in ROWS))
     table = "events" if "stage" not in case.faulty else "stage"
