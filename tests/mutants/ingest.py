@@ -64,7 +64,7 @@ INGEST_MUTANTS = [
         "now - _milliseconds(self._window_seconds)",
         "now - _milliseconds(self._windows.max_seconds)",
         "test_dedupe_gateway",
-        "test_a_changed_window_counts_for_what_is_remembered_already",
+        "changed_window",
     ),
     _mutant(
         "an identity expires at the window boundary",
