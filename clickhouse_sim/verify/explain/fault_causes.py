@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from clickhouse_sim.faults.catalog import Effect, Kind
-from clickhouse_sim.verify.explain.remedies import copy_once, is_move, on_cluster, safe_retry, sentences, start_over
+from clickhouse_sim.verify.explain.remedies import copy_once, on_cluster, safe_retry, sentences, start_over
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.statements import Hit, Statement
 from clickhouse_sim.verify.report import Cause
@@ -67,7 +67,7 @@ def _after_late_request(seen: Observation, clean: Observation, late: Statement) 
         return sentences(retry, *(safe_retry(seen, clean, attempt) for attempt in late.attempts[:1]))
     if late.is_swap:
         return start_over(seen)
-    if is_move(late):
+    if late.is_move:
         return copy_once(seen, late)
     kill = f"Give the statement a query_id. After an error, first end it with KILL QUERY{on_cluster(seen)} … SYNC"
     kill += "." if on_cluster(seen) else " and kill_throw_if_noop = 0."

@@ -10,7 +10,7 @@ from clickhouse_sim.verify.history.attempts import Attempt
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.statements import Statement
 from clickhouse_sim.verify.oracle.deduplication import deduplication_steps, replicated_engine, token_step
-from replica.api.commands import AttachPartition, MovePartition, OptimizeTable, RowSource
+from replica.api.commands import AttachPartition, OptimizeTable, RowSource
 
 FOREGROUND = "Set distributed_foreground_insert = 1"
 REPEATABLE_COPY = (
@@ -113,14 +113,10 @@ def copy_once(seen: Observation, statement: Statement) -> str:
         "Give each load its own partition, and copy it with REPLACE PARTITION, which overwrites that partition.",
         fresh_copy(seen, min(statement.reads, default="TABLE")),
     ]
-    if is_move(statement):
+    if statement.is_move:
         steps.append("Drop the source's partition after the REPLACE has succeeded.")
         steps.append("If it only stages this load, also drop and refill it after a failed insert.")
     return sentences(*steps)
-
-
-def is_move(statement: Statement) -> bool:
-    return any(isinstance(command, MovePartition) for command in statement.commands)
 
 
 def shared_rows(seen: Observation, table: str) -> str:

@@ -6,7 +6,6 @@ from clickhouse_sim.verify.explain.remedies import (
     copy_once,
     fresh_read,
     fresh_subquery,
-    is_move,
     sentences,
     subject,
     sync_all,
@@ -98,7 +97,7 @@ def _stale_read(seen: Observation, statement: Statement, table: str, writes: lis
         "" if all(map(_is_awaited, writes)) else "Set mutations_sync = 2 for mutations.",
         _all_shards(seen, writes),
     )
-    if is_move(statement) and not is_hasty:  # it would fail next with half-moved
+    if statement.is_move and not is_hasty:  # it would fail next with half-moved
         remedy = copy_once(seen, statement)
     write = next((each for each in reversed(writes) if not _is_alter(each)), writes[-1])
     if write.replica not in stale_on:

@@ -36,6 +36,7 @@ from replica.api.commands import (
     InsertStatus,
     KillMutation,
     ModifyQuery,
+    MovePartition,
     Mutate,
     RenameTable,
     RowSource,
@@ -206,6 +207,10 @@ class Statement:
         """True for a write that reads rows, such as INSERT … SELECT, POPULATE or ATTACH PARTITION FROM."""
         alters = any(isinstance(command, Mutate | ModifyQuery | AlterTable) for command in self.commands)
         return bool(self.reads and self.kind & Kind.WRITE) and not alters
+
+    @property
+    def is_move(self) -> bool:
+        return any(isinstance(command, MovePartition) for command in self.commands)
 
     @property
     def changes_definitions(self) -> bool:

@@ -13,7 +13,7 @@ from clickhouse_sim.verify.oracle.comparison import varying_columns
 from clickhouse_sim.verify.oracle.proxy_limits import needs_model
 from clickhouse_sim.verify.oracle.shards import scattered_versions, skipping_read, untested_key
 from clickhouse_sim.verify.report import Cause
-from replica.api.commands import MovePartition, Mutate, PartitionCommand
+from replica.api.commands import Mutate, PartitionCommand
 from replica.protocol.plurals import counted, listed
 
 _WAIT_FOR_ALL = (
@@ -49,8 +49,7 @@ def ended_lag(seen: Observation) -> Cause | None:
         for read in statements:
             if read.ended and read.ended < change.started:
                 continue
-            # Only a MOVE reads a table whose queue it then waits for.
-            if read is change and not any(isinstance(command, MovePartition) for command in change.commands):
+            if read is change and not change.is_move:  # a MOVE reads the table whose queue it waits for
                 continue
             for table, missing in read.stale.items():
                 if change.released.intersection(missing):

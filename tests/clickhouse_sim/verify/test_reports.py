@@ -13,6 +13,7 @@ from clickhouse_sim.verify.reports.history import history_lines
 from clickhouse_sim.verify.reports.html_report import html_page
 from clickhouse_sim.verify.reports.junit_report import junit_xml
 from clickhouse_sim.verify.reports.tracebacks import error_lines
+from clickhouse_sim.verify.verification import _NOT_RUN
 
 PASS = Run("", 0, Verdict.EXACTLY_ONCE, "again")
 CLOSED = "a closed connection"
@@ -323,3 +324,8 @@ def test_requests_near_a_fault_are_shown_even_if_their_statements_are_not():
     lines = [line.strip() for line in history_lines(run)]
     assert lines[1:3] == ["…  16 statements not shown; 15 requests not shown", "to db: GET /16 -> status 200"]
     assert lines[-8:-6] == ["to db: GET /45 -> status 200", "…  2 statements not shown"]
+
+
+def test_a_report_without_a_result_says_so():
+    interrupted = Report("load", "26.11", 0, coverage=[_NOT_RUN])
+    assert report_text(interrupted).strip().endswith("NOT VERIFIED: no cell has a result.")

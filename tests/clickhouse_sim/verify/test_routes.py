@@ -1,4 +1,4 @@
-"""The thread that tells the monitor where a connection goes."""
+"""The thread that responds to the monitor's requests for routes."""
 
 import threading
 
