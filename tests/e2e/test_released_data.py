@@ -191,6 +191,23 @@ def test_a_snapshot_reports_and_a_scenario_saved_by_play(chsim, tmp_path):
     assert "all_1_1_0" in played.stdout
 
 
+@pytest.mark.parametrize("release", ["1c0f82a"])
+def test_wide_parts_with_queued_mutations(chsim):
+    chsim.records("up")
+    assert values(chsim, "r2", "SYSTEM SYNC REPLICA wide; SELECT label AS x FROM wide ORDER BY x") == ["c", "d"]
+    merge = "OPTIMIZE TABLE wide FINAL SETTINGS alter_sync = 2; SELECT concat(count(), ' ', sum(id)) AS x FROM wide"
+    assert values(chsim, "r1", merge) == ["2 5"]
+
+
+@pytest.mark.parametrize("release", ["1c0f82a"])
+def test_a_snapshot_and_reports_of_a_migration(chsim, tmp_path):
+    queue = chsim.records("queue", "--snapshot", str(tmp_path / "snapshot.jsonl.gz"))
+    assert "MUTATE_PART" in {entry["type"] for entry in queue}
+    merged = chsim.run("merge-reports", str(tmp_path / "report-1.json"), str(tmp_path / "report-2.json"))
+    assert merged.returncode == 1
+    assert "FAILED: 2 lost" in merged.stdout
+
+
 def test_the_ledger_of_a_killed_verification_is_cleaned_up(tmp_path):
     with ThrowawayCluster(1) as server:
         server.sql((DATA / "released" / "c567d96-ledger.sql").read_text())

@@ -23,6 +23,7 @@ PUBLIC = {
 # A new release adds its data here.
 RECORDS = {
     "123838c-data.tar.gz": "54128b5f4e9c6f71",
+    "1c0f82a-data.tar.gz": "dafa43b471445bae",
     "3412c19-data.tar.gz": "f1ac5e4dc7e5130e",
     "431e004-data.tar.gz": "ac3baf133aae984f",
     "6328b15-data.tar.gz": "099590e063d93973",
