@@ -10,7 +10,7 @@ from dataclasses import dataclass, field, replace
 
 from clickhouse_sim.sql.query_settings import release_defaults
 from replica.api.errors import NotImplementedInModel
-from replica.definition.metadata.releases import CURRENT
+from replica.definition.metadata.releases import is_earlier
 from replica.definition.metadata.stored_settings import version_numbers
 from replica.definition.sql_engine.syntax import Node
 from replica.protocol.configured import DEFAULT_USER, Configured, UserProfile
@@ -72,7 +72,7 @@ _CLOUD_DEFAULTS = {
 
 def network_profile(release: str, configured: Configured | None = None) -> Profile:
     configured = _on_cloud(configured or Configured(), _CLOUD_DEFAULTS)
-    return replace(CLICKHOUSE, release="" if release == CURRENT else release, configured=configured)
+    return replace(CLICKHOUSE, release=release if is_earlier(release) else "", configured=configured)
 
 
 def cli_profile(configured: Configured) -> Profile:

@@ -81,6 +81,7 @@ from replica.api.errors import (
     UnknownDatabase,
     UnknownTable,
 )
+from replica.definition.metadata.releases import ATOMIC_CREATE, is_before
 from replica.definition.sql_engine.syntax import parse
 from replica.replication.mutations.commands import unknown_status
 from replica.schema import TableSchema
@@ -254,7 +255,7 @@ class Dispatcher:
         is_implied = self._implies_cluster(parsed) and not is_temporary(definition)
         servers = self._servers if is_implied else self._only([self._servers.local()])
         # In older ClickHouse, a failure leaves the table (InterpreterCreateQuery.cpp, `fillTableIfNeeded`).
-        creates_first = bool(parsed.context.profile.release) and not definition.or_replace
+        creates_first = is_before(parsed.context.profile.release, ATOMIC_CREATE) and not definition.or_replace
         if creates_first:
             yield self._command(definition, parsed)
         # Otherwise select first: a failure then creates nothing, and OR REPLACE may read the table that it replaces.

@@ -19,6 +19,7 @@ from clickhouse_sim.sql.select import Query, query_of
 from clickhouse_sim.sql.setting_rules import refuse_settings
 from replica.api.commands import ColumnDefinition, InsertOptions, RowSource
 from replica.api.errors import BadArguments, NotImplementedInModel, SupportIsDisabled
+from replica.definition.metadata.releases import OWN_ASYNC_IDS, is_before
 from replica.definition.sql_engine.engine import connect
 from replica.definition.sql_engine.rows import describe
 from replica.definition.sql_engine.syntax import Node, children, to_sql, walk
@@ -146,7 +147,7 @@ def options_in(context: Context) -> InsertOptions:
 def _refuse_async_view_deduplication(options: InsertOptions, context: Context) -> None:
     """Old ClickHouse has this check (executeQuery.cpp). `compatibility` does not restore it in a current one."""
     if (
-        context.profile.release
+        is_before(context.profile.release, OWN_ASYNC_IDS)
         and options.async_insert
         and options.deduplicate_blocks_in_dependent_materialized_views
         and context.is_on(THROW_IF_ASYNC_VIEW_DEDUPLICATION, default=True)

@@ -271,6 +271,13 @@ class ThrowawayCluster:
             if self._schema is not None:
                 self.wait_until_synced()
 
+    def use_release(self, release: str) -> None:
+        """Replace `clickhouse_version`. Call `reset` next, which starts the servers with it.
+
+        :meta private:
+        """
+        self._settings = replace(self._settings, clickhouse_version=release)
+
     def _restart(self, make_server: ServerFactory, stored: StoredState | None) -> None:
         self.call(self.replicas.close())
         self._services, self.failed_inserts, self.has_abandoned_insert = {}, [], False

@@ -83,7 +83,7 @@ class Options:
     replicas: int = 3
     port: int = 0
     native_port: int = 0
-    clickhouse_version: str = "current"
+    clickhouse_version: str | None = None  # the current one, and a pass must also hold for the earlier ones
     timeout: float = 120.0
     delay: float = 5.0
     statements: tuple[int, ...] = ()

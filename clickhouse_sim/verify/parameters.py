@@ -210,6 +210,16 @@ def _check_names(clusters: tuple[str, ...], macros: dict[str, str]) -> None:
         raise BadValue(f"{error.message}.") from None
 
 
+def _release(text: str) -> str:
+    from replica.api.errors import BadArguments
+    from replica.definition.metadata.releases import parse_release
+
+    try:
+        return parse_release(text)
+    except BadArguments as error:
+        raise BadValue(f"{error.message}.") from None
+
+
 def _deployment(name: str) -> str:
     from replica.protocol.configured import DEPLOYMENTS
 
@@ -266,7 +276,7 @@ PARAMETERS = {
     "clickhouse_config": Parameter("--clickhouse-config", limit=Location(), repeatable=True),
     "port": Parameter("--port", int, Range(0, 65535)),
     "native_port": Parameter("--native-port", int, Range(0, 65535)),
-    "clickhouse_version": Parameter("--clickhouse-version"),  # the model checks it, as a server setting
+    "clickhouse_version": Parameter("--clickhouse-version", convert=_release),
     "deployment": Parameter("--deployment", convert=_deployment),
     "clusters": Parameter("--cluster", convert=_clusters, repeatable=True),
     "macros": Parameter("--macro", convert=_macros, repeatable=True),

@@ -82,7 +82,7 @@ _WHAT_NEXT = """Try next:
     help="Route traffic between processes through a proxy so that chsim partition works. Not needed for "
     "containers. Default: the saved value, or direct.",
 )
-@clickhouse_version(None)
+@clickhouse_version("the saved value, or current")
 @deployment(None)
 @configured_names
 @server_settings

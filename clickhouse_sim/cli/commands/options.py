@@ -255,15 +255,15 @@ def configured_names(command: _Command) -> _Command:
     return clusters(macros(command))
 
 
-def clickhouse_version(default: str | None) -> Callable[[_Command], _Command]:
+def clickhouse_version(without_it: str) -> Callable[[_Command], _Command]:
+    """`without_it` describes the default."""
     return click.option(
         "--clickhouse-version",
-        type=click.Choice(["24.8", "25.8", "current"]),
-        default=default,
+        metavar="VERSION",
+        callback=parsed_as("clickhouse_version"),
         help=(
-            f"Use this release's query, format and deduplication defaults. The SQL dialect stays current. "
-            "Default: "
-            f"{default or 'the saved value, or current'}."
+            "Use the query, format and deduplication defaults of this release: 24.8 or later, or current. The SQL "
+            f"dialect stays current. Default: {without_it}."
         ),
     )
 

@@ -328,7 +328,7 @@ def _apply_stored(values: dict[str, Any], stored: set[str], folder: Path) -> Non
 )
 @_option("port", help="Port of CLICKHOUSE_URL. Default: a free one.")
 @_option("native_port", help="Value of CLICKHOUSE_NATIVE_PORT. Default: a free port.")
-@clickhouse_version(_DEFAULTS.clickhouse_version)
+@clickhouse_version("current, and 24.8 too where the program relies on what has changed")
 @deployment(_DEFAULTS.deployment)
 @configured_names
 @_option("timeout", show_default=True, help="Seconds allowed for each run of the program.")

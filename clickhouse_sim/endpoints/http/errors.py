@@ -9,9 +9,9 @@ from aiohttp import web
 
 from replica.api.errors import ClickHouseError
 from replica.api.fault_points import ProxyError
+from replica.definition.metadata.releases import MARKED_HTTP_ERRORS, TAGGED_HTTP_ERRORS, is_before
 
 PLAIN_TEXT = "text/plain; charset=UTF-8"
-UNMARKED_RELEASE = "24.8"  # it appends an error to the rows, and ends the response normally
 
 _NAMES_BY_STATUS = {
     400: """
@@ -67,9 +67,9 @@ def proxy_response(error: ProxyError) -> web.Response:
 def error_trailer(error: ClickHouseError, tag: str, release: str) -> bytes:
     """Return the end of a body whose status is already sent. `tag` is its X-ClickHouse-Exception-Tag."""
     text, mark = _text(error, _MAX_TRAILER_MESSAGE), tag.encode()
-    if release == UNMARKED_RELEASE:
+    if is_before(release, MARKED_HTTP_ERRORS):
         return text
-    if release:
+    if is_before(release, TAGGED_HTTP_ERRORS):
         return b"__exception__\r\n" + text
     return b"\r\n__exception__\r\n%s\r\n%s%d %s\r\n__exception__\r\n" % (mark, text, len(text), mark)
 

@@ -22,7 +22,6 @@ from clickhouse_sim.endpoints.http.connection import ClientConnection
 from clickhouse_sim.endpoints.http.encodings import decoded, encoded, preferred_encoding
 from clickhouse_sim.endpoints.http.errors import (
     PLAIN_TEXT,
-    UNMARKED_RELEASE,
     error_response,
     error_trailer,
     late_error_response,
@@ -47,6 +46,7 @@ from replica.api.errors import (
     reporting_full_tmpdir,
 )
 from replica.api.fault_points import ConnectionDropped, ErrorAfterHeaders
+from replica.definition.metadata.releases import MARKED_HTTP_ERRORS, is_before
 from replica.definition.sql_engine.engine import connect
 from replica.definition.sql_engine.port import Output
 
@@ -201,7 +201,7 @@ class HttpQuery:
             self.is_complete = True
         except ClickHouseError as error:
             self._progress.error = error
-            self.is_complete = release == UNMARKED_RELEASE or isinstance(error, ErrorAfterHeaders)
+            self.is_complete = is_before(release, MARKED_HTTP_ERRORS) or isinstance(error, ErrorAfterHeaders)
             yield error_trailer(error, self._tag, release)
 
     def _result_headers(self, result: Response) -> dict[str, str]:

@@ -23,6 +23,7 @@ from replica.api.commands import (
 )
 from replica.api.errors import BadArguments
 from replica.definition.metadata.distributed import distributed_engine
+from replica.definition.metadata.releases import CHECKED_DIMENSIONS, is_before
 from replica.definition.metadata.shadow_table import ALLOW_DIMENSIONS, normalised
 from replica.definition.sql_engine.syntax import parse, settings_of, walk
 from replica.protocol.macros import as_engine_argument
@@ -60,7 +61,7 @@ def _check_no_uuid_macro(table: CreateTable, server: Replica) -> None:
 def _check_dimensions(table: CreateTable, parsed: Parsed) -> None:
     """AggregatingMergeTree refuses a column that is neither key nor aggregate. Older ClickHouse does not."""
     context, profile = parsed.context, parsed.context.profile
-    if table.merging_mode is not MergingMode.AGGREGATING or profile.release:
+    if table.merging_mode is not MergingMode.AGGREGATING or is_before(profile.release, CHECKED_DIMENSIONS):
         return
     if "compatibility" in profile.configured.profile.settings:
         return

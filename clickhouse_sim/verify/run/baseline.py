@@ -45,6 +45,7 @@ from clickhouse_sim.verify.run.search.experiment import Experiment, Superseded
 from clickhouse_sim.verify.run.search.knowledge import Knowledge, Patience
 from clickhouse_sim.verify.run.serial_runs import SerialRuns
 from clickhouse_sim.verify.run.time_limit import TimeLimit
+from replica.definition.metadata.releases import CURRENT, DOUBLE_IDS, is_before
 
 
 class Baseline:
@@ -72,7 +73,7 @@ class Baseline:
             self.again,
             self._clock,
             partial(input_texts, options, started),
-            hashes_defaults=bool(options.against) or options.clickhouse_version != "current",
+            hashes_defaults=bool(options.against) or is_before(options.clickhouse_version or CURRENT, DOUBLE_IDS),
         )
         # A time that the server computes may not show in the final rows, as in a staging table.
         described = (*first.history.definitions, *(statement.facts for statement in first.history.statements))

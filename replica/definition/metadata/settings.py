@@ -14,7 +14,7 @@ from typing import Any
 from coordinator.api import MAX_REQUEST_BYTES
 from replica.api.errors import BadArguments, UnknownSetting
 from replica.dedup.hashes import DeduplicationVersion
-from replica.definition.metadata.releases import CURRENT, RELEASES
+from replica.definition.metadata.releases import CURRENT, parse_release
 from replica.definition.metadata.stored_settings import (
     UNCHECKED,
     check_stored_settings,
@@ -376,9 +376,7 @@ class ServerSettings:
                     "(docs/reference/settings.md)"
                 )
             if name == "clickhouse_version":
-                if text not in RELEASES:
-                    raise BadArguments(f"Setting {name} must be one of {', '.join(RELEASES)}, not {text!r}")
-                values[name] = text
+                values[name] = parse_release(text)
                 continue
             whole = isinstance(known[name], int)
             value = _whole_number(name, text) if whole else _number(name, text)

@@ -28,7 +28,7 @@ from replica.dedup.block_id import attached_part_id
 from replica.dedup.hashes import DeduplicationVersion, HashKind
 from replica.dedup.mode import Deduplication, deduplication_of
 from replica.dedup.recent_ids import RecentIds
-from replica.definition.metadata.releases import CURRENT
+from replica.definition.metadata.releases import FIXED_ID_CACHE, is_before
 from replica.protocol.part_name import PartName
 from replica.protocol.part_set import PartFilter
 from replica.protocol.znodes import ReplicaZnodes
@@ -219,7 +219,7 @@ class TableState(StoredTable):
     def trusts_listed_ids(self) -> bool:
         """Whether the cache of `list_ids` is used. The current release ignores the setting that switched it off."""
         is_off = self.definition.settings.get("use_async_block_ids_cache", "1").lower() in ("0", "false")
-        return not is_off or self.server.settings.clickhouse_version == CURRENT
+        return not is_off or not is_before(self.server.settings.clickhouse_version, FIXED_ID_CACHE)
 
     async def list_ids(self, session: ServerSession) -> None:
         """Fill ClickHouse's cache of ids, which asynchronous inserts trust (AsyncBlockIDsCache.cpp).

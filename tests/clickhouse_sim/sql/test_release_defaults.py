@@ -6,7 +6,6 @@ import pytest
 
 from clickhouse_sim.sql.insert import THROW_IF_ASYNC_VIEW_DEDUPLICATION
 from clickhouse_sim.testing import ThrowawayCluster
-from replica.definition.metadata.releases import CURRENT, RELEASES
 from replica.definition.metadata.settings import SETTINGS
 from replica.definition.sql_engine.engine import connect
 from replica.definition.sql_engine.rows import create_table
@@ -24,7 +23,7 @@ def current():
         yield HttpReplica(cluster.url)
 
 
-@pytest.fixture(scope="module", params=[each for each in RELEASES if each != CURRENT])
+@pytest.fixture(scope="module", params=["24.8", "25.8"])
 def release(request):
     return request.param
 

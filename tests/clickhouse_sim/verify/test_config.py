@@ -295,7 +295,7 @@ def test_python_has_the_same_validation(options, message):
 
 
 def test_python_refuses_an_unknown_release():
-    with pytest.raises(testing.BadOptions, match=r"clickhouse_version must be one of 24\.8"):
+    with pytest.raises(testing.BadOptions, match="is not a ClickHouse version such as"):
         testing.verify(["load"], clickhouse_version="1")
 
 

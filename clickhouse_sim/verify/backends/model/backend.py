@@ -31,7 +31,7 @@ from clickhouse_sim.verify.options import BadOptions, Options
 from clickhouse_sim.verify.plan.places import Places
 from clickhouse_sim.verify.report import Cause
 from replica.api import errors
-from replica.definition.metadata.releases import CURRENT
+from replica.definition.metadata.releases import CURRENT, NEWEST, is_earlier
 
 _KEEP_ALIVE_SECONDS = 86_400  # closing an idle connection would be a fault that no run has recorded
 _SETTLE_SECONDS = 60.0
@@ -51,6 +51,7 @@ class ModelBackend:
         if options.until:
             _check_until(options.until)
         self._options = options
+        self._release = options.clickhouse_version or CURRENT
         self._authority = authority
         self._schema = None if options.schema is None else schema
         self._unused: Unused = {}
@@ -61,7 +62,7 @@ class ModelBackend:
             config=options.clickhouse_config,
             port=options.port,
             native_port=options.native_port,
-            clickhouse_version=options.clickhouse_version,
+            clickhouse_version=self._release,
             clusters=options.clusters,
             macros=options.macros,
             deployment=options.deployment,
@@ -73,8 +74,8 @@ class ModelBackend:
         self._cluster.close()
 
     def version(self) -> str:
-        current = ".".join(self._cluster.sql("SELECT version()")[0][0].split(".")[:2])
-        return current if self._options.clickhouse_version == CURRENT else self._options.clickhouse_version
+        self._cluster.sql("SELECT version()")  # loads the SQL engine
+        return self._release if is_earlier(self._release) else NEWEST
 
     def environment(self) -> dict[str, str]:
         cluster = self._cluster

@@ -262,10 +262,8 @@ def _encoded_response(response: web.Response, *, keeps_alive: bool) -> bytes:
 
 
 def _release(server: Server) -> str:
-    """Return the release whose form of an error under status 200 the server has."""
-    if server.version < (24, 11):
-        return errors.UNMARKED_RELEASE
-    return "25.8" if server.version < (25, 11) else ""
+    """Return the server's release, which decides the form of an error under status 200."""
+    return ".".join(map(str, server.version[:2]))
 
 
 def _close_session(server: Server, parameters: Mapping[str, str], headers: list[tuple[bytes, bytes]]) -> None:
