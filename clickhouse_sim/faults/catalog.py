@@ -6,6 +6,7 @@ it, or takes it later. docs/reference/faults.md has that table.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from enum import Enum, Flag, auto
 
@@ -47,6 +48,7 @@ class Effect(Enum):
     LOSE_SOURCE_REQUEST = auto()
     SOURCE_OUTAGE = auto()
     SOURCE_ERROR = auto()  # with the fault's `status`
+    CUT_SOURCE_REPLY = auto()
     KILL_BEFORE_SOURCE_REQUEST = auto()
 
 
@@ -55,6 +57,7 @@ _AT_SOURCE = (
     Effect.LOSE_SOURCE_REQUEST,
     Effect.SOURCE_OUTAGE,
     Effect.SOURCE_ERROR,
+    Effect.CUT_SOURCE_REPLY,
     Effect.KILL_BEFORE_SOURCE_REQUEST,
 )
 _MIDWAY_POINTS = (Point.BETWEEN_PARTITIONS, Point.BETWEEN_TABLE_AND_VIEW, Point.BETWEEN_COMMITS)
@@ -92,6 +95,8 @@ class Fault:
     `needs_retry`, a program that exits after it at an insert has given up, unless the user says that it is restarted.
     With `is_long`, an outage or a wait is meant to outlast the program's own limit, so it runs at few places.
     With `needs_quorum`, only an insert with `insert_quorum` can have its error.
+
+    A long outage exists once for each error, under one name. The `signal` tells these apart; see `other_signals`.
     """
 
     name: str
@@ -112,9 +117,16 @@ class Fault:
     rows: int = 0
     status: int = 0  # another service answers with it, instead of refusing connections
     pause_share: float = 0.0  # it fires after this share of the program's pause before its next statement
+    signal: str = ""
+    repeats: Effect | None = None  # what an outage of another service does to each request, without a `status`
 
     def __hash__(self) -> int:
         return hash(self.name)  # each cell of a plan hashes its fault
+
+    @property
+    def full_name(self) -> str:
+        """Identifies it for `fault_with_signal`, as in long-outage:proxy-502."""
+        return f"{self.name}:{self.signal}" if self.signal else self.name
 
     @property
     def points(self) -> tuple[Point, ...]:
@@ -160,6 +172,15 @@ class Fault:
     @property
     def hits_source(self) -> bool:
         return self.effect in _AT_SOURCE
+
+    @property
+    def effect_on_request(self) -> Effect:
+        """What happens to a request to another service. It is SOURCE_OUTAGE only if connections are refused."""
+        return Effect.SOURCE_ERROR if self.status else self.repeats or self.effect
+
+    @property
+    def needs_http_source(self) -> bool:
+        return self.effect_on_request in (Effect.SOURCE_ERROR, Effect.CUT_SOURCE_REPLY)
 
     @property
     def adds_client(self) -> bool:
@@ -225,7 +246,7 @@ class Fault:
 
     @property
     def needs_replication(self) -> bool:
-        is_keeper_error = self.error in (errors.TableIsReadOnly, errors.KeeperException)
+        is_keeper_error = self.error in (errors.TableIsReadOnly, errors.KeeperException) or self.signal == _UNKNOWN
         return is_keeper_error or self.effect in (Effect.LOSE_SESSION, Effect.EVICT_IDS)
 
     def raised(self, table: str = "") -> ClickHouseError:
@@ -237,6 +258,7 @@ class Fault:
         return error
 
 
+_UNKNOWN = "unknown-status"
 _MESSAGES = {
     "DEADLOCK_AVOIDED": "Locking attempt has timed out! Possible deadlock avoided. Client should retry",
     "KEEPER_EXCEPTION": "Coordination error: Connection loss",
@@ -305,6 +327,16 @@ def _long_stall(name: str, outcome: str) -> Fault:
 def _long_source_outage(name: str, what: str, status: int = 0) -> Fault:
     description = f"{what}, until the program gives up"
     return Fault(name, _AFTER, Effect.SOURCE_OUTAGE, description, is_long=True, status=status)
+
+
+def _source_error(status: int) -> Fault:
+    description = f"An HTTP source answers one request with {status}"
+    return Fault(f"source-{status}", _AFTER, Effect.SOURCE_ERROR, description, status=status)
+
+
+def _source_error_outage(status: int) -> Fault:
+    description = f"An HTTP source answers with {status}, for several attempts"
+    return Fault(f"source-{status}-outage", _AFTER, Effect.SOURCE_OUTAGE, description, status=status)
 
 
 def _in_result(name: str, error: type[ClickHouseError], what: str) -> Fault:
@@ -544,7 +576,7 @@ FAULTS = {
         ),
         _late("slow-request", "The request waits until the client leaves", ConnectionDropped, _CHANGES, Effect.DELAY),
         _long_outage(
-            "long-outage", _BEFORE, ConnectionDropped, Kind.ANY, "The connection closes before each statement"
+            "long-outage", _BEFORE, ConnectionDropped, Kind.ANY, "Connections close, or any other error repeats"
         ),
         _long_outage(
             "long-too-many-parts-outage",
@@ -554,7 +586,7 @@ FAULTS = {
             "Inserts into the table fail with TOO_MANY_PARTS",
         ),
         replace(_long_stall("long-slow-request", "executed after its retry"), is_late=True),
-        _long_stall("long-stall", "dropped"),
+        _long_stall("long-stall", "dropped, as are its retries"),
         Fault(
             "merge-before-retry",
             _AFTER,
@@ -654,23 +686,10 @@ FAULTS = {
             Effect.SOURCE_OUTAGE,
             "All connections to another service close, and it refuses new ones for several attempts",
         ),
-        Fault("source-503", _AFTER, Effect.SOURCE_ERROR, "An HTTP source answers one request with 503", status=503),
-        Fault("source-429", _AFTER, Effect.SOURCE_ERROR, "An HTTP source answers one request with 429", status=429),
-        Fault(
-            "source-503-outage",
-            _AFTER,
-            Effect.SOURCE_OUTAGE,
-            "An HTTP source answers with 503, for several attempts",
-            status=503,
-        ),
-        Fault(
-            "source-429-outage",
-            _AFTER,
-            Effect.SOURCE_OUTAGE,
-            "An HTTP source answers with 429, for several attempts",
-            status=429,
-        ),
-        _long_source_outage("long-source-outage", "Another service closes and refuses all connections"),
+        *map(_source_error, (503, 429, 500)),
+        *map(_source_error_outage, (503, 429, 500)),
+        Fault("source-cut-reply", _AFTER, Effect.CUT_SOURCE_REPLY, "An HTTP source stops in the middle of a reply"),
+        _long_source_outage("long-source-outage", "Another service refuses connections, or any other error repeats"),
         _long_source_outage("long-source-503-outage", "An HTTP source answers with 503", 503),
         Fault(
             "kill-program-before-source-request",
@@ -689,6 +708,57 @@ FAULTS = {
         ),
     )
 }
+
+
+def _long_outages() -> Iterator[Fault]:
+    """Yield one for each error that a client can tell from the others, unless that has a long outage by name.
+
+    A program may count each error apart, and nothing shows that before it reaches its limit. So no reaction to a short
+    fault can stand for these runs. A signal has the name of the fault that sends it once.
+    """
+    outage, source_outage = FAULTS["long-outage"], FAULTS["long-source-outage"]
+    sent = {fault.error for fault in FAULTS.values() if fault.is_long}
+    # The fault of that error leaves a part behind. Here the commit fails before there is one.
+    unknown = _fail(_UNKNOWN, Point.BEFORE_WRITE, errors.UnknownStatusOfInsert)
+    for once in (FAULTS["shard-failure"], *filter(_fails_without_effect, FAULTS.values()), unknown):
+        if once.error not in sent:
+            sent.add(once.error)
+            yield replace(
+                outage,
+                signal=once.name,
+                description=f"{once.description}, until the program gives up",
+                point=once.point,
+                statements=Kind.ANY if once.statements is Kind.ANY else Kind.NONE,
+                error=once.error,
+                needs_quorum=once.needs_quorum,
+            )
+    for status in (429, 500, 502, 504):
+        yield replace(source_outage, signal=str(status), status=status)
+    yield replace(source_outage, signal="lost-request", repeats=Effect.LOSE_SOURCE_REQUEST)
+    yield replace(source_outage, signal="cut-reply", repeats=Effect.CUT_SOURCE_REPLY)
+    yield replace(source_outage, signal="stalled-request", repeats=Effect.DELAY)
+
+
+def _fails_without_effect(fault: Fault) -> bool:
+    return fault.effect is Effect.FAIL and fault.is_before and not (fault.is_late or fault.lasts)
+
+
+_WITH_SIGNAL = {fault.full_name: fault for fault in _long_outages()}
+
+
+def other_signals(fault: Fault) -> list[Fault]:
+    """Return the same long outage with each other error. Any other fault has none."""
+    return [other for other in _WITH_SIGNAL.values() if other.name == fault.name]
+
+
+def fault_with_signal(full_name: str) -> Fault:
+    """As `fault_named`, but it also takes a name such as long-outage:proxy-502."""
+    name, _, signal = full_name.partition(":")
+    fault = fault_named(name)
+    if signal and full_name not in _WITH_SIGNAL:
+        choices = ", ".join(other.full_name for other in (fault, *other_signals(fault)))
+        raise BadArguments(f"Unknown fault {full_name!r}. Use one of these: {choices}")
+    return _WITH_SIGNAL.get(full_name, fault)
 
 
 def fault_named(name: str) -> Fault:

@@ -21,6 +21,7 @@ LONG_LEASE_SECONDS = 300.0
 # The causes which report only that rows were not sent.
 _NOT_SENT = ("early-checkpoint", "skipped-insert", "dropped-in-outage", "unexplained")
 _LEFT_TO_SOURCE = (*_NOT_SENT, "ignored-error", "ignored-source-error", "not-redelivered")
+_AFTER_EXECUTION = (Effect.LOSE_SOURCE_REPLY, Effect.CUT_SOURCE_REPLY)
 _LEASE = (
     "If the source keeps unacknowledged rows under a lease, as Kafka, SQS and NATS do, these may still come: the "
     "Settle command gives them five minutes with --redelivery. Otherwise they are lost."
@@ -102,6 +103,10 @@ def _event(seen: Observation, hit: SourceHit) -> str:
         event = f"{request} got status {fault.status}"
     elif fault.effect is Effect.LOSE_SOURCE_REPLY:
         event = f"{request} was executed, but its reply was lost"
+    elif fault.effect_on_request is Effect.CUT_SOURCE_REPLY:
+        event = f"{request} got only a part of its reply"
+    elif fault.effect_on_request is Effect.DELAY:
+        event = f"{request} got no reply in time"
     elif fault.effect is Effect.KILL_BEFORE_SOURCE_REQUEST:
         event = f"the program was killed just before {request}"
     else:
@@ -132,6 +137,13 @@ def _ignored_error(seen: Observation, hit: SourceHit | None) -> Cause | None:
     if any(exchange.is_repetition for exchange in later):
         why = "Its retries failed too. The program then left out rows, and did not exit with an error."
         remedy = "A limit on attempts must end the program with an error. Do not catch that error and continue."
+        return Cause("ignored-source-error", why, remedy)
+    if hit.injection.fault.effect_on_request is Effect.CUT_SOURCE_REPLY:
+        why = "The program left out rows without the rest of that reply, and did not exit with an error."
+        remedy = (
+            "Check that the whole body has arrived, and otherwise retry the request or exit with an error. Python's "
+            "http.client checks the length in read(), but not in a loop over lines or pieces."
+        )
         return Cause("ignored-source-error", why, remedy)
     return Cause(
         "ignored-source-error",
@@ -175,7 +187,7 @@ def _skipped_rows(
 
 def _not_redelivered(seen: Observation, hit: SourceHit | None, why: str, replay: str) -> Cause:
     """The rows are gone from the source or pending in it. Only the user can read the requests to tell which."""
-    if hit is None or hit.injection.fault.effect is not Effect.LOSE_SOURCE_REPLY:
+    if hit is None or hit.injection.fault.effect_on_request not in _AFTER_EXECUTION:
         remedy = (
             "Check whether rows are removed or acknowledged before their insert, as with autocommit, auto_ack, "
             "Kafka's default enable.auto.commit, or Celery without task_acks_late. If they stay pending, claim them "

@@ -50,6 +50,7 @@ class Exchange:
     label: str = ""
     reply_bytes: int = 0
     status: int = 0  # of a reply of HTTP
+    can_be_cut: bool = False  # that reply has a body with a length or chunks
     fault: str = ""
     failure: str = ""  # what that fault did to it
     is_repetition: bool = False  # it has the bytes of the request that the latest fault hit, in the same start

@@ -34,6 +34,8 @@ LIKELY = (
     "proxy-502",
     "source-lost-request",
     "source-429",
+    "source-500",
+    "source-cut-reply",
     "source-503-outage",
     "kill-program-before-source-request",
 )

@@ -12,7 +12,7 @@ from dataclasses import replace
 from clickhouse_sim.faults.catalog import Effect, Fault
 from clickhouse_sim.verify.history.schedule import Turn
 from clickhouse_sim.verify.history.statements import History
-from clickhouse_sim.verify.history.traffic import MOST_TURNS_OF_A_KIND
+from clickhouse_sim.verify.history.traffic import MOST_TURNS_OF_A_KIND, Exchange
 
 
 class Turns:
@@ -35,17 +35,15 @@ class Turns:
                 yield from (Turn(service, insert, 0) for insert in self._inserts)
             for exchange in self._clean.traffic.exchanges:
                 turn = exchange.turn
-                if turn.service != service or (fault.status and not turn.endpoint):
-                    continue
-                if fault.effect is Effect.LOSE_SOURCE_REPLY and not exchange.has_reply:
+                if turn.service != service or not _can_have(exchange, fault):
                     continue
                 # If its size varies, only its number can find it.
                 yield turn if self._recurs(turn) else replace(turn, occurrence=turn.number, size=0, endpoint="")
 
     def is_planned(self, fault: Fault, turn: Turn) -> bool:
         """Return False for a turn that runs only if `--schedule` names it."""
-        if fault.is_long:  # a daemon polls again, so it has no limit to reach
-            return not self._is_daemon and (turn.after, turn.number) == self._main_read(fault, turn.service)
+        if fault.is_long:
+            return (turn.after, turn.number) == self._place_of_long(fault, turn.service)
         if turn.service not in self.in_background or not self._inserts:
             return True
         if _closes_all(fault):
@@ -56,11 +54,22 @@ class Turns:
             return turn in turns[-MOST_TURNS_OF_A_KIND:]
         return bool(turn.size) or turn.number == 1
 
-    def _main_read(self, fault: Fault, service: str) -> tuple[int, int]:
+    def _place_of_long(self, fault: Fault, service: str) -> tuple[int, int] | None:
+        """A client library with requests in the background, such as Kafka's, handles their single failures itself."""
+        if service not in self.in_background or not self._inserts:
+            return self._main_read(fault, service)
+        if _closes_all(fault):
+            return self._inserts[0], 0
+        is_http = any(each.turn.service == service and each.turn.endpoint for each in self._clean.traffic.exchanges)
+        return self._main_read(fault, service) if is_http else None
+
+    def _main_read(self, fault: Fault, service: str) -> tuple[int, int] | None:
         """Return the statement and number of the last turn with the largest reply. It has probably brought rows."""
         ours = [each for each in self._clean.traffic.exchanges if each.turn.service == service]
-        ours = [each for each in ours if each.turn.endpoint or not fault.status]
+        ours = [each for each in ours if _can_have(each, fault)]
         before_insert = [each for each in ours if each.turn.after < max(self._inserts, default=0)]
+        if not ours:  # the program only listens
+            return None
         turn = max(reversed(before_insert or ours), key=lambda exchange: exchange.reply_bytes).turn
         return turn.after, turn.number
 
@@ -87,4 +96,12 @@ class Turns:
 
 
 def _closes_all(fault: Fault) -> bool:
-    return fault.effect is Effect.SOURCE_OUTAGE and not fault.status
+    return fault.effect_on_request is Effect.SOURCE_OUTAGE
+
+
+def _can_have(exchange: Exchange, fault: Fault) -> bool:
+    if fault.effect_on_request is Effect.CUT_SOURCE_REPLY:
+        return exchange.can_be_cut
+    if fault.effect is Effect.LOSE_SOURCE_REPLY:
+        return exchange.has_reply
+    return bool(exchange.turn.endpoint) or not fault.needs_http_source

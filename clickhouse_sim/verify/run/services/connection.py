@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 import os
+import select
 import socket
 import threading
+import time
 from array import array
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 
-from clickhouse_sim.verify.run.services.requests import Request, Requests, hides_requests
+from clickhouse_sim.verify.run.services.requests import Reply, Request, Requests, hides_requests
 
 _BUFFER_BYTES = 2**18
 _DESCRIPTOR_BYTES = 253 * 4  # SCM_MAX_FD
+_CUT_BYTES, _CUT_SECONDS = 2**20, 2.0  # a reply that is longer or slower is cut within its beginning
 
 Ancillary = list[tuple[int, int, bytes]]
 RequestGate = Callable[["Connection", Request], bool]
@@ -54,6 +57,22 @@ class Connection:
         """Respond in place of the service. Call from the gate, which must then stop the request."""
         self._client.sendall(response)
 
+    def cut_reply(self, reply: Reply) -> None:
+        """Pass on only a part of the reply, and close. Call from the gate of its first packet."""
+        deadline = time.monotonic() + _CUT_SECONDS
+        while not reply.is_over and len(reply) < _CUT_BYTES:
+            if not _has_event(self._server, select.POLLIN, deadline - time.monotonic()):
+                break
+            if not (packet := self._server.recv(_BUFFER_BYTES)):
+                break
+            reply.add(packet)
+        self._client.sendall(reply.first_half())
+        self.cut()
+
+    def await_departure(self, seconds: float) -> bool:
+        """Return True if the program closes its side within that time."""
+        return _has_event(self._client, select.POLLRDHUP, seconds)
+
     def cut(self) -> None:
         """Any thread may call this. Both sides see the connection close."""
         with self._closing:
@@ -91,6 +110,12 @@ class Connection:
             self._client.shutdown(socket.SHUT_WR)
         except OSError:
             self.cut()
+
+
+def _has_event(side: socket.socket, event: int, seconds: float) -> bool:
+    poll = select.poll()
+    poll.register(side, event)
+    return seconds > 0 and bool(poll.poll(1000 * seconds))
 
 
 def _packets(source: socket.socket) -> Iterator[tuple[memoryview, Ancillary]]:

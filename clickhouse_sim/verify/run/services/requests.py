@@ -118,13 +118,69 @@ def error_response(request: Request, status: int) -> bytes:
     return head if request.endpoint.startswith("HEAD ") else head + body
 
 
-def response_status(reply: memoryview) -> int:
-    """Return the status in the first packet of a reply of HTTP, or 0. It is 100 only if no final one follows."""
-    client = h11.Connection(h11.CLIENT, _HEAD_BYTES)
-    client.send(h11.Request(method="GET", target="/", headers=[("Host", "")]))
-    client.receive_data(bytes(reply[:_HEAD_BYTES]))
-    status = 0
-    with suppress(h11.RemoteProtocolError):
-        while isinstance(head := client.next_event(), h11.InformationalResponse | h11.Response):
-            status = head.status_code
-    return status
+class Reply:
+    """Follows the reply to one request of HTTP. It keeps all that it gets.
+
+    `status` is 0 until a head is complete, and 100 only if no final one has followed. With `is_over`, the reply is
+    complete, or invalid. With `can_be_cut`, it reports success, and its head tells a client where its body ends.
+    """
+
+    def __init__(self) -> None:
+        self.status = 0
+        self.is_over = self.can_be_cut = False
+        self._is_chunked = False
+        self._received = bytearray()
+        self._head = b""
+        self._pieces: list[bytes] = []  # of the body
+        self._parser = h11.Connection(h11.CLIENT, _HEAD_BYTES)
+        self._parser.send(h11.Request(method="GET", target="/", headers=[("Host", "")]))
+
+    def __len__(self) -> int:
+        return len(self._received)
+
+    @property
+    def awaits_head(self) -> bool:
+        return not (self._head or self.is_over)
+
+    def add(self, packet: bytes | memoryview) -> None:
+        self._received += packet
+        self._parser.receive_data(bytes(packet))
+        try:
+            while not self.is_over and (event := self._parser.next_event()) is not h11.NEED_DATA:
+                if isinstance(event, h11.InformationalResponse):
+                    self.status = event.status_code
+                elif isinstance(event, h11.Response):
+                    self._read_head(event)
+                elif isinstance(event, h11.Data):
+                    self._pieces.append(bytes(event.data))
+                else:
+                    self.is_over = True
+        except h11.RemoteProtocolError:
+            self.is_over = True
+
+    def _read_head(self, head: h11.Response) -> None:
+        self.status, headers = head.status_code, dict(head.headers)
+        self._head = bytes(self._received[: len(self._received) - len(self._parser.trailing_data[0])])
+        self._is_chunked = b"transfer-encoding" in headers
+        has_content = (
+            HTTPStatus.OK <= self.status < HTTPStatus.MULTIPLE_CHOICES and self.status != HTTPStatus.NO_CONTENT
+        )
+        self.can_be_cut = has_content and (self._is_chunked or int(headers.get(b"content-length", 0)) > 0)
+
+    def first_half(self) -> bytes:
+        """Return its head and a part of its body. That is nothing if a client could not notice the cut."""
+        if not self.can_be_cut:
+            return b""
+        sent, left = self._head, _cut_position(b"".join(self._pieces))
+        for piece in self._pieces:
+            if kept := piece[:left]:
+                sent += b"%x\r\n%b\r\n" % (len(kept), kept) if self._is_chunked else kept
+                left -= len(kept)
+        return sent
+
+
+def _cut_position(body: bytes) -> int:
+    """Return a length near half the body. After a line break, what has arrived is valid as CSV or lines of JSON."""
+    text = body.rstrip()
+    middle = (len(text) + 1) // 2
+    return text.rfind(b"\n", 0, middle) + 1 or text.find(b"\n", middle) + 1 or len(text) // 2
