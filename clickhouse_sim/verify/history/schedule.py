@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence, Set
 from dataclasses import dataclass, field
 from enum import Enum, auto
 
-from clickhouse_sim.faults.catalog import Effect, Fault, Kind, fault_named
+from clickhouse_sim.faults.catalog import Effect, Fault, Kind, fault_with_signal
 from clickhouse_sim.verify.history.live_rows import LiveRows
 from clickhouse_sim.verify.history.usual_rows import UsualRows
 from clickhouse_sim.verify.options import BadOptions, Options
@@ -91,14 +91,15 @@ class Injection:
     is_recovery: bool = False  # it fires after another fault, at the first statement that only this run has
 
     def __str__(self) -> str:
+        name = self.fault.full_name
         if self.is_recovery:
-            return f"{self.fault.name}@recovery"
+            return f"{name}@recovery"
         place = f"@insert:{self.position}" if self.position else f"@statement:{self.statement}"
         if self.turn_name:
             is_after_statement = self.turn.after if self.turn else self.statement or self.position
-            return f"{self.fault.name}{place if is_after_statement else '@start'}+{self.turn_name}"
+            return f"{name}{place if is_after_statement else '@start'}+{self.turn_name}"
         place += f"+{self.skip}" if self.skip else ""
-        return self.fault.name + place if self.statement or self.position else self.fault.name
+        return name + place if self.statement or self.position else name
 
     @property
     def place(self) -> Place:
@@ -246,7 +247,7 @@ def parse_schedule(text: str) -> Schedule:
 def _parse_entry(entry: str) -> Injection:
     found = _ENTRY.fullmatch(entry)
     try:
-        fault = fault_named(found["fault"]) if found else None
+        fault = fault_with_signal(found["fault"]) if found else None
     except BadArguments as error:
         raise BadOptions(f"--schedule: {error.message}") from None
     if not (found and fault) or ("@" in entry) == (fault.effect is Effect.LAG):

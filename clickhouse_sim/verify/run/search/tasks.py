@@ -229,6 +229,8 @@ class Worker:
         """Return True if an exit at this cell is a gap unless the user has stated that the program is restarted."""
         if cell.fault.changes_result or cell.fault.adds_client:
             return False  # an exit is the right response to a short result, or to a lock
+        if cell.fault.effect_on_request is Effect.CUT_SOURCE_REPLY:
+            return False  # likewise to a part of a reply, some of which the program may have used already
         if self._is_exact:
             return True
         if self._task.is_combination or (judgement.is_due_to_lag and not cell.is_lag):
@@ -287,8 +289,8 @@ def run_entry(
     if len(cells) > 1:
         is_mixed = is_combination or any(cell.fault.name != fault for cell in cells)
         fault, position, statement = SEVERAL if is_mixed else fault, 0, 0
-    # An insert or a statement has several turns, of which only a schedule can name one.
-    exact = str(cells[0]) if len(cells) == 1 and cells[0].turn else schedule
+    # An insert or a statement has several turns, and a long outage several errors. Only a schedule can name one.
+    exact = str(cells[0]) if len(cells) == 1 and (cells[0].turn or cells[0].fault.signal) else schedule
     repeat = options.repeat_command(fault, position, statement, exact)
     run = Run(fault, position, judgement.verdict, repeat, cause, tuple(judgement.differences), statement=statement)
     run = replace(run, schedule=schedule, places=len(cells), gap=judgement.gap)
