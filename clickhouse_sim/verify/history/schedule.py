@@ -197,12 +197,14 @@ class Conditions:
     start_phase: float | None = None  # the program starts at that fraction of a second, or at once if None
 
     # --- how the servers treat inserts and reads ---
+    release: str = ""  # the model has this release's defaults, in place of those that the options select
     deduplicates: bool = True  # if False, every block is stored
     flushes_at_once: bool = False  # an asynchronous insert that the program waits for waits for no others to join it
     resolves_parts: bool = False  # a part whose commit is unknown is checked before the next statement
     reversal: Reversal = Reversal.REPEATED
 
     # --- starting and stopping the program ---
+    timeout: float | None = None  # in place of --timeout
     has_cold_restarts: bool = False  # only the first start is warm
     backoff: float = 0.0  # a daemon gets at least so many seconds for a retry
     lingers: bool = False  # a daemon keeps running for a while after it counts as finished

@@ -30,7 +30,7 @@ from replica.dedup.tokens import SourceToken
 from replica.definition.expression.conversion import converted_insert
 from replica.definition.expression.defaults import complete
 from replica.definition.expression.engine_evaluator import looked_up
-from replica.definition.metadata.releases import CURRENT
+from replica.definition.metadata.releases import CURRENT, OWN_ASYNC_IDS, is_before
 from replica.replication.insert.dependents import Dependent, Passage, Route, Sharded, lookups_in
 from replica.replication.insert.memory_sink import insert_into_memory, prepare_for_views
 from replica.replication.insert.sink import push_to_views
@@ -107,7 +107,7 @@ class Writes:
         In earlier ClickHouse releases, only ReplicatedMergeTreeSinkWithAsyncDeduplicate has an id for each insert
         (StorageReplicatedMergeTree.cpp, `write`).
         """
-        if self._release == CURRENT:
+        if not is_before(self._release, OWN_ASYNC_IDS):
             return False
         table = self._target(name, options)
         if isinstance(table, DistributedTable | MemoryTable):

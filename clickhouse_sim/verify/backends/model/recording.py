@@ -73,7 +73,7 @@ from replica.api.errors import ClickHouseError, OnlyDeclared
 from replica.api.fault_points import ConnectionDropped, Point
 from replica.dedup.tokens import SourceToken
 from replica.definition.metadata.clauses import engine_name
-from replica.definition.metadata.releases import CURRENT
+from replica.definition.metadata.releases import OWN_ASYNC_IDS, is_before
 from replica.replication.keeper.metadata_transaction import current_transaction
 from replica.replication.mutations.commands import parse_commands
 from replica.replication.state.dictionary import Dictionary
@@ -351,7 +351,7 @@ class RecordingServer(Server):
                 attempt.outcome = replace(outcome, parts=parts)
                 if outcome.views and options.deduplicate_blocks_in_dependent_materialized_views:
                     # Earlier ClickHouse releases do not support ids of single inserts in views (executeQuery.cpp).
-                    attempt.is_flushed_as_one = self._config.settings.clickhouse_version != CURRENT
+                    attempt.is_flushed_as_one = is_before(self._config.settings.clickhouse_version, OWN_ASYNC_IDS)
             return outcome
         except ClickHouseError as problem:
             error = problem.name

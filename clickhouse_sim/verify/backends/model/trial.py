@@ -68,7 +68,7 @@ from replica.api.commands import (
 from replica.api.errors import ClickHouseError, OnlyDeclared
 from replica.api.fault_points import ConnectionDropped, Point
 from replica.dedup.hashes import HashKind
-from replica.definition.metadata.releases import CURRENT
+from replica.definition.metadata.releases import ATOMIC_POPULATE, is_before
 from replica.protocol.plurals import counted
 from replica.replication.background.deduplication_window import DeduplicationWindows, window_of
 from replica.replication.quorum.size import quorum_size
@@ -149,7 +149,7 @@ class Trial:
         if self.conditions.resolves_parts:
             await self.replicas.resolve_uncertain_parts()
         await self.faults.before(statement)
-        if _populates_atomically(parsed, self._options) and not statement.is_logged_ddl:
+        if _populates_atomically(parsed) and not statement.is_logged_ddl:
             await self.faults.other.land()
         is_ddl = parsed.on_cluster or statement.is_logged_ddl
         if is_ddl:  # a log of DDL is executed in order
@@ -421,13 +421,13 @@ class Trial:
         return [names[names.index(replica) - distance] for distance in range(1, len(names))]
 
 
-def _populates_atomically(parsed: Parsed, options: Options) -> bool:
+def _populates_atomically(parsed: Parsed) -> bool:
     """Return True for a POPULATE that waits for the running inserts of its server, as ClickHouse 26.11 does."""
     trees = [step.tree for step in parsed.steps if isinstance(step, DerivedCreate)]
     if not any(tree.get("is_populate") and not tree.get("replace_view") for tree in trees):
         return False
     is_on = parsed.context.is_on("materialized_views_populate_atomically", default=True)
-    return is_on and options.clickhouse_version == CURRENT
+    return is_on and not is_before(parsed.context.profile.release, ATOMIC_POPULATE)
 
 
 def _waits_for_inserts(command: Command) -> bool:
