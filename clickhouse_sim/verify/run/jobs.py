@@ -19,7 +19,7 @@ from multiprocessing.reduction import ForkingPickler
 from pathlib import Path
 from typing import NamedTuple
 
-from clickhouse_sim.faults.catalog import Fault, fault_named
+from clickhouse_sim.faults.catalog import Fault, fault_with_signal
 from clickhouse_sim.verify.backends import Backend
 from clickhouse_sim.verify.options import BadOptions, Refused
 from clickhouse_sim.verify.run.machine import Capacity
@@ -31,7 +31,8 @@ _POLL_SECONDS = 0.02
 _BUSY_THREAD_SECONDS = 5.0
 _EXIT_SECONDS = 3.0
 
-ForkingPickler.register(Fault, lambda fault: (fault_named, (fault.name,)))  # some of their errors cannot be pickled
+# Some of their errors cannot be pickled.
+ForkingPickler.register(Fault, lambda fault: (fault_with_signal, (fault.full_name,)))
 
 
 class Link(NamedTuple):

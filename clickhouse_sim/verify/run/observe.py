@@ -100,7 +100,7 @@ class _Supervisor:
         self._program = program = Program(
             commands[0],
             environment,
-            options.timeout,
+            options.timeout + (self._long_seconds if _begins_with_long_fault(conditions) else 0.0),
             should_restart=self._should_restart,
             is_complete=lambda: places is not None and places.is_complete(history),
             watches_files=not self._has_faults or any(injection.change for injection in conditions.schedule),
@@ -214,6 +214,11 @@ class _Supervisor:
         if self._next_second:
             time.sleep(history.rest_of_second())
         return self._has_faults and self._restart is not False and self._futile < _FUTILE_STARTS
+
+
+def _begins_with_long_fault(conditions: Conditions) -> bool:
+    """Return True if one fires before the first statement, where `on_fault` cannot extend the timeout."""
+    return any(cell.fault.is_long and cell.turn and not cell.turn.after for cell in conditions.schedule)
 
 
 def _moved_ports(options: Options, environment: Mapping[str, str]) -> dict[int, int]:
