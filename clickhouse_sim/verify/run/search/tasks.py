@@ -8,6 +8,7 @@ from dataclasses import dataclass, field, replace
 from itertools import combinations, pairwise
 
 from clickhouse_sim.access.redaction import redacted
+from clickhouse_sim.faults.catalog import Effect
 from clickhouse_sim.verify.coverage import NO_RESTART, Verdict
 from clickhouse_sim.verify.explain.findings import cause_of, renumbered
 from clickhouse_sim.verify.explain.source_causes import LONG_LEASE_SECONDS
