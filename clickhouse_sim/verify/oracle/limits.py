@@ -10,6 +10,7 @@ from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.tables import Tables
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.oracle.comparison import varying_columns
+from clickhouse_sim.verify.oracle.merged_rows import merged_rows
 from clickhouse_sim.verify.oracle.proxy_limits import needs_model
 from clickhouse_sim.verify.oracle.shards import scattered_versions, skipping_read, untested_key
 from clickhouse_sim.verify.report import Cause
@@ -30,7 +31,7 @@ def gaps(clean: Observation, again: Tables, options: Options) -> list[Cause]:
     key = None if options.shards or options.clickhouse_config else untested_key(clean, again)
     causes = [key, skipping_read(clean), *scattered_versions(clean), *clean.blind_spots]
     causes += [*_equal_rows(clean, again), *_uncompared_tables(clean), _order_dependent(clean)]
-    causes += [_without_rows(clean, options), *_merged_rows(clean)]
+    causes += [_without_rows(clean, options), *merged_rows(clean)]
     causes += needs_model(clean, options) if options.against else [_unsupported_statement(clean)]
     second_part = clean.history.statements[clean.history.first_part :]
     if options.more_input and not any(statement.has_rows for statement in second_part):
@@ -130,28 +131,6 @@ def _uncompared_tables(clean: Observation) -> Iterator[Cause]:
         why = f"The rows inserted into {listed(names)} are not compared, because they expire or are in a KeeperMap."
         remedy = "Use input that no TTL removes, or let a view copy the rows to another table."
         yield Cause("uncompared-rows", why, remedy)
-
-
-def _merged_rows(clean: Observation) -> Iterator[Cause]:
-    """Yield a gap for each table that becomes a ReplacingMergeTree, and thereby loses rows in every run."""
-    for table, old in clean.history.initial.items():
-        was_replacing, is_replacing = (
-            any("Replacing" in definition.engine for definition in each)
-            for each in (old, clean.tables.definitions.get(table, ()))
-        )
-        if was_replacing or not is_replacing or table in clean.stated.tables or table not in clean.tables.contents:
-            continue
-        kept = clean.tables.contents[table].rows.total()
-        for copy in clean.history.statements:
-            rows = {row for attempt in copy.attempts for row in attempt.rows} if copy.is_copy else set()
-            origins = clean.history.origins(copy.number - 1) if rows else {}
-            if len(rows) > kept and table in map(origins.get, copy.reads):
-                why = f"{table} keeps {kept:,} of the {len(rows):,} different rows that {copy.label} copied."
-                remedy = (
-                    "Let its ORDER BY identify each row. If they are meant to merge, state the rest with --expect."
-                )
-                yield Cause("merged-rows", why, remedy)
-                break
 
 
 def _without_rows(clean: Observation, options: Options) -> Cause | None:
