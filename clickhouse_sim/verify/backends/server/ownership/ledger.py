@@ -169,8 +169,10 @@ class Ledger:
         statements += [f"DROP FUNCTION IF EXISTS {backquote(name)}" for name in sorted(self.names(Object.FUNCTION))]
         databases = self.names(Object.DATABASE) - {kept_database, *(name.database for name in self.others)}
         if databases:
+            # Without a condition, 24.8 to 25.8 fail if the server has an external database, such as PostgreSQL.
+            sql = f"SELECT database FROM system.detached_tables WHERE database IN {literals(databases)}"
             with suppress(UnknownTable):  # before 24.7
-                databases -= set(self.server.column("SELECT database FROM system.detached_tables"))
+                databases -= set(self.server.column(sql))
         return statements + [self._drop("DATABASE", backquote(name)) for name in sorted(databases)]
 
     def own_removals(self) -> list[str]:
