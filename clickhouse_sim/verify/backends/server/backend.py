@@ -35,11 +35,13 @@ from clickhouse_sim.verify.history.observation import Exit, Observation
 from clickhouse_sim.verify.history.schedule import Conditions
 from clickhouse_sim.verify.history.statements import History
 from clickhouse_sim.verify.history.tables import Stated, Tables
-from clickhouse_sim.verify.options import Options
+from clickhouse_sim.verify.options import BadOptions, Options
 from clickhouse_sim.verify.plan.places import Places
 from clickhouse_sim.verify.report import Cause
-from replica.api.errors import ClickHouseError, SqlSyntaxError
+from replica.api.errors import AccessDenied, ClickHouseError, SqlSyntaxError
 from replica.protocol.quoting import backquote
+
+_FOR_OWN_QUERY = "verify itself needs that grant for this program, so give it to the account on each server"
 
 
 class ServerBackend:
@@ -135,6 +137,8 @@ class ServerBackend:
                 seen = self._settled(seen, first)
         except ClickHouseError as error:
             trial.problem = trial.problem or f"{error.message} ({error.name})"
+        if trial.denial:
+            raise BadOptions(f"--against: {trial.denial.message} ({trial.denial.name}). {_FOR_OWN_QUERY}")
         if trial.problem and exit.status is None and not trial.unfollowed:
             why = f"The program ran out of time, and a server did not finish its work: {trial.problem}."
             trial.unfollowed = Cause("not-settled", why, "See the server's log.")
@@ -143,6 +147,8 @@ class ServerBackend:
         seen = replace(seen, is_proxied=True, advice=self._authority.advice())
         if trial.history.last_refusal() in WRONG_ACCOUNT:
             seen = replace(seen, advice="Let the program log in with CLICKHOUSE_USER and CLICKHOUSE_PASSWORD.")
+        elif trial.history.last_refusal() == AccessDenied.name:
+            seen = replace(seen, advice="Give the program's account that grant on each server.")
         seen = replace(seen, problem=trial.problem, unfollowed=trial.unfollowed)
         return replace(
             seen, failed_inserts=tuple(trial.failed_inserts), has_abandoned_insert=trial.has_abandoned_insert

@@ -31,7 +31,7 @@ from clickhouse_sim.verify.history.statements import History
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.plan.places import Places
 from clickhouse_sim.verify.report import Cause
-from replica.api.errors import ClickHouseError, TimeoutExceeded
+from replica.api.errors import AccessDenied, ClickHouseError, TimeoutExceeded
 from replica.api.fault_points import ConnectionDropped
 from replica.protocol.quoting import string_literal
 from replica.protocol.topology import Topology
@@ -78,6 +78,7 @@ class Trial:
         self.lacks_database: dict[Server, bool] = {}  # the program has dropped that of `--database`
         self.unfollowed: Cause | None = None
         self.problem = ""
+        self.denial: ClickHouseError | None = None  # of one of verify's own queries, for lack of a grant
         self.snapshots = Snapshots()
         self._sessions: dict[Hashable, Session] = {}
         self._profiles = {ledger.server: _profile(ledger.server) for ledger in ledgers}
@@ -160,6 +161,8 @@ class Trial:
                 raise
             except ClickHouseError as error:
                 self.problem = self.problem or f"{error.message} ({error.name})"
+                if error.name == AccessDenied.name:
+                    self.denial = error
                 raise
 
     def duplicates(self) -> int:

@@ -88,6 +88,8 @@ def explained(server: Server, options: Options) -> Iterator[None]:
         elif error.code in _NOT_ALLOWED:
             own = f"{options.database}.* and {PREFIX}_{options.database}.*, and SELECT on system.*"
             advice = f"The user {server.user} needs all privileges on {own if options.database else '*.*'}"
+            if error.name == AccessDenied.name:
+                advice = f"Grant that. {advice}"
         elif isinstance(error, NetworkError) and server.version:  # the address has worked before
             advice = (
                 "If the server is running, a statement may still be using the table. Find it in system.processes, "
