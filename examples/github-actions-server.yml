@@ -46,7 +46,13 @@ jobs:
           docker restart "$CONTAINER"
           curl --fail --silent --retry 60 --retry-delay 1 --retry-all-errors http://localhost:8123 \
             --data "SELECT count() FROM system.zookeeper WHERE path = '/'"
-      - name: Verify
+      # One server has no replica that could lag, so the model tests that, with the defaults of the same release.
+      - name: Verify on the model
         run: |
-          chsim verify --against http://localhost:8123 --schema examples/schema.sql --key events=id \
+          chsim verify --clickhouse-version 25.8 --schema examples/schema.sql --key events=id \
             -- python examples/fresh_timestamp_fixed.py
+      # needs-model may be accepted only because the step above has passed.
+      - name: Verify on ClickHouse
+        run: |
+          chsim verify --against http://localhost:8123 --accept needs-model \
+            --schema examples/schema.sql --key events=id -- python examples/fresh_timestamp_fixed.py

@@ -48,6 +48,7 @@ GAPS = (
     "uncompared-rows",
     "unfaulted-source",
     "unread-input",
+    "unstated-release",
     "unsupported-statement",
     "unwatched",
 )

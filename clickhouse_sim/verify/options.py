@@ -151,8 +151,13 @@ class Options:
         return bool(self.exhaustive or self.faults or self.positions or self.statements or self.schedule)
 
     def on_servers(self, urls: tuple[str, ...]) -> Options:
-        """Return these options with `--against`, and without those that describe the model."""
+        """Return these options with `--against`, and without those that describe the model.
+
+        One shard, one job, and one replica beside one URL are true of the servers too, and stay.
+        """
         defaults = Options((), shards=1 if self.shards == 1 else None, jobs=1 if self.jobs == 1 else None)
+        if self.replicas == len(urls) == 1:
+            defaults = replace(defaults, replicas=1)
         return replace(self, against=urls, **{name: getattr(defaults, name) for name in MODEL_ONLY})
 
     def repeat_command(self, fault: str, position: int, statement: int = 0, schedule: str = "") -> str:

@@ -18,8 +18,10 @@ from collections.abc import Collection, Iterator, Sequence
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.schedule import long_delay, long_outage_attempts, long_outage_seconds
 from clickhouse_sim.verify.options import Options
+from clickhouse_sim.verify.oracle.releases import RELEASE_GAP
 from clickhouse_sim.verify.report import Cause
 from clickhouse_sim.verify.run.search.tasks import Result
+from replica.definition.metadata.releases import OLDEST
 from replica.protocol.plurals import counted, listed
 from replica.protocol.topology import Topology
 
@@ -40,6 +42,8 @@ def assumptions(
 ) -> Iterator[str]:
     """Yield the deployment, the length of the long faults, the `ASSUMPTIONS`, and what the options add to them."""
     servers = counted(sum(len(shard.replicas) for shard in topology.shards), "server")
+    if not (options.against or options.clickhouse_version or RELEASE_GAP in options.accept):
+        version = f"{OLDEST} to {version}"
     release = f"ClickHouse {version} {'as configured' if options.against else 'defaults'}"
     if options.deployment != "default":
         release += f"; deployment {options.deployment}"
@@ -68,6 +72,9 @@ def gaps_of_tasks(results: Collection[Result]) -> list[Cause]:
     gaps = list(dict.fromkeys(gap for result in results for gap in result.gaps))
     if ended_lag := next((result.ended_lag for result in results if result.ended_lag), None):
         gaps.append(ended_lag)
+    release_gap = next((result.patience.release_gap for result in results if result.patience.release_gap), None)
+    if release_gap and not any(result.is_wrong for result in results):
+        gaps.append(release_gap)
     return gaps
 
 

@@ -167,7 +167,8 @@ def _check_servers(options: Options, schedule: Sequence[Injection]) -> None:
     if options != options.on_servers(options.against):
         raise BadOptions(
             "--replicas, --shards, --clickhouse-version, --clickhouse-config, --deployment, --cluster and --macro "
-            "describe the model. Omit them with --against, and repeat it for each replica"
+            "describe the model. Omit them with --against, and repeat it for each replica. With one server, "
+            "--replicas 1 states that production has no other"
         )
     for fault in (*map(FAULTS.__getitem__, options.faults), *(cell.fault for cell in schedule)):
         if fault.needs_model:

@@ -146,7 +146,10 @@ def options_of(context: click.Context) -> Options:
         _apply_stored(values, stored, config.parent)
         if values["against"] and "against" not in stored:
             # `shards` stays, because a verdict for one shard must not stand in for several.
-            for name in stored.intersection(MODEL_ONLY) - {"shards"}:
+            kept = {"shards"}
+            if values.get("replicas") == len(values["against"]) == 1:
+                kept.add("replicas")
+            for name in stored.intersection(MODEL_ONLY) - kept:
                 values.pop(name, None)
     values["no_config"] = find_config() is not None
     try:
@@ -319,7 +322,11 @@ def _apply_stored(values: dict[str, Any], stored: set[str], folder: Path) -> Non
     metavar="I/N",
     help="Run only part I of N of the faults. chsim merge-reports joins the JSON reports of all parts.",
 )
-@_option("replicas", show_default=True, help="Replicas in each shard.")
+@_option(
+    "replicas",
+    show_default=True,
+    help="Replicas in each shard. With one --against, 1 states that production has no other.",
+)
 @_option("shards", help="Number of shards. Default: 1.")
 @_option(
     "clickhouse_config",

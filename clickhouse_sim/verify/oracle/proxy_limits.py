@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Set
 
+from clickhouse_sim.sql.lexer import tokens
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.schedule import parse_schedule
-from clickhouse_sim.verify.history.statements import Statement
+from clickhouse_sim.verify.history.statements import Sender, Statement
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.oracle.live_tables import live_tables
 from clickhouse_sim.verify.plan.table import ends_deduplicated_copy
@@ -56,6 +57,47 @@ def needs_model(clean: Observation, options: Options) -> Iterator[Cause]:
 def _has_commits_inside(statement: Statement) -> bool:
     """Return True for MOVE PARTITION, and for an ATTACH of detached parts."""
     return any(isinstance(command, MovePartition | AttachPartition) for command in statement.commands)
+
+
+def replicated_tables(seen: Observation) -> set[str]:
+    """Return the names of the replicated tables of a run, also of those that the program has dropped again."""
+    names = {name for name, table in seen.tables.contents.items() if "" not in table.copies}
+    for name, definitions in seen.history.initial.items():
+        if any(definition.engine.startswith("Replicated") for definition in definitions):
+            names.add(name)
+    return names | {attempt.table for attempt in seen.attempts if attempt.paths}
+
+
+def untested_lag(seen: Observation, replicated: Set[str], options: Options) -> Cause | None:
+    """Return a gap if the program has read a replicated table on the only server, where no read can be stale.
+
+    `replicated` are the tables of a run without faults. After any fault, another replica could be behind, so this
+    does not depend on which faults the options select.
+    """
+    if len(options.against) != 1 or options.replicas == 1:
+        return None
+    replicated = replicated | replicated_tables(seen)
+    for statement in seen.history.statements:
+        read = replicated if _counts_rows(statement) else replicated & set(map(seen.tables.shown, statement.reads))
+        if read and statement.sender is not Sender.WRITER:
+            why = (
+                f"The program reads the replicated table {min(read)}, and with one server no read can be stale. "
+                "A replica that lags was not tested."
+            )
+            remedy = (
+                "Repeat --against for a second replica, or state --replicas 1 if production has only one. Otherwise "
+                "verify without --against too, and accept this gap if that passes."
+            )
+            return Cause("needs-model", why, remedy)
+    return None
+
+
+def _counts_rows(statement: Statement) -> bool:
+    """Return True if it takes the parts or the number of rows of tables from a system table."""
+    named = statement.facts.tables
+    if ("system", "tables") in named and any(token[0] == "total_rows" for token in tokens(statement.sql)):
+        return True
+    return ("system", "parts") in named
 
 
 def unshown_part(seen: Observation) -> Cause | None:

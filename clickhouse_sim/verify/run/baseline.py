@@ -33,6 +33,8 @@ from clickhouse_sim.verify.oracle.judgement import PASSED, Judgement, judge_stat
 from clickhouse_sim.verify.oracle.keys import automatic_keys, with_repeatable_columns
 from clickhouse_sim.verify.oracle.limits import gaps, is_sequential, later_statements
 from clickhouse_sim.verify.oracle.live_tables import live_tables
+from clickhouse_sim.verify.oracle.proxy_limits import replicated_tables, untested_lag
+from clickhouse_sim.verify.oracle.releases import EarlierReleases, has_varying_defaults
 from clickhouse_sim.verify.oracle.table_choice import selected, without_scratch
 from clickhouse_sim.verify.plan.places import Places
 from clickhouse_sim.verify.plan.traits import Traits
@@ -42,7 +44,7 @@ from clickhouse_sim.verify.run.inputs import input_texts
 from clickhouse_sim.verify.run.observe import Work, observe
 from clickhouse_sim.verify.run.process.launcher import Launcher
 from clickhouse_sim.verify.run.search.experiment import Experiment, Superseded
-from clickhouse_sim.verify.run.search.knowledge import Knowledge, Patience
+from clickhouse_sim.verify.run.search.knowledge import Knowledge, Lesson, Patience
 from clickhouse_sim.verify.run.serial_runs import SerialRuns
 from clickhouse_sim.verify.run.time_limit import TimeLimit
 from replica.definition.metadata.releases import CURRENT, DOUBLE_IDS, is_before
@@ -57,6 +59,8 @@ class Baseline:
         self._options = options
         self._later_statements: Cause | None = None  # from `judgements`
         self._raw = (first.tables, second.tables)
+        self._replicated = replicated_tables(first)
+        self._untested_lag = untested_lag(first, self._replicated, options)
         first.history.keep_common_words(second.history)
         self.places = Places(first.history, second.history)
         self.clean, self.again = self._compared(first, strict=True), self._compared(second)
@@ -68,13 +72,20 @@ class Baseline:
         self.keys = {**automatic, **with_repeatable_columns(self._given, *tables)}
         started = time.time() - (time.monotonic() - first.history.started)
         self._clock = Clock(started, time.time())
-        self._clock_values = clock_values(
-            self.clean,
-            self.again,
-            self._clock,
-            partial(input_texts, options, started),
-            hashes_defaults=bool(options.against) or is_before(options.clickhouse_version or CURRENT, DOUBLE_IDS),
+        find_values = partial(
+            clock_values, self.clean, self.again, self._clock, partial(input_texts, options, started)
         )
+        has_old_ids = is_before(options.clickhouse_version or CURRENT, DOUBLE_IDS)
+        self._clock_values = find_values(hashes_defaults=bool(options.against) or has_old_ids)
+        self._releases = None
+        if not (options.clickhouse_version or options.against):
+            self._releases = EarlierReleases(
+                self.clean,
+                options,
+                self._clock_values,
+                find_values(hashes_defaults=True) if has_varying_defaults(first.history) else None,
+                may_repeat_rows=not traits.only_appends or "equal-rows" in options.accept,
+            )
         # A time that the server computes may not show in the final rows, as in a staging table.
         described = (*first.history.definitions, *(statement.facts for statement in first.history.statements))
         has_clock = any(CURRENT_TIME.fullmatch(function) for facts in described for function in facts.functions)
@@ -133,9 +144,7 @@ class Baseline:
         """Return the gaps that the runs without faults show. Call after `judgements`."""
         causes = [*gaps(self.clean, self._raw[1], self._options), *clock_partitions(self.clean, self._clock)]
         causes += self._clock_values.gaps()
-        if self._later_statements:
-            causes.append(self._later_statements)
-        return causes
+        return [*causes, *filter(None, (self._later_statements, self._untested_lag))]
 
     def _deduplication(self, backend: Backend, launcher: Launcher) -> Judgement:
         """Judge what deduplication has done to the first run."""
@@ -153,7 +162,8 @@ class Baseline:
     def _observe(
         self, backend: Backend, launcher: Launcher, conditions: Conditions, check: Callable[[], None]
     ) -> Observation:
-        seen = observe(backend, self._options, conditions, self.clean.stated, self.places, check, launcher)
+        options = replace(self._options, timeout=conditions.timeout or self._options.timeout)
+        seen = observe(backend, options, conditions, self.clean.stated, self.places, check, launcher)
         return self._serial.compared(self._compared(seen)) if conditions.other_client else self._compared(seen)
 
     def experiment(
@@ -178,10 +188,15 @@ class Baseline:
             check()
             if limit:
                 limit.check()
-            return work.counted(self._observe(backend, launcher, conditions, check))
+            seen = work.counted(self._observe(backend, launcher, conditions, check))
+            if not self._untested_lag:  # a program may read only after an error
+                known.learn(Lesson(gap=untested_lag(seen, self._replicated, self._options)))
+            return seen
 
         backoff = longest_backoff(self._options)
-        known = Knowledge(self.clean, self.traits, backoff, patience, clock_values=self._clock_values)
+        known = Knowledge(
+            self.clean, self.traits, backoff, patience, clock_values=self._clock_values, releases=self._releases
+        )
         conditions = replace(self._conditions, trusts_record=trusts_record, live=self._serial.live)
         judge_serially = partial(self._serial.judge, observe=lambda serial: run(serial, None))
         return Experiment(run, conditions, known, self._given, self.keys, judge_serially=judge_serially)

@@ -137,6 +137,9 @@ def test_a_migration_and_a_command_replace_each_other(parse):
 def test_a_server_replaces_the_stored_options_of_the_model(parse):
     store('replicas = 2\nclickhouse-version = "25.8"\njobs = 4\nshards = 1')
     assert parse("--against http://a:1 load") == Options(("load",), against=("http://a:1",), shards=1, no_config=True)
+    store("replicas = 1")
+    assert parse("--against http://a:1 load").replicas == 1
+    assert parse("--against http://a:1 --against http://b:1 load").replicas != 1
 
 
 def test_a_clickhouse_configuration_replaces_stored_numbers_and_the_other_way_round(parse):

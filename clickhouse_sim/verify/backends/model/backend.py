@@ -85,6 +85,7 @@ class ModelBackend:
 
     def reset(self, conditions: Conditions, places: Places | None, listener: Listener) -> History:
         self._trial = Trial(self._options, conditions, places, listener)
+        self._cluster.use_release(conditions.release or self._release)
         try:
             self._cluster.reset(partial(RecordingServer, self._trial), schema=self._schema, refreshes=False)
         except errors.ClickHouseError as error:

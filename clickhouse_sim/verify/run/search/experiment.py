@@ -3,22 +3,28 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 
 from clickhouse_sim.faults.catalog import Effect
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.schedule import Conditions, Injection, Schedule, Staleness
+from clickhouse_sim.verify.options import BadOptions, Refused
 from clickhouse_sim.verify.oracle.comparison import Keys
 from clickhouse_sim.verify.oracle.judgement import NOT_FIRED, Judgement, inconclusive, judge_fault
 from clickhouse_sim.verify.oracle.keys import attempt_columns
 from clickhouse_sim.verify.oracle.limits import ended_lag
+from clickhouse_sim.verify.oracle.releases import EarlierReleases, unusable
 from clickhouse_sim.verify.report import Cause
-from clickhouse_sim.verify.run.search.knowledge import Knowledge, Lesson, Outcome, Search
+from clickhouse_sim.verify.run.search.knowledge import Knowledge, Lesson, Outcome, Patience, Search
 from clickhouse_sim.verify.run.search.triggers import redelivery
 from clickhouse_sim.verify.run.search.variants import BUSY, DAEMON, OTHERS, VARIANTS, Variant, up_to
 from clickhouse_sim.verify.run.time_limit import TimeLimit
 
 _RUNS_BY_COUNT = 4  # some faults need luck, such as a batch with two partitions
+_NOT_TESTED = (
+    NOT_FIRED.gap,
+    "short-timeout",
+)  # a fault in an asynchronous flush has no place in a synchronous insert
 
 
 class Superseded(Exception):
@@ -45,9 +51,40 @@ class Experiment:
     under_examination: bool = False
     no_failover: str = ""
     ended_lag: Cause | None = None
+    _right_runs: list[Observation] = field(default_factory=list, init=False)  # of the current schedule
 
     def outcome(self, schedule: Schedule, *, is_probe: bool = False) -> Outcome:
         """A probe gets only the variants that let the program finish its reaction."""
+        self._right_runs = []
+        seen, judgement = self._outcome(schedule, is_probe=is_probe)
+        has_finding = self.limit and self.limit.has_finding  # then no release can pass
+        if judgement.passed and self.known.releases and not has_finding:
+            for right in self._right_runs:
+                self._try_oldest_release(self.known.releases, right, seen)
+        return seen, judgement
+
+    def _try_oldest_release(self, releases: EarlierReleases, right: Observation, deciding: Observation) -> None:
+        """Repeat a right run with the oldest defaults if it has relied on a later one, and learn how that ends."""
+        known = self.known
+        patience = known.patience.merged(known.of_others())
+        if patience.release_gap or not (reliances := releases.untested(right, patience.reliances)):
+            return
+        self.on_recheck(deciding)
+        # Nothing else that those runs show is true of the current release, so a copy makes them.
+        earlier = replace(self, known=replace(known, notes=[], gaps=[]), on_recheck=lambda seen: None)
+        try:
+            seen, judgement = earlier._search(releases.conditions(right, reliances), up_to("long-backoff"))
+        except Refused:
+            raise
+        except BadOptions as problem:
+            known.learn(Lesson(Patience(release_gap=unusable(problem))))
+            return
+        if judgement.gap in _NOT_TESTED:  # another run with that reliance decides
+            return
+        gap = releases.gap(right, seen, judgement)
+        known.learn(Lesson(Patience(reliances=frozenset(reliances), release_gap=gap)))
+
+    def _outcome(self, schedule: Schedule, *, is_probe: bool) -> Outcome:
         staleness = Staleness.ALL_WRITES if any(cell.is_lag for cell in schedule) else Staleness.LAST_WRITE
         conditions = replace(self.conditions, schedule=schedule, staleness=staleness)
         # A lost response shows once what the clock does to a retry. A restart or a timeout is not a plain retry.
@@ -138,6 +175,8 @@ class Experiment:
             why = f"The program timed out before the fault at {seen.history.unseen.place} could reach it."
             judgement = inconclusive("short-timeout", why, "Raise the client's timeout, or use a less busy machine.")
         self.under_examination |= judgement.is_wrong
+        if judgement.passed:
+            self._right_runs.append(seen)
         self.known.learn(redelivery.lesson_of_run((seen, judgement)))
         return seen, judgement
 

@@ -9,6 +9,7 @@ from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.schedule import Conditions, Schedule
 from clickhouse_sim.verify.oracle.clock_values import ClockValues
 from clickhouse_sim.verify.oracle.judgement import Judgement
+from clickhouse_sim.verify.oracle.releases import EarlierReleases, Reliance
 from clickhouse_sim.verify.plan.traits import Traits
 from clickhouse_sim.verify.report import Cause
 
@@ -22,6 +23,9 @@ class Patience:
     `waited_in_vain` and `lingered` are the kinds of runs in which a daemon did not use more time.
     `cold_restarts` identifies those of the variant `cold-start`. `late_rows` is the longest time after
     which a source has delivered rows to a daemon that seemed to have finished.
+
+    `reliances` have been tested with the oldest release's defaults, and `release_gap` is the first that did not hold.
+    The two travel together, so that a task that is cancelled or confirmed cannot keep one and lose the other.
     """
 
     always_waits: bool = False
@@ -31,6 +35,8 @@ class Patience:
     lingered: frozenset[object] = frozenset()
     cold_restarts: frozenset[tuple[Schedule, int]] = frozenset()
     late_rows: float = 0.0
+    reliances: frozenset[Reliance] = frozenset()
+    release_gap: Cause | None = None
 
     def merged(self, other: Patience) -> Patience:
         return Patience(
@@ -41,6 +47,8 @@ class Patience:
             self.lingered | other.lingered,
             self.cold_restarts | other.cold_restarts,
             max(self.late_rows, other.late_rows),
+            self.reliances | other.reliances,
+            self.release_gap or other.release_gap,
         )
 
 
@@ -65,6 +73,7 @@ class Knowledge:
     notes: list[str] = field(default_factory=list)
     gaps: list[Cause] = field(default_factory=list)
     clock_values: ClockValues | None = None
+    releases: EarlierReleases | None = None  # None if the options or the servers decide the release
     of_others: Callable[[], Patience] = Patience  # of all tasks that have ended, also since this one began
     is_superseded: Callable[[], bool] | None = None  # the current run is abandoned once this returns True
 
