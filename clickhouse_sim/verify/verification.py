@@ -64,6 +64,7 @@ from clickhouse_sim.verify.run.services.choice import parse_source
 from clickhouse_sim.verify.run.shortcuts import Mode, Shortcuts
 from clickhouse_sim.verify.run.time_limit import TimeLimit
 from clickhouse_sim.verify.services import check_sources, service_gaps, services_of
+from replica.definition.metadata.releases import CURRENT
 
 _CLOCK_TICK_SECONDS = 1.0
 _NOTICEABLE_BACKOFF_SECONDS = 0.4
@@ -164,6 +165,8 @@ def _check_servers(options: Options, schedule: Sequence[Injection]) -> None:
         return
     if (options.jobs or 1) > 1:
         raise BadOptions("With --against, omit --jobs. To run in parallel, give each part of --split a --database")
+    if options.clickhouse_version == CURRENT:  # it asks for nothing that the servers could lack
+        options = replace(options, clickhouse_version=None)
     if options != options.on_servers(options.against):
         raise BadOptions(
             "--replicas, --shards, --clickhouse-version, --clickhouse-config, --deployment, --cluster and --macro "
