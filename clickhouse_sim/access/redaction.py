@@ -13,18 +13,19 @@ import shlex
 from collections.abc import Iterable, Iterator, Sequence
 from functools import lru_cache
 from itertools import islice, pairwise, takewhile
-from typing import NamedTuple
+from typing import IO, NamedTuple
 from urllib.parse import quote, unquote
 
 from clickhouse_sim.access.secret_names import PASSWORD, QUOTED, is_secret_name, secret_places
+from clickhouse_sim.access.seen_secrets import SHORTEST_CUT, SeenSecrets
 
 HIDDEN = "[HIDDEN]"
 
 _DIGEST_VARIABLE = "CHSIM_ZOOKEEPER_DIGEST"
 # A shorter value also occurs in ordinary words, and is hidden only where its place shows it.
 _SHORTEST_VARIABLE, _SHORTEST_LITERAL = 8, 4
-_SHORTEST_CUT = 6
 _LONGEST_WORD = 11  # a longer run of letters, or a longer beginning of a secret, does not occur by chance
+_LONGEST_PROSE_WORD = 15  # as in `token: unauthenticated`
 _MOST_TOKENS = 500  # of a call, which may never be closed
 
 _SETTING = (
@@ -119,6 +120,17 @@ _HARMLESS_SETTING = re.compile(r"\w+_compression_codec|auto_statistics_types|sto
 _TABLE = re.compile(r"""\b(?:FROM|INTO|JOIN|TABLE|VIEW|EXISTS)\s+(?:TABLE\s+)?([\w.`"]+)""", re.IGNORECASE)
 _COLUMN_LIST = r"""(?i)\b(?:TABLE|INTO|EXISTS)\s+[\w.`"]+(?:\s+ON\s+CLUSTER\s+\S+)?\s*\("""
 
+_MARKED_LINE = re.compile(r"pass|pwd|secret|token|key|credential|auth|bearer|identified|hook|sig|://|@|-u|\(.*', *'")
+_SCANNED_BYTES = 2**22  # at each end of a program's output
+_MARKED_CHARACTERS = 2**20
+_PLAIN_TOKEN = re.compile(r"(?i)(?<![\w-])-*token\W*$")
+# What stands in the place of a secret that is missing, masked or left at its default.
+_NO_SECRET = re.compile(
+    r"(?i)\W*(?:(.)\1*|default|none|null|undefined|required|optional|disabled|redacted|filtered|hidden|masked"
+    r"|password|localhost|clickhouse|postgres)?\W*"
+)
+
+SEEN = SeenSecrets()
 _KNOWN: set[str] = set()  # passwords
 _KEYS: set[str] = set()  # the values of other secret names, which stay visible if they consist of `_NAMES`
 _TABLES: set[str] = set()
@@ -179,6 +191,47 @@ def learn_command(words: Sequence[str]) -> None:
             passwords.update(_passwords(f"{name} {value}"))
             _learn_keys(_values_at_places(f"{name} {value}"))
     _KNOWN.update(sought(passwords, redacted_command(words)))
+
+
+def note(text: str) -> None:
+    """Add to `SEEN` what the text marks as secret. Unlike `learn`, this takes prose, such as `token: expired`."""
+    values = {_value(text[each.start : each.end]) for each in _secrets(text) if each.is_certain}
+    for form in _FORMS:
+        for found in re.finditer(form, text):
+            is_prose = found[1].endswith(" ") and _is_word(found[2].rstrip(".,;:!?)"))
+            if _hidden(found) != found[0] and not is_prose:
+                values.update(_readings(found[2]))
+    for start, end, _ in secret_places(text):
+        value = text[start:end]
+        is_public = value in SEEN.deduplication_tokens and _PLAIN_TOKEN.search(text, max(0, start - 20), start)
+        if not (is_public or _is_word(value.rstrip(".,;:!?"))):
+            values.update(_readings(value))
+    SEEN.add(value for value in values if _is_distinctive(value) and not _NO_SECRET.fullmatch(value))
+
+
+def note_output(output: IO[bytes]) -> None:
+    """Take a file with a command's output. A report quotes only its end, where a secret may lack its name."""
+    size = output.seek(0, os.SEEK_END)
+    lines: list[str] = []
+    for start in sorted({0, max(0, size - _SCANNED_BYTES)}):
+        output.seek(start)
+        lines += output.read(_SCANNED_BYTES).decode(errors="replace").splitlines()
+    marked = "\n".join(line for line in dict.fromkeys(lines) if _MARKED_LINE.search(line.lower()))
+    if marked:
+        note(marked[:_MARKED_CHARACTERS])
+
+
+def _is_word(value: str) -> bool:
+    is_spelled_so = value.islower() or value.istitle() or value.isupper()
+    return value.isalpha() and is_spelled_so and len(value) <= _LONGEST_PROSE_WORD
+
+
+def _readings(written: str) -> set[str]:
+    """Return what a value may be without its quotes and escapes, and without the punctuation that follows it."""
+    if re.fullmatch(QUOTED, written):
+        return {written[1:-1], _value(written)}
+    bare = {each.rstrip(".,;:)]}") for each in (written, re.split(r"[,;&]\w+=", written)[0])}
+    return bare | set(map(unquote, bare)) | set(map(_value, bare))
 
 
 def _named_value(previous: str, word: str) -> tuple[str, str]:
@@ -242,16 +295,22 @@ def sought(values: Iterable[str], shown: str) -> set[str]:
 
 
 def redacted(text: str, passwords: Iterable[str] = ()) -> str:
-    """Replace known credentials, those in the environment, and anything that is written like one, with `HIDDEN`."""
-    text = _without_keys(without_passwords(_without_values(text, _keys())))
+    """Replace known credentials, those in the environment, and anything that is written like one, with `HIDDEN`.
+
+    While `SEEN` is collecting, what is written like one also becomes known.
+    """
+    original, text = text, _without_keys(without_passwords(_without_values(text, _keys())))
+    if SEEN.is_collecting and HIDDEN in text:
+        note(original)
     for password in sorted(_KNOWN.union(passwords), key=len, reverse=True):
         text = re.sub(_pattern(password), HIDDEN, text)
-    return without_known(text) if _KNOWN else text
+    return without_known(text) if _KNOWN or SEEN.is_collecting else text
 
 
 def without_known(text: str) -> str:
     """Replace only the known secrets that no ordinary word or number equals. This is safe for our own sentences."""
-    return _without_values(text, _keys().union(filter(_is_distinctive, _KNOWN - _TABLES)))
+    seen = filter(_is_key, SEEN.possibly_in(text))
+    return _without_values(text, _keys().union(seen, filter(_is_distinctive, _KNOWN - _TABLES)))
 
 
 def _keys() -> set[str]:
@@ -296,9 +355,9 @@ def _without_values(text: str, values: Iterable[str]) -> str:
 
 def _without_beginnings(text: str, value: str, mark: str) -> str:
     """Replace a beginning of the value that an ellipsis follows, or that is long and not part of a path."""
-    kept, head = "", value[:_SHORTEST_CUT]
-    while len(value) > _SHORTEST_CUT and (start := text.find(head)) >= 0:
-        length = _SHORTEST_CUT
+    kept, head = "", value[:SHORTEST_CUT]
+    while len(value) > SHORTEST_CUT and (start := text.find(head)) >= 0:
+        length = SHORTEST_CUT
         while length < len(value) and text.startswith(value[length], start + length):
             length += 1
         cut = value[:length]
@@ -464,7 +523,7 @@ def _pattern(password: str) -> str:
         return rf"(?:(?<=(?<!\S)-p)|(?<=(?<!\S)-p )){''.join(map(_spellings, password))}\b"
     pattern = _whole(password)
     # An error quotes only so many characters of a statement.
-    cuts = (re.escape(password[:end]) for end in range(min(len(password) - 1, 200), _SHORTEST_CUT - 1, -1))
+    cuts = (re.escape(password[:end]) for end in range(min(len(password) - 1, 200), SHORTEST_CUT - 1, -1))
     return "|".join([pattern, *(rf"(?<='){cut}(?![\w'])" for cut in cuts)])
 
 

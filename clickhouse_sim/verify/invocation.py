@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from clickhouse_sim.access.redaction import keep_visible
+from clickhouse_sim.access.redaction import SEEN, keep_visible
 from clickhouse_sim.cluster.processes import owner_only
 from clickhouse_sim.terminal.escaping import printable
 from clickhouse_sim.verify.backends.inputs import as_bad_options, schema_text
@@ -53,7 +53,7 @@ def report_of(
     """Check that the report files have a folder, then verify and hide secrets. Raises BadOptions."""
     for package in ("replica", "clickhouse_sim.faults"):  # their warnings about injected faults are expected
         logging.getLogger(package).addHandler(_NO_OUTPUT)
-    with as_bad_options():
+    with SEEN.collecting(), as_bad_options():
         check_outputs(junit, html)
         keep_visible(name for table, columns in options.keys.items() for name in (table, *columns))
         try:

@@ -21,6 +21,7 @@ from clickhouse_sim.verify.invocation import check_outputs, report_of, report_te
 from clickhouse_sim.verify.merging import merged, parse_part
 from clickhouse_sim.verify.options import BadOptions, Options, Refused
 from clickhouse_sim.verify.report import Report
+from clickhouse_sim.verify.reports.secrets import without_secrets
 from clickhouse_sim.verify.verification import Interrupted
 
 
@@ -56,7 +57,7 @@ def run_merge(
         for path in (each for each in (junit, html) if each and each.exists() and any(map(each.samefile, files))):
             raise BadOptions(f"{path} is one of the reports to merge: write to another file")
         report = merged({str(path): parse_part(str(path), path.read_bytes()) for path in files})
-    return _publish(report, junit, html, as_json=as_json, verbose=verbose)
+    return _publish(without_secrets(report), junit, html, as_json=as_json, verbose=verbose)
 
 
 def run_clean(against: tuple[str, ...], database: str) -> None:

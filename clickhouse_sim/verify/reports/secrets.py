@@ -6,13 +6,13 @@ a token or a server's message, or become known only later. So every text passes 
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import fields, is_dataclass, replace
 from enum import Enum
 from functools import cache
 from typing import Any, TypeVar, cast
 
-from clickhouse_sim.access.redaction import keep_visible, redacted, without_known
+from clickhouse_sim.access.redaction import SEEN, keep_visible, note, redacted, without_known
 from clickhouse_sim.verify.report import Difference, Report, Run
 
 _Part = TypeVar("_Part", Report, Run)
@@ -24,8 +24,21 @@ _NAMES = frozenset(
 
 def without_secrets(part: _Part) -> _Part:
     """Return a copy in which no text has a known secret. The names of tables and columns stay."""
-    _keep_names(part.runs if isinstance(part, Report) else [part])
-    return cast(_Part, _cleaned(part, cache(without_known)))
+    runs = [*part.runs, *part.unjudged] if isinstance(part, Report) else [part]
+    with SEEN.collecting():
+        _keep_names(runs)
+        for text in dict.fromkeys(_foreign_texts(runs)):
+            note(text)
+        return cast(_Part, _cleaned(part, cache(without_known)))
+
+
+def _foreign_texts(runs: list[Run]) -> Iterator[str]:
+    """Yield those that can still name a secret, which an earlier text of the report may have without its name."""
+    for run in runs:
+        yield run.output
+        for difference in run.differences:
+            for row in (*difference.missing_sample, *difference.extra_sample):
+                yield from row.split("\t")
 
 
 def _keep_names(runs: list[Run]) -> None:

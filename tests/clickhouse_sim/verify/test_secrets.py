@@ -1,8 +1,10 @@
 """No form of a report has a secret. All secrets here are made up."""
 
+import io
 import json
 import sys
 import threading
+from dataclasses import replace
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
@@ -14,7 +16,7 @@ from clickhouse_sim.cli.main import main
 from clickhouse_sim.verify import invocation
 from clickhouse_sim.verify.coverage import Cells, Verdict
 from clickhouse_sim.verify.options import BadOptions
-from clickhouse_sim.verify.report import Cause, Difference, Report, Run, StatementSummary, Step
+from clickhouse_sim.verify.report import Cause, Difference, Report, Run, Split, StatementSummary, Step
 from clickhouse_sim.verify.verification import Interrupted
 from tests.clickhouse_sim.verify.programs import PRELUDE, TABLE
 
@@ -98,6 +100,111 @@ def test_the_python_api_returns_and_raises_no_secret(monkeypatch):
     monkeypatch.setattr(invocation, "verify", refuse)
     with pytest.raises(BadOptions, match=r"^--setup printed \[HIDDEN\]$"):
         testing.verify(["load"])
+
+
+def test_a_secret_that_one_row_names_is_hidden_in_earlier_texts_and_in_merged_reports(published, tmp_path):
+    named = Difference("default.events", (), ("body",), 1, 2, 0, 1, 0, (), ('{"api_key": "madeUp-Row-31"}',))
+    for part, changes in enumerate([{"output": f"sent madeUp-Row-31 and {TOKEN}"}, {"differences": (named,)}], 1):
+        run = Run(
+            "lost-response", part, Verdict.DUPLICATED, "load", Cause("changed-token", "It differs.", "Keep it.")
+        )
+        cells = [Cells("lost-response", Verdict.DUPLICATED, inserts=(part,))]
+        report = Report(
+            "load", "26.1", 0, runs=[replace(run, **changes)], coverage=cells, split=Split(part, 2, "d", 0)
+        )
+        (tmp_path / f"{part}.json").write_text(json.dumps(report.record()))
+    merged = CliRunner().invoke(main, ["merge-reports", "--format", "json", "--junit", "out.xml", "1.json", "2.json"])
+    for text in (merged.output, (tmp_path / "out.xml").read_text()):
+        assert "sent [HIDDEN] and [HIDDEN]" in text
+        assert "madeUp" not in text
+
+
+@pytest.mark.parametrize(
+    "naming",
+    [
+        "config={'user': 'loader', 'password': 'madeUp-7Hq2'}",
+        '{"api_key": "madeUp-7Hq2"}',
+        "connect(host=h, password=madeUp-7Hq2, port=1)",
+        "Server=h;Password=madeUp-7Hq2;Database=d",
+        "password: madeUp-7Hq2",
+        "https://hooks.example.org/notify?token=madeUp%2D7Hq2",
+        "postgres://loader:madeUp-7Hq2@db/shop",
+        "Authorization: Bearer madeUp-7Hq2",
+        "SELECT * FROM s3('bucket', 'id', 'madeUp-7Hq2')",
+        "token=madeUp-7Hq2.",
+    ],
+)
+def test_a_secret_is_hidden_before_and_after_the_text_that_names_it(naming, monkeypatch):
+    monkeypatch.delenv("PYTEST_CURRENT_TEST")  # it has the parameter
+    with redaction.SEEN.collecting():
+        assert "7Hq2" not in redaction.redacted(f"auth=('loader', 'madeUp-7Hq2')\n{naming}")
+    with redaction.SEEN.collecting():
+        redaction.note_output(io.BytesIO(f"starting\n{naming}\n".encode() + b"working\n" * 10_000))
+        assert redaction.redacted("used madeUp-7Hq2, or madeUp-…") == "used [HIDDEN], or [HIDDEN]…"
+    assert redaction.SEEN.all() == []
+
+
+@pytest.mark.parametrize(
+    ("naming", "word"),
+    [
+        ("password: incorrect", "incorrect"),
+        ("Invalid token: Unauthorized.", "Unauthorized"),
+        ("unexpected token: 'DISTINCT'", "DISTINCT"),
+        ("{'password': 'default'}", "default"),
+        ("password=undefined", "undefined"),
+        ("{'password': '********'}", "********"),
+        ("password=None, port=1", "None"),
+        ("UNIQUE_KEY=customer_id", "customer_id"),
+        ("{'password': 'page_views'}", "page_views"),
+        ("inserting with token=batch-0001", "batch-0001"),
+    ],
+)
+def test_words_and_names_in_the_place_of_a_secret_stay_visible_elsewhere(naming, word):
+    redaction.learn("CREATE TABLE page_views (customer_id UInt64) ENGINE = Log")
+    with redaction.SEEN.collecting():
+        redaction.SEEN.deduplication_tokens.add("batch-0001")
+        redaction.redacted(naming)
+        assert redaction.redacted(f"It has {word} twice") == f"It has {word} twice"
+
+
+CONFIG = {"clickhouse": {"user": "loader", "password": "madeUp-Pw-7Hq2"}, "api_key": "madeUp-Key-91xZ"}
+LOGGING = f"""
+config = {CONFIG!r}
+while error := insert(BATCHES[0], insert_deduplication_token=uuid.uuid4().hex):
+    print(MESSAGE, file=sys.stderr)
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("form", [[], ["--format", "json"]], ids=["text", "json"])
+def test_a_secret_of_a_configuration_file_is_hidden_where_the_output_repeats_it(published, tmp_path, form):
+    message = """f"auth={tuple(config['clickhouse'].values())}; config={config}; {config['api_key']} was used\""""
+    (tmp_path / "load.py").write_text(PRELUDE + LOGGING.replace("MESSAGE", message))
+    code, texts = published(*form, "--fail-fast", "--faults", "lost-response", "--", sys.executable, "load.py")
+    assert code == 1
+    assert "[HIDDEN] was used" in texts[1]
+    assert [text for text in texts if "madeUp" in text] == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("jobs", ["1", "2"])
+def test_a_secret_that_only_a_right_run_names_is_hidden_in_the_wrong_one(published, tmp_path, jobs):
+    message = """config if "TOO_MANY_PARTS" in error else f"{config['api_key']} was used\""""
+    (tmp_path / "load.py").write_text(PRELUDE + LOGGING.replace("MESSAGE", message))
+    code, texts = published(
+        "--jobs", jobs, "--faults", "lost-response,too-many-parts", "--", sys.executable, "load.py"
+    )
+    assert code == 1
+    assert "[HIDDEN] was used" in texts[1]
+    assert [text for text in texts if "madeUp" in text] == []
+
+
+@pytest.mark.slow
+def test_a_secret_that_the_setup_names_is_not_in_the_error_of_the_teardown(tmp_path):
+    (tmp_path / "setup.sh").write_text("echo created password=madeUp-Pw-7Hq2")
+    (tmp_path / "teardown.sh").write_text("echo cannot revoke madeUp-Pw-7Hq2; exit 1")
+    with pytest.raises(BadOptions, match=r"cannot revoke \[HIDDEN\]"):
+        testing.verify(["true"], "schema.sql", setup="sh setup.sh", teardown="sh teardown.sh")
 
 
 class Pages(BaseHTTPRequestHandler):

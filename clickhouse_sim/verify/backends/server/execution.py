@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import replace
 
+from clickhouse_sim.access.redaction import SEEN
 from clickhouse_sim.faults.catalog import Kind
 from clickhouse_sim.faults.results import has_limit, may_break
 from clickhouse_sim.sql.context import CLICKHOUSE
@@ -217,6 +218,7 @@ class _Execution:
             return False
         attempt = self._insert.attempt
         attempt.number, attempt.statement = len(history.attempts) + 1, statement.number
+        SEEN.deduplication_tokens.add(attempt.token)
         history.attempts.append(attempt)
         statement.attempts.append(attempt)
         self._trial.inserts.append(self._insert)
