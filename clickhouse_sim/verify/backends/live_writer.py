@@ -32,6 +32,7 @@ _SETTINGS = {
     "insert_deduplication_token": "chsim-live-insert",
     "input_format_skip_unknown_fields": "1",
 }
+_OPEN_SECONDS = 3600.0  # the insert can stay open for the whole program
 _READ_ROWS = 1000
 _SAMPLE_ROWS = 6  # each may need runs of its own
 _MOST_GIVEN_ROWS = 20
@@ -60,18 +61,18 @@ class LiveWriter:
         """Return the error, or an empty string."""
         lines = [live.statement, *map("\t".join, [tuple(live.types), *live.rows]), ""]
         try:
-            self._query(server, "\n".join(lines), live.settings)
+            self._query(server, "\n".join(lines), live.settings, _OPEN_SECONDS)
         except ClickHouseError as error:
             return f"{error.message} ({error.name})"
         return ""
 
-    def _query(self, server: int, sql: str, settings: Mapping[str, str]) -> str:
+    def _query(self, server: int, sql: str, settings: Mapping[str, str], seconds: float = QUERY_SECONDS) -> str:
         variables = self._environment
         _, host, port = split_url(variables["CLICKHOUSE_URLS"].split(",")[server])
         user, password = variables.get("CLICKHOUSE_USER", ""), variables.get("CLICKHOUSE_PASSWORD", "")
         client = HttpClient(host=host, port=port or 80, is_secure=False, user=user, password=password)
         try:
-            status, _, body = client.execute(sql, settings, QUERY_SECONDS)
+            status, _, body = client.execute(sql, settings, seconds)
         except (OSError, http.client.HTTPException) as problem:
             raise NetworkError(f"No response: {problem}") from None
         if status != http.HTTPStatus.OK:

@@ -9,9 +9,8 @@ import asyncio
 import time
 from collections import Counter
 from collections.abc import Sequence
-from contextlib import suppress
 
-from clickhouse_sim.faults.catalog import Effect
+from clickhouse_sim.faults.catalog import Effect, Kind
 from clickhouse_sim.sql.request import Client
 from clickhouse_sim.verify.backends import Listener
 from clickhouse_sim.verify.backends.balancer import Balancer
@@ -19,6 +18,7 @@ from clickhouse_sim.verify.backends.lag import BLOCKED_SECONDS, LagPolicy
 from clickhouse_sim.verify.history.schedule import Conditions, Injection
 from clickhouse_sim.verify.history.statements import History, Hit, Sender, Statement
 from coordinator.primitives.shielded import shielded
+from replica.api.errors import QueryWasCancelled
 
 _POLL_SECONDS = 0.05
 _IDLE_SECONDS = 1.5  # longer than the usual pause between two attempts to take a lock
@@ -28,6 +28,8 @@ _LONGEST_HOLD_SECONDS = 25.0  # below the usual timeout of a client
 
 class OtherClient:
     """Does nothing, as in a run with neither fault. A backend reports each statement of any client."""
+
+    holds_insert = False  # a live insert that starts now must wait in `opened`
 
     async def arriving(self, sql: str, client: Client) -> Sender:
         """Call before a statement is recorded. Return its sender, once it may continue."""
@@ -39,11 +41,15 @@ class OtherClient:
     async def starting(self, statement: Statement) -> None:
         """Call before it is executed."""
 
-    async def committing(self, statement: Statement) -> None:
-        """Call before an insert commits a part, if the backend can hold it there."""
+    async def opened(self) -> None:
+        """Call when the live insert has found its tables and views, to hold it there. Raises QueryWasCancelled."""
 
     async def land(self) -> None:
-        """Finish an insert that is in flight. Call before a command that would wait for it."""
+        """Finish an insert that is in flight. Call for a command that would wait for it."""
+
+    async def kill(self, statement: Statement, query_id: str) -> bool:
+        """Call when KILL QUERY has found a query. Return True if that is the live insert, and deal with it."""
+        return False
 
     async def finish(self) -> None:
         """Call after the program has ended."""
@@ -85,7 +91,11 @@ class _AtPlace(OtherClient):
 
 
 class _LiveWriter(_AtPlace):
-    """Inserts the live rows once. Without a statement in its cell, it does so before or after the whole program."""
+    """Inserts the live rows once. Without a statement in its cell, it does so before or after the whole program.
+
+    An insert in flight stays open until its last statement has ended, or until the program waits for it or kills it.
+    Sleeping is not waiting. An insert that has failed is sent again before the program's next statement.
+    """
 
     def __init__(
         self,
@@ -102,29 +112,54 @@ class _LiveWriter(_AtPlace):
         self._rows = conditions.live[cell.table].only(conditions.live_row)
         self._response: asyncio.Future[str] | None = None
         self._is_held, self._may_commit = asyncio.Event(), asyncio.Event()
+        self._is_killed = False
 
     async def arriving(self, sql: str, client: Client) -> Sender:
         if sql == self._rows.statement:
             return Sender.WRITER
-        await self._continue(is_due=bool(self._place) or self._conditions.inserts_first)
+        if not self._stays_open():
+            await self._continue(is_due=bool(self._place) or self._conditions.inserts_first)
         return Sender.PROGRAM
+
+    def _stays_open(self) -> bool:
+        """Return True if the insert is in flight, and the statement that it commits after is yet to arrive."""
+        if not (self._response and not self._response.done() and self._conditions.commits_after):
+            return False
+        shape, occurrence = self._conditions.commits_after
+        return sum(statement.shape == shape for statement in self._history.statements) < occurrence
 
     async def starting(self, statement: Statement) -> None:
         """A backend that cannot hold the insert finishes it first. That is the same unless the statement reads."""
         if statement is self._place and self._conditions.in_flight:
             self._fire()
+            self.holds_insert = True
             response = self._send()
             response.add_done_callback(lambda _: self._is_held.set())
             await self._is_held.wait()
+        elif self._place and self._response and _awaits_queries(self._history.statements[self._place.number :]):
+            await self.land()
 
-    async def committing(self, statement: Statement) -> None:
-        if statement.sender is Sender.WRITER:
-            self._is_held.set()
-            with suppress(TimeoutError):  # the program's statement may be waiting for this insert
-                await asyncio.wait_for(self._may_commit.wait(), BLOCKED_SECONDS / 2)
+    async def opened(self) -> None:
+        self._is_held.set()
+        await self._may_commit.wait()
+        if self._is_killed:
+            raise QueryWasCancelled("Query was cancelled")
+
+    async def kill(self, statement: Statement, query_id: str) -> bool:
+        """Without SYNC, the insert survives, as one does that is past its last check for cancellation."""
+        inserts = (sent for sent in self._history.statements if sent.sender is Sender.WRITER and sent.ended is None)
+        if all(insert.query_id != query_id for insert in inserts):
+            return False
+        if not statement.facts.kills_without_waiting:
+            self._is_killed = not self._conditions.kills_requests
+            await self.land()
+            self._is_killed = False
+            self._history.live_error = self._history.live_error or "Query was cancelled after its commit"
+        return True
 
     async def land(self) -> None:
         if response := self._response:
+            self.holds_insert = False
             self._may_commit.set()
             self._history.live_error = await shielded(response)
             self._response = None
@@ -183,6 +218,21 @@ class _SecondCopy(_AtPlace):
             if now - active_at > _IDLE_SECONDS or now - started > _LONGEST_HOLD_SECONDS:
                 return
             await asyncio.sleep(_POLL_SECONDS)
+
+
+def _awaits_queries(statements: Sequence[Statement]) -> bool:
+    """Return True if the last statement continues a wait for running queries.
+
+    The program has then seen the open insert once. It polls without a write in between, or has failed and restarted.
+    """
+    last, has_written = statements[-1], False
+    for earlier in reversed(statements[:-1]):
+        if earlier.facts.lists_queries or earlier.facts.kills_without_waiting:
+            if earlier.start < last.start or earlier.refusal or (earlier.shape == last.shape and not has_written):
+                return True
+        elif earlier.kind & Kind.WRITE:
+            has_written = True
+    return False
 
 
 def _polls(statements: Sequence[Statement]) -> bool:

@@ -5,10 +5,11 @@ from __future__ import annotations
 import math
 from collections.abc import Sequence
 from dataclasses import replace
+from operator import attrgetter
 
 from clickhouse_sim.faults.catalog import Effect, Kind
 from clickhouse_sim.verify.coverage import Verdict
-from clickhouse_sim.verify.explain.remedies import on_cluster, sentences, subject, sync_all
+from clickhouse_sim.verify.explain.remedies import on_all_servers, on_cluster, sentences, subject, sync_all
 from clickhouse_sim.verify.explain.statement_causes import repeated_swap
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.schedule import Injection
@@ -16,7 +17,9 @@ from clickhouse_sim.verify.history.statements import Sender, Statement
 from clickhouse_sim.verify.oracle.definitions import MISSING_TABLE, WRONG_DEFINITION, wrong_definition
 from clickhouse_sim.verify.oracle.judgement import Judgement
 from clickhouse_sim.verify.oracle.live_tables import upstream, views_in
+from clickhouse_sim.verify.oracle.open_inserts import spans, unlinking_swaps
 from clickhouse_sim.verify.report import Cause
+from replica.api.commands import ModifyQuery
 
 _PAUSE = "pause the writers during the migration, and state that with --live none."
 _LOCK = (
@@ -24,12 +27,13 @@ _LOCK = (
     "refused. Or give each copy its own staging tables."
 )
 _VIEW_FIRST = (
-    "Create the view before the backfill. So that no row counts twice, make its target a ReplacingMergeTree whose "
-    "ORDER BY identifies each row."
+    "Create the view first, then {end}, and then backfill. So that no row counts twice, make the target a "
+    "ReplacingMergeTree whose ORDER BY identifies each row."
 )
 _CUT_OFF = (
-    "Create the view first, with a filter for the rows after a cut-off in the future. Once that has passed, backfill "
-    "the earlier partitions through a staging table, with REPLACE PARTITION."
+    "Create the view first, with a filter for the rows after a cut-off in the future. Once that has passed, and "
+    "system.processes has no insert from before it, backfill the earlier partitions through a staging table, with "
+    "REPLACE PARTITION."
 )
 _REPLACE_PARTITION = (
     "Fill an empty staging table, and copy it with REPLACE PARTITION. Deduplication stops a repeated INSERT … SELECT "
@@ -95,6 +99,11 @@ def _live_insert(seen: Observation, clean: Observation, cell: Injection, judgeme
     where = f" on {insert.replica}" if seen.conditions.on_other_replica else ""
     moment = "during" if seen.conditions.in_flight else "after"
     row = f"A row that another client inserted into {cell.table}{where} {moment} {place.label}"
+    if last := _last_spanned(seen):
+        row = (
+            f"Another client's insert into {cell.table}{where} began before {place.label} and was still open after "
+            f"{last.label}. Its row"
+        )
     outcome = "has other values in"
     if is_lost:
         outcome = "is missing from" if table == clean.tables.shown(cell.table) else "never reached"
@@ -105,9 +114,57 @@ def _live_insert(seen: Observation, clean: Observation, cell: Injection, judgeme
         why = f"{row} changed the result of its retry, which was therefore stored again in {table}."
         return Cause("changed-copy", why, _REPLACE_PARTITION)
     own = [sent for sent in statements if sent.sender is Sender.PROGRAM and not sent.error]
+    if seen.conditions.within_swap:
+        why += " For a moment, that statement unlinks the views of its tables, and inserts do not wait for it."
+        return Cause("disconnected-view", why, f"No order of statements avoids that, so {_PAUSE}")
+    if last and seen.conditions.kills_requests:
+        why = (
+            f"{subject(last)} failed an insert into {cell.table}{where} that had already stored its rows. After "
+            f"{place.label}, its retry was not deduplicated in {table}."
+        )
+        return Cause("live-insert", why, f"Do not kill inserts here, but {_await_older_inserts(seen)}.")
+    if last:
+        return Cause("live-insert", why, _after_open_insert(seen, cell.table, place, last))
     if seen.conditions.on_other_replica and (cause := _on_other_replica(seen, why, own, insert)):
         return cause
     return _by_pattern(seen, clean, why, own, table, is_lost=is_lost)
+
+
+def _last_spanned(seen: Observation) -> Statement | None:
+    """Return the statement that the insert was to commit after, if that is a later one than its place."""
+    for statement, occurrence in seen.history.occurrences():
+        if (statement.shape, occurrence) == seen.conditions.commits_after:
+            return statement
+    return None
+
+
+def _after_open_insert(seen: Observation, table: str, first: Statement, last: Statement) -> str:
+    """Once the older inserts have ended, the rest act like short ones, which earlier runs have found to be right."""
+    if swaps := unlinking_swaps(table, seen):
+        return f"{subject(swaps[0])} unlinks views for a moment, so {_PAUSE}"
+    changes = (span.first for span in spans(table, seen) if span.last is last)
+    change = max(changes, key=attrgetter("number"), default=first)
+    step = f"{_end_older_inserts(seen)}. Their writers must retry"
+    if any(isinstance(command, ModifyQuery) for sent in seen.history.statements for command in sent.commands):
+        step = _await_older_inserts(seen)  # see `kill_after_new_query`
+    return (
+        f"An insert keeps the tables and views that it found when it began. Right after {change.label}, {step}. "
+        f"Otherwise {_PAUSE}"
+    )
+
+
+def _await_older_inserts(seen: Observation) -> str:
+    return (
+        f"wait until the inserts that {on_all_servers(seen, 'system.processes')} lists at that moment have ended. "
+        "A file of SQL can fail with throwIf instead"
+    )
+
+
+def _end_older_inserts(seen: Observation) -> str:
+    kill = f"end the running inserts with KILL QUERY{on_cluster(seen)} WHERE query_kind = 'Insert' SYNC"
+    if not on_cluster(seen):
+        return f"{kill} (since 26.10, add SETTINGS kill_throw_if_noop = 0)"
+    return f"{kill}, and synchronize the replicas"
 
 
 def _on_other_replica(seen: Observation, why: str, own: Sequence[Statement], insert: Statement) -> Cause | None:
@@ -146,15 +203,12 @@ def _by_pattern(
     if copies and not old and new:
         target = clean.tables.contents.get(table)
         is_grouped = any(view.is_grouped for view in new) or bool(target and target.roles.totals)
-        return Cause("backfill-gap" if is_lost else "backfill-overlap", why, _CUT_OFF if is_grouped else _VIEW_FIRST)
+        remedy = _CUT_OFF if is_grouped else _VIEW_FIRST.format(end=_end_older_inserts(seen))
+        return Cause("backfill-gap" if is_lost else "backfill-overlap", why, remedy)
     if copies and is_lost:
-        remedy = (
-            "Before the copy, let a materialized view forward new rows to the new table, and swap with EXCHANGE. "
-            f"That needs a ReplacingMergeTree whose ORDER BY identifies each row. Otherwise {_PAUSE}"
-        )
+        remedy = f"A view that forwards new rows misses some during the swap, so {_PAUSE}"
         if old:
             remedy = f"Rebuild only partitions that no longer get rows, with REPLACE PARTITION. Otherwise {_PAUSE}"
         return Cause("missed-by-copy", why, remedy)
-    return Cause(
-        "live-insert", why, f"Change how new rows are stored first, and the old rows last. Otherwise {_PAUSE}"
-    )
+    remedy = f"Change how new rows are stored first, and the old rows last. In between, {_await_older_inserts(seen)}."
+    return Cause("live-insert", why, f"{remedy} Otherwise {_PAUSE}")

@@ -159,6 +159,8 @@ class Conditions:
     live_row: int = 0  # if not 0, only the row with this number is inserted
     on_other_replica: bool = False  # the live insert reaches another replica than the program
     in_flight: bool = False  # it begins before its statement, and commits after it
+    commits_after: tuple[str, int] | None = None  # or after a later one, with this shape and occurrence
+    within_swap: bool = False  # it begins while that RENAME or EXCHANGE has unlinked the views of its names
     # These describe a serial run, whose cell has no statement.
     inserts_first: bool = False  # the live insert precedes the program, instead of following it
     copies: tuple[int, ...] = ()  # the copies that run one after the other; 2 is the second

@@ -77,7 +77,10 @@ def disconnected_view(table: str, clean: Observation, after: Observation, keys: 
                     f"Rows that are inserted into {table} after the program never reach {target}, because "
                     f"{rename.label} has disconnected the view {view.name} from {view.source}."
                 )
-                remedy = "Swap the tables with EXCHANGE TABLES, which keeps the views of a name."
+                remedy = (
+                    "Swap the tables with EXCHANGE TABLES, which keeps the views of a name. Pause the writers "
+                    "meanwhile, and state that with --live none."
+                )
                 return Judgement(Verdict.LOST, Cause("disconnected-view", why, remedy))
     return None
 

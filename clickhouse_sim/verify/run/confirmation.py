@@ -42,8 +42,10 @@ def _can_inject(cells: Schedule, judgement: Judgement, seen: Observation) -> boo
     """Return True if a proxy can bring about the faults, the order of rows and the lag that the finding needs."""
     if any(cell.fault.needs_model for cell in cells):
         return False
-    if seen.conditions.in_flight and seen.hits[0].statement.is_copy:
-        return False  # the proxy cannot hold the insert while that statement reads
+    conditions = seen.conditions
+    spans_copy = conditions.in_flight and seen.hits[0].statement.is_copy
+    if spans_copy or conditions.commits_after or conditions.within_swap:
+        return False  # the proxy cannot hold the insert open
     if any(hit.attempt and not hit.statement.is_insert for hit in seen.hits):
         return False  # a CREATE failed between its two steps
     if any(_is_inside_insert(hit, judgement) for hit in seen.hits):

@@ -49,6 +49,7 @@ class Passage:
     through_alias: bool = False
     others: OtherTables = field(default_factory=dict)
     settings: tuple[tuple[str, str], ...] = ()
+    view_id: str = ""  # stands for the view in block ids, if its name does not
 
     def rows(self, rows: pa.Table) -> pa.Table:
         """Run the view. Raises ClickHouseError, naming the view, if the SELECT fails or a value does not fit."""
@@ -102,6 +103,7 @@ class Route:
     dependents: tuple[Dependent, ...] = ()
     source_id: str = "empty"
     lookups: Lookups | None = None  # for the defaults of the table itself
+    structure: TableStructure | None = None  # of the table itself, if an ALTER can precede the write
 
     @property
     def stored_targets(self) -> list[StoredTable]:

@@ -98,7 +98,7 @@ async def insert_tokens(
 
     Raises like `insert_block`.
     """
-    structure = table.structure  # the whole block uses one schema, even if an ALTER intervenes
+    structure = route.structure or table.structure  # the whole block uses one schema, even if an ALTER intervenes
     tokens = [replace(token, source_id=route.source_id) for token in tokens]
     source_number = max(token.source_number for token in tokens)
     if source_number == 0:
@@ -230,7 +230,8 @@ async def push_to_views(
             view = refused
         else:
             version = dependent.state.structure.settings.insert_deduplication_version
-            info = source.passed(tuple(map(ViewStep, dependent.views)), version)
+            steps = tuple(ViewStep(passage.view_id or passage.view) for passage in dependent.passages)
+            info = source.passed(steps, version)
             view = await _push(dependent.state, dependent, info, produced, options)
             computations += info.computations
         if view.error or _may_be_missing(view.parts):

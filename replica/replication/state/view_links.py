@@ -22,6 +22,7 @@ def source_of(view: CreateView) -> _Name:
 class ViewLinks:
     def __init__(self) -> None:
         self._moved: dict[str, set[_Name]] = {}  # by the view's UUID
+        self.modified: set[str] = set()  # the UUIDs of those that MODIFY QUERY has linked again, by their UUID
 
     def of(self, view: CreateView) -> set[_Name]:
         return self._moved.get(view.uuid) or {source_of(view)}
@@ -38,3 +39,4 @@ class ViewLinks:
     def reset(self, uuid: str) -> None:
         """Link a created or altered view to its source alone."""
         self._moved.pop(uuid, None)
+        self.modified.discard(uuid)

@@ -30,7 +30,7 @@ from replica.dedup.tokens import SourceToken
 from replica.definition.expression.conversion import converted_insert
 from replica.definition.expression.defaults import complete
 from replica.definition.expression.engine_evaluator import looked_up
-from replica.definition.metadata.releases import CURRENT, OWN_ASYNC_IDS, is_before
+from replica.definition.metadata.releases import CURRENT, OWN_ASYNC_IDS, is_before, is_earlier
 from replica.replication.insert.dependents import Dependent, Passage, Route, Sharded, lookups_in
 from replica.replication.insert.memory_sink import insert_into_memory, prepare_for_views
 from replica.replication.insert.sink import push_to_views
@@ -58,6 +58,18 @@ class Writes:
     async def insert(self, name: Name, options: InsertOptions, source_number: int, block: pa.Table) -> BlockOutcome:
         table = self._target(name, options)
         block, route = await self._forwarded(name, block, options), await self._route(name, options)
+        return await self._write(name, table, options, source_number, block, route)
+
+    async def _write(
+        self,
+        name: Name,
+        table: Table | MemoryTable | DistributedTable,
+        options: InsertOptions,
+        source_number: int,
+        block: pa.Table,
+        route: Route,
+    ) -> BlockOutcome:
+        """Write to the table and the views that the insert has found."""
         token = SourceToken(block.num_rows, options.insert_deduplication_token, source_number)
         if isinstance(table, DistributedTable):
             return await self._insert_sharded(table, options, [token], block, route, is_async=False)
@@ -242,7 +254,9 @@ class Writes:
         return False
 
     def _passage(self, view: CreateView, source: Name, joined: OtherTables, options: InsertOptions) -> Passage:
+        """On 26.11, block ids have a view's UUID after MODIFY QUERY, so a retry across that is stored again."""
         target = (view.target_database, view.target_table)
+        has_uuid_in_ids = view.uuid in self._views.links.modified and not is_earlier(self._release)
         return Passage(
             self._views.engine,
             f"{view.database}.{view.table}",
@@ -253,4 +267,5 @@ class Writes:
             through_alias=isinstance(self._views.get(target), CreateAlias),
             others=joined,
             settings=options.view_settings,
+            view_id=view.uuid if has_uuid_in_ids else "",
         )

@@ -115,6 +115,7 @@ class Alters:
             selected = await checked(unchecked, self._views, self._workers)
             assert isinstance(selected, CreateView)
             await to_the_end(self._describe(replace(new, columns=selected.columns)))
+            self._views.links.modified.add(new.uuid)
 
     async def _change(self, command: AlterTable) -> _Wait | None:
         name = (command.database, command.table)

@@ -1,6 +1,7 @@
 """Migrations and jobs beside another client: each finding, and the remedy that cures it."""
 
 import json
+import re
 import shlex
 import sys
 import tomllib
@@ -10,6 +11,7 @@ from click.testing import CliRunner
 
 from clickhouse_sim import testing
 from clickhouse_sim.cli.main import main
+from clickhouse_sim.sql.script import split_script
 from tests.clickhouse_sim.verify.programs import EXAMPLES, PASSED, PIPELINE, PRELUDE, failures, finding
 from tests.support.paths import ROOT
 
@@ -33,6 +35,8 @@ BACKFILL = "INSERT INTO totals SELECT day, sum(amount) FROM events GROUP BY day 
 COLUMNS = "(id UInt64, day Date, amount UInt64)"
 NEW = f"events_new ON CLUSTER default {COLUMNS} ENGINE = ReplicatedReplacingMergeTree ORDER BY id;"
 COPY = f"{SYNC} INSERT INTO events_new SELECT * FROM events;"
+KILL = "KILL QUERY ON CLUSTER default WHERE query_kind = 'Insert' AND query ILIKE '%events%' SYNC;"
+LOCAL_KILL = "KILL QUERY WHERE query_kind = 'Insert' SYNC SETTINGS kill_throw_if_noop = 0;"
 EXCHANGE = "EXCHANGE TABLES events AND events_new ON CLUSTER default;"
 DROP_NEW = "DROP TABLE IF EXISTS events_new ON CLUSTER default SYNC;"
 
@@ -66,7 +70,7 @@ def test_a_recreated_view_misses_a_row_and_modify_query_does_not(migrate):
     assert json.loads(changed.stdout)["assumed"][0].endswith("a live writer on default.events")
 
 
-def test_a_swap_loses_rows_unless_a_view_forwards_them_or_the_writers_pause(migrate):
+def test_a_swap_loses_rows_unless_the_writers_pause(migrate):
     lost = migrate(LIVE, example("swap"))
     assert finding(lost) == ("lost", "missed-by-copy")
     assert [(run["statement"], run["moment"]) for run in failures(lost)] == [
@@ -74,7 +78,7 @@ def test_a_swap_loses_rows_unless_a_view_forwards_them_or_the_writers_pause(migr
         (2, "after"),  # on another replica
         (4, "during"),
     ]
-    assert finding(migrate(f"{LIVE} --statement 5", example("swap_with_view"))) == PASSED
+    assert "pause the writers" in cause(lost)["remedy"]
 
     paused = migrate("--live none --faults lost-response", example("swap"))
     assert finding(paused) == PASSED
@@ -144,7 +148,8 @@ def test_rename_disconnects_a_view(migrate):
     rename = "RENAME TABLE events TO events_old, events_new TO events ON CLUSTER default;"
     result = migrate(f"{LIVE} --statement 1", f"CREATE TABLE {NEW} {rename}")
     assert finding(result) == ("lost", "disconnected-view")
-    assert finding(migrate(f"{LIVE} --live events", f"CREATE TABLE {NEW} {EXCHANGE}")) == PASSED
+    after_exchange = migrate(f"{LIVE} --live events --statement 1", f"CREATE TABLE {NEW} {EXCHANGE}")
+    assert finding(after_exchange) == PASSED
 
 
 def test_a_row_between_an_update_and_the_new_query_has_neither_effect(migrate):
@@ -158,7 +163,16 @@ def test_a_row_between_an_update_and_the_new_query_has_neither_effect(migrate):
         ALTER TABLE totals UPDATE amount = amount * 100 WHERE amount < 100 SETTINGS mutations_sync = 2;
     """
     separate_rows = SCHEMA.replace("ReplicatedSummingMergeTree", "ReplicatedMergeTree")
-    assert finding(migrate(f"{LIVE} --replicas 1", query_first, separate_rows)) == PASSED
+    missed = migrate(f"{LIVE} --replicas 1 --statement 1", query_first, separate_rows)
+    assert finding(missed) == ("wrong rows", "live-insert")
+    assert "wait until the inserts" in cause(missed)["remedy"]
+    killing = query_first.replace("events;", f"events; {LOCAL_KILL}")
+    assert finding(migrate(f"{LIVE} --replicas 1 --statement 1", killing, separate_rows)) == (
+        "duplicated",
+        "live-insert",
+    )
+    cured = query_first.replace("events;", f"events; SELECT throwIf(count() > 0) {RUNNING};")
+    assert finding(migrate(f"{LIVE} --replicas 1", cured, separate_rows)) == PASSED
 
 
 def test_live_rows_that_reach_no_new_view_are_a_gap_until_a_file_has_others(migrate, tmp_path):
@@ -196,6 +210,7 @@ def test_a_replacing_target_overwrites_sums_but_keeps_a_maximum(migrate, functio
     migration = f"""
     CREATE TABLE daily (day Date, total UInt64) ENGINE = ReplacingMergeTree(total) ORDER BY day;
     CREATE MATERIALIZED VIEW daily_mv TO daily AS {select};
+    {LOCAL_KILL}
     INSERT INTO daily {select};
     """
     assert finding(migrate("--replicas 1 --faults live-insert", migration, EVENTS)) == expected
@@ -231,6 +246,137 @@ def test_a_loader_with_a_staging_table_has_no_live_writer_but_a_script_that_swap
     for statements, verdict in (([*steps[:2], own_rows, EXCHANGE], "inconclusive"), (steps, "lost")):
         result = verify(f"{LIVE} --statement 2", PIPELINE + f"for text in {statements!r}: once(text)", EVENTS)
         assert finding(result)[0] == verdict
+
+
+# --- an insert that stays open ---
+
+LARGE_VIEW, _, LARGE_BACKFILL = example("view_then_backfill").partition(KILL)
+RUNNING = "FROM clusterAllReplicas(default, system.processes) WHERE query_kind = 'Insert'"
+OPEN_INSERT = ("lost", "live-insert")
+
+
+def test_an_insert_that_spans_a_new_view_and_its_backfill_misses_both(migrate):
+    lost = migrate(f"{LIVE} --statement 2", LARGE_VIEW + LARGE_BACKFILL)
+    assert finding(lost) == OPEN_INSERT
+    assert failures(lost)[0]["moment"] == "during"
+    assert not failures(lost)[0]["confirm"]
+    after, kill = re.search(r"after statement (\d+).*(KILL QUERY.*SYNC)", cause(lost)["remedy"]).groups()
+    assert after == "2"
+    assert finding(migrate(f"{LIVE} --statement 2", f"{LARGE_VIEW} {kill}; {LARGE_BACKFILL}")) == PASSED
+
+
+@pytest.mark.parametrize(
+    "between",
+    [
+        "SELECT sleep(0.1);",
+        f"SELECT count() {RUNNING};",
+        KILL.replace(" SYNC", " ASYNC"),
+        KILL.replace("events", "orders"),
+        LOCAL_KILL,
+        SYNC + KILL,
+        "ALTER TABLE events ADD COLUMN IF NOT EXISTS note String ALIAS '' SETTINGS alter_sync = 2;",
+        f"CREATE OR REPLACE TABLE {NEW} {DROP_NEW}",
+    ],
+    ids=["sleep", "look", "async kill", "other table", "one server", "kill after sync", "alter", "unrelated drop"],
+)
+def test_what_does_not_end_the_insert_does_not_cure_it(migrate, between):
+    backfill = LARGE_BACKFILL.replace(SYNC, "") if SYNC in between else LARGE_BACKFILL
+    assert finding(migrate(f"{LIVE} --statement 2", LARGE_VIEW + between + backfill)) == OPEN_INSERT
+
+
+def test_a_file_may_fail_while_inserts_run(migrate):
+    guard = f"SELECT throwIf(count() > 0) {RUNNING};"
+    assert finding(migrate(f"{LIVE} --statement 2", LARGE_VIEW + guard + LARGE_BACKFILL)) == PASSED
+
+
+@pytest.mark.parametrize("reaction", ["pass", "sys.exit(1)"], ids=["polls", "exits"])
+def test_a_program_may_wait_for_the_running_inserts(verify, reaction):
+    before, after = ([each.sql for each in split_script(text)] for text in (LARGE_VIEW, LARGE_BACKFILL))
+    program = f"""
+for text in {before!r}: once(text)
+while once("SELECT count() {RUNNING}") != "0": {reaction}
+for text in {after!r}: once(text)
+"""
+    assert finding(verify(f"{LIVE} --statement 2", PIPELINE + program, SCHEMA)) == PASSED
+
+
+@pytest.mark.parametrize(("clause", "expected"), [("SYNC", PASSED), ("", OPEN_INSERT)])
+def test_only_a_synchronous_drop_of_one_of_its_views_waits_for_the_insert(migrate, clause, expected):
+    migration = f"{LARGE_VIEW} DROP VIEW IF EXISTS totals_mv ON CLUSTER default {clause}; {LARGE_BACKFILL}"
+    assert finding(migrate(f"{LIVE} --statement 2", migration)) == expected
+
+
+def test_an_open_insert_keeps_its_table_under_another_name(migrate):
+    swap, copy = f"CREATE TABLE {NEW} {EXCHANGE}", "INSERT INTO events SELECT * FROM events_new;"
+    catch_up = f"{SYNC.replace('events', 'events_new')} {copy} {DROP_NEW}"
+    assert finding(migrate(f"{LIVE} --live events --statement 2", swap + catch_up, EVENTS)) == OPEN_INSERT
+    assert finding(migrate(f"{LIVE} --live events --statement 2", swap + KILL + catch_up, EVENTS)) == PASSED
+
+
+@pytest.mark.parametrize("engine", ["Replicated", ""])
+@pytest.mark.parametrize(
+    "drops",
+    [
+        "DROP VIEW totals_mv; DROP TABLE totals",
+        f"CREATE OR REPLACE TABLE events {COLUMNS} ENGINE = MergeTree ORDER BY day",
+    ],
+    ids=["target", "source"],
+)
+def test_an_insert_may_be_open_while_its_tables_are_dropped(migrate, engine, drops):
+    schema = SCHEMA.replace("Replicated", engine)
+    assert finding(migrate(f"{LIVE} --live events --replicas 1", drops, schema)) == PASSED
+
+
+def test_a_view_that_forwards_rows_misses_an_insert_within_the_exchange(migrate):
+    forward = "CREATE MATERIALIZED VIEW forward ON CLUSTER default TO events_new AS SELECT * FROM events;"
+    migration = f"CREATE TABLE {NEW} {forward} {KILL} {COPY} {EXCHANGE} DROP VIEW forward ON CLUSTER default SYNC;"
+    lost = migrate(f"{LIVE} --statement 6", migration, EVENTS)
+    assert finding(lost) == ("lost", "disconnected-view")
+    assert "pause the writers" in cause(lost)["remedy"]
+
+
+def test_a_view_misses_an_insert_while_it_is_renamed(migrate):
+    result = migrate(f"{LIVE} --replicas 1", "RENAME TABLE totals_mv TO sums_mv")
+    assert finding(result) == ("lost", "disconnected-view")
+
+
+@pytest.mark.parametrize("engine", ["ReplicatedMergeTree ORDER BY id", "Null"])
+@pytest.mark.parametrize(
+    "changes",
+    [
+        """
+        ALTER TABLE events ADD COLUMN tax UInt64 DEFAULT amount * 2;
+        ALTER TABLE totals ADD COLUMN tax UInt64 DEFAULT amount * 2;
+        ALTER TABLE totals_mv MODIFY QUERY SELECT day, amount, tax FROM events;
+        ALTER TABLE totals MATERIALIZE COLUMN tax SETTINGS mutations_sync = 2;
+        """,
+        """
+        ALTER TABLE events MODIFY COLUMN amount UInt32;
+        ALTER TABLE totals MODIFY COLUMN amount Int64;
+        OPTIMIZE TABLE totals FINAL;
+        """,
+    ],
+    ids=["new column", "other type"],
+)
+def test_an_open_insert_survives_changes_of_columns(migrate, engine, changes):
+    schema = SCHEMA.replace("ReplicatedMergeTree ORDER BY id", engine)
+    assert finding(migrate(f"{LIVE} --live events --replicas 1", changes, schema)) == PASSED
+
+
+def test_an_insert_through_a_distributed_table_stays_open_on_its_shards(migrate):
+    schema = f"""{EVENTS.partition("INSERT")[0]}
+    CREATE TABLE all_events AS events ENGINE = Distributed(default, default, events, id);
+    INSERT INTO all_events SETTINGS distributed_foreground_insert = 1
+    VALUES (1, '2024-01-10', 20), (2, '2024-01-20', 30);
+    """
+    backfill = "INSERT INTO all_large SETTINGS distributed_foreground_insert = 1 SELECT * FROM all_events;"
+    view = f"""{LARGE_VIEW}
+    CREATE TABLE all_large ON CLUSTER default AS large_events
+    ENGINE = Distributed(default, default, large_events, id);
+    """
+    options = f"{LIVE} --shards 2 --replicas 1 --live all_events --statement 2"
+    assert finding(migrate(options, view + backfill, schema)) == OPEN_INSERT
+    assert finding(migrate(options, view + KILL + backfill, schema)) == PASSED
 
 
 # --- the file, and definitions ---
@@ -357,6 +503,6 @@ def test_a_migration_gets_its_expected_verdict(name):
 
 
 @pytest.mark.exhaustive
-@pytest.mark.parametrize("name", ["modify_query", "view_then_backfill", "cut_off", "swap_with_view", "swap"])
+@pytest.mark.parametrize("name", ["modify_query", "view_then_backfill", "cut_off", "swap"])
 def test_a_safe_example_passes_the_default_plan(migrate, name):
     assert finding(migrate("--live none" if name == "swap" else "", example(name))) == PASSED

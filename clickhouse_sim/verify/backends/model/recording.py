@@ -46,6 +46,7 @@ from clickhouse_sim.verify.backends.model.attribution import (
 from clickhouse_sim.verify.backends.model.contents import read_definitions
 from clickhouse_sim.verify.backends.model.declared import check_read, check_write, refreshable
 from clickhouse_sim.verify.backends.model.effects import names_in, without_wait
+from clickhouse_sim.verify.backends.model.open_insert import HoldingWrites
 from clickhouse_sim.verify.backends.model.placement import routes
 from clickhouse_sim.verify.backends.model.repeated_copies import renumbered
 from clickhouse_sim.verify.backends.model.results import view_queries
@@ -58,6 +59,7 @@ from replica.api.commands import (
     ControlView,
     CreateRefreshableView,
     DescribeStorage,
+    DetachTable,
     InsertOptions,
     InsertStatus,
     KillQuery,
@@ -218,6 +220,9 @@ class RecordingServer(Server):
             replace(config, preserves_rows=True),
         )
         self._trial = trial
+        self._writes = self._holding = HoldingWrites(
+            trial, self.views, environment.workers, config.settings.clickhouse_version
+        )
         self.ddl_queue = self._observed_ddl = ObservedDdlQueue(trial, config.name)
         self._queued: list[Attempt] = []
         self._reads.on_memory_read = self._note_local_read
@@ -387,11 +392,25 @@ class RecordingServer(Server):
             requests, server = self._trial.faults.requests, self._config.name
             if isinstance(command, KillQuery) and await requests.survives(statement, server, command.query_id):
                 return []
+            if isinstance(command, KillQuery) and await self._trial.faults.other.kill(statement, command.query_id):
+                return []
+            if statement in self._trial.populating and self._holding.uses(statement.facts.tables):
+                await self._trial.faults.other.land()
             if self._trial.holds_queues and self._trial.faults.interrupts(statement):
                 command, awaited = without_wait(command), command
                 statement.is_interrupted |= command != awaited
             await self._trial.executing(statement, self._config.name, command)
+            if self._holding.is_awaited_by(command):
+                return await self._execute_and_await_insert(command)
         return await super().execute(command)
+
+    async def _execute_and_await_insert(self, command: Command) -> list[dict[str, Any]]:
+        """DROP shuts a table down before it waits. A table that is only detached keeps the insert's rows."""
+        if isinstance(command, DetachTable):
+            await self._trial.faults.other.land()
+        rows = await super().execute(command)
+        await self._trial.faults.other.land()
+        return rows
 
     async def _replicate(self, statement: Statement, command: ReplicateDdl) -> list[dict[str, Any]]:
         """The other replicas of the database execute the entry when the trial lets them."""

@@ -15,6 +15,7 @@ from dataclasses import replace
 import numpy as np
 import pyarrow as pa
 
+from clickhouse_sim.access.redaction import SEEN
 from clickhouse_sim.faults.catalog import FAULTS, Kind
 from clickhouse_sim.sql.ddl.create import DerivedCreate
 from clickhouse_sim.sql.ddl_wait import with_inner_settings
@@ -50,13 +51,10 @@ from replica.api.commands import (
     Command,
     DeduplicateInsert,
     DeduplicateInsertSelect,
-    Definition,
     DescribeTable,
-    DropTable,
     FlushDistributed,
     InsertOptions,
     Mutate,
-    NameCommand,
     PartitionCommand,
     Question,
     ReloadDictionaries,
@@ -95,6 +93,7 @@ class Trial:
         self.refused_use: Cause | None = None
         self.dictionaries: dict[str, list[tuple[str, str]]] = {}  # by server, when the program started
         self.forwarded: dict[int, tuple[Sequence[Attempt], bool]] = {}  # by the id of a block on its way to a shard
+        self.populating: set[Statement] = set()  # those that wait for the running inserts into their source
         self.results = Results(conditions, self.history)
         self.placement = Placement(conditions.usual_keys)
         self._last_points: dict[tuple[Attempt, str], Point] = {}  # on each server
@@ -150,7 +149,7 @@ class Trial:
             await self.replicas.resolve_uncertain_parts()
         await self.faults.before(statement)
         if _populates_atomically(parsed) and not statement.is_logged_ddl:
-            await self.faults.other.land()
+            self.populating.add(statement)
         is_ddl = parsed.on_cluster or statement.is_logged_ddl
         if is_ddl:  # a log of DDL is executed in order
             await self.lag.downtime.end()
@@ -196,8 +195,6 @@ class Trial:
             self._describing(statement, server, command)
         if isinstance(command, Question):
             return
-        if _waits_for_inserts(command):
-            await self.faults.other.land()
         if _is_further_command(statement, server, command):
             await self.passed(statement, server, Point.BETWEEN_COMMITS, "", "")
         statement.last_command = command
@@ -349,6 +346,7 @@ class Trial:
         statement.attempts.append(attempt)
         text = f"{counted(block.num_rows, 'row')} for {table}"
         if attempt.token:
+            SEEN.deduplication_tokens.add(attempt.token)
             text += f", token {attempt.token}"
         self.history.add_step(statement, PROGRAM, replica, text, insert=attempt)
         self.faults.inserting(statement, attempt)
@@ -397,8 +395,6 @@ class Trial:
                 statement, server, COORDINATOR, f"{_COORDINATOR_STEPS[point]} in {table}", insert=first
             )
         await self.faults.reached(recorded, server, point, table, zookeeper_path)
-        if point is Point.BEFORE_COMMIT:
-            await self.faults.other.committing(statement)
         others = self._before(server, zookeeper_path)
         if zookeeper_path and point is Point.BEFORE_COMMIT:
             self.lag.check_columns(statement, (server, zookeeper_path), table)
@@ -428,13 +424,6 @@ def _populates_atomically(parsed: Parsed) -> bool:
         return False
     is_on = parsed.context.is_on("materialized_views_populate_atomically", default=True)
     return is_on and not is_before(parsed.context.profile.release, ATOMIC_POPULATE)
-
-
-def _waits_for_inserts(command: Command) -> bool:
-    """Return True if it unloads or mutates a table. The model first lets running inserts finish."""
-    if isinstance(command, Definition):
-        return command.or_replace
-    return isinstance(command, NameCommand | DropTable | AlterTable | Mutate)
 
 
 def _is_further_command(statement: Statement, server: str, command: Command) -> bool:

@@ -79,7 +79,7 @@ VARIANTS = (
         ROW, "With one live row at a time", live_inserts.single_row, "", live_inserts.after_single_row, explains=True
     ),
     Variant(REPLICA, "With the live insert on another replica", live_inserts.other_replica, ROW),
-    Variant("in-flight", "With the live insert in flight across the statement", live_inserts.in_flight, REPLICA),
+    Variant("in-flight", "With the live insert in flight across statements", live_inserts.in_flight, REPLICA),
     Variant(OTHERS, "With the live insert before a copy is repeated", live_inserts.before_retry, ROW),
     Variant(BUSY, "Again, if a fault came too late", clock.busy_machine, "", _instead),
     Variant(

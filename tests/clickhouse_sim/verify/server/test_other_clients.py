@@ -34,6 +34,22 @@ def test_populate_needs_the_model(verify, reference):
     assert finding(result) == ("inconclusive", "needs-model")
 
 
+@pytest.mark.parametrize(
+    "statements",
+    [
+        [f"CREATE MATERIALIZED VIEW v TO distinct_names AS {QUERY}", f"INSERT INTO distinct_names {QUERY}"],
+        [f"ALTER TABLE mv MODIFY QUERY {QUERY}", "ALTER TABLE names UPDATE name = upper(name) WHERE 1"],
+        ["RENAME TABLE mv TO other_mv"],
+    ],
+    ids=["backfill", "update", "rename"],
+)
+def test_an_insert_that_would_have_to_stay_open_needs_the_model(verify, reference, statements):
+    schema = f"{SCHEMA} CREATE TABLE distinct_names (name String) ENGINE = ReplacingMergeTree ORDER BY name;"
+    program = f"for text in {statements!r}: once(text)"
+    result = verify(f"{reference.one} --faults live-insert --accept live-rows", CLIENTS["http"] + program, schema)
+    assert finding(result) == ("inconclusive", "needs-model")
+
+
 def test_two_copies_both_pass_a_check(verify, reference):
     program = "if once('SELECT count() FROM events') == ['2']: put('events', 3, send=once)"
     result = verify(f"{reference.one} --faults second-copy", CLIENTS["http"] + program, SCHEMA)

@@ -7,6 +7,7 @@ from dataclasses import replace
 
 from clickhouse_sim.faults.catalog import FAULTS, Effect
 from clickhouse_sim.verify.history.schedule import Conditions, Injection, Staleness
+from clickhouse_sim.verify.oracle.open_inserts import kill_after_new_query, spans, unlinking_swaps
 from clickhouse_sim.verify.plan.table import ends_deduplicated_copy
 from clickhouse_sim.verify.run.search.knowledge import Outcome, Search
 
@@ -38,11 +39,22 @@ def other_replica(search: Search) -> Iterator[Conditions]:
 
 
 def in_flight(search: Search) -> Iterator[Conditions]:
-    """Let the insert find its table and views before the statement, and commit after it."""
+    """Let the insert find its table and views before the statement, and commit after it or after a later one."""
     if (cell := _cell(search)) and len(search.conditions.schedule) == 1:
         statement = search.clean.history.statements[cell.statement - 1]
         if statement.is_copy or statement.changes_definitions:
             yield replace(search.conditions, in_flight=True)
+        if search.clean.is_proxied:
+            return  # see `needs_model`
+        if statement in unlinking_swaps(cell.table, search.clean):
+            yield replace(search.conditions, in_flight=True, within_swap=True)
+        occurrences = dict(search.clean.history.occurrences())
+        if kill := kill_after_new_query(statement, search.clean.history):
+            until = (kill.shape, occurrences[kill])
+            yield replace(search.conditions, in_flight=True, commits_after=until, kills_requests=True)
+        for first, last in spans(cell.table, search.clean):
+            if first is statement:
+                yield replace(search.conditions, in_flight=True, commits_after=(last.shape, occurrences[last]))
 
 
 def before_retry(search: Search) -> Iterator[Conditions]:

@@ -1,0 +1,10 @@
+CREATE TABLE e (id UInt64, x UInt64) ENGINE = ReplicatedMergeTree('/t/DB/e','{replica}') ORDER BY id SETTINGS max_bytes_to_merge_at_max_space_in_pool = 1;
+CREATE TABLE t (id UInt64, x UInt64) ENGINE = ReplicatedMergeTree('/t/DB/t','{replica}') ORDER BY id SETTINGS max_bytes_to_merge_at_max_space_in_pool = 1;
+CREATE MATERIALIZED VIEW v UUID '11111111-2222-3333-4444-555555555555' TO t AS SELECT id, x FROM e;
+INSERT INTO e SETTINGS async_insert = 0 VALUES (1, 10);
+ALTER TABLE v MODIFY QUERY SELECT id, x FROM e WHERE x > 0;
+INSERT INTO e SETTINGS async_insert = 0 VALUES (1, 10);
+SELECT count() FROM t;
+ALTER TABLE v MODIFY QUERY SELECT id, x * 100 AS x FROM e;
+INSERT INTO e SETTINGS async_insert = 0 VALUES (1, 10);
+SELECT count() FROM t;
