@@ -115,6 +115,7 @@ def verify_command(case: Case, schemas: Path, *options: str) -> list[str]:
     if case.imports_a_library:
         program = ["-P", loader.__file__, case.name, "clickhouse_connect"]
     words = [sys.executable, "-m", "clickhouse_sim", "verify", "--no-config", *options]
+    words += ["--accept", "unstated-release"]  # the reference model judges by the current defaults
     words += ["--schema", str(_schema_path(case, schemas)), "--delay", str(delay), *daemon]
     if case.parts["restart"] == "yes":
         words.append("--restart")
