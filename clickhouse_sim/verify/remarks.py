@@ -53,7 +53,7 @@ def assumptions(
     writer = f"a live writer on {listed(live_tables)}" if live_tables else "no live writer"
     yield f"{release}; {routing}; {servers} in {counted(len(topology.shards), 'shard')}; {writer}"
     if live_tables:
-        yield "other clients write rows like the live ones, and no insert of theirs spans two statements (--live)"
+        yield "other clients write rows like the live ones, and retry a failed insert without duplicates (--live)"
     outage = f"{long_outage_attempts(options)} attempts or {long_outage_seconds(options):g} s"
     yield f"no outage lasts over {outage}, and no client timeout is over {long_delay(options):g} s"
     yield from ASSUMPTIONS

@@ -10,6 +10,7 @@ from clickhouse_sim.verify.history.schedule import parse_schedule
 from clickhouse_sim.verify.history.statements import Sender, Statement
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.oracle.live_tables import live_tables
+from clickhouse_sim.verify.oracle.open_inserts import beyond_proxy
 from clickhouse_sim.verify.plan.table import ends_deduplicated_copy
 from clickhouse_sim.verify.report import Cause
 from replica.api.commands import AttachPartition, MovePartition
@@ -45,9 +46,10 @@ def needs_model(clean: Observation, options: Options) -> Iterator[Cause]:
     if copy and not named:
         why = f"Insert {copy.number} copies a table, and relies on deduplication. No merge came before its retry."
         yield Cause("needs-model", why, _REMEDY)
-    filled = next((sent for sent in clean.history.statements if sent.is_copy and sent.changes_definitions), None)
-    if filled and (not named or "live-insert" in named) and live_tables(options, clean):
-        yield Cause("needs-model", f"A proxy cannot keep an insert in flight across {filled.label}.", _REMEDY)
+    if not named or "live-insert" in named:
+        places = (beyond_proxy(table, clean) for table in live_tables(options, clean))
+        if place := next(filter(None, places), ""):
+            yield Cause("needs-model", f"A proxy cannot keep another client's insert open {place}.", _REMEDY)
     change = next(filter(_has_commits_inside, clean.history.statements), None)
     if change and not named:
         why = f"A proxy cannot make {change.label} fail between its commits, or within one."
