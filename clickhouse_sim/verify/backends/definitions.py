@@ -11,7 +11,8 @@ from clickhouse_sim.sql.references import references
 from clickhouse_sim.verify.backends.description import engines_in
 from clickhouse_sim.verify.history.tables import Definition, Definitions
 from replica.api.errors import ClickHouseError
-from replica.definition.sql_engine.syntax import Node, children, copied, parse, string_of, walk
+from replica.definition.metadata.releases import OLDEST, table_defaults
+from replica.definition.sql_engine.syntax import Node, children, copied, parse, settings_of, string_of, walk
 
 _PATH_ARGUMENTS = 2  # the ZooKeeper path and the replica's name
 
@@ -23,6 +24,31 @@ def definitions_in(statements: Iterable[str]) -> Definitions:
         if not definition.name.partition(".")[2].startswith(".inner"):
             found[definition.name][definition] += 1
     return dict(found)
+
+
+def as_in_current_release(found: Definitions, *usual: Definitions) -> Definitions:
+    """Take the definitions of a run with the oldest defaults, which the model writes into each new table.
+
+    Replace each by the first of the `usual` ones that differs from it only in those settings.
+    """
+    replaced: dict[str, Counter[Definition]] = defaultdict(Counter)
+    for name, definitions in found.items():
+        known = [definition for each in usual for definition in each.get(name, ())]
+        for definition, servers in definitions.items():
+            alike = (
+                each for each in known if _without_release_settings(each) == _without_release_settings(definition)
+            )
+            replaced[name][next(alike, definition)] += servers
+    return dict(replaced)
+
+
+def _without_release_settings(definition: Definition) -> Node:
+    tree: Node = json.loads(definition.tree)
+    names = table_defaults(OLDEST, is_replicated=True)
+    for storage in [node for node in walk(tree) if node["type"] == "Storage"]:
+        settings = settings_of(storage.pop("settings", None))
+        storage["other_settings"] = sorted(pair for pair in settings.items() if pair[0] not in names)
+    return tree
 
 
 @lru_cache(maxsize=1024)

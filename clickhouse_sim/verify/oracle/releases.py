@@ -175,7 +175,8 @@ class EarlierReleases:
                 has_rows = any(attempt.stored() for attempt in statement.attempts)
                 yield Reliance("failed CREATE", statement.shape, (has_rows, _may_be_repaired(history, statement)))
             if fills_table and conditions.in_flight and _has_command(statement, CreateView):
-                yield Reliance("POPULATE", statement.shape, (conditions.schedule, conditions.on_other_replica))
+                timing = (conditions.schedule, conditions.commits_after, conditions.on_other_replica)
+                yield Reliance("POPULATE", statement.shape, timing)
             if statement.refusal and _has_command(statement, ReplacePartition):
                 yield Reliance("refused REPLACE", statement.shape, _may_be_repaired(history, statement))
             if statement.is_insert and statement.reads and self.clean.tables.distributed:

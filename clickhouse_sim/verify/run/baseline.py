@@ -10,6 +10,7 @@ from itertools import pairwise
 
 from clickhouse_sim.verify.backends import Backend
 from clickhouse_sim.verify.backends.clock.partitions import clock_partitions
+from clickhouse_sim.verify.backends.definitions import as_in_current_release
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.schedule import Conditions, Injection
 from clickhouse_sim.verify.history.scope import CURRENT_TIME
@@ -164,6 +165,10 @@ class Baseline:
     ) -> Observation:
         options = replace(self._options, timeout=conditions.timeout or self._options.timeout)
         seen = observe(backend, options, conditions, self.clean.stated, self.places, check, launcher)
+        if conditions.release:
+            usual = (self._raw[0].definitions, self.clean.history.initial)
+            definitions = as_in_current_release(seen.tables.definitions, *usual)
+            seen = replace(seen, tables=replace(seen.tables, definitions=definitions))
         return self._serial.compared(self._compared(seen)) if conditions.other_client else self._compared(seen)
 
     def experiment(

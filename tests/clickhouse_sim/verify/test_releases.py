@@ -158,6 +158,20 @@ def test_a_neighbour_that_is_right_on_all_passes(verify, settings, schema):
     assert finding(verify(LOST_RESPONSE, loader(settings), schema)) == PASSED
 
 
+@pytest.mark.parametrize(
+    "create",
+    [
+        "CREATE TABLE IF NOT EXISTS other (id UInt64) ENGINE = ReplicatedMergeTree('/o', '{replica}') ORDER BY id",
+        "CREATE TABLE IF NOT EXISTS other (id UInt64) ENGINE = MergeTree ORDER BY id SETTINGS index_granularity = 9",
+        "ALTER TABLE events MODIFY SETTING replicated_deduplication_window = 1000",
+    ],
+)
+def test_the_old_defaults_of_a_table_are_no_other_definition(verify, releases, create):
+    program = f"{loader(DEDUPLICATES_VIEWS)}; run({create!r})"
+    assert finding(verify(f"{LOST_RESPONSE} --jobs 1 --live none", program, VIEW)) == PASSED
+    assert releases
+
+
 def test_wrong_rows_need_no_question_about_the_release(verify):
     program = loader() + "; attempts(lambda: once(values('events', [3]), insert_deduplication_token=uuid.uuid4()))"
     result = verify("--faults lost-response --position 1 --position 2 --jobs 1", program, VIEW)

@@ -20,7 +20,8 @@ READS = {
     "parts": ("put('events', 1); run('SELECT sum(rows) FROM system.parts')", TABLE),
     "total rows": ("put('events', 1); run('SELECT total_rows FROM system.tables')", TABLE),
     "dropped table": (
-        f"run({STAGE!r}); put('stage', 1); run('INSERT INTO events SELECT * FROM stage'); run('DROP TABLE stage SYNC')",
+        f"run({STAGE!r}); put('stage', 1)\n"
+        "run('INSERT INTO events SELECT * FROM stage'); run('DROP TABLE stage SYNC')",
         PLAIN,
     ),
     "after an error": (
