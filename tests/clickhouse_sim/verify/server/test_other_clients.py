@@ -38,10 +38,10 @@ def test_populate_needs_the_model(verify, reference):
     "statements",
     [
         [f"CREATE MATERIALIZED VIEW v TO distinct_names AS {QUERY}", f"INSERT INTO distinct_names {QUERY}"],
-        [f"ALTER TABLE mv MODIFY QUERY {QUERY}", "ALTER TABLE names UPDATE name = upper(name) WHERE 1"],
+        [f"ALTER TABLE mv MODIFY QUERY {QUERY}", "ALTER TABLE names DELETE WHERE name = lower(name)"],
         ["RENAME TABLE mv TO other_mv"],
     ],
-    ids=["backfill", "update", "rename"],
+    ids=["backfill", "mutation", "rename"],
 )
 def test_an_insert_that_would_have_to_stay_open_needs_the_model(verify, reference, statements):
     schema = f"{SCHEMA} CREATE TABLE distinct_names (name String) ENGINE = ReplacingMergeTree ORDER BY name;"
