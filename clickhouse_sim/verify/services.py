@@ -85,7 +85,7 @@ def service_gaps(options: Options, report: Report) -> Iterator[Cause]:
 def _unwatched_gaps(options: Options, reason: str) -> Iterator[Cause]:
     yield Cause(
         "unwatched",
-        f"verify cannot see whether the program uses other services, or fault them, because {reason}.",
+        f"verify has protected no file and no server, and has seen and faulted no other service, because {reason}.",
         "If it uses only ClickHouse and files, add --accept unwatched. Otherwise verify it where it can be watched.",
     )
     for text in options.sources:

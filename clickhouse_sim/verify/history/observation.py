@@ -20,7 +20,7 @@ class Exit:
 
     `left_running` names the processes that outlived the first one until the timeout. `restarts` includes those after
     a kill. A daemon got SIGTERM at the time.monotonic() `stopped_at`. Its time was up at `timed_out_at`, if ever.
-    With `has_used_state`, the program has created, changed or removed a file in CHSIM_STATE_DIR. With
+    With `has_used_state`, the program has changed a checkpoint, or any file in CHSIM_STATE_DIR. With
     `is_unwatched`, the system could not report the order of those changes. `memory_bytes` is measured only without
     faults. Each start of a warm run was `saved_seconds` quicker than a cold one.
     """

@@ -82,13 +82,13 @@ def judge_clean(seen: Observation) -> Judgement:
     if seen.attempts or any(changes) or changes_schema(seen):
         return PASSED
     remedy = (
-        "Make it connect to $CLICKHOUSE_URL or $CLICKHOUSE_NATIVE_PORT, or use --port or --native-port, "
-        "and keep any record of its progress in $CHSIM_STATE_DIR. Use --setup if a run consumes its input."
+        "Make it connect to $CLICKHOUSE_URL or $CLICKHOUSE_NATIVE_PORT, or use --port or --native-port. "
+        "Give it input that its checkpoint, if it has one, does not cover yet."
     )
     if any(sent.changes_definitions or sent.is_copy for sent in seen.history.statements):
         remedy = (
-            "For a migration, let --schema create the state before it, with a few rows. For a loader, keep its "
-            "progress in $CHSIM_STATE_DIR, and use --setup if a run consumes its input."
+            "For a migration, let --schema create the state before it, with a few rows. For a loader, give it "
+            "input that its checkpoint, if it has one, does not cover yet."
         )
         return inconclusive("no-inserts", "The program's statements changed no rows and no definition.", remedy)
     return inconclusive("no-inserts", "The program inserted nothing.", remedy)
@@ -117,14 +117,13 @@ def with_other_addresses(judgement: Judgement, seen: Observation, addresses: Seq
     return replace(judgement, reason=Cause(cause.kind, why, remedy))
 
 
-def remembers_progress(changed_file: str, addresses: Sequence[str] = ()) -> Judgement:
-    """Judge a second run that has inserted nothing. `changed_file` is one that the first wrote, if known."""
+def remembers_progress(*given: Sequence[str]) -> Judgement:
+    """Judge a second run that has inserted nothing."""
+    addresses = given[-1]
     why = "The second run without faults inserted nothing, so the first has used up the input or left a checkpoint."
     if addresses:
         why = f"The program opened a connection to {listed(addresses, _NAMED_ADDRESSES)}. {why}"
-    if changed_file:
-        why += f" It changed {changed_file}."
-    remedy = "Keep any checkpoint in $CHSIM_STATE_DIR, which is empty in each run. Use --setup to refill the input."
+    remedy = "Use --setup to refill the input, and to reset any checkpoint that verify cannot restore."
     if addresses:
         remedy += " If the progress is in that service, let --setup reset it, or name its keys after $CHSIM_RUN_ID."
     return inconclusive("no-inserts", why, remedy)

@@ -94,12 +94,13 @@ class Execution:
 
 
 class _Sharing:
-    """With --jobs, the user vouches for everything outside the working directory."""
+    """With --jobs, the user vouches for everything but files. Without a watch, only the working directory shows."""
 
     def __init__(self, options: Options, mode: Mode) -> None:
         self._is_concurrent, self._monitor = mode.is_concurrent, mode.launcher.monitor
         self._is_isolated = options.isolated
-        self._files = SharedFiles(options.workdir) if mode.is_concurrent and options.jobs else None
+        self._is_vouched = mode.is_concurrent and bool(options.jobs)
+        self._files = SharedFiles(options.workdir) if self._is_vouched and self._monitor is None else None
 
     def is_possible(self) -> bool:
         if self._monitor is None:
@@ -109,12 +110,8 @@ class _Sharing:
     def check(self, *, is_thorough: bool) -> None:
         if self._monitor:
             self._monitor.check()
-        if self._files is None:
-            if (
-                self._is_concurrent
-                and self._monitor
-                and (shared := self._monitor.shared(is_isolated=self._is_isolated))
-            ):
+            shared = self._monitor.shared(is_isolated=self._is_isolated)
+            if self._is_concurrent and shared and (self._monitor.files.uses.shared or not self._is_vouched):
                 raise Disturbed(f"the program {shared}")
-        elif is_thorough and self.is_possible() and (path := self._files.changed()):
+        elif self._files and is_thorough and self.is_possible() and (path := self._files.changed()):
             raise Disturbed(f"{os.path.abspath(path)} changed")

@@ -23,6 +23,7 @@ from clickhouse_sim.verify.run.feed import Feed
 from clickhouse_sim.verify.run.process.launcher import PLAIN, Launcher
 from clickhouse_sim.verify.run.process.program import Program
 from clickhouse_sim.verify.run.process.second_copy import SecondCopy
+from clickhouse_sim.verify.run.services.direct import NamedServices
 from clickhouse_sim.verify.run.services.faults import SourceFaults
 from clickhouse_sim.verify.run.services.relay import Relay
 
@@ -115,12 +116,10 @@ class _Supervisor:
         )
         self._feed = feed = Feed(options, conditions, history, program)
         self._source_faults = SourceFaults(options, history, program.kill_and_restart)
-        self._relay = Relay(
-            options.sources,
-            _moved_ports(options, environment),
-            history.traffic,
-            self._source_faults,
-            lambda: [*program.processes(), *program.second_copy.processes()],
+        fixed_ports, named = _moved_ports(options, environment), NamedServices(options.sources)
+        self._relay = Relay(options.sources, fixed_ports, history.traffic, self._source_faults, program.all_processes)
+        program.command_route = lambda option, own: named.route(
+            option, lambda: [*own(), *program.all_processes()], fixed_ports
         )
         program.route, program.should_continue = self._relay.route, feed.needs_start
         program.should_stop = stop_condition(

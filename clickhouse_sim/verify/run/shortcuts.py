@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import ExitStack, closing, suppress
 from dataclasses import dataclass, field
 
@@ -17,6 +18,7 @@ from clickhouse_sim.verify.run.process.launcher import PLAIN, Launcher
 from clickhouse_sim.verify.run.process.sharing import SharingMonitor
 from clickhouse_sim.verify.run.process.warm.starts import PARENTS, NothingToGain, OnlyCold, WarmStarts
 from clickhouse_sim.verify.run.services.choice import check_apart
+from clickhouse_sim.verify.run.services.direct import NamedServices
 
 _FEWEST_CELLS = 20  # a smaller plan is done before processes and parents are ready
 _LEAST_SAVED_SECONDS = 0.03
@@ -26,6 +28,7 @@ _ONE = Capacity(1, 1)
 _SMALL_PLAN = "the plan is small"
 _NOT_FOLLOWED = "the connections of a warm run could not be followed"
 _IF_HARMLESS = "If copies can run at once, add --jobs 8."
+_IF_IN_STATE = "They can go at once if it keeps its checkpoints and logs in CHSIM_STATE_DIR."
 _IF_PRIVATE = (
     "Add --isolated if the program only reads its source, or if each run has its own, named by $CHSIM_RUN_ID."
 )
@@ -76,19 +79,20 @@ class Shortcuts:
         self._monitor: SharingMonitor | None = None
         self._warm: WarmStarts | None = None
         self._is_small = bool(options.schedule or options.positions or options.statements)
-        self._is_serial = options.jobs == 1 or (options.jobs is None and (self._is_small or bool(options.against)))
         self._has_services = False
         check_apart(options.sources, options.against)
         if options.unwatched:
             self.why_unwatched = "--unwatched was given"
         else:
+            named = NamedServices(options.sources)
             try:
-                self._monitor = self._resources.enter_context(closing(SharingMonitor(options.workdir)))
+                monitor = SharingMonitor(options.workdir, named.allows, named.paths())
+                self._monitor = self._resources.enter_context(closing(monitor))
             except OSError as error:
                 raise BadOptions(
                     f"verify cannot watch a program on this system ({error.strerror}), so it could not keep it from "
-                    "reaching other servers. Use Linux 5.8 or later outside such a sandbox. Or check every address "
-                    "that the program uses, and add --unwatched"
+                    "reaching other servers or changing your files. Use Linux 5.8 or later outside such a sandbox. "
+                    "Or check every address that the program uses, work on a copy of its files, and add --unwatched"
                 ) from None
         if options.cold:
             self.why_cold = "--cold was given"
@@ -113,13 +117,19 @@ class Shortcuts:
         return self._monitor.take_addresses() if self._monitor else []
 
     def changed_file(self) -> str:
-        return self._monitor.changed_file() if self._monitor else ""
+        return ""
+
+    def unrestored(self) -> list[str]:
+        """Describe the user's files that verify could not restore."""
+        return self._monitor.files.notes if self._monitor else []
+
+    def find_checkpoints(self, run: Callable[[], object]) -> bool:
+        """See `FileGuard.find_checkpoints`."""
+        return self._monitor is not None and self._monitor.files.find_checkpoints(run)
 
     def prepare(self, backend: Backend, first: Observation) -> None:
         """Call after the first run. The parents then import while the second one runs."""
         self._has_services = bool(first.history.traffic.services)
-        if self._monitor and (self._is_serial or self._monitor.has_timer):  # a signal can interrupt a watched call
-            self._monitor.watches_files = False
         if self._warm and not self.options.faults:
             with suppress(OnlyCold):  # `choose` reports it
                 self._warm.prepare(backend.environment(), self._monitor)
@@ -149,6 +159,9 @@ class Shortcuts:
             self.hint = (
                 f"Runs go one at a time, because {self.why_serial}. If the program can use CLICKHOUSE_URL, omit it."
             )
+        elif self._monitor and (path := self._monitor.files.uses.shared) and (is_worthwhile or self.options.jobs):
+            self.why_serial = f"the program changes {path}"
+            self.hint = f"Runs go one at a time, because {self.why_serial}. {_IF_IN_STATE}"
         elif jobs := self.options.jobs:
             capacity = Capacity(jobs, min(jobs, capacity.processes))
         elif not is_worthwhile:
@@ -157,8 +170,6 @@ class Shortcuts:
             self.why_serial, self.hint = obstacle.removesuffix("."), f"Runs go one at a time, because {obstacle}"
         if self.why_serial:
             capacity = _ONE
-            if self._monitor:
-                self._monitor.watches_files = False
         return Mode(seconds, launcher, capacity, machine.cores)
 
     def serial_launcher(self) -> Launcher:
@@ -169,8 +180,6 @@ class Shortcuts:
         options = self.options
         if options.against:
             return "they share the servers of --against. Parts of --split can run at once, each with a --database."
-        if self._monitor and (path := self._monitor.shared_file()):
-            return f"the program changes {path}. Keep its checkpoints and logs in CHSIM_STATE_DIR."
         if (options.setup or options.more_input) and not options.isolated:
             return (
                 f"{'--setup' if options.setup else '--more-input'} may fill a source that they share. {_IF_PRIVATE}"

@@ -3,6 +3,8 @@
 import errno
 import json
 import select
+import shlex
+import shutil
 import socket
 import sys
 from contextlib import ExitStack, closing
@@ -16,9 +18,10 @@ from clickhouse_sim.verify.run import shortcuts
 from clickhouse_sim.verify.run.process import seccomp, sharing
 from clickhouse_sim.verify.run.process.launcher import Launcher
 from clickhouse_sim.verify.run.process.program import Program
-from clickhouse_sim.verify.run.process.sharing import SharingMonitor
+from clickhouse_sim.verify.run.process.sharing import Origin, SharingMonitor
 from clickhouse_sim.verify.run.process.warm import starts
 from clickhouse_sim.verify.run.services import choice, refusals
+from clickhouse_sim.verify.run.services.direct import NamedServices
 from tests.clickhouse_sim.verify.programs import PASSED, PRELUDE, TABLE, failures, finding
 from tests.clickhouse_sim.verify.test_relay import run
 
@@ -147,20 +150,71 @@ def test_another_server_on_the_clusters_port_or_another_runs_cluster_needs_a_nam
     namesake = listen(("127.0.0.2", own.getsockname()[1]))
     addresses = [namesake.getsockname(), other.getsockname()]
     command = [sys.executable, "-S", "-c", f"import socket; [socket.socket().connect_ex(to) for to in {addresses}]"]
-    with closing(SharingMonitor()) as monitor, monitor.routed("other", [addresses[1][1]], lambda address: None):
+    with closing(SharingMonitor()) as monitor, monitor.routed(Origin("other", "", [addresses[1][1]]), lambda _: None):
         variables = {"CLICKHOUSE_URL": "http://{}:{}".format(*own.getsockname())}
         Program(command, variables, 60, launcher=Launcher(monitor), route=asked.append).run()
     assert [choice.looks_like_clickhouse(address) for address in asked] == [False, True]
     assert (is_reached(namesake), is_reached(other)) == (False, False)
 
 
+SENDS = {
+    "sendto": "client.sendto(b'abc', address)",
+    "sendmsg": "client.sendmsg([b'a', b'bc'], [], 0, address)",
+    "connect": "client.connect(address) or min(client.send(b'abc') for _ in range(1000))",
+    "connect in Docker": "client.connect(address) or client.send(b'abc')",
+}
+
+
+def watched_output(code, sources=()):
+    with closing(SharingMonitor(None, NamedServices(sources).allows)) as monitor:
+        command = [sys.executable, "-S", "-c", f"import os, socket\n{code}"]
+        return Program(command, {}, 60, launcher=Launcher(monitor)).run().output
+
+
+@pytest.mark.parametrize("suffix", [None, "=refuse", "=off"])
+@pytest.mark.parametrize("call", SENDS)
 @pytest.mark.parametrize("family", [socket.AF_INET, socket.AF_UNIX])
-def test_datagrams_pass(tmp_path, monkeypatch, family):
+def test_a_datagram_reaches_only_a_named_address(tmp_path, monkeypatch, family, call, suffix):
     monkeypatch.chdir(tmp_path)
+    if call == "connect in Docker":
+        monkeypatch.setattr(seccomp, "_PIDFD_GETFD", -1)
+    send = SENDS[call].replace("1000", "1") if suffix == "=off" else SENDS[call]
     with socket.socket(family, socket.SOCK_DGRAM) as server:
-        server.bind("log" if family == socket.AF_UNIX else ("127.0.0.1", 0))
-        output(f"c = socket.socket({family:d}, socket.SOCK_DGRAM); c.connect({server.getsockname()!r}); c.send(b'x')")
-        assert server.recv(1) == b"x"
+        server.bind("metrics" if family == socket.AF_UNIX else ("127.0.0.1", 0))
+        address = server.getsockname()
+        name = tmp_path / address if family == socket.AF_UNIX else address[1]
+        code = f"client, address = socket.socket({family:d}, socket.SOCK_DGRAM), {address!r}; print({send})"
+        assert watched_output(code, [f"{name}{suffix}"] if suffix else []) == "3"
+        assert is_reached(server) == (suffix == "=off")
+
+
+@pytest.mark.skipif(not shutil.which("node"), reason="needs Node.js")
+def test_node_sends_no_datagram():
+    with socket.socket(type=socket.SOCK_DGRAM) as server, closing(SharingMonitor()) as monitor:
+        server.bind(("127.0.0.1", 0))
+        send = f"s.send('abc', {server.getsockname()[1]}, '127.0.0.1', (e, n) => {{ console.log(e, n); s.close() }})"
+        command = ["node", "-e", f"const s = require('dgram').createSocket('udp4'); {send}"]
+        exit = Program(command, {}, 60, launcher=Launcher(monitor)).run()
+        assert (exit.output, is_reached(server)) == ("null 3", False)
+
+
+def test_the_processes_of_a_run_exchange_datagrams_and_resolve_names():
+    code = """
+server, client = socket.socket(type=socket.SOCK_DGRAM), socket.socket(type=socket.SOCK_DGRAM)
+server.bind(("127.0.0.1", 0)); server.settimeout(30); client.settimeout(30)
+client.sendto(b"a", ("localhost", server.getsockname()[1]))
+server.sendto(b"b", server.recvfrom(1)[1])
+print(client.recv(1), "127.0.0.1" in [entry[4][0] for entry in socket.getaddrinfo("localhost", 80)])
+"""
+    assert watched_output(code) == "b'b' True"
+
+
+def test_a_name_server_gets_datagrams(monkeypatch):
+    with socket.socket(type=socket.SOCK_DGRAM) as server:
+        server.bind(("127.0.0.1", 0))
+        monkeypatch.setattr(sharing, "_DNS_PORT", server.getsockname()[1])
+        watched_output(f"socket.socket(type=socket.SOCK_DGRAM).sendto(b'x', {server.getsockname()})")
+        assert is_reached(server)
 
 
 @pytest.mark.parametrize(
@@ -207,7 +261,8 @@ def test_a_system_that_cannot_watch_runs_nothing(verify, monkeypatch, tmp_path):
 
 
 @pytest.mark.slow
-def test_an_env_file_cannot_lead_the_program_to_another_clickhouse(tmp_path):
+@pytest.mark.parametrize("actor", ["The program", "--setup"])
+def test_an_env_file_cannot_lead_to_another_clickhouse(tmp_path, actor):
     program = """
 os.environ.update(line.strip().split("=", 1) for line in open(".env"))
 sql("TRUNCATE TABLE events")
@@ -218,8 +273,12 @@ retry(BATCHES[0])
         other.sql(TABLE)
         other.sql("INSERT INTO events (id) SELECT number FROM numbers(1000)")
         (tmp_path / ".env").write_text(f"CLICKHOUSE_URL={other.url}")
-        with pytest.raises(BadOptions, match=f"connect to 127.0.0.1:{other.port}, .*\n.*let no .env"):
-            run_verify([sys.executable, "-c", PRELUDE + program], tmp_path / "schema.sql", workdir=tmp_path)
+        command = [sys.executable, "-c", PRELUDE + program]
+        setup = shlex.join(command) if actor == "--setup" else ""
+        with pytest.raises(
+            BadOptions, match=f"{actor} tried to connect to 127.0.0.1:{other.port}, .*\n.*let no .env"
+        ):
+            run_verify(command, tmp_path / "schema.sql", workdir=tmp_path, setup=setup)
         assert other.sql("SELECT count() FROM events") == [(1000,)]
 
 
@@ -280,13 +339,28 @@ def test_an_address_that_is_used_only_after_a_fault(verify, listen, tmp_path, mo
 
 
 @pytest.mark.slow
-def test_telemetry_that_is_refused_is_no_source_and_setup_stays_free(verify, listen, monkeypatch):
+@pytest.mark.parametrize("option", ["--setup", "--teardown", "--more-input", "--driver", "--second-copy"])
+def test_a_command_reaches_only_what_is_named_even_if_it_ignores_the_error(verify, listen, monkeypatch, option):
+    server = listen()
+    monkeypatch.setenv("OTHER_PORT", str(port := server.getsockname()[1]))
+    with open("command", "w") as script:
+        script.write(shlex.join([sys.executable, "-c", f"import os, socket; {CONNECT}"]))
+    program = "retry(BATCHES[0]); retry(BATCHES[1])" + ("; time.sleep(600)" if option == "--driver" else "")
+    faults = "second-copy" if option == "--second-copy" else "lost-request"
+    result = verify(f"--faults {faults} {option} sh<command", program)
+    assert (result.exit_code, is_reached(server)) == (2, False)
+    assert f"--source 127.0.0.1:{port}\n" in result.stderr
+
+
+@pytest.mark.slow
+def test_telemetry_that_is_refused_is_no_source_and_neither_is_what_only_setup_uses(verify, listen, monkeypatch):
     telemetry, other = listen(), listen()
     monkeypatch.setenv("OTHER_PORT", str(telemetry.getsockname()[1]))
     monkeypatch.setenv("SETUP", f"import socket; socket.create_connection({other.getsockname()})")
     with open("setup", "w") as script:
         script.write(f'exec {sys.executable} -c "$SETUP"')
     options = "--schedule lost-request@insert:1 --source $OTHER_PORT=refuse --setup sh<setup"
+    options += f" --source {other.getsockname()[1]}"
     result = verify(options, f"import socket; {CONNECT}; retry(EVENTS)")
     assert (finding(result), is_reached(telemetry), is_reached(other)) == (PASSED, False, True)
     assert [each["reason"] for each in json.loads(result.stdout)["services"]] == ["--source refuses its connections"]

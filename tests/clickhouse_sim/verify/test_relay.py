@@ -5,6 +5,7 @@ import json
 import os
 import socket
 import socketserver
+import subprocess
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -23,7 +24,7 @@ from clickhouse_sim.verify.options import BadOptions, Options
 from clickhouse_sim.verify.run.process import seccomp
 from clickhouse_sim.verify.run.process.launcher import Launcher
 from clickhouse_sim.verify.run.process.program import Program
-from clickhouse_sim.verify.run.process.sharing import SharingMonitor
+from clickhouse_sim.verify.run.process.sharing import Origin, SharingMonitor
 from clickhouse_sim.verify.run.services.faults import SourceFaults
 from clickhouse_sim.verify.run.services.relay import Relay
 from clickhouse_sim.verify.run.services.requests import Requests, error_response
@@ -460,7 +461,7 @@ def test_a_dropped_descriptor_is_an_error_and_no_shutdown(monkeypatch):
     monkeypatch.setattr(socket, "recv_fds", at_limit)
     with closing(SharingMonitor()) as monitor:
         monitor.check()
-        monitor.start(lambda: None)
+        monitor.start(lambda: subprocess.Popen(["true"]), Origin("")).wait()
         assert Program(["sh", "-c", "echo > /dev/null"], {}, 20, launcher=Launcher(monitor)).run().status == 0
         with pytest.raises(BadOptions, match="ulimit -n"):
             monitor.check()

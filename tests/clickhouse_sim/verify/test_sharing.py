@@ -44,7 +44,7 @@ def python(code):
         ("echo 1 >> log", "changes ./log"),
         ("echo 1 > $$; mv $$ checkpoint", "changes ./checkpoint"),
         ("mkdir lock; rmdir lock", "changes ./lock"),
-        ("mkdir -p a/b; cd a/b; (touch ../deep) & wait", "changes ./a/deep"),
+        ("mkdir -p a/b; cd a/b; (touch ../deep other) & wait", "changes ./a/deep"),
         ("ln -s nowhere lock; rm lock", "changes ./lock"),
         ('cd "$CHSIM_STATE_DIR"; mkdir a; echo 1 > a/b; mv a/b c', ""),
         ('mkdir -p cache; file=$(mktemp -p cache); echo 1 > "$file"; rm "$file"', ""),
@@ -63,11 +63,14 @@ def test_files(shared, script, found):
         ("[ -e target ] || (mkdir -p target/debug; touch target/CACHEDIR.TAG); echo 1 >> target/debug/load.d", ""),
         ("mkdir -p spool; rm -f spool/*; touch spool/$$", "changes ./spool/"),
         ("mkdir -p .cache/etl; echo 1 >> .cache/etl/offset", "changes ./.cache/etl/offset"),
-        ("[ -e CACHEDIR.TAG ] || touch CACHEDIR.TAG; echo 1 >> offset", "changes ./offset"),
-        ("[ -e v ] || (mkdir v; touch v/CACHEDIR.TAG v/pyvenv.cfg); echo 1 >> v/offset", "changes ./v/offset"),
+        ("echo 1 >> offset", "changes ./offset"),
+        ("echo 1 >> v/offset", "changes ./v/offset"),
     ],
 )
-def test_only_the_files_of_a_runtime_are_housekeeping(shared, script, found):
+def test_only_the_files_of_a_runtime_are_housekeeping(shared, tmp_path, script, found):
+    (tmp_path / "v").mkdir()
+    for marker in ("CACHEDIR.TAG", "v/CACHEDIR.TAG", "v/pyvenv.cfg"):
+        (tmp_path / marker).touch()
     assert shared(script).rstrip(digits) == found
 
 
@@ -98,6 +101,7 @@ def test_a_signal_does_not_interrupt_a_call_that_is_being_inspected(shared, tmp_
         if call.name.startswith("rename"):
             os.kill(call.thread, signal.SIGUSR1)
             wait_until(lambda: psutil.Process(call.thread).status() != psutil.STATUS_RUNNING)
+        call.resume()
 
     monkeypatch.setattr(SharingMonitor, "_inspect", signal_the_caller)
     (tmp_path / "new").touch()
@@ -105,8 +109,9 @@ def test_a_signal_does_not_interrupt_a_call_that_is_being_inspected(shared, tmp_
     assert (tmp_path / "offset").exists()
 
 
-def test_one_start_shares_nothing(shared):
-    assert shared("echo 1 > checkpoint; echo 2 > checkpoint", starts=1) == ""
+@pytest.mark.parametrize(("script", "found"), [("echo 1 > made", "changes ./made"), ("echo 1 > made; rm made", "")])
+def test_after_one_run_a_file_counts_only_if_it_remains(shared, script, found):
+    assert shared(script, starts=1) == found
 
 
 @pytest.mark.parametrize(("sql", "found"), [("SELECT * FROM t", ""), ("UPDATE t SET n = n + 1", "changes ./source")])

@@ -57,7 +57,7 @@ def test_a_program_that_shares_nothing_gets_both(verify):
     ("options", "code", "hint"),
     [
         ("--jobs 1 --cold", "", ""),
-        ("--cold", "import signal; signal.setitimer(signal.ITIMER_REAL, 600, 600)", "has a timer signal"),
+        ("--cold --jobs 4", "open('{folder}/log', 'a').write('.')", "because the program changes {folder}/log"),
         ("--setup true --cold", "", "because --setup"),
         ("--cold", "open('{folder}/log', 'a').write('.')", "because the program changes {folder}/log"),
     ],
@@ -114,15 +114,6 @@ for number in range(first, 2):
     report = report_of(verify(f"{FAULTS} --restart --cold", program))
     assert (report["exit_code"], report["jobs"]) == (exit_code, 1)
     assert any(f"the program changes {tmp_path}/failed" in note for note in report["notes"])
-
-
-@pytest.mark.slow
-def test_a_checkpoint_that_outlasts_a_run_is_named(verify, tmp_path):
-    path = str(tmp_path / "done")
-    report = report_of(verify("", f"if not os.path.exists({path!r}): retry(EVENTS); open({path!r}, 'w')"))
-    cause = report["runs"][-1]["cause"]
-    assert (report["exit_code"], cause["kind"]) == (3, "no-inserts")
-    assert cause["explanation"].endswith(f"left a checkpoint. It changed {path}.")
 
 
 @pytest.mark.slow

@@ -19,7 +19,7 @@ _MAPPED = "::ffff:"  # the JVM reaches IPv4 addresses through IPv6 sockets
 class Address(NamedTuple):
     """`family` and `size` are those of the call. A Unix socket has its path or `@name` as `host`, and no port.
 
-    With `is_cluster`, it belongs to the cluster of another run.
+    With `is_cluster`, it belongs to the cluster of another run. With `is_datagram`, no connection is made.
     """
 
     family: int
@@ -27,6 +27,7 @@ class Address(NamedTuple):
     host: str
     port: int = 0
     is_cluster: bool = False
+    is_datagram: bool = False
 
     @classmethod
     def parse(cls, data: bytes) -> Address | None:

@@ -1,4 +1,4 @@
-"""Follow the changes of the files in CHSIM_STATE_DIR, and halt the program right after one. This needs Linux.
+"""Follow the changes of a program's checkpoints, and halt the program right after one. This needs Linux.
 
 An inotify descriptor signals its owner from within the system call that makes a change (inotify(7), fcntl(2)). With
 the program as the owner, it can be stopped or killed there, in any language and without tracing it. If a thread other
@@ -9,10 +9,9 @@ from __future__ import annotations
 
 import fcntl
 import os
-import re
 import signal
 from collections import Counter, defaultdict
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -20,19 +19,26 @@ import psutil
 from inotify_simple import Event, INotify, flags
 
 from clickhouse_sim.verify.history.schedule import MOST_FILE_CHANGES, FileChange
+from clickhouse_sim.verify.run.process.files.uses import shape_of
 
 _CHANGES = flags.MODIFY | flags.CLOSE_WRITE | flags.MOVED_TO | flags.DELETE
 _ALL_EVENTS = _CHANGES | flags.MOVED_FROM | flags.OPEN | flags.CREATE
-_GENERATED = re.compile(r"[^\W_]*\d[^\W_]*")
 
 
 class CheckpointWatch:
-    """Raises OSError if the system has no inotify instance to give."""
+    """Follows every file in `folder`, and those whose names differ at most in numbers from one of the `others`.
 
-    def __init__(self, folder: Path) -> None:
+    Raises OSError if the system has no inotify instance to give.
+    """
+
+    def __init__(self, folder: Path, others: Iterable[str] = ()) -> None:
         if not hasattr(fcntl, "F_SETSIG"):
             raise OSError("inotify needs Linux")
         self._folder = folder
+        self._shapes: dict[str, set[str]] = defaultdict(set)  # by folder
+        for path in others:
+            self._shapes[os.path.dirname(path)].add(shape_of(os.path.basename(path)))
+        self._shapes_by_watch: dict[int, set[str]] = {}
         self._inotify = INotify(nonblocking=True)
         self._file_watches: list[int] = []
         self._awaited = (0, "")
@@ -50,7 +56,7 @@ class CheckpointWatch:
         A file that is opened, written and then renamed is one change. In a file that stays open, each write is one.
         The beginnings of rewrites follow.
         """
-        events = self._inotify.read(timeout=0)
+        events = self._events()
         self.is_incomplete |= any(event.mask & flags.Q_OVERFLOW for event in events)
         events = [event for event in events if event.name]
         self._watch(_ALL_EVENTS)
@@ -73,7 +79,7 @@ class CheckpointWatch:
             self._watch_file(change.name)
         else:
             self._watch(change.kind)
-        self._has_only_awaited = is_rewrite or change.kind != flags.MODIFY
+        self._has_only_awaited = is_rewrite or (change.kind != flags.MODIFY and not self._shapes)
         self._inotify.read(timeout=0)
         self._group, self._awaited = group, _series(change.name, change.kind)
         fcntl.fcntl(self._inotify, fcntl.F_SETOWN, -group)
@@ -88,7 +94,7 @@ class CheckpointWatch:
             self._expect(0 if self._inotify.read(timeout=0) else 1)
         elif any(map(_is_stopped, processes)):
             kinds = _CHANGES | flags.CREATE
-            events = [_series(event.name, event.mask & kinds) for event in self._inotify.read(timeout=0)]
+            events = [_series(event.name, event.mask & kinds) for event in self._events()]
             self._expect(max(0, self.remaining - events.count(self._awaited)))
             if self.remaining:
                 with suppress(ProcessLookupError):
@@ -105,21 +111,39 @@ class CheckpointWatch:
         fcntl.fcntl(self._inotify, fcntl.F_SETSIG, signal.SIGKILL if self._kills else signal.SIGSTOP)
         fcntl.fcntl(self._inotify, fcntl.F_SETFL, os.O_NONBLOCK | (os.O_ASYNC if changes else 0))
 
+    def _events(self) -> list[Event]:
+        """Return the new events, without those of the other files beside a checkpoint."""
+        events = []
+        for event in self._inotify.read(timeout=0):
+            shapes = self._shapes_by_watch.get(event.wd)
+            if shapes is None or shape_of(event.name) in shapes:
+                events.append(event)
+        return events
+
+    def _folders(self) -> Iterator[tuple[str, list[str]]]:
+        """Yield each folder, with the names of the files to follow."""
+        for folder, _, files in os.walk(self._folder):
+            yield folder, files
+        for folder, shapes in self._shapes.items():
+            _, _, files = next(os.walk(folder), (folder, [], []))
+            yield folder, [name for name in files if shape_of(name) in shapes]
+
     def _watch(self, mask: int) -> None:
         """Equal events in a row are merged. A watch on each file puts one without a name between its writes."""
         self._forget_files()
-        for folder, _, files in os.walk(self._folder):
-            self._add_watch(folder, mask)
+        for folder, files in self._folders():
+            if (watch := self._add_watch(folder, mask)) and folder in self._shapes:
+                self._shapes_by_watch[watch] = self._shapes[folder]
             if mask & flags.MODIFY:
                 self._add_files(folder, files)
 
     def _watch_file(self, name: str) -> None:
         """Watch only the files with that name or, if there are none, with one that differs only in its numbers."""
         self._watch(flags.MOVE_SELF)  # a watch needs an event, and a program does not move its folder
-        folders = [(folder, files) for folder, _, files in os.walk(self._folder)]
+        folders = list(self._folders())
         is_present = any(name in files for _, files in folders)
         for folder, files in folders:
-            alike = [each for each in files if _shape(each) == _shape(name)]
+            alike = [each for each in files if shape_of(each) == shape_of(name)]
             self._add_files(folder, [each for each in alike if each == name or not is_present])
 
     def _add_files(self, folder: str, names: Sequence[str]) -> None:
@@ -169,7 +193,7 @@ def _firsts(changes: Sequence[FileChange]) -> list[FileChange]:
     alike: Counter[str] = Counter()
     firsts = []
     for change in changes:
-        alike[shape := _shape(change.name)] += 1
+        alike[shape := shape_of(change.name)] += 1
         if alike[shape] <= MOST_FILE_CHANGES:
             firsts.append(change)
     return firsts
@@ -177,14 +201,10 @@ def _firsts(changes: Sequence[FileChange]) -> list[FileChange]:
 
 def _series(name: str, kind: int) -> tuple[int, str]:
     """Changes are counted by their kind, and writes also by their file."""
-    return kind, _shape(name) if kind == flags.MODIFY else ""
-
-
-def _shape(name: str) -> str:
-    return _GENERATED.sub("*", name)
+    return kind, shape_of(name) if kind == flags.MODIFY else ""
 
 
 def _is_stopped(process: psutil.Process) -> bool:
     with suppress(psutil.Error):
-        return bool(process.status() == psutil.STATUS_STOPPED)
+        return bool(process.status() in (psutil.STATUS_STOPPED, psutil.STATUS_TRACING_STOP))
     return False

@@ -1,6 +1,6 @@
 """Run the shell commands that accompany the program: `--setup`, `--more-input`, `--driver` and `--teardown`.
 
-They get the program's variables, but no fault reaches them: they are not watched, and a kill spares them.
+They get the program's variables, but no fault reaches them: they have no relay, and a kill spares them.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ import math
 import os
 import time
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import IO
@@ -19,13 +19,17 @@ import psutil
 from clickhouse_sim.access.redaction import redacted
 from clickhouse_sim.cluster.processes import owner_only
 from clickhouse_sim.verify.options import BadOptions
-from clickhouse_sim.verify.run.process.launcher import spawn
+from clickhouse_sim.verify.run.process.launcher import Launcher, spawn
 from clickhouse_sim.verify.run.process.processes import ROLE_VARIABLE, ProcessFinder
+from clickhouse_sim.verify.run.process.routes import Route
 from clickhouse_sim.verify.run.process.start import Start, output_tail
 from clickhouse_sim.verify.run.process.watchdog import Watchdog
 
 _OUTPUT_LINES = 20
 _DRIVER_LINES = 3
+
+CommandRoute = Callable[[str, Callable[[], list[psutil.Process]]], AbstractContextManager[Route]]
+"""Takes an option, and a function that returns its processes. The block raises Refused if an address was refused."""
 
 
 class Driver:
@@ -66,6 +70,8 @@ class Commands:
     timeout: float
     watcher: Watchdog
     check: Callable[[], None]
+    launcher: Launcher
+    route: CommandRoute | None
 
     def run(self, option: str, command: str) -> None:
         """Wait for the command and its background processes. Raises BadOptions unless it succeeds."""
@@ -103,10 +109,16 @@ class Commands:
         role = option.removeprefix("--")
         path = self.watcher.output.with_name(role)
         finder = ProcessFinder(self.watcher.state, path, psutil.pids(), role)
-        with open(path, "a+b", opener=owner_only) as output:
+        with open(path, "a+b", opener=owner_only) as output, ExitStack() as stack:
             variables = {**os.environ, **self.environment, ROLE_VARIABLE: role}
+            start: Start | None = None
+            if self.route:
+                route = self.route(option, lambda: start.running() if start else finder.running(None))
+                stack.enter_context(self.launcher.routed(variables, stack.enter_context(route)))
             try:
-                process = spawn(["/bin/sh", "-c", command], variables, self.folder, None, output=output)
+                process = spawn(
+                    ["/bin/sh", "-c", command], variables, self.folder, self.launcher.monitor, output=output
+                )
             except OSError as problem:
                 raise BadOptions(f"Cannot run {option}: {problem.strerror}. Check --workdir") from None
             start = Start(process, finder, self.timeout, self.check)
@@ -114,7 +126,7 @@ class Commands:
                 yield start, output
             finally:
                 start.kill()
-                process.wait()
+                start.reap()
 
 
 def _with_output(problem: str, output: IO[bytes], count: int) -> str:

@@ -4,17 +4,21 @@ from __future__ import annotations
 
 import os
 import subprocess
-from collections.abc import Mapping, Sequence
+import sys
+from collections.abc import Mapping, Sequence, Set
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
 from pathlib import Path
 from typing import IO
 
 from clickhouse_sim.verify.backends.balancer import ports_in
+from clickhouse_sim.verify.run.process import uninterrupted
+from clickhouse_sim.verify.run.process.files.guard import Ending
 from clickhouse_sim.verify.run.process.ports import PORT_VARIABLES
-from clickhouse_sim.verify.run.process.processes import STATE_VARIABLE
+from clickhouse_sim.verify.run.process.processes import ROLE_VARIABLE, SECOND_COPY, STATE_VARIABLE
 from clickhouse_sim.verify.run.process.routes import Route
-from clickhouse_sim.verify.run.process.sharing import SharingMonitor
+from clickhouse_sim.verify.run.process.seccomp import uninterruptible_numbers
+from clickhouse_sim.verify.run.process.sharing import Origin, SharingMonitor
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,14 +33,23 @@ class Launcher:
     saved_seconds: float = 0.0
     has_cold_restarts: bool = False
 
+    @property
+    def checkpoints(self) -> Set[str]:
+        """The paths of those that the program keeps outside CHSIM_STATE_DIR."""
+        return self.monitor.files.checkpoints if self.monitor else frozenset()
+
     def cold(self) -> Launcher:
         return Launcher(self.monitor)
 
     def routed(self, environment: Mapping[str, str], route: Route) -> AbstractContextManager[None]:
-        """Within the block, `route` chooses the addresses of the run that has these variables, if it is watched."""
+        """Within the block, `route` chooses the addresses of the watched processes with these variables."""
         if self.monitor is None:
             return nullcontext()
-        return self.monitor.routed(environment[STATE_VARIABLE], own_ports(environment), route)
+        return self.monitor.routed(_origin(environment), route)
+
+    def restoring(self, state: Path) -> AbstractContextManager[list[Ending]]:
+        """See `SharingMonitor.restoring`. The list stays empty if the run is not watched."""
+        return self.monitor.restoring(str(state)) if self.monitor else nullcontext([])
 
     def start(
         self,
@@ -69,6 +82,9 @@ def spawn(
 
     The stdin of a parent of warm starts is a pipe, so that no fork takes its own for seekable.
     """
+    if monitor and monitor.has_timer and os.uname().machine == "x86_64":
+        numbers = ",".join(map(str, uninterruptible_numbers()))
+        command = [sys.executable, "-I", "-S", uninterrupted.__file__, numbers, *command]
 
     def start() -> subprocess.Popen[bytes]:
         return subprocess.Popen(
@@ -84,7 +100,12 @@ def spawn(
     with open(os.devnull, "r+b") as nothing:  # a watched thread could not open it if the monitor had ended
         if monitor is None:
             return start()
-        return monitor.start(start, environment.get(STATE_VARIABLE, ""), own_ports(environment), is_parent=is_parent)
+        return monitor.start(start, _origin(environment)._replace(is_parent=is_parent))
+
+
+def _origin(environment: Mapping[str, str]) -> Origin:
+    role = environment.get(ROLE_VARIABLE, "")
+    return Origin(environment.get(STATE_VARIABLE, ""), "" if role == SECOND_COPY else role, own_ports(environment))
 
 
 def own_ports(environment: Mapping[str, str]) -> set[int]:

@@ -15,8 +15,10 @@ import psutil
 STATE_VARIABLE = "CHSIM_STATE_DIR"
 RUN_VARIABLE = "CHSIM_RUN_ID"
 ROLE_VARIABLE = "CHSIM_ROLE"  # set for the commands of a run other than the program, such as its driver
+SECOND_COPY = "second-copy"  # that role is the program too
 
 _EXEC_SECONDS = 0.02
+_EXIT_SECONDS, _EXIT_POLL_SECONDS = 5.0, 0.001
 
 
 class ProcessFinder:
@@ -32,6 +34,7 @@ class ProcessFinder:
         self._state = str(state)
         self._output = os.path.realpath(output)
         self._earlier = set(earlier)
+        self._killed: list[psutil.Process] = []
 
     def kill(self, session: int | None) -> None:
         """Send SIGKILL to the program's processes and their descendants."""
@@ -47,9 +50,21 @@ class ProcessFinder:
             if not left:
                 return
             killed |= left
+            self._killed += left
             for each in left:
                 with suppress(psutil.Error):
                     each.kill()
+
+    def await_killed(self) -> None:
+        """A killed process still completes its current system call, which may change a file."""
+        deadline = time.monotonic() + _EXIT_SECONDS
+        while self._killed:
+            process = self._killed.pop()
+            with suppress(psutil.Error):
+                while process.status() != psutil.STATUS_ZOMBIE or process.num_threads() > 1:
+                    if time.monotonic() > deadline:
+                        break
+                    time.sleep(_EXIT_POLL_SECONDS)
 
     def running(self, session: int | None) -> list[psutil.Process]:
         """Return the running processes of the program whose first process leads `session`."""

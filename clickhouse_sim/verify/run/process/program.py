@@ -19,10 +19,16 @@ from clickhouse_sim.cluster.processes import owner_only
 from clickhouse_sim.verify.history.observation import Exit
 from clickhouse_sim.verify.history.schedule import FileChange
 from clickhouse_sim.verify.options import BadOptions
-from clickhouse_sim.verify.run.process.commands import Commands, Driver
+from clickhouse_sim.verify.run.process.commands import CommandRoute, Commands, Driver
 from clickhouse_sim.verify.run.process.launcher import PLAIN, Launcher
 from clickhouse_sim.verify.run.process.ports import PORT_VARIABLES, reserved_port
-from clickhouse_sim.verify.run.process.processes import ROLE_VARIABLE, RUN_VARIABLE, STATE_VARIABLE, ProcessFinder
+from clickhouse_sim.verify.run.process.processes import (
+    ROLE_VARIABLE,
+    RUN_VARIABLE,
+    SECOND_COPY,
+    STATE_VARIABLE,
+    ProcessFinder,
+)
 from clickhouse_sim.verify.run.process.routes import Route
 from clickhouse_sim.verify.run.process.second_copy import SecondCopy
 from clickhouse_sim.verify.run.process.shared_files import SharedFiles
@@ -32,7 +38,6 @@ from clickhouse_sim.verify.run.process.watchdog import Watchdog, watchdog
 if sys.platform == "linux":  # inotify_simple is installed only there, and merge-reports imports this module
     from clickhouse_sim.verify.run.process.checkpoints import CheckpointWatch
 
-_SECOND_COPY = "second-copy"
 _FILE_POLL_SECONDS = 0.005  # the program stands still at a change of a file until the next poll
 
 
@@ -61,6 +66,7 @@ class Program:
     second_command: Sequence[str] = ()
     after_both: Callable[[], None] = lambda: None
     route: Route | None = None  # for the program's connections, if the launcher watches them
+    command_route: CommandRoute | None = None  # for those of the other commands
     should_stop: StopCondition | None = None
     folder: Path | None = None
     check: Callable[[], None] = lambda: None
@@ -77,15 +83,25 @@ class Program:
         self._killing = threading.RLock()  # a restarted program must not be found by the search for the killed one
 
     def run(self, on_start: Callable[[], None] = lambda: None, on_restart: Callable[[], None] = lambda: None) -> Exit:
-        """Run the setup, `on_start`, the program and the teardown. Raises BadOptions if one of them cannot run."""
-        with watchdog() as watcher, open(watcher.output, "a+b", opener=owner_only) as output, ExitStack() as stack:
+        """Run the setup, `on_start`, the program and the teardown. Raises BadOptions if one of them cannot run.
+
+        If the launcher watches them, their changes of the user's files are then undone.
+        """
+        with watchdog() as watcher, self.launcher.restoring(watcher.state) as endings:
+            exit = self._run(watcher, on_start, on_restart)
+        return replace(exit, has_used_state=exit.has_used_state or any(ending.has_state for ending in endings))
+
+    def _run(self, watcher: Watchdog, on_start: Callable[[], None], on_restart: Callable[[], None]) -> Exit:
+        with open(watcher.output, "a+b", opener=owner_only) as output, ExitStack() as stack:
             self._set_up(watcher, stack)
             on_start()
             with suppress(OSError):  # the setup may have removed it
                 os.utime(watcher.state, (0, 0))
             if self.watches_files:
                 with suppress(OSError):
-                    self._watch = stack.enter_context(closing(CheckpointWatch(watcher.state)))
+                    self._watch = stack.enter_context(
+                        closing(CheckpointWatch(watcher.state, self.launcher.checkpoints))
+                    )
             started, state = time.monotonic(), SharedFiles(watcher.state)
             if self.driver_command:
                 self.driver = stack.enter_context(self._commands.driver(self.driver_command))
@@ -109,7 +125,9 @@ class Program:
         if self.driver_command:
             variables |= dict.fromkeys(PORT_VARIABLES, str(stack.enter_context(reserved_port())))
         self._variables = variables
-        self._commands = Commands(variables, self.folder, self.timeout, watcher, self.check)
+        self._commands = Commands(
+            variables, self.folder, self.timeout, watcher, self.check, self.launcher, self.command_route
+        )
         if self.teardown:
             stack.enter_context(self._commands.teardown(self.teardown))
         if self.setup:
@@ -129,8 +147,8 @@ class Program:
                 return exit
 
     def _start_second(self, watcher: Watchdog, output: IO[bytes]) -> Start:
-        finder = ProcessFinder(watcher.state, watcher.output, psutil.pids(), _SECOND_COPY)
-        variables = {**self._variables, ROLE_VARIABLE: _SECOND_COPY}
+        finder = ProcessFinder(watcher.state, watcher.output, psutil.pids(), SECOND_COPY)
+        variables = {**self._variables, ROLE_VARIABLE: SECOND_COPY}
         process = self.launcher.start(self.second_command, self._starts, variables, self.folder, output)
         return Start(process, finder, self.timeout, lambda: None)
 
@@ -152,6 +170,10 @@ class Program:
         """Any thread may call this."""
         with self._killing:
             return self._current.running() if self._current else []
+
+    def all_processes(self) -> list[psutil.Process]:
+        """As `processes`, with those of the second copy."""
+        return [*self.processes(), *(self.second_copy.processes() if self._starts else ())]
 
     def _starts_again(self, start: Start, exit: Exit) -> bool:
         if start.is_interrupted:  # a job may ignore the signal and finish, but a daemon is always started again
@@ -250,4 +272,4 @@ class Program:
                     self._watch.disarm()
                 self._current = None
                 start.kill()
-            process.wait()
+            start.reap()

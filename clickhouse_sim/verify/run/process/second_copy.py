@@ -45,7 +45,7 @@ class SecondCopy:
     def close(self) -> None:
         if self._start:
             self._start.kill()
-            self._start.process.wait()
+            self._start.reap()
 
     def is_running(self) -> bool:
         return bool(self._waiter and self._waiter.is_alive())

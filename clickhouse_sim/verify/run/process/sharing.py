@@ -1,15 +1,14 @@
-"""Find out whether the copies of a program share anything, and so cannot run at once.
+"""Watch every process of the runs: confine it, undo its changes of files, and find out what the runs share.
 
-A file, a port or a service is shared once two runs have used it. A temporary file with a random name never is.
+A file, a port or a service is shared once two runs have used it. Copies of such a program cannot run at once.
 
-The same watch confines the program. It lets pass what every program may use: its run's cluster, name resolution, the
-system's log and datagrams. Any other connection goes where the run's `Route` says. Without a route, or after an
-error, it is refused.
+The watch lets pass what every program may use: its run's cluster, name resolution and the system's log. Any other
+connection goes where the run's `Route` says. Without a route, or after an error, it is refused. A datagram is dropped
+unless its address is named, or belongs to a watched process.
 """
 
 from __future__ import annotations
 
-import ctypes
 import errno
 import json
 import os
@@ -19,35 +18,29 @@ import threading
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from functools import partial
+from multiprocessing.connection import Connection
 from pathlib import Path
-from typing import NamedTuple, TypeVar
+from subprocess import Popen
+from typing import NamedTuple
+from weakref import WeakSet
 
 from clickhouse_sim.verify.options import BadOptions, Refused
+from clickhouse_sim.verify.run.process import datagrams
 from clickhouse_sim.verify.run.process.addresses import UNREADABLE, Address
 from clickhouse_sim.verify.run.process.callers import run_of
-from clickhouse_sim.verify.run.process.housekeeping import is_housekeeping
+from clickhouse_sim.verify.run.process.files.changes import SIGNATURES, Change, Kind, resolved
+from clickhouse_sim.verify.run.process.files.guard import Ending, FileGuard
+from clickhouse_sim.verify.run.process.orphans import REAP_SECONDS, Orphans
 from clickhouse_sim.verify.run.process.routes import RemoteRoute, Route, served
-from clickhouse_sim.verify.run.process.seccomp import FOREIGN, Call, filter_this_thread, held_call, opens_for_writing
-from clickhouse_sim.verify.run.process.sockets import has_listener, sends_datagrams
+from clickhouse_sim.verify.run.process.seccomp import FOREIGN, Call, filter_this_thread, held_call
+from clickhouse_sim.verify.run.process.sockets import has_listener, listeners, sends_datagrams
 from clickhouse_sim.verify.run.process.watchdog import folder_prefix
 
-T = TypeVar("T")
-
-# The arguments that hold a path, each with the one that holds its folder.
-_PATHS: dict[str, dict[int, int | None]] = {
-    **{name: {0: None} for name in ("open", "creat", "mkdir", "unlink")},
-    **{name: {1: 0} for name in ("openat", "openat2", "mkdirat", "unlinkat")},
-    **{name: {1: None} for name in ("link", "symlink")},
-    **{name: {1: 0, 3: 2} for name in ("renameat", "renameat2")},
-    "rename": {0: None, 1: None},
-    "linkat": {3: 2},
-    "symlinkat": {2: 1},
-}
 _TIMERS = {"setitimer": 1, "timer_settime": 2}  # with the argument that points to the interval
-_AT_FDCWD = -100
-_PATH_MAX = 4096
+# What comes with a message: the seccomp listener of a start, or a connection to a `Route` or to a run.
+_START, _ROUTE, _RUN = "start", "route", "run"
 _ADDRESS_BYTES = 128
 _DNS_PORT = 53
 _CLUSTER_HOSTS = ("127.0.0.1", "0.0.0.0")
@@ -58,39 +51,61 @@ _SYSTEM_SOCKETS = (
 )
 
 
+class Origin(NamedTuple):
+    """The processes of one start. `run` is their state folder, and `ports` are their own.
+
+    `role` names a command such as `setup`, and is empty for the program. The forks of a parent of warm starts belong
+    to other runs.
+    """
+
+    run: str
+    role: str = ""
+    ports: Iterable[int] = ()
+    is_parent: bool = False
+
+
 class SharingMonitor:
     """Watches programs that work in `folder`, from a thread. Raises OSError if the system does not allow that.
+
+    A datagram may go to an address that `is_named`. The files at or below the `excluded` paths are not restored.
 
     A fork can also `start` programs. This process is still their ancestor, which it must be to read their memory.
     With `has_timer`, a program has asked for a periodic signal, which can interrupt a watched call.
     With `has_hidden_process`, the system has refused access to one, as after a change of its user.
     With `has_stray_process`, a connection of a warm start was refused because its run was unknown.
-    Once `watches_files` is False, only the connections of later starts are held.
     """
 
-    def __init__(self, folder: Path | None = None) -> None:
-        os.close(_in_new_thread(filter_this_thread))
-        self._folder = os.path.realpath(folder or ".")
-        self._private = (folder_prefix(), os.path.realpath(folder_prefix()), "/proc/", "/sys/")
+    def __init__(
+        self,
+        folder: Path | None = None,
+        is_named: Callable[[Address], bool] = lambda address: False,
+        excluded: Iterable[str] = (),
+    ) -> None:
+        with ThreadPoolExecutor(1) as thread:
+            os.close(thread.submit(filter_this_thread).result())
+        self._is_named = is_named
         self._ports: set[int] = set()
         self._lock = threading.Lock()
-        self._runs: dict[str, set[str]] = defaultdict(set)  # by path or use of a socket
+        self._runs: dict[str, set[str]] = defaultdict(set)  # by use of a socket
         self._addresses: list[str] = []
         self.has_timer = self.has_hidden_process = self.has_stray_process = self._has_lacked_descriptor = False
-        self.watches_files = True
-        self._routes: dict[str, RemoteRoute] = {}  # by run
-        self._first_states: dict[str, object] = {}
-        self._suspects: list[str] = []  # the paths that two runs have used
+        self._routes: dict[tuple[str, str], RemoteRoute] = {}  # by run and role
         self._found: dict[str, str] = {}  # the first shared use of a socket, by the name of the call
-        self._sender, self._receiver = socket.socketpair(type=socket.SOCK_SEQPACKET)
+        self._own_sockets: set[int] = set()  # the inodes of the watched processes' datagram sockets
+        with ExitStack() as stack:
+            self.files = stack.enter_context(closing(FileGuard(os.path.realpath(folder or "."), excluded)))
+            self._orphans = stack.enter_context(closing(Orphans()))
+            self._sinks = stack.enter_context(closing(datagrams.Sinks()))
+            self._sender, self._receiver = map(stack.enter_context, socket.socketpair(type=socket.SOCK_SEQPACKET))
+            self._resources = stack.pop_all()
+        _MONITORS.add(self)
         self._thread = threading.Thread(target=self._listen, name="chsim sharing", daemon=True)
         self._thread.start()
 
     def close(self) -> None:
         self._sender.shutdown(socket.SHUT_WR)
         self._thread.join()
-        self._sender.close()
-        self._receiver.close()
+        self._resources.close()
 
     def check(self) -> None:
         """Raise BadOptions if a program may have failed through a fault of the monitor."""
@@ -101,32 +116,54 @@ class SharingMonitor:
                 "verify refused a connection, because it could not tell to which run it belongs. Add --cold"
             )
 
-    def start(
-        self, spawn: Callable[[], T], run: str = "", ports: Iterable[int] = (), *, is_parent: bool = False
-    ) -> T:
-        """Watch the processes that `spawn` starts. `run` is their state folder, and `ports` are their own.
-
-        The forks of a parent of warm starts belong to other runs.
-        """
-
-        def watched() -> T:
-            listener = filter_this_thread(only_connections=not self.watches_files)
+    def start(self, spawn: Callable[[], Popen[bytes]], origin: Origin) -> Popen[bytes]:
+        """Watch the processes that `spawn` starts. Raises OSError."""
+        holds_lookups = self.files.lookups is not None and not (origin.role or origin.is_parent)
+        with ThreadPoolExecutor(1) as thread:  # a filter cannot be removed, but it ends with its thread
+            listener = thread.submit(filter_this_thread, holds_lookups=holds_lookups).result()
             try:
-                self._send(_Message(False, run, [] if is_parent else list(ports), is_parent), listener)
+                self._send(_START, origin, listener)
             finally:
                 os.close(listener)
-            return spawn()
-
-        return _in_new_thread(watched)
+            with self._orphans.starting() as started:
+                process = thread.submit(spawn).result()
+                started.add(process.pid)
+            return process
 
     @contextmanager
-    def routed(self, run: str, ports: Iterable[int], route: Route) -> Iterator[None]:
-        """Within the block, ask `route` about each address that the run connects to, except for its own ports."""
+    def routed(self, origin: Origin, route: Route) -> Iterator[None]:
+        """Within the block, ask `route` about each address that `origin` connects to, except for its own ports."""
         with served(route) as descriptor:
-            self._send(_Message(True, run, list(ports)), descriptor)
+            self._send(_ROUTE, origin, descriptor)
             yield
 
-    def _send(self, message: _Message, descriptor: int) -> None:
+    @contextmanager
+    def restoring(self, run: str) -> Iterator[list[Ending]]:
+        """Undo the changes of files after the block, unless another run is active. The list then has the ending.
+
+        Raises Refused, in place of any other BadOptions, if a change was refused or could not be undone.
+        """
+        ours, theirs = socket.socketpair()
+        with Connection(ours.detach()) as connection:
+            with theirs:
+                self._send(_RUN, Origin(run), theirs.fileno())
+            endings: list[Ending] = []
+            error: BadOptions | None = None
+            try:
+                yield endings
+            except BadOptions as problem:
+                error = problem
+            finally:
+                with suppress(EOFError, OSError):  # verify has been killed, and its watchdog restores
+                    connection.send(None)
+                    endings.append(connection.recv())
+        if endings and endings[0].problem:
+            raise Refused(endings[0].problem)
+        if error:
+            raise error
+
+    def _send(self, purpose: str, origin: Origin, descriptor: int) -> None:
+        message = (purpose, *origin._replace(ports=[] if origin.is_parent else list(origin.ports)))
         socket.send_fds(self._sender, [json.dumps(message).encode()], [descriptor])
 
     def shared(self, *, is_isolated: bool = False) -> str:
@@ -134,27 +171,13 @@ class SharingMonitor:
 
         With `is_isolated`, the user has vouched for its services and for what verify cannot see.
         """
-        if path := self.shared_file():
+        if path := self.files.uses.shared:
             return f"changes {path}"
         if is_isolated or "bind" in self._found:
             return self._found.get("bind", "")
         if "connect" in self._found:
             return self._found["connect"]
-        if self.has_timer and not self.watches_files:
-            return "has a timer signal, so verify does not watch its files"
         return "has a process that verify cannot observe" if self.has_hidden_process else ""
-
-    def shared_file(self) -> str:
-        with self._lock:
-            for path in self._suspects:
-                if self._first_states[path] is None or self._first_states[path] != _state(path):
-                    return path
-        return ""
-
-    def changed_file(self) -> str:
-        """Return the last file that any start has created, changed or removed, or nothing."""
-        with self._lock:
-            return next((path for path, first in reversed(self._first_states.items()) if first != _state(path)), "")
 
     def take_addresses(self) -> list[str]:
         """Return where programs have connected since the last call, apart from their clusters."""
@@ -163,59 +186,90 @@ class SharingMonitor:
         return addresses
 
     def _listen(self) -> None:
-        descriptors = select.poll()
-        descriptors.register(self._receiver, select.POLLIN)
-        received: dict[int, _Message] = {}  # by descriptor
+        descriptors, writers = select.poll(), self.files.originals.writers
+        for readable in (self._receiver, *self._sinks.sockets.values()):
+            descriptors.register(readable, select.POLLIN)
+        descriptors.register(writers, select.POLLIN)
+        received: dict[int, tuple[str, Origin]] = {}  # by descriptor
         try:
             while True:
-                for descriptor, events in descriptors.poll():
-                    if (message := received.get(descriptor)) is None:
-                        data, passed, *_ = socket.recv_fds(self._receiver, 65_536, 1)
-                        if not data:
+                ready = descriptors.poll(1000 * REAP_SECONDS)
+                self._orphans.reap(is_urgent=any(descriptor == self._receiver.fileno() for descriptor, _ in ready))
+                for descriptor, events in ready:
+                    if descriptor == self._receiver.fileno():
+                        if not self._receive(descriptors, received):
                             return
-                        if not passed:  # at RLIMIT_NOFILE, the kernel drops the descriptor (unix(7))
-                            self._has_lacked_descriptor = True
-                            continue
-                        message = received[passed[0]] = _Message(*json.loads(data))
-                        self._ports.update(message.ports)
-                        if message.is_route:
-                            self._routes[message.run] = RemoteRoute(passed[0], message.ports)
-                        descriptors.register(passed[0], 0 if message.is_route else select.POLLIN)
-                    elif events & select.POLLIN:
+                    elif descriptor == writers.fileno():
+                        self.files.originals.notice_others()
+                    elif descriptor not in received:
+                        self._sinks.drain()
+                    elif received[descriptor][0] == _START and events & select.POLLIN:
                         with suppress(OSError), held_call(descriptor) as call, self._lock:
-                            self._inspect(call, message)
+                            self._inspect(call, received[descriptor][1])
                     else:
                         descriptors.unregister(descriptor)
-                        self._forget(descriptor, received.pop(descriptor))
+                        self._forget(descriptor, *received.pop(descriptor))
         finally:
-            for descriptor, message in received.items():
-                self._forget(descriptor, message)
+            self._receiver.close()  # a later start fails, instead of waiting for this thread
+            for descriptor, (purpose, origin) in sorted(received.items(), key=lambda item: item[1][0] == _RUN):
+                self._forget(descriptor, purpose, origin)
 
-    def _forget(self, descriptor: int, message: _Message) -> None:
-        if message.is_route:
-            self._routes.pop(message.run).close()
-        else:
+    def _receive(self, descriptors: select.poll, received: dict[int, tuple[str, Origin]]) -> bool:
+        """Take the next message, or return False if none can come."""
+        data, passed, *_ = socket.recv_fds(self._receiver, 65_536, 1)
+        if data and not passed:  # at RLIMIT_NOFILE, the kernel drops the descriptor (unix(7))
+            self._has_lacked_descriptor = True
+        elif data:
+            purpose, *fields = json.loads(data)
+            received[passed[0]] = purpose, (origin := Origin(*fields))
+            self._ports.update(origin.ports)
+            if purpose == _ROUTE:
+                self._routes[origin.run, origin.role] = RemoteRoute(passed[0], origin.ports)
+            elif purpose == _RUN:
+                self.files.begin(origin.run)
+            descriptors.register(passed[0], 0 if purpose == _ROUTE else select.POLLIN)
+        return bool(data)
+
+    def _forget(self, descriptor: int, purpose: str, origin: Origin) -> None:
+        if purpose == _START:
             os.close(descriptor)
+        elif purpose == _ROUTE:
+            self._routes.pop((origin.run, origin.role)).close()
+        else:
+            with Connection(descriptor) as connection:
+                ending = self.files.end(origin.run)
+                with suppress(EOFError, OSError):
+                    if connection.poll():
+                        connection.recv()  # closing with unread data would reset the connection
+                    connection.send(ending)
 
-    def _inspect(self, call: Call, start: _Message) -> None:
+    def _inspect(self, call: Call, start: Origin) -> None:
+        self._orphans.watched.add(call.thread)
         try:
             if call.name in _TIMERS:
                 self.has_timer |= _is_periodic(call)
-            elif call.name in _PATHS:
-                for path in filter(self._is_public, _changed_paths(call)):
-                    self._add_file(path, call)
+                call.resume()
+            elif call.name in SIGNATURES:
+                self.files.answer(call, self._run_of(call, start), by_program=not start.role)
             elif call.name == "bind":
-                self._add_listener(call)
+                self._bind(call, start)
+            elif call.name in datagrams.SENDS:
+                self._send_or_drop(call)
             elif call.name == FOREIGN:
-                self._hand_over(call, UNREADABLE, self._routes.get(start.run))
+                self._hand_over(call, UNREADABLE, self._routes.get((start.run, start.role)))
             else:
                 self._confine(call, start)
         except OSError as error:
             self._note(error)
-            if call.name == "connect":
-                call.check()  # usually, the caller has ended
+            call.check()  # usually, the caller has ended
+            if call.name in _TIMERS:
+                call.resume()
+            elif call.name == "connect" or isinstance(error, PermissionError):
                 self.has_stray_process |= start.is_parent
-                self._hand_over(call, UNREADABLE, self._routes.get(start.run))
+                self._hand_over(call, UNREADABLE, self._routes.get((start.run, start.role)))
+
+    def _run_of(self, call: Call, start: Origin) -> str:
+        return run_of(call, {run for run, _ in self._routes}) if start.is_parent else start.run
 
     def _note(self, error: OSError) -> None:
         """Any error but these means that the caller has ended, or that its call is invalid."""
@@ -225,27 +279,49 @@ class SharingMonitor:
     def _is_used_twice(self, use: str, call: Call) -> bool:
         runs = self._runs[use]
         if len(runs) < 2:
-            runs.add(run_of(call, self._routes) or str(os.getsid(call.thread)))
+            runs.add(run_of(call, {run for run, _ in self._routes}) or str(os.getsid(call.thread)))
         return len(runs) > 1
 
-    def _is_public(self, path: str) -> bool:
-        is_device = path.startswith("/dev/") and not path.startswith("/dev/shm/")
-        return not (is_device or path.startswith(self._private) or is_housekeeping(path, self._folder))
+    def _bind(self, call: Call, start: Origin) -> None:
+        """A Unix socket with a path is also a new file."""
+        address = _address_of(call, *call.arguments[1:3])
+        if address and address.host.startswith("/"):
+            creation = Change(Kind.CREATE, resolved(address.host, call.thread, follows=False))
+            if not self.files.allows(call, creation, self._run_of(call, start), by_program=not start.role):
+                return
+        if address is not None and address != UNREADABLE and not self._is_cluster_port(address):
+            self._sends_datagrams(call, address)
+            if address.host.startswith("@") or (
+                address.host.startswith("/") and self.files.is_protected(address.host)
+            ):
+                self._add_use(call, f"listens on {address}")
+            elif address.port:
+                self._add_use(call, f"listens on port {address.port}")
+        call.resume()
 
-    def _add_file(self, path: str, call: Call) -> None:
-        """SQLite opens a database for writing even to read it, so only a change counts."""
-        self._first_states.setdefault(path, _state(path))
-        if self._is_used_twice(path, call) and path not in self._suspects:
-            self._suspects.append(path)
+    def _sends_datagrams(self, call: Call, address: Address) -> bool:
+        """Remember such a socket, which other watched processes may then answer."""
+        if not sends_datagrams(call.thread, call.arguments[0], address.family):
+            return False
+        self._own_sockets.add(os.stat(f"/proc/{call.thread}/fd/{call.arguments[0]}").st_ino)
+        return True
 
-    def _add_listener(self, call: Call) -> None:
-        address = _address_of(call)
-        if address is None or address == UNREADABLE or self._is_cluster_port(address):
-            return
-        if address.is_unix and address.host and (address.host.startswith("@") or self._is_public(address.host)):
-            self._add_use(call, f"listens on {address}")
-        elif address.port:
-            self._add_use(call, f"listens on port {address.port}")
+    def _send_or_drop(self, call: Call) -> None:
+        """A connected stream ignores the address, and any other has been refused by the filter."""
+        for pointer, size in datagrams.destinations(call):
+            address = _address_of(call, pointer, size)
+            if address == UNREADABLE or (
+                address and self._sends_datagrams(call, address) and not self._takes_datagrams(address)
+            ):
+                datagrams.drop(call)
+                return
+        call.resume()
+
+    def _takes_datagrams(self, address: Address) -> bool:
+        address = address._replace(is_datagram=True)
+        if _is_open_to_all(address) or self._is_named(address):
+            return True
+        return address.is_local and not self._own_sockets.isdisjoint(listeners(address))
 
     def _is_cluster_port(self, address: Address) -> bool:
         return address.port in self._ports and address.is_local
@@ -254,17 +330,23 @@ class SharingMonitor:
         if self._is_used_twice(use, call):
             self._found.setdefault(call.name, use)
 
-    def _confine(self, call: Call, start: _Message) -> None:
+    def _confine(self, call: Call, start: Origin) -> None:
         """Answer a `connect`, or hand it over to its route. Otherwise it is refused."""
-        address = _address_of(call)
-        if address is None or self._is_open_to_all(call, address):
+        address = _address_of(call, *call.arguments[1:3])
+        if address is None or _is_open_to_all(address):
             call.resume()
             return
         if address.host.startswith("/") and not os.path.exists(address.host):
             call.finish(errno.ENOENT)
             return
-        run = run_of(call, self._routes) if start.is_parent else start.run
-        route = self._routes.get(run)
+        if self._sends_datagrams(call, address):
+            if self._takes_datagrams(address):
+                call.resume()
+            else:
+                self._sinks.connect(call, address)
+            return
+        run = self._run_of(call, start)
+        route = self._routes.get((run, start.role))
         if address.port in (route.own_ports if route else start.ports) and address.is_local:
             if address.host in _CLUSTER_HOSTS:
                 call.resume()
@@ -274,28 +356,20 @@ class SharingMonitor:
         elif address.is_local and any(address.port in other.own_ports for other in self._routes.values()):
             address = address._replace(is_cluster=True)
         self.has_stray_process |= start.is_parent and not run
-        self._hand_over(call, address, route)
+        self._hand_over(call, address, route, is_program=not start.role)
 
-    def _is_open_to_all(self, call: Call, address: Address) -> bool:
-        if address.port == _DNS_PORT:
-            return True
-        if address.host.startswith("/"):
-            path = os.path.realpath(address.host)
-            if path.startswith((os.path.realpath(folder_prefix()), *_SYSTEM_SOCKETS)):
-                return True
-        return sends_datagrams(call.thread, call.arguments[0], address.family)
-
-    def _hand_over(self, call: Call, address: Address, route: RemoteRoute | None) -> None:
+    def _hand_over(self, call: Call, address: Address, route: RemoteRoute | None, *, is_program: bool = True) -> None:
         """The route connects to the service, and other runs must not wait for that."""
         if route:
-            call.hand_over(partial(self._direct, route, address))
+            call.hand_over(partial(self._direct, route, address, is_program))
 
-    def _direct(self, route: RemoteRoute, address: Address, call: Call) -> None:
+    def _direct(self, route: RemoteRoute, address: Address, is_program: bool, call: Call) -> None:
         if (replacement := route(address)) is None or address == UNREADABLE:
             return
         try:
-            with self._lock:
-                self._add_connection(call, address)
+            if is_program:
+                with self._lock:
+                    self._add_connection(call, address)
             if replacement:
                 call.connect_to(replacement)
             else:
@@ -315,25 +389,27 @@ class SharingMonitor:
         self._add_use(call, f"connects to {place}")
 
 
-class _Message(NamedTuple):
-    """Comes with a descriptor: the seccomp listener of a start, or the connection to a run's `Route`."""
-
-    is_route: bool
-    run: str
-    ports: list[int]
-    is_parent: bool = False
+_MONITORS: WeakSet[SharingMonitor] = WeakSet()
 
 
-def _in_new_thread(function: Callable[[], T]) -> T:
-    """A filter cannot be removed, but it ends with its thread."""
-    with ThreadPoolExecutor(1) as thread:
-        return thread.submit(function).result()
+def _leave_monitors() -> None:
+    """A fork must not receive its own messages, so that its starts fail once verify has been killed."""
+    for monitor in _MONITORS:
+        monitor._receiver.close()
 
 
-def _address_of(call: Call) -> Address | None:
-    """Return the address of a `bind` or `connect`, with a path that this process can use. See `Address.parse`."""
-    _, pointer, length = call.arguments[:3]
-    address = Address.parse(call.read(pointer, min(length, _ADDRESS_BYTES)))
+os.register_at_fork(after_in_child=_leave_monitors)
+
+
+def _is_open_to_all(address: Address) -> bool:
+    if address.host.startswith("/"):
+        return os.path.realpath(address.host).startswith((os.path.realpath(folder_prefix()), *_SYSTEM_SOCKETS))
+    return address.port == _DNS_PORT
+
+
+def _address_of(call: Call, pointer: int, size: int) -> Address | None:
+    """Return an address in the caller's memory, with a path that this process can use. See `Address.parse`."""
+    address = Address.parse(call.read(pointer, min(size, _ADDRESS_BYTES)))
     if address is None or not address.is_unix or not address.host or address.host.startswith("@"):
         return address
     path = os.path.join(os.readlink(f"/proc/{call.thread}/cwd"), address.host)
@@ -346,26 +422,3 @@ def _address_of(call: Call) -> Address | None:
 def _is_periodic(call: Call) -> bool:
     pointer = call.arguments[_TIMERS[call.name]]
     return bool(pointer) and any(call.read(pointer, 16))
-
-
-def _changed_paths(call: Call) -> Iterator[str]:
-    if call.name == "openat2":
-        flags = int.from_bytes(call.read(call.arguments[2], 8), "little")
-        if not opens_for_writing(flags):
-            return
-    for argument, folder_argument in _PATHS[call.name].items():
-        path = os.fsdecode(call.read(call.arguments[argument], _PATH_MAX).partition(b"\0")[0])
-        if not os.path.isabs(path):
-            folder = _AT_FDCWD if folder_argument is None else ctypes.c_int(call.arguments[folder_argument]).value
-            link = "cwd" if folder == _AT_FDCWD else f"fd/{folder}"
-            path = os.path.join(os.readlink(f"/proc/{call.thread}/{link}"), path)
-            call.check()
-        if not (call.name.startswith("mkdir") and os.path.exists(path)):
-            yield os.path.normpath(path)
-
-
-def _state(path: str) -> object:
-    with suppress(OSError):
-        status = os.stat(path)
-        return status.st_ino, status.st_mtime_ns, status.st_size
-    return None

@@ -26,15 +26,15 @@ class _UnixSocket(NamedTuple):
 
 def has_listener(address: Address) -> bool:
     """Take a local address. A port that a firewall rule forwards has no listener."""
-    return bool(_listeners(address, "/"))
+    return bool(listeners(address))
 
 
 def is_served_by(processes: Iterable[psutil.Process], address: Address) -> bool:
     """Take a local address. Return True if a connection to it would reach one of these processes."""
     for process in processes:
         with suppress(OSError, psutil.Error):
-            listeners = _listeners(address, process.cwd())
-            if listeners and not listeners.isdisjoint(_sockets_of(process.pid)):
+            inodes = listeners(address, process.cwd())
+            if inodes and not inodes.isdisjoint(_sockets_of(process.pid)):
                 return True
     return False
 
@@ -44,17 +44,19 @@ def sends_datagrams(thread: int, descriptor: int, family: int) -> bool:
     path = f"/proc/{thread}/fd/{descriptor}"
     with suppress(OSError):
         if family != socket.AF_UNIX:
-            return os.getxattr(path, "system.sockprotoname").startswith((b"UDP", b"PING"))
+            return os.getxattr(path, "system.sockprotoname").startswith((b"UDP", b"PING", b"RAW"))
         inode = os.stat(path).st_ino
         return any(each.inode == inode and each.type == socket.SOCK_DGRAM for each in _unix_sockets())
     return False
 
 
-def _listeners(address: Address, folder: str) -> set[int]:
+def listeners(address: Address, folder: str = "/") -> set[int]:
     """Return the inodes of the sockets that would get the connection. A relative path is taken to be in `folder`."""
     if address.is_unix:
-        return {each.inode for each in _unix_sockets() if each.is_listening and _is_at(each.name, address, folder)}
-    found = [(host, inode) for host, port, inode in _tcp_listeners() if port == address.port]
+        receivers = (each for each in _unix_sockets() if each.is_listening or (address.is_datagram and each.name))
+        return {each.inode for each in receivers if _is_at(each.name, address, folder)}
+    protocol = "udp" if address.is_datagram else "tcp"
+    found = [(host, inode) for host, port, inode in _ip_listeners(protocol) if port == address.port]
     hosts = ["::1" if address.host == "::" else address.host, "::"]
     if ":" not in address.host:
         hosts = ["127.0.0.1" if address.host == "0.0.0.0" else address.host, "0.0.0.0", "::"]
@@ -70,14 +72,14 @@ def _is_at(name: str, address: Address, folder: str) -> bool:
     return os.path.realpath(os.path.join(folder, name)) == os.path.realpath(address.host)
 
 
-def _tcp_listeners() -> Iterator[tuple[str, int, int]]:
+def _ip_listeners(protocol: str) -> Iterator[tuple[str, int, int]]:
     """Yield each host, port and inode."""
-    for family, table in ((socket.AF_INET, "tcp"), (socket.AF_INET6, "tcp6")):
+    for family, table in ((socket.AF_INET, protocol), (socket.AF_INET6, f"{protocol}6")):
         with suppress(FileNotFoundError), open(f"/proc/net/{table}") as lines:
             next(lines)
             for fields in map(str.split, lines):
-                if fields[3] != _TCP_LISTEN:  # listeners come first, and thousands of connections may follow
-                    break
+                if protocol == "tcp" and fields[3] != _TCP_LISTEN:
+                    break  # listeners come first, and thousands of connections may follow
                 digits, _, port = fields[1].partition(":")
                 words = [int(digits[at : at + 8], 16) for at in range(0, len(digits), 8)]
                 yield host_of(family, struct.pack(f"={len(words)}I", *words)), int(port, 16), int(fields[9])

@@ -111,6 +111,11 @@ class Start:
     def kill(self) -> None:
         self.finder.kill(self.process.pid)
 
+    def reap(self) -> None:
+        """Call after `kill`. Return when all processes have ended."""
+        self.process.wait()
+        self.finder.await_killed()
+
 
 def output_tail(output: IO[bytes]) -> str:
     start = output.seek(max(0, output.seek(0, os.SEEK_END) - _OUTPUT_BYTES))

@@ -34,13 +34,17 @@ class Watchdog:
 
     @property
     def run_id(self) -> str:
-        """Letters and digits alone are valid in the name of a topic, group, schema, bucket or key."""
-        return "chsim" + self.state.parent.name.rpartition("-")[2]
+        return id_of(self.state)
 
     def follow(self, pid: int) -> None:
         """Name the program's first process. Until then, the program is found by its environment."""
         with suppress(BrokenPipeError):  # the run does not depend on the watchdog
             self._pipe.write(b"%d\n" % pid)
+
+
+def id_of(state: Path) -> str:
+    """Return a run's id. Letters and digits alone are valid in the name of a topic, group, schema, bucket or key."""
+    return "chsim" + state.parent.name.rpartition("-")[2]
 
 
 def folder_prefix() -> str:
@@ -56,11 +60,13 @@ def state_beside(output: str) -> str:
 
 
 @contextmanager
-def watchdog() -> Iterator[Watchdog]:
-    """Create a run's private folder, and remove it after the `with` block."""
-    folder = Path(folder_prefix() + secrets.token_hex(8))
+def after_death(module: str, folder: Path) -> Iterator[IO[bytes]]:
+    """Run `python -m MODULE FOLDER` if this process dies during the block, or if the block raises.
+
+    The last line that is written to the yielded pipe is a further argument.
+    """
     with subprocess.Popen(
-        ["/bin/sh", "-c", _SCRIPT, "chsim-watchdog", sys.executable, "-m", __name__, folder],
+        ["/bin/sh", "-c", _SCRIPT, "chsim-watchdog", sys.executable, "-m", module, folder],
         bufsize=0,
         stdin=subprocess.PIPE,
         stdout=subprocess.DEVNULL,
@@ -70,16 +76,28 @@ def watchdog() -> Iterator[Watchdog]:
     ) as shell:
         assert shell.stdin is not None
         try:
-            folder.mkdir(0o700)  # after the watchdog, so that it is never unwatched
-            state, output = _contents(folder)
-            state.mkdir(0o700)
-            yield Watchdog(state, output, shell.stdin)
+            yield shell.stdin
         except BaseException:
             shell.communicate()  # an interrupt can come before the caller knows the program's pid
             raise
         finally:
-            _remove(folder)
             shell.kill()
+
+
+@contextmanager
+def watchdog() -> Iterator[Watchdog]:
+    """Create a run's private folder, and remove it after the `with` block."""
+    folder = Path(folder_prefix() + secrets.token_hex(8))
+    try:
+        with after_death(__name__, folder) as pipe:
+            folder.mkdir(0o700)  # after the watchdog, so that it is never unwatched
+            state, output = _contents(folder)
+            state.mkdir(0o700)
+            yield Watchdog(state, output, pipe)
+            _remove(folder)
+    except BaseException:
+        _remove(folder)
+        raise
 
 
 def _contents(folder: Path) -> tuple[Path, Path]:

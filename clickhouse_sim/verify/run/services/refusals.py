@@ -28,9 +28,12 @@ _OWN_ADDRESS = "take its address from $CLICKHOUSE_URL, and let no .env or config
 
 
 class Refusals:
-    """The refused addresses of one run. `sources` and `processes` are as in `Relay`."""
+    """The refused addresses of one run. `sources` and `processes` are as in `Relay`, and `actor` names the latter."""
 
-    def __init__(self, sources: Sequence[str], processes: Callable[[], list[psutil.Process]]) -> None:
+    def __init__(
+        self, sources: Sequence[str], processes: Callable[[], list[psutil.Process]], actor: str = "The program"
+    ) -> None:
+        self._actor = actor
         self._sources = sources
         self._processes = processes
         self._lock = threading.Lock()
@@ -72,7 +75,7 @@ class Refusals:
         if self._watcher:
             self._watcher.join()
         if self._deadlines:
-            raise Refused("\n".join(_advice(list(self._deadlines), self._sources)))
+            raise Refused("\n".join(_advice(list(self._deadlines), self._sources, self._actor)))
 
     def _watch(self) -> None:
         """Kill a program that would retry forever, and any restart of it."""
@@ -91,16 +94,17 @@ def _place(address: Address) -> str | int:
     return address.port or address.host
 
 
-def _advice(addresses: Sequence[Address], sources: Sequence[str]) -> Iterator[str]:
+def _advice(addresses: Sequence[Address], sources: Sequence[str], actor: str) -> Iterator[str]:
     if UNREADABLE in addresses:
         yield (
-            "verify cannot see where one of the program's processes connects, and has stopped it. That process may "
-            "be a 32-bit program, or run as another user. Add --unwatched to let it connect anywhere."
+            "verify cannot see where one of the run's processes connects, and has stopped it. That process may "
+            "be a 32-bit program, or run as another user. Add --unwatched to let it connect anywhere, and change "
+            "any file for good."
         )
     named = {_name(address): address for address in addresses if address != UNREADABLE}
     if not named:
         return
-    yield f"The program tried to connect to {', '.join(named)}, which no --source names. verify refused that."
+    yield f"{actor} tried to connect to {', '.join(named)}, which no --source names. verify refused that."
     if servers := [name for name, address in named.items() if looks_like_clickhouse(address)]:
         yield f"{', '.join(servers)} looks like ClickHouse. Correct the program: {_OWN_ADDRESS}."
     else:

@@ -1,7 +1,7 @@
 """Recognize the files that a runtime or a package manager keeps for itself.
 
-Such a tool expects several copies of itself at once, and the program never reads these files. Only known places
-count: to the system calls, a spool that another run empties looks like a log that another run rotates.
+Such a tool expects several copies of itself at once, and the program never reads these files, so they are not
+restored. Only known places count: to the system calls, a spool looks like a cache.
 """
 
 from __future__ import annotations
@@ -10,6 +10,8 @@ import os
 import re
 from fnmatch import translate
 from pathlib import Path
+
+CACHE_TAG = "CACHEDIR.TAG"
 
 # Each also covers what is below it.
 _PLACES = {
@@ -37,4 +39,4 @@ def is_housekeeping(path: str, working_folder: str) -> bool:
 
 def _is_cache(folder: Path) -> bool:
     """uv and Cargo mark theirs with CACHEDIR.TAG. So do virtual environments, which can hold a program's files."""
-    return os.path.exists(folder / "CACHEDIR.TAG") and not os.path.exists(folder / "pyvenv.cfg")
+    return os.path.exists(folder / CACHE_TAG) and not os.path.exists(folder / "pyvenv.cfg")
