@@ -19,6 +19,7 @@ from multiprocessing.reduction import ForkingPickler
 from pathlib import Path
 from typing import NamedTuple
 
+from clickhouse_sim.access.redaction import SEEN
 from clickhouse_sim.faults.catalog import Fault, fault_with_signal
 from clickhouse_sim.verify.backends import Backend
 from clickhouse_sim.verify.options import BadOptions, Refused
@@ -145,9 +146,10 @@ class ForkedJobs:
         ready = wait(list(self._tasks), _POLL_SECONDS)
         for connection in filter(ready.__contains__, self._tasks):
             try:
-                number, message = connection.recv()
+                number, message, secrets = connection.recv()
             except (EOFError, OSError):
                 raise Disturbed("a process with clusters was killed, perhaps for lack of memory") from None
+            SEEN.add(secrets)  # another fork's output may have them without their names
             tasks = self._tasks[connection]
             if isinstance(message, _Ended):
                 found.append((tasks.pop(number), message.result()))
@@ -291,4 +293,4 @@ class _Fork:
 
     def _send(self, task: Task, message: Notice | _Ended) -> None:
         with self._sending:
-            self._connection.send((task.number, message))
+            self._connection.send((task.number, message, SEEN.all()))

@@ -16,7 +16,7 @@ from typing import IO
 
 import psutil
 
-from clickhouse_sim.access.redaction import redacted
+from clickhouse_sim.access.redaction import note_output, redacted
 from clickhouse_sim.cluster.processes import owner_only
 from clickhouse_sim.verify.options import BadOptions
 from clickhouse_sim.verify.run.process.launcher import Launcher, spawn
@@ -127,8 +127,10 @@ class Commands:
             finally:
                 start.kill()
                 start.reap()
+                note_output(output)
 
 
 def _with_output(problem: str, output: IO[bytes], count: int) -> str:
+    note_output(output)
     lines = redacted(output_tail(output)).splitlines()[-count:]
     return "\n".join([f"{problem} Its output ends with:", *lines]) if lines else problem

@@ -15,6 +15,7 @@ from typing import IO
 
 import psutil
 
+from clickhouse_sim.access.redaction import note_output
 from clickhouse_sim.cluster.processes import owner_only
 from clickhouse_sim.verify.history.observation import Exit
 from clickhouse_sim.verify.history.schedule import FileChange
@@ -115,6 +116,7 @@ class Program:
                 self._watch = None
             exit = replace(exit, has_used_state=not watcher.state.exists() or bool(state.changed()))
             exit = replace(exit, memory_bytes=self._memory_bytes, saved_seconds=self.launcher.saved_seconds)
+            note_output(output)
             exit = replace(exit, driver_failure=self.driver.failure() if self.driver else "")
             return replace(
                 exit, seconds=time.monotonic() - started, output=output_tail(output), restarts=self._restarts
