@@ -154,6 +154,7 @@ def runs(
             raise Interrupted(report) from None
         finally:
             verification.count_work()
+            report.notes += shortcuts.unrestored()
     yield report
 
 
@@ -203,6 +204,8 @@ class _Verification:
             check_sources(options, first)
         if not (second := self._second_run(backend, first)):
             return None
+        if self.shortcuts.find_checkpoints(partial(self._observe, backend, Conditions(), first.stated)):
+            return self.run_without_faults(backend)
         baseline = Baseline(options, first, second, self.work)
         clean, again = baseline.clean, baseline.again
         self._describe(clean)
@@ -237,7 +240,7 @@ class _Verification:
         if judgement.passed and not is_only_ddl:
             return second
         if is_only_ddl or (judgement.reason and judgement.reason.kind == "no-inserts"):
-            judgement = remembers_progress(self.shortcuts.changed_file(), self.shortcuts.take_addresses())
+            judgement = remembers_progress(self.shortcuts.take_addresses())
         if self._add_clean(first, judge_rows(first)):
             self._add_clean(second, judgement)
         return None
@@ -298,7 +301,7 @@ class _Verification:
             report.notes.append(self.restarted)
             report.why_serial, report.why_cold = report.why_serial or str(event), report.why_cold or str(event)
             self._tabulate(plan, baseline, Stages(options, plan, baseline.clean.history), {})
-            self._observe_again(baseline)  # it takes up the files that the cancelled copies have left
+            self._observe_again(baseline)  # without a watch, it takes up the files that cancelled copies have left
             results = yield from self._collect(
                 plan, baseline, Mode(baseline.run_seconds, self.shortcuts.serial_launcher())
             )
