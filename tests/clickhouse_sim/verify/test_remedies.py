@@ -293,7 +293,7 @@ CASES = [
     ),
     Case(
         "changed-value",
-        "--faults lost-response",
+        "--faults lost-response --clickhouse-version current",
         f"while insert({STAMPED}): pass",
         f"its own {TOKEN}",
         f"while insert({STAMPED}, {TOKEN}='1-4'): pass",
@@ -770,7 +770,11 @@ def test_the_remedy_cures_the_cause(verify, tmp_path, case):
 
 
 def test_only_a_crash_keeps_the_current_release_from_retrying_create_as_select(verify):
-    result = verify("--faults too-many-parts,kill-before-commit --position 1", PIPELINE + CREATES_FILLED, "")
+    result = verify(
+        "--faults too-many-parts,kill-before-commit --position 1 --clickhouse-version current",
+        PIPELINE + CREATES_FILLED,
+        "",
+    )
     assert finding(result) == ("gave up", "interrupted-create")
     (failure,) = failures(result)
     assert "_tmp_replace_" in failure["cause"]["explanation"]

@@ -359,7 +359,7 @@ def test_a_reload_after_a_retry_meets_the_stale_cache_of_ids(verify, reload, tab
     program = f"""{PIPELINE}put('events', 1, async_insert=1)
 run('TRUNCATE TABLE events', alter_sync=2); put('events', 1, {reload})"""
     schema = f"CREATE TABLE events (id UInt64, name String) ENGINE = ReplicatedMergeTree ORDER BY id {table_settings}"
-    options = "--faults lost-response --position 1 --routing round-robin --replicas 2"
+    options = "--faults lost-response --position 1 --routing round-robin --replicas 2 --clickhouse-version current"
     assert finding(verify(options, program, schema)) == expected
 
 

@@ -272,7 +272,10 @@ def test_a_view_on_the_distributed_table_runs_on_the_initiator(verify, source, e
         f"CREATE TABLE copy AS local ENGINE = {REPLICATED.replace('/local', '/copy')};"
         f"CREATE MATERIALIZED VIEW v TO copy AS SELECT * FROM {source}"
     )
-    assert finding(verify(f"{SHARDS} --faults lost-response", TOKEN, schema() + view)) == expected
+    assert (
+        finding(verify(f"{SHARDS} --faults lost-response --clickhouse-version current", TOKEN, schema() + view))
+        == expected
+    )
 
 
 def test_final_in_an_assertion_stays_within_each_shard(verify):

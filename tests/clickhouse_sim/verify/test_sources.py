@@ -207,7 +207,7 @@ def test_the_remedy_for_totals_of_a_longer_replay_is_not_just_a_token(verify):
         REPLACING + "; CREATE TABLE totals (name String, n UInt64) ENGINE = ReplicatedSummingMergeTree ORDER BY name"
     )
     schema += "; CREATE MATERIALIZED VIEW v TO totals AS SELECT name, count() AS n FROM events GROUP BY name"
-    options = {"more_input": push(5), "restart": True}
+    options = {"more_input": push(5), "restart": True, "clickhouse_version": "current"}  # it deduplicates views
     token_only = RECORDED_RANGE.replace("ask('SET', KEY + 'size', size)", "")
     report = verify(token_only, schema, schedule="kill-program-after-insert@insert:1", **options)
     assert finding(report) == ("duplicated", "rebuilt-batch")

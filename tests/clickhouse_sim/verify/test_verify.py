@@ -85,7 +85,7 @@ def test_every_default_fault_fires_and_a_plain_retry_survives_it(verify, client)
     schema = TABLE.replace("ORDER", "PARTITION BY id % 2 ORDER") + TOTALS
     program = "retry(EVENTS[:4]); retry(EVENTS[4:], insert_quorum=2, insert_quorum_parallel=0, async_insert=0)\n"
     program += "common.sql('SYSTEM SYNC REPLICA ON CLUSTER default events')"
-    result = verify("--delay 0.05 --exhaustive", client + program, schema)
+    result = verify("--delay 0.05 --exhaustive --clickhouse-version current", client + program, schema)
     assert finding(result) == PASSED
     fired = {run["fault"] for run in json.loads(result.stdout)["runs"]} - {"", "several faults"}
     assert len(fired) == (56 if client else 60)
