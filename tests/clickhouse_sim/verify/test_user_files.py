@@ -303,6 +303,18 @@ def test_the_files_are_restored_after_a_signal(home, temporary, number):
     assert (process.returncode, snapshot(home)) == (-number, before)
 
 
+@pytest.mark.slow
+def test_after_sigkill_a_shared_log_keeps_the_lines_of_another_process(home, temporary):
+    with subprocess.Popen([sys.executable, "-c", KILLED], cwd=home, stderr=subprocess.PIPE, text=True) as process:
+        wait_until(lambda: (home / "ready").exists() or process.poll() is not None)
+        append(home / "log")
+        wait_until(lambda: any(temporary.glob("*/disputed")))
+        process.kill()
+        note = process.stderr.read()
+    assert ("other\n" in (home / "log").read_text(), copy_in(note).read_text()) == (True, "log\n")
+    assert (home / "inbox/1.json").exists()
+
+
 # --- timers and background processes --------------------------------------------------------------------------------
 
 

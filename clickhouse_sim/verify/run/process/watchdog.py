@@ -60,7 +60,7 @@ def state_beside(output: str) -> str:
 
 
 @contextmanager
-def after_death(module: str, folder: Path) -> Iterator[IO[bytes]]:
+def after_death(module: str, folder: Path, *, stderr: int | None = subprocess.DEVNULL) -> Iterator[IO[bytes]]:
     """Run `python -m MODULE FOLDER` if this process dies during the block, or if the block raises.
 
     The last line that is written to the yielded pipe is a further argument.
@@ -70,7 +70,7 @@ def after_death(module: str, folder: Path) -> Iterator[IO[bytes]]:
         bufsize=0,
         stdin=subprocess.PIPE,
         stdout=subprocess.DEVNULL,
-        stderr=subprocess.DEVNULL,
+        stderr=stderr,
         env={**os.environ, **child_environment()},
         start_new_session=True,
     ) as shell:

@@ -14,6 +14,7 @@ from clickhouse_sim.verify.run.process.files import journal
 from clickhouse_sim.verify.run.process.files.changes import Change, Hidden, Kind, change_of
 from clickhouse_sim.verify.run.process.files.housekeeping import CACHE_TAG, is_housekeeping
 from clickhouse_sim.verify.run.process.files.originals import Irreversible, Originals
+from clickhouse_sim.verify.run.process.files.steps import status_of
 from clickhouse_sim.verify.run.process.files.uses import Lookups, Uses, shape_of
 from clickhouse_sim.verify.run.process.seccomp import Call
 from clickhouse_sim.verify.run.process.watchdog import folder_prefix, id_of
@@ -99,7 +100,9 @@ class FileGuard:
     def answer(self, call: Call, run: str, *, by_program: bool) -> None:
         """Let the call continue once it can be undone. Raises OSError if its thread has ended."""
         try:
-            change = change_of(call)
+            if (change := change_of(call)) and change.kind not in (Kind.READ, Kind.STAT):
+                for path in filter(None, (change.source, change.path)):
+                    status_of(path)  # if that fails, as in a closed folder, so does the call
         except Hidden:
             self._refuse(call, _HIDDEN)
         except OSError as error:
@@ -169,17 +172,12 @@ class FileGuard:
 
     def _restore(self) -> None:
         problems = []
-        for path, copy, error in self.originals.restore():
-            note = f"verify could not restore {path}: {error}."
-            if not error:
-                note = f"Another process may have written {path} during a run, so verify left it as it is."
-            if copy:
-                note += f" The file from before that run is {copy}."
-            self.notes.append(note)
-            if error or path in self._rewritten:
-                problems.append(note)
+        for left in self.originals.restore():
+            self.notes.append(str(left))
+            if left.error or left.path in self._rewritten:
+                problems.append(str(left))
             else:
-                self._shared_logs.add(path)
+                self._shared_logs.add(left.path)
         self._rewritten.clear()
         if problems:
             advice = "Check that, and verify where nothing else uses the program's files."

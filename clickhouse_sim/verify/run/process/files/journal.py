@@ -18,15 +18,15 @@ from itertools import count
 from pathlib import Path
 from typing import NamedTuple
 
+from clickhouse_sim.terminal.escaping import printable
 from clickhouse_sim.verify.run.process.files.steps import Created, Disputed, Moved, Removed, Step, Written
-from clickhouse_sim.verify.run.process.files.writers import has_writer
+from clickhouse_sim.verify.run.process.files.writers import keeps_writer
 from clickhouse_sim.verify.run.process.watchdog import after_death
 
 _STEPS, _DISPUTES = "steps", "disputed"
 _COPIES, _KEPT = "copies", "kept"  # folders, in which a copy has a number and then the file's whole path
 _EXIT_SECONDS = 2.0  # for killed processes to close their files
 _WATCHDOG_EXIT_SECONDS = 10.0  # the watchdogs of the runs must first kill them
-_POLL_SECONDS = 0.005
 
 
 class Left(NamedTuple):
@@ -35,6 +35,12 @@ class Left(NamedTuple):
     path: str
     copy: str
     error: str
+
+    def __str__(self) -> str:
+        note = f"Another process may have written {self.path} during a run, so verify left it as it is."
+        if self.error:
+            note = f"verify could not restore {self.path}: {self.error}."
+        return f"{note} The file from before that run is {self.copy}." if self.copy else note
 
 
 def folder_prefix() -> str:
@@ -61,7 +67,11 @@ class Journal:
     def dispute(self, path: str) -> None:
         if path not in self.disputed:
             self.disputed.add(path)
-            self._append(_DISPUTES, path)
+            self.suspect(path)
+
+    def suspect(self, path: str) -> None:
+        """Dispute the path only for the watchdog, which sees no further events."""
+        self._append(_DISPUTES, path)
 
     def name_for_copy(self, path: str) -> str:
         self._open()
@@ -75,11 +85,9 @@ class Journal:
         deadline = time.monotonic() + seconds
         while self._steps:
             offset, step = self._steps[-1]
-            if isinstance(step, Created | Written) and step.path not in self.disputed:
-                while (is_open := has_writer(step.path)) and time.monotonic() < deadline:
-                    time.sleep(_POLL_SECONDS)
-                if is_open:
-                    self.disputed.add(step.path)
+            may_lose_writes = isinstance(step, Created | Written) and step.path not in self.disputed
+            if may_lose_writes and keeps_writer(step.path, deadline):
+                self.disputed.add(step.path)
             self.disputed.update(*written())
             try:
                 step.undo(self.disputed)
@@ -131,7 +139,7 @@ class Journal:
     def _open(self) -> None:
         if self._watchdog is None:
             with ExitStack() as stack:
-                stack.enter_context(after_death(__name__, self.folder))
+                stack.enter_context(after_death(__name__, self.folder, stderr=None))
                 self.folder.mkdir(0o700)
                 self._watchdog = stack.pop_all()
 
@@ -147,12 +155,13 @@ class Journal:
                 raise
         return offset
 
-    def recover(self) -> None:
+    def recover(self) -> list[Left]:
         """Undo the steps of a process that has died."""
         self._steps = [(offset, step) for offset, step in _records(self.folder / _STEPS) if isinstance(step, Step)]
         self.disputed = {str(path) for _, path in _records(self.folder / _DISPUTES)}
-        self.undo(list, _WATCHDOG_EXIT_SECONDS)
+        left = self.undo(list, _WATCHDOG_EXIT_SECONDS)
         self.close()
+        return left
 
 
 def _records(path: Path) -> Iterator[tuple[int, object]]:
@@ -162,4 +171,5 @@ def _records(path: Path) -> Iterator[tuple[int, object]]:
 
 
 if __name__ == "__main__":
-    Journal(Path(sys.argv[1])).recover()
+    for each in Journal(Path(sys.argv[1])).recover():
+        print(printable(str(each)), file=sys.stderr)

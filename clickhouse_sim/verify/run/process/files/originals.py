@@ -7,6 +7,7 @@ import os
 import socket
 import stat
 import sys
+import time
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import NamedTuple
@@ -25,10 +26,11 @@ from clickhouse_sim.verify.run.process.files.steps import (
     first_difference,
     status_of,
 )
-from clickhouse_sim.verify.run.process.files.writers import Expected, OtherWriters, has_writer
+from clickhouse_sim.verify.run.process.files.writers import Expected, OtherWriters, has_writer, keeps_writer
 from clickhouse_sim.verify.run.process.sockets import has_listener
 
 _RENAME_NOREPLACE = 1
+_CLOSE_SECONDS = 0.1  # inotify reports a close before it is complete
 _OPEN_ELSEWHERE = "another process may have it open for writing"
 
 
@@ -71,6 +73,12 @@ class Originals:
                 self._saved.pop(path, None)
                 with suppress(OSError):  # only a watchdog would lack it
                     self._journal.dispute(path)
+        while self.writers.closed:
+            path = self.writers.closed.pop()
+            # If a run still has the file open, that close was another process's.
+            if path not in self._journal.disputed and keeps_writer(path, time.monotonic() + _CLOSE_SECONDS):
+                with suppress(OSError):
+                    self._journal.suspect(path)
 
     def restore(self) -> list[Left]:
         """Undo all changes, and return what is left. Call while no run is active."""

@@ -12,6 +12,7 @@ import fcntl
 import os
 import signal
 import stat
+import time
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -21,6 +22,7 @@ from inotify_simple import INotify, flags
 
 # inotify merges equal events in a row, and OPEN keeps two closes apart.
 _EVENTS = flags.OPEN | flags.CLOSE_WRITE | flags.MOVED_TO
+_POLL_SECONDS = 0.001
 
 
 @dataclass(slots=True)
@@ -38,6 +40,7 @@ class OtherWriters:
     def __init__(self) -> None:
         self._inotify = INotify(nonblocking=True)
         self._names: dict[tuple[int, str], Expected] = {}  # by the folder's watch
+        self.closed: set[str] = set()  # the paths whose last expected close has come; the caller may clear it
 
     def fileno(self) -> int:
         return int(self._inotify.fileno())
@@ -57,6 +60,7 @@ class OtherWriters:
             with suppress(OSError):  # the folder has been removed
                 self._inotify.rm_watch(watch)
         self._names.clear()
+        self.closed.clear()
 
     def written(self) -> Iterator[set[str]]:
         """Yield the paths of each followed file that another process may have written since the last call."""
@@ -66,10 +70,21 @@ class OtherWriters:
             elif (expected := self._names.get((event.wd, event.name))) and not event.mask & flags.OPEN:
                 if event.mask & flags.CLOSE_WRITE and expected.closes:
                     expected.closes -= 1
+                    if not expected.closes:
+                        self.closed |= expected.paths
                 elif event.mask & flags.MOVED_TO and expected.moves:
                     expected.moves -= 1
                 else:
                     yield expected.paths
+
+
+def keeps_writer(path: str, deadline: float) -> bool:
+    """As `has_writer`, but give a process that is closing the file until that time.monotonic()."""
+    while has_writer(path):
+        if time.monotonic() > deadline:
+            return True
+        time.sleep(_POLL_SECONDS)
+    return False
 
 
 def has_writer(path: str) -> bool:
