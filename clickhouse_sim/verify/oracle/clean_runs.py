@@ -117,9 +117,8 @@ def with_other_addresses(judgement: Judgement, seen: Observation, addresses: Seq
     return replace(judgement, reason=Cause(cause.kind, why, remedy))
 
 
-def remembers_progress(*given: Sequence[str]) -> Judgement:
+def remembers_progress(addresses: Sequence[str] = ()) -> Judgement:
     """Judge a second run that has inserted nothing."""
-    addresses = given[-1]
     why = "The second run without faults inserted nothing, so the first has used up the input or left a checkpoint."
     if addresses:
         why = f"The program opened a connection to {listed(addresses, _NAMED_ADDRESSES)}. {why}"

@@ -116,9 +116,6 @@ class Shortcuts:
         """See `SharingMonitor`. There are none if the program is not watched."""
         return self._monitor.take_addresses() if self._monitor else []
 
-    def changed_file(self) -> str:
-        return ""
-
     def unrestored(self) -> list[str]:
         """Describe the user's files that verify could not restore."""
         return self._monitor.files.notes if self._monitor else []
