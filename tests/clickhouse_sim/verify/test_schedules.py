@@ -30,7 +30,7 @@ WAITS = {
     "polling": (AT_THE_SECOND, STAGED + POLLS.format(99), PASSED),
     "too few polls": (AT_THE_SECOND, STAGED + POLLS.format(5), STALE),
     "a refused write is no progress": (
-        "--faults lost-request --statement 2 --outage-seconds 600",
+        "--faults lost-request --statement 2 --outage-seconds 600 --clickhouse-version current",
         "put('stage', 1); attempts(lambda: once('ALTER TABLE events REPLACE PARTITION tuple() FROM stage'), 15)",
         PASSED,
     ),
