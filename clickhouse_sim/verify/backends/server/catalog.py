@@ -14,7 +14,7 @@ from clickhouse_sim.sql.references import TableName, references
 from clickhouse_sim.verify.backends.description import destinations, tables_in
 from clickhouse_sim.verify.backends.server.connection import Server, literals
 from replica.api.commands import ColumnDefinition
-from replica.api.errors import TableIsDropped, UnknownTable
+from replica.api.errors import CannotGetCreateTableQuery, TableIsDropped, UnknownDatabase, UnknownTable
 from replica.definition.sql_engine.syntax import Node, parse, walk
 from replica.protocol.quoting import string_literal
 
@@ -111,6 +111,14 @@ class Table:
         if self.engine != "MaterializedView":
             return None
         return next((reference.name for reference in references(self.tree["select"], self.name.database)), None)
+
+
+def has_definition(server: Server, name: TableName) -> bool:
+    """Return True for a table that exists or is detached."""
+    try:
+        return bool(server.query(f"SHOW CREATE TABLE {quoted(name)}"))
+    except (CannotGetCreateTableQuery, UnknownDatabase, UnknownTable):
+        return False
 
 
 class Catalog(dict[TableName, Table]):

@@ -6,11 +6,9 @@ from clickhouse_sim.verify.backends.server.connection import Server
 from clickhouse_sim.verify.backends.server.ownership.admission import clean_up
 from clickhouse_sim.verify.backends.server.ownership.ledger import Ledger
 from clickhouse_sim.verify.options import Options
-from replica.api.errors import NotImplementedInModel
+from replica.api.errors import CannotGetCreateTableQuery, NotImplementedInModel
 from replica.definition.sql_engine.syntax import parse, string_of, walk
 from tests.clickhouse_sim.verify.server.support import started
-
-pytestmark = pytest.mark.slow
 
 
 @pytest.fixture(autouse=True)
@@ -26,6 +24,7 @@ def old_release(monkeypatch):
     monkeypatch.setattr(Server, "query", query_of_old_release)
 
 
+@pytest.mark.slow
 def test_a_verification_removes_its_databases(current):
     with started(current.urls[:1], database="scratch") as run:
         run.proxy.query("INSERT INTO events VALUES (1, 'a')")
@@ -33,6 +32,7 @@ def test_a_verification_removes_its_databases(current):
         run.reset()
 
 
+@pytest.mark.slow
 def test_verify_clean_removes_those_of_a_killed_one(current):
     (server := current.servers[0]).log_in()
     ledger = Ledger(server, "scratch")
@@ -41,3 +41,18 @@ def test_verify_clean_removes_those_of_a_killed_one(current):
     ledger.create_database("scratch")
     steps = list(clean_up(Options((), against=(server.url,), database="scratch")))
     assert [step.split()[-2] for step in steps] == ["`scratch`", "`_chsim_verify_scratch`"]
+
+
+@pytest.mark.parametrize(("table", "is_kept"), [("dropped", False), ("detached", True)])
+def test_a_dropped_table_that_24_8_lists_as_detached_keeps_no_database(monkeypatch, table, is_kept):
+    def query(sql, **parameters):
+        if sql.startswith("SHOW CREATE") and "dropped" in sql:
+            raise CannotGetCreateTableQuery("Table `dropped` doesn't exist")
+        return f"scratch\t{table}\n".encode()
+
+    server = Server.at("http://127.0.0.1:1", "r1")
+    server.version = (24, 8, 4)
+    monkeypatch.setattr(server, "query", query)
+    ledger = Ledger(server, "scratch")
+    ledger.create_database("scratch")
+    assert ledger.removals() == ([] if is_kept else ["DROP DATABASE IF EXISTS `scratch` SYNC"])

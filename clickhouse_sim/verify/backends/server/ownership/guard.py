@@ -13,7 +13,6 @@ from contextlib import contextmanager
 
 from clickhouse_sim.faults.catalog import Kind
 from clickhouse_sim.sql.context import name_at
-from clickhouse_sim.sql.query.definitions import quoted
 from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.verify.backends.description import (
     Description,
@@ -30,11 +29,11 @@ from clickhouse_sim.verify.backends.server.catalog import (
     STORING_ENGINES,
     Catalog,
     Table,
+    has_definition,
 )
 from clickhouse_sim.verify.backends.server.connection import CATALOGS, literals
 from clickhouse_sim.verify.backends.server.ownership.ledger import PREFIX, Claim, Ledger, Object, table_claim
 from clickhouse_sim.verify.backends.server.ownership.replication import Replication
-from replica.api.errors import CannotGetCreateTableQuery, UnknownDatabase, UnknownTable
 from replica.definition.sql_engine.syntax import Node, children, settings_of, string_of, walk
 from replica.protocol.quoting import backquote, string_literal
 
@@ -337,12 +336,7 @@ def _exists(name: TableName, ledger: Ledger) -> bool:
 
 def _is_detached(name: TableName, ledger: Ledger) -> bool:
     """Old ClickHouse cannot list detached tables, and overwrites one in CREATE or RENAME. Later, that is refused."""
-    if not ledger.server.is_legacy:
-        return False
-    try:
-        return bool(ledger.server.query(f"SHOW CREATE TABLE {quoted(name)}"))
-    except (CannotGetCreateTableQuery, UnknownDatabase, UnknownTable):
-        return False
+    return ledger.server.is_legacy and has_definition(ledger.server, name)
 
 
 def _reaches_foreign(source: TableName, reached: TableName, ledger: Ledger) -> Refusal:

@@ -15,7 +15,7 @@ from typing import NamedTuple
 from clickhouse_sim.sql.query.definitions import quoted
 from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.verify.backends.description import Refusal
-from clickhouse_sim.verify.backends.server.catalog import Catalog, Table
+from clickhouse_sim.verify.backends.server.catalog import Catalog, Table, has_definition
 from clickhouse_sim.verify.backends.server.connection import Server, literals
 from replica.api.errors import ClickHouseError, NetworkError, UnknownDatabase, UnknownTable
 from replica.protocol.quoting import backquote, string_literal
@@ -25,6 +25,7 @@ PREFIX = "_chsim_verify"
 _CLAIMS, _WAKE_UP = "claims_v1_", "wake_up"
 _PENDING, _RELEASED = "", "released"
 _CREATION_SECONDS = 600  # a CREATE may wait so long in the DDL queue
+_EXACT_DETACHED_TABLES = (25, 8)  # in 24.8, system.detached_tables also lists the dropped ones
 
 
 class Object(StrEnum):
@@ -169,11 +170,19 @@ class Ledger:
         statements += [f"DROP FUNCTION IF EXISTS {backquote(name)}" for name in sorted(self.names(Object.FUNCTION))]
         databases = self.names(Object.DATABASE) - {kept_database, *(name.database for name in self.others)}
         if databases:
-            # Without a condition, 24.8 to 25.8 fail if the server has an external database, such as PostgreSQL.
-            sql = f"SELECT database FROM system.detached_tables WHERE database IN {literals(databases)}"
-            with suppress(UnknownTable):  # before 24.7
-                databases -= set(self.server.column(sql))
+            databases -= {name.database for name in self._detached_tables(databases)}
         return statements + [self._drop("DATABASE", backquote(name)) for name in sorted(databases)]
+
+    def _detached_tables(self, databases: Collection[str]) -> list[TableName]:
+        """Without a condition, 24.8 to 25.8 fail if the server has an external database, such as PostgreSQL."""
+        sql = f"SELECT database, table FROM system.detached_tables WHERE database IN {literals(databases)}"
+        try:
+            listed = [TableName(*row) for row in self.server.rows(sql)]
+        except UnknownTable:  # before 24.7
+            return []
+        if self.server.version >= _EXACT_DETACHED_TABLES:
+            return listed
+        return [name for name in listed if has_definition(self.server, name)]
 
     def own_removals(self) -> list[str]:
         """Return the statements that drop the ledger itself."""
