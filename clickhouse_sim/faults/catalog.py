@@ -713,8 +713,8 @@ FAULTS = {
 def _long_outages() -> Iterator[Fault]:
     """Yield one for each error that a client can tell from the others, unless that has a long outage by name.
 
-    A program may count each error apart, and nothing shows that before it reaches its limit. So no reaction to a short
-    fault can stand for these runs. A signal has the name of the fault that sends it once.
+    A program may count each error apart, and nothing shows that before it reaches its limit. So no reaction to a
+    short fault can stand for these runs. A signal has the name of the fault that sends it once.
     """
     outage, source_outage = FAULTS["long-outage"], FAULTS["long-source-outage"]
     sent = {fault.error for fault in FAULTS.values() if fault.is_long}

@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import time
 from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import NamedTuple
 
 from clickhouse_sim.faults.catalog import Effect, Fault, Kind, can_fire
+from clickhouse_sim.faults.held_requests import lose_client
 from clickhouse_sim.sql.request import Client
 from clickhouse_sim.verify.backends import Listener
 from clickhouse_sim.verify.backends.balancer import Balancer, move_on
@@ -19,7 +21,7 @@ from clickhouse_sim.verify.backends.lag import LagPolicy
 from clickhouse_sim.verify.backends.late import LateRequests
 from clickhouse_sim.verify.backends.others import other_client
 from clickhouse_sim.verify.history.attempts import Attempt
-from clickhouse_sim.verify.history.schedule import Conditions, Injection, Outage, Place
+from clickhouse_sim.verify.history.schedule import Conditions, Injection, Outage, Place, long_delay
 from clickhouse_sim.verify.history.statements import History, Hit, Statement, error_name
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.plan.places import Cursor, Places
@@ -28,6 +30,7 @@ from replica.api.fault_points import Point
 _QUIET_SECONDS = 0.3
 _POLL_SECONDS = 0.02
 _KILLS = (Effect.KILL_REPLICA, Effect.LOSE_POWER)
+_TIMED_OUT = "no response in time"
 _IN_RECOVERY: Place = (0, 0)  # of a statement that the run without faults lacks, and of the faults at such a one
 
 
@@ -38,6 +41,27 @@ class _Hang(NamedTuple):
     start: int
     fails_at: float
     ends_at: float
+
+
+@dataclass(slots=True)
+class _Stall:
+    """The retries of a request that its `client` has given up on get no response either, during an outage."""
+
+    fault: Fault
+    statement: Statement
+    client: Client
+    outage: Outage
+    timeout: float = math.inf  # the client's
+
+    def measure_timeout(self) -> None:
+        """Call when the client is seen to have left."""
+        self.timeout = min(self.timeout, time.monotonic() - self.outage.started)
+
+    def fails_attempt(self) -> bool:
+        """Count an attempt, and return True if it would time out before the outage ends."""
+        self.measure_timeout()
+        ends_in_time = time.monotonic() + self.timeout < self.outage.started + self.outage.seconds
+        return ends_in_time and self.outage.fails_attempt()
 
 
 class Firing(ABC):
@@ -77,6 +101,7 @@ class Firing(ABC):
         self._outages: dict[tuple[Fault, str], Outage] = {}  # by fault and table
         self._delayed: dict[Statement, asyncio.Event] = {}
         self._hang: _Hang | None = None
+        self._stall: _Stall | None = None
 
     @abstractmethod
     async def _fire(self, fault: Fault, server: str, table: str) -> None:
@@ -98,7 +123,7 @@ class Firing(ABC):
         ]
         self._pending = [injection for injection in self._pending if injection in queued]
         self._outages.clear()
-        self._hang = None
+        self._hang = self._stall = None
         self.requests.end()
         for is_retried in self._delayed.values():
             is_retried.set()
@@ -425,19 +450,44 @@ class Firing(ABC):
 
     async def _hold(self, statement: Statement, injection: Injection) -> bool:
         """Return True if the program waited."""
-        fault = injection.fault
+        fault, client = injection.fault, self.clients[statement]
+        if fault.is_long and not fault.is_late:
+            self._stall = _Stall(fault, statement, client, Outage.begun_by(fault, self._options))
 
         def fail() -> None:
-            statement.error = "no response in time" if fault.effect is Effect.DELAY else error_name(fault.raised())
+            statement.error = _TIMED_OUT if fault.effect is Effect.DELAY else error_name(fault.raised())
             self._uncount(statement)
+            if self._stall:
+                self._stall.measure_timeout()
 
-        return not await self.requests.hold(statement, self.clients[statement], injection, fail)
+        has_left = await self.requests.hold(statement, client, injection, fail)
+        if not has_left:
+            self._stall = None
+        return not has_left
+
+    async def _continue_stall(self, stall: _Stall, statement: Statement, server: str) -> None:
+        """Drop a retry once its client has left too, since a program may count its timeouts apart from errors."""
+        client = self.clients.get(statement)
+        if client is None or statement is stall.statement or statement.shape != stall.statement.shape:
+            return
+        if not (stall.statement.error or stall.client.has_left()) or self._has_given_up(statement, stall.fault):
+            return
+        if not stall.fails_attempt():
+            self._stall = None
+            return
+        self._mark(statement, stall.fault, None, server)
+        if await lose_client(stall.fault, client, long_delay(self._options), lambda: self._stall is not stall):
+            statement.error = _TIMED_OUT
+            raise stall.fault.raised()
+        self._stall = None
 
     async def _continue_outage(self, statement: Statement, point: Point, table: str, server: str) -> None:
         hang, now = self._hang, time.monotonic()
         if hang and hang.start == statement.start and now < hang.ends_at and point is Point.INSERT_RECEIVED:
             self._mark(statement, hang.fault, None, server)
             await self._continue_hang(hang, hang.fails_at if now < hang.fails_at else hang.ends_at, server, table)
+        if self._stall and point is Point.INSERT_RECEIVED:
+            await self._continue_stall(self._stall, statement, server)
         for (fault, affected), outage in list(self._outages.items()):
             is_affected = fault.point is point and (bool(fault.statements) or affected == table)
             if fault.is_long and self._has_given_up(statement, fault):

@@ -20,7 +20,7 @@ not arrived when a stage is planned, the cell runs itself. The rest takes every 
 never runs stays a gap. Only the single runs depend on earlier results to exist, so the rest awaits all of those.
 
 Nothing depends on the long faults. With enough jobs they begin first and wait beside all stages, and otherwise they
-run with the rest.
+run with the rest. The scheduler chooses the moment for the outages with other errors.
 """
 
 from __future__ import annotations
@@ -214,7 +214,10 @@ class Stages:
         kinds: dict[Hashable, Schedule] = {}
         has_threads = self._clean.is_concurrent()
         for fault, cells in self._open.items():
-            kind = fault if has_threads or fault.is_long else (fault.point, fault.effect, fault.lasts, fault.is_late)
+            if fault.is_long:
+                kinds.update((cell, (cell,)) for cell in cells)
+                continue
+            kind = fault if has_threads else (fault.point, fault.effect, fault.lasts, fault.is_late)
             kinds[kind] = max(kinds.get(kind, ()), tuple(cells), key=len)
         self.expected = [*filter(None, kinds.values()), *(group.cells for group in self.combinations)]
         if has_probes:

@@ -8,7 +8,7 @@ from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence, Set
 from dataclasses import replace
 from typing import NamedTuple, TypeVar
 
-from clickhouse_sim.faults.catalog import FAULTS, Effect, Fault, Kind, can_fire
+from clickhouse_sim.faults.catalog import FAULTS, Effect, Fault, Kind, can_fire, other_signals
 from clickhouse_sim.verify.coverage import (
     BEHIND_FINDING,
     NOT_AVAILABLE,
@@ -118,7 +118,10 @@ class Plan:
         if options.second_copy:
             defaults.append(FAULTS["second-copy"])
         faults = [FAULTS[name] for name in options.faults] or defaults
-        self._cells = {fault: self._cells_of(fault) for fault in (*defaults, *faults)}
+        self._cells = {
+            fault: [cell for each in (fault, *other_signals(fault)) for cell in self._cells_of(each)]
+            for fault in (*defaults, *faults)
+        }
         faults = list(filter(self._is_available, faults))
         self.selected = {} if options.schedule else {fault: self._selection(fault) for fault in faults}
         self.own = dict(self._share(list(self.selected.items())))

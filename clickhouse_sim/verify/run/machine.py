@@ -16,8 +16,10 @@ _MB = 2**20
 _BYTES_PER_CORE = 1400 * _MB
 _BYTES_PER_CORE_WITH_LEASES = 2 * _BYTES_PER_CORE  # a run can then be idle for a minute
 _PROCESS_BYTES = 350 * _MB  # an interpreter with our modules, and its SQL engine
+_MOST_WAITING_BYTES = 200 * _MB  # of one job; a larger program's long outages take turns
 _JOBS_PER_CORE = 16  # most of a run is waiting
 _MOST_JOBS = 64
+_JOBS_FOR_ERRORS = 14  # the long outages of ClickHouse's errors, which all wait at once and need only memory
 
 
 class Capacity(NamedTuple):
@@ -43,10 +45,11 @@ class Machine(NamedTuple):
         """`job_bytes` is the memory of one program with its cluster."""
         cores = math.ceil(self.cores)
         per_core = _BYTES_PER_CORE_WITH_LEASES if has_leases else _BYTES_PER_CORE
-        budget = min(self.memory_bytes * 3 // 4, max(2, cores) * per_core) - _PROCESS_BYTES - reserved_bytes
+        wanted = max(2, cores) * per_core + _JOBS_FOR_ERRORS * min(job_bytes, _MOST_WAITING_BYTES)
+        budget = min(self.memory_bytes * 3 // 4, wanted) - _PROCESS_BYTES - reserved_bytes
         processes = max(1, min(cores, _MOST_JOBS // 2, budget // (_PROCESS_BYTES + 2 * job_bytes)))
         jobs = (budget - processes * _PROCESS_BYTES) // job_bytes
-        return Capacity(max(1, min(jobs, cores * _JOBS_PER_CORE, _MOST_JOBS)), processes)
+        return Capacity(max(1, min(jobs, cores * _JOBS_PER_CORE + _JOBS_FOR_ERRORS, _MOST_JOBS)), processes)
 
 
 class MachineLoad:

@@ -6,7 +6,9 @@ from click.testing import CliRunner
 
 from clickhouse_sim.cli.main import main
 from clickhouse_sim.verify import verification
+from clickhouse_sim.verify.backends import firing
 from clickhouse_sim.verify.history import schedule
+from clickhouse_sim.verify.plan import table
 from clickhouse_sim.verify.run import daemon
 from clickhouse_sim.verify.run.search.triggers import clock
 from tests.clickhouse_sim.verify.programs import EXAMPLES, PRELUDE, TABLE
@@ -42,6 +44,19 @@ def short_long_faults(request, monkeypatch):
 @pytest.fixture
 def long_faults():
     """See `short_long_faults`."""
+
+
+@pytest.fixture(autouse=True)
+def one_error_per_long_outage(request, monkeypatch):
+    """Saves each whole plan 1,300 failed attempts. Tests that request `all_long_outages` run as for users."""
+    if "all_long_outages" not in request.fixturenames:
+        monkeypatch.setattr(table, "other_signals", lambda fault: [])
+        monkeypatch.setattr(firing._Stall, "fails_attempt", lambda stall: False)
+
+
+@pytest.fixture
+def all_long_outages(long_faults):
+    """See `one_error_per_long_outage`."""
 
 
 @pytest.fixture

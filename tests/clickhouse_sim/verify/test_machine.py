@@ -51,11 +51,11 @@ def test_a_container_limits_the_machine(tmp_path, monkeypatch, groups, files, ex
 @pytest.mark.parametrize(
     ("cores", "memory", "job_bytes", "capacity"),
     [
-        (2, 24 * GB, 50 * MB, (32, 2)),
-        (2, 24 * GB, 500 * MB, (4, 1)),
+        (2, 24 * GB, 50 * MB, (46, 2)),
+        (2, 24 * GB, 500 * MB, (9, 2)),
         (8, 24 * GB, 50 * MB, (64, 8)),
         (8, 2 * GB, 100 * MB, (4, 2)),
-        (0.5, 24 * GB, 50 * MB, (16, 1)),
+        (0.5, 24 * GB, 50 * MB, (30, 1)),
         (2, GB // 2, 50 * MB, (1, 1)),
     ],
 )
@@ -63,7 +63,7 @@ def test_capacity(cores, memory, job_bytes, capacity):
     assert Machine(cores, memory).capacity(job_bytes) == capacity
 
 
-@pytest.mark.parametrize(("memory", "jobs"), [(24 * GB, 9), (3 * GB, 3)])
+@pytest.mark.parametrize(("memory", "jobs"), [(24 * GB, 14), (3 * GB, 3)])
 def test_runs_that_wait_for_leases_get_more_memory_if_there_is_any(memory, jobs):
     assert Machine(2, memory).capacity(500 * MB, has_leases=True).jobs == jobs
 

@@ -6,6 +6,10 @@ A task moves through these states:
        ^        |   \\-> unconfirmed -> runs again alone and cold -> accepted, or Disturbed
        \\- cancelled
 
+A long outage runs once for each error. Among other jobs, those tasks are *spare*: no stage waits for them to start.
+They begin as soon as the program is seen to back off, since each then waits for up to a minute. Otherwise they are
+short or keep a core busy, and come last.
+
 A task is cancelled to make way for the first finding, or because the `Throttle` has noticed a stall.
 """
 
@@ -37,6 +41,8 @@ from clickhouse_sim.verify.run.search.tasks import Result, Task, run_entry
 from clickhouse_sim.verify.run.time_limit import TimeLimit
 
 _SHARE_OF_WAITING = 0.25  # the load of a task that mostly waits
+_ATTEMPT_SECONDS = 0.01  # what a failed attempt needs of a core
+_JOBS_FOR_STAGES = 5  # no spare task takes these while the stages have work
 _CANCEL_SECONDS = 30.0
 _PROGRESS_SECONDS = 1.0
 _MOST_VANISHED_FINDINGS = 2  # with --isolated
@@ -81,9 +87,10 @@ class Scheduler:
         self._estimate = Estimate(workload.durations, ports.clock)
         self._shown_at = -math.inf
 
-        # Each task is in at most one of `_waiting`, `_running` and `_unconfirmed`.
+        # Each task is in at most one of `_waiting`, `_spare`, `_running` and `_unconfirmed`.
         self._numbers = count()
         self._waiting: list[Task] = []
+        self._spare: list[Task] = []
         self._running: dict[Task, float] = {}  # the oldest first, with the time at which its latest run began
         self._cancelled: dict[Task, float] = {}  # the running ones that should end, and since when
         self._unconfirmed: list[_Unconfirmed] = []
@@ -103,11 +110,15 @@ class Scheduler:
         self.limit.has_finding = False
         with closing(self.ports.jobs):
             for stage in self.stages:
-                self._waiting += self._tasks(stage)
+                for task in self._tasks(stage):
+                    (self._spare if self._is_spare(task) else self._waiting).append(task)
+                if stage.awaits_all:
+                    self._release_spare()
                 while not self._needs_next(stage):
                     yield from self._step(stage)
                 if self._is_over():
                     break
+            self._release_spare()
             while self._waiting or self._unfinished():
                 yield from self._step(Stage([]))
             self.ports.sharing.check(is_thorough=True)
@@ -116,6 +127,7 @@ class Scheduler:
     def seconds_needed(self) -> float:
         """Estimate the time for the rest of the plan."""
         waiting = [*self._waiting, *(entry.task for entry in self._unconfirmed[:1])]
+        waiting += (task for task in self._spare if not self._durations.mostly_waits(task.cells))
         later = [*(task.cells for task in waiting), *self.stages.expected]
         running = [task.cells for task in self._running if not self._waits_beside(task)]
         seconds, now = self._estimate.seconds(running, later), self.ports.clock()
@@ -126,6 +138,23 @@ class Scheduler:
     def _waits_beside(self, task: Task) -> bool:
         """Return True for a long fault among other jobs. It needs no core, and no stage waits for it."""
         return task.group.is_long and self.workload.jobs > 1
+
+    def _is_spare(self, task: Task) -> bool:
+        return self._waits_beside(task) and bool(task.cells[0].fault.signal)
+
+    def _release_spare(self) -> None:
+        self._waiting += self._spare
+        self._spare = []
+
+    def _due_spare(self) -> Task | None:
+        """Return a spare task that should start now. No brief fault shows how a program waits for its source."""
+        if self.limit.has_finding or self._unconfirmed or self._is_over():
+            return None
+        beside = sum(map(self._waits_beside, self._running))
+        if not self._durations.is_measured or beside >= self._throttle.limit - _JOBS_FOR_STAGES:
+            return None
+        due = (task for task in self._spare if task.cells[0].turn or self._durations.mostly_waits(task.cells))
+        return next(due, None)
 
     # --- stages -----------------------------------------------------------------------------------------------------
 
@@ -141,6 +170,8 @@ class Scheduler:
     def _urgency(self, task: Task) -> tuple[int, ...]:
         """Jobs begin early with what mostly waits for the program's backoff. Delays are urgent for no finding."""
         is_early = self.workload.jobs > 1 and self._durations.mostly_waits(task.cells) and not task.group.is_delay
+        if self._is_spare(task):
+            return (2,)
         if self._waits_beside(task):
             return (-1,)
         if task.purpose is not Purpose.CELLS:
@@ -178,6 +209,9 @@ class Scheduler:
             self._waiting.clear()
         elif self._waiting and (foregone := self._foregone(self._waiting[0])):
             yield self._accepted(self._waiting.pop(0), foregone)
+        elif (spare := self._due_spare()) and self._has_room():
+            self._spare.remove(spare)
+            self._start(spare)
         elif self._waiting and self._has_room():
             self._start(self._waiting.pop(0))
         else:
@@ -222,9 +256,14 @@ class Scheduler:
         """A gap may be the first sign of an overload, so nothing starts until it is confirmed."""
         if any(self._is_new_gap(entry.result) for entry in self._unconfirmed):
             return False
-        working = [task for task in self._running if not self._waits_beside(task)]
-        busy = sum(_SHARE_OF_WAITING if self._durations.mostly_waits(task.cells) else 1 for task in working)
-        return self._throttle.admits(len(self._running), busy)
+        return self._throttle.admits(len(self._running), sum(map(self._cores_for, self._running)))
+
+    def _cores_for(self, task: Task) -> float:
+        if self._is_spare(task) and not task.cells[0].turn:
+            return _ATTEMPT_SECONDS / max(_ATTEMPT_SECONDS, self._durations.backoff)
+        if self._waits_beside(task):
+            return 0.0
+        return _SHARE_OF_WAITING if self._durations.mostly_waits(task.cells) else 1.0
 
     def _start(self, task: Task) -> None:
         task = replace(task, patience=self._patience, known=self._known, has_finding=self.limit.has_finding)
