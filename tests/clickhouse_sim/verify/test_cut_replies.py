@@ -115,7 +115,7 @@ def test_a_program_that_uses_half_a_reply_loses_rows(verify, program, path):
 @pytest.mark.slow
 @pytest.mark.parametrize("restart", [None, False])
 def test_a_program_that_stops_with_an_error_has_lost_nothing(verify, restart):
-    assert verify(READS, faults="source-cut-reply", restart=restart).passed
+    assert verify(READS, faults="source-cut-reply,lost-request", restart=restart).passed
 
 
 @pytest.mark.slow
@@ -146,7 +146,13 @@ def test_a_limit_for_one_class_of_errors_is_reached(verify, signal, condition):
 @pytest.mark.usefixtures("all_long_outages")
 def test_a_daemon_gets_long_outages_too(verify):
     program = COUNTS.format(attempts=15, timeout=None, condition="getattr(error, 'code', 0) == 500")
-    daemon = f"retry([{{'id': 0, 'name': 'start'}}]){program}{STORES}\ntime.sleep(300)"
+    daemon = f"""
+done = os.environ["CHSIM_STATE_DIR"] + "/done"
+if os.path.exists(done): time.sleep(300)
+retry([{{'id': 0, 'name': 'start'}}]){program}{STORES}
+open(done, "w").close()
+time.sleep(300)
+"""
     options = {"faults": "long-source-outage", "delay": 0.1, "until_idle": 1, "redelivery": 1, "fail_fast": True}
     report = verify(daemon, jobs=8, **options)
     assert finding(report) == LOST

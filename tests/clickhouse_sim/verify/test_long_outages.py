@@ -102,7 +102,7 @@ COUNTS_GATEWAY_ERRORS = """
 from urllib.error import HTTPError
 left = 15
 while left:
-    try: sql("INSERT INTO events VALUES (1, 'a')"); break
+    try: sql("INSERT INTO events (id) VALUES (1)"); break
     except OSError as error: left -= isinstance(error, HTTPError) and error.code in (502, 503, 504)
 """
 
@@ -118,7 +118,7 @@ def test_the_default_plan_reaches_a_limit_for_a_gateways_errors(verify):
 def test_a_client_that_gives_up_after_three_timeouts_loses_rows(verify):
     program = """
 for _ in range(3):
-    try: urlopen(os.environ["CLICKHOUSE_URL"], b"INSERT INTO events VALUES (1, 'a')", timeout=2); break
+    try: urlopen(os.environ["CLICKHOUSE_URL"], b"INSERT INTO events (id) VALUES (1)", timeout=2); break
     except TimeoutError: pass
 """
     assert finding(verify("--faults long-stall", program))[0] == "lost"
