@@ -127,5 +127,5 @@ for _ in range(3):
 @pytest.mark.slow
 @pytest.mark.parametrize("client", ["", NATIVE], ids=["http", "native"])
 def test_a_program_that_retries_every_error_passes(verify, client):
-    program = f"{client}retry(EVENTS, insert_quorum=2, insert_quorum_parallel=0)"
+    program = f"{client}retry(EVENTS, async_insert=0, insert_quorum=2, insert_quorum_parallel=0)"
     assert finding(verify("--faults long-outage --outage-attempts 1", program)) == PASSED

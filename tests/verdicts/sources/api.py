@@ -47,7 +47,7 @@ class Handler(BaseHTTPRequestHandler):
         waiting = [each for each in IDS if each not in self.server.acknowledged[run]]
         return waiting[:_PAGE_SIZE]
 
-    def respond(self, status: int, document: dict[str, object]) -> None:
+    def respond(self, status: int, document: dict[str, object], *, is_cut: bool = False) -> None:
         body = json.dumps(document).encode()
         self.send_response(status)
         self.send_header("Content-Type", "application/json")
@@ -55,7 +55,7 @@ class Handler(BaseHTTPRequestHandler):
         if status != 200:
             self.send_header("Retry-After", "1")
         self.end_headers()
-        self.wfile.write(body)
+        self.wfile.write(body[: len(body) // 2] if is_cut else body)
 
     def handle(self) -> None:
         with suppress(ConnectionError):  # a fault has cut the connection, or killed the client

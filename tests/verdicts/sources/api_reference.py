@@ -25,15 +25,25 @@ class Fault(StrEnum):
     KILL = "kill"  # before a step, and so also after the previous one
     LOST_REQUEST = "lost request"
     LOST_REPLY = "lost reply"
+    CUT_REPLY = "cut reply"
+    INTERNAL = "500"
     UNAVAILABLE = "503"
     THROTTLED = "429"
     DOWN = "outage"  # an open connection is closed, and a new one is refused
+    INTERNAL_OUTAGE = "500 outage"
     UNAVAILABLE_OUTAGE = "503 outage"
     THROTTLED_OUTAGE = "429 outage"
 
 
-_OUTAGES = (Fault.DOWN, Fault.UNAVAILABLE_OUTAGE, Fault.THROTTLED_OUTAGE)
-_STATUSES = {Fault.UNAVAILABLE: 503, Fault.UNAVAILABLE_OUTAGE: 503, Fault.THROTTLED: 429, Fault.THROTTLED_OUTAGE: 429}
+_OUTAGES = (Fault.DOWN, Fault.INTERNAL_OUTAGE, Fault.UNAVAILABLE_OUTAGE, Fault.THROTTLED_OUTAGE)
+_STATUSES = {
+    Fault.INTERNAL: 500,
+    Fault.INTERNAL_OUTAGE: 500,
+    Fault.UNAVAILABLE: 503,
+    Fault.UNAVAILABLE_OUTAGE: 503,
+    Fault.THROTTLED: 429,
+    Fault.THROTTLED_OUTAGE: 429,
+}
 _FAULTS_OF = {
     "API": tuple(Fault),
     "ClickHouse": (Fault.KILL, Fault.LOST_REQUEST, Fault.LOST_REPLY),
@@ -63,6 +73,9 @@ class _FaultyHandler(Handler):
             super().serve(acknowledged)
         elif fault in _STATUSES:
             self.respond(_STATUSES[fault], {"error": "injected"})
+        elif fault is Fault.CUT_REPLY:
+            self.respond(200, {"ids": self.execute(acknowledged)}, is_cut=True)
+            self.close_connection = True
         else:
             if fault is Fault.LOST_REPLY:
                 self.execute(acknowledged)

@@ -84,10 +84,10 @@ def test_a_single_fault_of_an_api_leaves_wrong_rows_only_in_an_unsafe_loader(cas
 @pytest.mark.parametrize(
     ("mistake", "faults"),
     [
-        ("status=end", {"503", "429", "503 outage", "429 outage"}),
+        ("status=end", {"500", "503", "429", "500 outage", "503 outage", "429 outage"}),
         ("status=retry,throttled=end", {"429", "429 outage"}),
-        ("status=skip,throttled=retry", {"503", "503 outage"}),
-        ("status=retry,throttled=raise,retries=few-then-end", {"503 outage"}),
+        ("status=skip,throttled=retry", {"500", "503", "500 outage", "503 outage"}),
+        ("status=retry,throttled=raise,retries=few-then-end", {"500 outage", "503 outage"}),
         ("throttled=retry,retries=few-then-skip", {"429 outage"}),
         ("connection=retry,refused=end", {"outage"}),
     ],
