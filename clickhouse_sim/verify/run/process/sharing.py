@@ -250,7 +250,7 @@ class SharingMonitor:
                 self.has_timer |= _is_periodic(call)
                 call.resume()
             elif call.name in SIGNATURES:
-                self.files.answer(call, self._run_of(call, start), by_program=not start.role)
+                self.files.answer(call, partial(self._run_of, call, start), by_program=not start.role)
             elif call.name == "bind":
                 self._bind(call, start)
             elif call.name in datagrams.SENDS:
@@ -287,7 +287,7 @@ class SharingMonitor:
         address = _address_of(call, *call.arguments[1:3])
         if address and address.host.startswith("/"):
             creation = Change(Kind.CREATE, resolved(address.host, call.thread, follows=False))
-            if not self.files.allows(call, creation, self._run_of(call, start), by_program=not start.role):
+            if not self.files.allows(call, creation, partial(self._run_of, call, start), by_program=not start.role):
                 return
         if address is not None and address != UNREADABLE and not self._is_cluster_port(address):
             self._sends_datagrams(call, address)

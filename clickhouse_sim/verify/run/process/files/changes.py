@@ -99,18 +99,22 @@ def change_of(call: Call) -> Change | None:
     """Return None for the `stat` of an open file. Raises Hidden, or OSError if the call is invalid or has ended."""
     try:
         change = _decoded(call, SIGNATURES[call.name])
-        is_elsewhere = _view_of(str(call.thread)) != _view_of("self")
     except PermissionError:
         raise Hidden from None
     call.check()
-    if is_elsewhere:
-        raise Hidden
     return change
 
 
-def resolved(path: str, thread: int, *, follows: bool) -> str:
-    """As `os.path.realpath`, but /proc/self is the caller's, to which /dev/stdout and /dev/fd lead."""
-    done, names, links = "", path.split("/")[::-1], 0
+def check_view(thread: int) -> None:
+    """Raise Hidden after a chroot or in another mount namespace, where a path means another file."""
+    for link in ("root", "ns/mnt"):
+        if os.readlink(f"/proc/{thread}/{link}") != os.readlink(f"/proc/self/{link}"):
+            raise Hidden
+
+
+def resolved(path: str, thread: int, *, follows: bool, start: str = "") -> str:
+    """As `os.path.realpath`, but /proc/self is the caller's, as in /dev/stdout. `start` is a real path."""
+    done, names, links = start, path.split("/")[::-1], 0
     while names:
         name = names.pop()
         if name == "..":
@@ -152,7 +156,7 @@ def _decoded(call: Call, signature: _Signature) -> Change | None:
         follows = False
     if not name and kind not in (Kind.ATTRIBUTES, Kind.LINK):  # only these can mean a descriptor by that
         return None
-    path = _path(call, signature.folder, name, follows=follows or not name)
+    path = _path(call, signature.folder, name, follows=follows)
     if signature.target is None:
         return Change(kind, path, flags)
     folder, target = signature.target
@@ -166,12 +170,11 @@ def _name(call: Call, argument: int | None) -> str:
 
 
 def _path(call: Call, folder_argument: int | None, name: str, *, follows: bool) -> str:
-    if not name.startswith("/"):
-        folder = _AT_FDCWD if folder_argument is None else ctypes.c_int(call.arguments[folder_argument]).value
-        name = f"/proc/self/{'cwd' if folder == _AT_FDCWD else f'fd/{folder}'}/{name or '.'}"
-    return resolved(name, call.thread, follows=follows)
-
-
-def _view_of(process: str) -> tuple[str, str]:
-    """After a chroot, or in another mount namespace, a path means another file."""
-    return os.readlink(f"/proc/{process}/root"), os.readlink(f"/proc/{process}/ns/mnt")
+    if name.startswith("/"):
+        return resolved(name, call.thread, follows=follows)
+    folder = _AT_FDCWD if folder_argument is None else ctypes.c_int(call.arguments[folder_argument]).value
+    link = f"/proc/{call.thread}/{'cwd' if folder == _AT_FDCWD else f'fd/{folder}'}"
+    start = os.readlink(link)
+    if not start.startswith("/"):  # as for a pipe
+        return link
+    return resolved(name, call.thread, follows=follows, start=start.removesuffix("/"))

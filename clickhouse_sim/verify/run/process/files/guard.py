@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from clickhouse_sim.verify.run.process.files import journal
-from clickhouse_sim.verify.run.process.files.changes import Change, Hidden, Kind, change_of
+from clickhouse_sim.verify.run.process.files.changes import Change, Hidden, Kind, change_of, check_view
 from clickhouse_sim.verify.run.process.files.housekeeping import CACHE_TAG, is_housekeeping
 from clickhouse_sim.verify.run.process.files.originals import Irreversible, Originals
 from clickhouse_sim.verify.run.process.files.steps import status_of
@@ -97,30 +97,31 @@ class FileGuard:
             return shape_of(path) in map(shape_of, self.checkpoints)
         return not only_appends
 
-    def answer(self, call: Call, run: str, *, by_program: bool) -> None:
+    def answer(self, call: Call, run: Callable[[], str], *, by_program: bool) -> None:
         """Let the call continue once it can be undone. Raises OSError if its thread has ended."""
         try:
-            if (change := change_of(call)) and change.kind not in (Kind.READ, Kind.STAT):
-                for path in filter(None, (change.source, change.path)):
-                    status_of(path)  # if that fails, as in a closed folder, so does the call
+            change = change_of(call)
+            if change is None or self.allows(call, change, run, by_program=by_program):
+                call.resume()
         except Hidden:
             self._refuse(call, _HIDDEN)
         except OSError as error:
             if error.errno in (errno.EMFILE, errno.ENFILE):
                 raise
             call.finish(errno.EFAULT if error.errno == errno.EIO else error.errno or errno.EINVAL)
-        else:
-            if change is None or self.allows(call, change, run, by_program=by_program):
-                call.resume()
 
-    def allows(self, call: Call, change: Change, run: str, *, by_program: bool) -> bool:
-        """Prepare for the change. Otherwise stop the caller, and return False."""
+    def allows(self, call: Call, change: Change, run: Callable[[], str], *, by_program: bool) -> bool:
+        """Prepare for the change. Otherwise stop the caller, and return False. Raises OSError if it would fail."""
         try:
             if self.lookups and by_program:
                 self._create_log(change, self.lookups)
                 self.lookups.add(change)
-            if change.kind not in (Kind.READ, Kind.STAT):
-                self._prepare(change, run, by_program=by_program)
+            if paths := self._protected_paths(change):
+                check_view(call.thread)
+                self._save(change, paths, run(), by_program=by_program)
+        except Hidden:
+            self._refuse(call, _HIDDEN)
+            return False
         except Irreversible as reason:
             path = change.source if change.source and self.is_protected(change.source) else change.path
             self._refuse(
@@ -132,12 +133,15 @@ class FileGuard:
             return False
         return True
 
-    def _prepare(self, change: Change, run: str, *, by_program: bool) -> None:
+    def _protected_paths(self, change: Change) -> list[str]:
+        if change.kind in (Kind.READ, Kind.STAT) or (change.appends and change.path in self._shared_logs):
+            return []
         self._notice_cache(change)
-        paths = [path for path in (change.source, change.path) if path and self.is_protected(path)]
-        if not paths or (change.appends and change.path in self._shared_logs):
-            return
-        if change.kind is Kind.CREATE and os.path.lexists(change.path):
+        return [path for path in (change.source, change.path) if path and self.is_protected(path)]
+
+    def _save(self, change: Change, paths: list[str], run: str, *, by_program: bool) -> None:
+        statuses = list(map(status_of, paths))  # if that fails, as in a closed folder, so does the call
+        if change.kind is Kind.CREATE and any(statuses):
             return
         for path in paths:
             if change.kind is not Kind.LINK or path == change.path:
