@@ -201,6 +201,13 @@ def test_the_recipe_passes_its_complete_plan(name, folder):
     assert [service["faulted"] for service in services] == ([True] if RECIPES[name].source else [])
 
 
+@pytest.mark.exhaustive
+@pytest.mark.usefixtures("all_long_outages")
+@pytest.mark.parametrize("name", ["kafka", "postgres", "redis"])
+def test_the_recipe_survives_the_long_outages_of_its_source(name, folder):
+    assert finding(verify_recipe(folder, "--faults long-source-outage --jobs 4")) == PASSED
+
+
 def test_the_guide_links_each_recipe_and_shows_that_of_kafka():
     guide = (ROOT / "docs/guides/verify.md").read_text()
     assert [name for name in IN_GUIDE if f"(../../examples/sources/{name})" not in guide] == []
