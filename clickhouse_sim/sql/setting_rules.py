@@ -57,9 +57,10 @@ _REFUSED = {
     "* from other servers": """
         asterisk_include_alias_columns asterisk_include_materialized_columns asterisk_include_virtual_columns
     """,
+    "EXISTS in a read from other servers": "execute_exists_as_scalar_subquery",  # earlier releases have it off
     # Each server is read without the query's WHERE and GROUP BY.
     "a read from other servers": f"""
-        additional_table_filters execute_exists_as_scalar_subquery
+        additional_table_filters
         {_OF_READING} distributed_group_by_no_merge force_optimize_skip_unused_shards max_skip_unavailable_shards_num
         max_skip_unavailable_shards_ratio read_overflow_mode read_overflow_mode_leaf skip_unavailable_shards_mode
     """,

@@ -18,7 +18,7 @@ from clickhouse_sim.sql.references import Reference, TableName, identifier, is_l
 from clickhouse_sim.sql.setting_rules import refuse_settings
 from clickhouse_sim.sql.znode_paths import ZOOKEEPER
 from replica.api.errors import NotImplementedInModel
-from replica.definition.sql_engine.syntax import Node, children, string_node, to_sql
+from replica.definition.sql_engine.syntax import Node, children, string_node, to_sql, walk
 from replica.protocol.quoting import backquote, string_literal
 
 SHARD_NUM = "_shard_num"
@@ -74,6 +74,8 @@ class DistributedSelect:
         """
         reference, remote, gatherer = self.reference, self.remote, self.gatherer
         refuse_settings("a read from other servers", gatherer.context.settings)
+        if any(node["type"] == "Function" and node["name"] == "exists" for node in walk(reference.select)):
+            refuse_settings("EXISTS in a read from other servers", gatherer.context.settings)
         if self.whole:
             refuse_settings("* from other servers", gatherer.context.settings)
         table = reference.table_expression or {}

@@ -289,6 +289,11 @@ def test_a_file_may_fail_while_inserts_run(migrate):
     assert finding(migrate(f"{LIVE} --statement 2", LARGE_VIEW + guard + LARGE_BACKFILL)) == PASSED
 
 
+def test_the_oldest_release_can_read_the_processes_of_all_servers(migrate):
+    migration = f"{example('modify_query')} SELECT throwIf(count() > 0) {RUNNING};"
+    assert finding(migrate(f"{LIVE} --statement 1 --clickhouse-version 24.8", migration)) == PASSED
+
+
 @pytest.mark.parametrize("reaction", ["pass", "sys.exit(1)"], ids=["polls", "exits"])
 def test_a_program_may_wait_for_the_running_inserts(verify, reaction):
     before, after = ([each.sql for each in split_script(text)] for text in (LARGE_VIEW, LARGE_BACKFILL))
