@@ -1,7 +1,5 @@
 """One real server has no replica that could lag, so it cannot pass a program that reads a replicated table."""
 
-import sys
-
 import pytest
 
 from clickhouse_sim.verify.options import BadOptions, Options
@@ -33,7 +31,7 @@ READS = {
 
 @pytest.mark.slow
 def test_the_watermark_example_passes_only_for_one_replica(verify, current):
-    command = [sys.executable, EXAMPLES / "watermark.py"]
+    command = (EXAMPLES / "watermark.py").read_text()
     result = verify(f"{current.one} {ONE_FAULT}", command)
     assert finding(result) == GAP
     assert "--replicas 1" in failures(result)[0]["cause"]["remedy"]
