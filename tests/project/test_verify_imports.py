@@ -16,7 +16,7 @@ def test_only_the_backends_of_verify_import_the_model():
     """The others use its vocabulary: commands, errors, the names of faults, and rules that need no server."""
     shared = "replica.api replica.protocol replica.dedup replica.schema clickhouse_sim.faults.catalog "
     shared += "clickhouse_sim.sql.lexer clickhouse_sim.sql.script clickhouse_sim.sql.table_name "
-    shared += "clickhouse_sim.access.redaction "
+    shared += "clickhouse_sim.access.redaction replica.definition.metadata.releases "
     shared += "clickhouse_sim.terminal clickhouse_sim.timeline clickhouse_sim.cluster.processes clickhouse_sim._"
     backend = "clickhouse_sim.verify.backends"
     imports = [
