@@ -57,9 +57,9 @@ def test_a_program_that_shares_nothing_gets_both(verify):
     ("options", "code", "hint"),
     [
         ("--jobs 1 --cold", "", ""),
-        ("--cold --jobs 4", "open('{folder}/log', 'a').write('.')", "because the program changes {folder}/log"),
+        ("--cold --jobs 4", "open('{folder}/log', 'w').write('.')", "because the program changes {folder}/log"),
         ("--setup true --cold", "", "because --setup"),
-        ("--cold", "open('{folder}/log', 'a').write('.')", "because the program changes {folder}/log"),
+        ("--cold", "open('{folder}/log', 'w').write('.')", "because the program changes {folder}/log"),
     ],
 )
 def test_the_report_says_why_runs_went_one_at_a_time(verify, tmp_path, options, code, hint):

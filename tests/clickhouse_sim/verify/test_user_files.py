@@ -416,6 +416,28 @@ def test_a_checkpoint_is_a_file_that_a_start_reads(home, code, expected):
     assert snapshot(home) == before
 
 
+@pytest.mark.parametrize(
+    ("script", "is_shared"),
+    [
+        ("echo 1 >> log", False),
+        ("mkdir -p logs; echo 1 >> logs/run-$$.log", False),
+        ("echo 1 > log", True),
+        ("echo 1 >> log; cat log", True),
+        ("echo 1 >> batch-$$; cat batch-*", True),
+        ("ls empty; echo 1 >> empty/$$", True),
+        ("echo 1 >> log; mv log log.1", True),
+    ],
+)
+def test_runs_can_append_to_an_unread_log_at_once(home, script, is_shared):
+    with closing(SharingMonitor(home)) as monitor:
+
+        def start():
+            Program(["sh", "-c", script], {}, 60, folder=home, launcher=Launcher(monitor)).run()
+
+        start(), start(), monitor.files.find_checkpoints(start), start()
+        assert bool(monitor.shared()) is is_shared
+
+
 SPOOL = """
 import json, pathlib
 for path in sorted(pathlib.Path("inbox").glob("*.json")):
@@ -473,6 +495,15 @@ def test_a_log_changes_no_plan(verify, home):
     with_log = verify(options, "import logging; logging.basicConfig(filename='log'); logging.error(1); retry(EVENTS)")
     assert (finding(with_log), planned(with_log)) == (PASSED, planned(verify(options, "retry(EVENTS)")))
     assert (home / "log").read_text() == "log\n"
+
+
+@pytest.mark.slow
+def test_a_log_of_concurrent_runs_is_restored(verify, home):
+    before = snapshot(home)
+    program = "log = open('log', 'a', 1)\nfor batch in BATCHES: retry(batch); print(batch, file=log)"
+    result = verify(f"--workdir {home} --faults lost-request,lost-response --jobs 4", program)
+    report = json.loads(result.stdout)
+    assert (finding(result), report["jobs"], report["notes"], snapshot(home)) == (PASSED, 4, [], before)
 
 
 @pytest.mark.slow

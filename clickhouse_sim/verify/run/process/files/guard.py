@@ -85,7 +85,9 @@ class FileGuard:
         if self.uses.shared and self.uses.changed:
             self.lookups = Lookups(set(self.uses.appended))
             run()
-            self.checkpoints, self.lookups = self.lookups.checkpoints & self.uses.changed, None
+            self.checkpoints = self.lookups.checkpoints & self.uses.changed
+            self.uses.excuse_logs(self.lookups.unread(self.uses.appended))
+            self.lookups = None
         self._known = set(map(shape_of, self.uses.changed))
         return bool(self.checkpoints)
 

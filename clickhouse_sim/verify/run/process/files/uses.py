@@ -10,7 +10,7 @@ import re
 import stat
 import tempfile
 from collections import defaultdict
-from collections.abc import Callable, Set
+from collections.abc import Callable, Iterable, Set
 from contextlib import suppress
 from dataclasses import dataclass, field
 from glob import escape, glob
@@ -39,7 +39,8 @@ class _Use:
 class Uses:
     """`shared` is the first path that makes runs go one at a time. `changed` has those that the program changed.
 
-    A temporary file with a name of its own is not shared, even if a kill leaves it behind.
+    A temporary file with a name of its own is not shared, even if a kill leaves it behind. Neither is a log to which
+    the program only appends, once `excuse_logs` has named it: no run can tell what the others have added.
     """
 
     def __init__(self) -> None:
@@ -49,6 +50,8 @@ class Uses:
         self._temporary = {os.path.realpath(tempfile.gettempdir()), "/tmp", "/var/tmp", "/dev/shm"}
         self._runs: dict[str, dict[str, _Use]] = defaultdict(dict)
         self._earlier: set[str] = set()  # the paths of the runs that have ended
+        self._common: set[tuple[str, bool]] = set()  # the candidates for `shared`, each with `only_appends`
+        self._logs: set[str] = set()  # their shapes
 
     def add(self, run: str, path: str, change: Change, *, by_program: bool) -> None:
         """`run` is the run's id. Call before the change."""
@@ -74,7 +77,7 @@ class Uses:
                 continue  # its folder has turned out to be a cache
             is_common = path in self._earlier or any(path in others for others in self._runs.values())
             if is_common or (now != use.first and not use.is_scratch):
-                self.shared = self.shared or path
+                self._share(path, use.only_appends)
                 if use.by_program:
                     changed[path] = use.only_appends
             if use.by_program:
@@ -83,6 +86,16 @@ class Uses:
                     self.appended.add(path)
         self._earlier.update(uses)
         return changed
+
+    def excuse_logs(self, paths: Iterable[str]) -> None:
+        self._logs, self.shared = set(map(shape_of, paths)), ""
+        for path, only_appends in sorted(self._common):
+            self._share(path, only_appends)
+
+    def _share(self, path: str, only_appends: bool) -> None:
+        self._common.add((path, only_appends))
+        if not (only_appends and shape_of(path) in self._logs):
+            self.shared = self.shared or path
 
 
 @dataclass
@@ -113,6 +126,11 @@ class Lookups:
         ):
             self._replaced.add(path)
 
+    def unread(self, paths: Set[str]) -> set[str]:
+        """Return the paths at which the program has not looked, nor at any that differs only in numbers."""
+        seen = set(map(shape_of, self._seen))
+        return {path for path in paths if shape_of(path) not in seen and not self._is_listed(path)}
+
     def _looks(self, change: Change) -> bool:
         """A logger may check the size of its file. A program that reads such a file opens it, once it exists."""
         if change.kind is Kind.STAT:
@@ -120,14 +138,18 @@ class Lookups:
         return change.kind is Kind.READ or change.is_exclusive or _reads_too(change)
 
     def _is_found(self, path: str, change: Change) -> bool:
-        """Python lists the folder of its script, so that alone makes no checkpoint of a file that it writes there."""
-        folder = os.path.dirname(path)
         if path in self._seen:
             return True
-        if path in self.logs or path in self._replaced or folder not in self._listed:
+        if path in self.logs or path in self._replaced:
             return False
-        is_written = change.kind is Kind.WRITE and bool(change.flags & (os.O_TRUNC | os.O_APPEND))
-        return not (is_written and glob(f"{escape(folder)}/*.py"))
+        if change.kind is Kind.WRITE and change.flags & (os.O_TRUNC | os.O_APPEND):
+            return self._is_listed(path)
+        return os.path.dirname(path) in self._listed
+
+    def _is_listed(self, path: str) -> bool:
+        """Python lists the folder of its script, so that says nothing about a file that a program writes there."""
+        folder = os.path.dirname(path)
+        return folder in self._listed and not glob(f"{escape(folder)}/*.py")
 
 
 def _reads_too(change: Change) -> bool:
