@@ -10,7 +10,6 @@ from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.tables import Tables
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.oracle.comparison import varying_columns
-from clickhouse_sim.verify.oracle.merged_rows import merged_rows
 from clickhouse_sim.verify.oracle.proxy_limits import needs_model
 from clickhouse_sim.verify.oracle.shards import scattered_versions, skipping_read, untested_key
 from clickhouse_sim.verify.report import Cause
@@ -31,7 +30,7 @@ def gaps(clean: Observation, again: Tables, options: Options) -> list[Cause]:
     key = None if options.shards or options.clickhouse_config else untested_key(clean, again)
     causes = [key, skipping_read(clean), *scattered_versions(clean), *clean.blind_spots]
     causes += [*_equal_rows(clean, again), *_uncompared_tables(clean), _order_dependent(clean)]
-    causes += [_without_rows(clean, options), *merged_rows(clean)]
+    causes.append(_without_rows(clean, options))
     causes += needs_model(clean, options) if options.against else [_unsupported_statement(clean)]
     second_part = clean.history.statements[clean.history.first_part :]
     if options.more_input and not any(statement.has_rows for statement in second_part):

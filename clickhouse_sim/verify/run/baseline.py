@@ -11,6 +11,7 @@ from itertools import pairwise
 from clickhouse_sim.verify.backends import Backend
 from clickhouse_sim.verify.backends.clock.partitions import clock_partitions
 from clickhouse_sim.verify.backends.definitions import as_in_current_release
+from clickhouse_sim.verify.backends.merged_rows import merged_rows
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.schedule import Conditions, Injection
 from clickhouse_sim.verify.history.scope import CURRENT_TIME
@@ -144,7 +145,7 @@ class Baseline:
     def gaps(self) -> list[Cause]:
         """Return the gaps that the runs without faults show. Call after `judgements`."""
         causes = [*gaps(self.clean, self._raw[1], self._options), *clock_partitions(self.clean, self._clock)]
-        causes += self._clock_values.gaps()
+        causes += [*merged_rows(self.clean), *self._clock_values.gaps()]
         return [*causes, *filter(None, (self._later_statements, self._untested_lag))]
 
     def _deduplication(self, backend: Backend, launcher: Launcher) -> Judgement:
