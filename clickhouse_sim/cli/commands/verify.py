@@ -261,7 +261,8 @@ def _apply_stored(values: dict[str, Any], stored: set[str], folder: Path) -> Non
 )
 @_option(
     "unwatched",
-    help="Run the program where verify cannot watch it. It can then reach any server, and no source gets faults.",
+    help="Run the program where verify cannot watch it. This protects nothing: the program can reach any server, "
+    "no file is restored, and no source gets faults.",
 )
 @_option("workdir", help="Folder in which the program and the other commands run.")
 @_option(
@@ -378,6 +379,7 @@ def verify(
 
     The program can reach only that cluster and the services that --source names, such as its broker, database or
     API. They get faults too, and must be test instances. Any other connection is refused, with exit code 2.
+    After each run, verify restores the files that it has changed.
 
     Options and the command can be stored under [verify] in chsim.toml, or under [tool.chsim.verify] in
     pyproject.toml. The command line wins.

@@ -176,7 +176,7 @@ def _skipped_rows(
         if not seen.conditions.has_service:
             return None  # the statements show as much
         kind = "early-checkpoint" if _only_reads(clean) else "not-redelivered"
-        return Cause(kind, f"{why} It keeps files in CHSIM_STATE_DIR.", sentences(SAVED_POSITION, replay))
+        return Cause(kind, f"{why} It keeps a checkpoint in files.", sentences(SAVED_POSITION, replay))
     if not _only_reads(clean):
         return _not_redelivered(seen, hit, why, replay)
     if has_ended and seen.conditions.has_driver:

@@ -338,7 +338,7 @@ class Plan:
             if str(cell) == str(entry) or (is_at_place and cell.skip == entry.skip and not entry.turn_name):
                 return cell
         advice = f"Use a place such as {cells[0]}" if cells else "Omit it"
-        where = "between two changes of files in CHSIM_STATE_DIR"
+        where = "between two changes of checkpoint files"
         if entry.fault.hits_source:
             where = "at a request to a service that verify can fault"
         raise BadOptions(f"--schedule: {entry} is not {where}. {advice}")
