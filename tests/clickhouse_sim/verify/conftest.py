@@ -66,6 +66,13 @@ def no_clock_tick(monkeypatch):
 
 
 @pytest.fixture
+def unrestored(tmp_path):
+    """A folder for what a program records across its runs. verify takes it for a cache."""
+    (folder := tmp_path / "__pycache__").mkdir()
+    return folder
+
+
+@pytest.fixture
 def verify(tmp_path):
     def verify(options, program, schema=TABLE):
         (tmp_path / "schema.sql").write_text(schema)

@@ -171,9 +171,8 @@ def test_a_checkpoint_that_cannot_be_read_when_it_is_empty_is_a_gap(verify):
     assert (run["gap"], run["cause"]["kind"]) == ("restart-failed", "torn-checkpoint")
 
 
-def test_a_kill_whose_change_does_not_come_is_a_gap(verify, tmp_path):
-    (cache := tmp_path / "__pycache__").mkdir()  # it is not restored
-    program = f"runs = open({str(cache / 'runs')!r}, 'a'); runs.write('x'); put('events', 1)\n"
+def test_a_kill_whose_change_does_not_come_is_a_gap(verify, unrestored):
+    program = f"runs = open({str(unrestored / 'runs')!r}, 'a'); runs.write('x'); put('events', 1)\n"
     program += "if runs.tell() < 3: save('a', 1); save('b', 1)"
     assert finding(verify(IN_CHECKPOINT, STATE + program, STAGING)) == ("inconclusive", "not-fired")
 

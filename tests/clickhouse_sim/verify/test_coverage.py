@@ -185,8 +185,8 @@ def test_a_schedule_whose_second_fault_does_not_fire_is_a_gap(verify):
     assert finding(result) == ("inconclusive", "not-fired")
 
 
-def test_a_read_that_only_the_runs_without_faults_repeat_is_no_gap(verify, tmp_path):
-    program = f"runs = open({str(tmp_path / 'runs')!r}, 'a'); runs.write('x')\n"
+def test_a_read_that_only_the_runs_without_faults_repeat_is_no_gap(verify, unrestored):
+    program = f"runs = open({str(unrestored / 'runs')!r}, 'a'); runs.write('x')\n"
     program += "run('SELECT 1'); put('events', 1)\nif runs.tell() < 3: run('SELECT 1')"
     result = default(verify, program, options="--faults lost-request")
     assert finding(result) == PASSED

@@ -123,20 +123,20 @@ def test_copies_that_disturb_each_other_run_again_one_at_a_time(verify):
 def test_a_file_that_comes_and_goes_in_the_working_directory_ends_the_jobs(verify):
     program = "while insert(EVENTS): open('resume', 'w').close(); os.remove('resume')"
     report = json.loads(verify("--faults lost-request,read-only --jobs 2", program).stdout)
-    assert ["work changed" in note for note in report["notes"]] == [True]
+    assert ["work/resume" in note for note in report["notes"]] == [True]
     assert report["why_serial"]
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("uses_state", "starts"), [(False, 2 + 4), (True, 2 + 2)])
-def test_a_restart_is_repeated_alone_unless_the_checkpoint_is_private(verify, tmp_path, uses_state, starts):
+def test_a_restart_is_repeated_alone_unless_the_checkpoint_is_private(verify, unrestored, uses_state, starts):
     program = f"""
-open({str(tmp_path / "starts")!r}, "a").write("x")
+open({str(unrestored / "starts")!r}, "a").write("x")
 if {uses_state}: open(os.environ["CHSIM_STATE_DIR"] + "/checkpoint", "w")
 sys.exit(bool(insert(EVENTS)))
 """
     result = verify("--faults lost-request --restart --jobs 2", program)
-    assert (finding(result), len((tmp_path / "starts").read_text())) == (PASSED, starts)
+    assert (finding(result), len((unrestored / "starts").read_text())) == (PASSED, starts)
     assert json.loads(result.stdout)["jobs"] == 2
 
 

@@ -176,9 +176,9 @@ except OSError:
     assert "The late request failed or was killed" in result.stdout
 
 
-def test_a_deadline_that_skips_batches_is_not_blamed_on_a_missing_retry(verify, monkeypatch, tmp_path):
+def test_a_deadline_that_skips_batches_is_not_blamed_on_a_missing_retry(verify, monkeypatch, unrestored):
     """A file replaces the program's clock: only the fault's delay takes it past the deadline."""
-    overdue, delay = tmp_path / "overdue", Firing._delay
+    overdue, delay = unrestored / "overdue", Firing._delay
 
     async def delay_past_deadline(firing, statement):
         overdue.touch()

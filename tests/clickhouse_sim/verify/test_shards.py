@@ -254,7 +254,7 @@ def test_a_key_that_may_separate_versions_is_a_gap(verify):
     assert finding(verify(options, QUEUED, schema("id", REPLACING))) == PASSED
 
 
-def test_a_program_that_chooses_a_shard_for_each_attempt_does_not_pass_by_luck(verify, tmp_path):
+def test_a_program_that_chooses_a_shard_for_each_attempt_does_not_pass_by_luck(verify, unrestored):
     """Only every sixth run chooses another shard for the retry."""
     program = """
 urls, runs = os.environ["CLICKHOUSE_URLS"].split(","), open(sys.argv[1], "a")
@@ -262,7 +262,7 @@ runs.write("x")
 os.environ["CLICKHOUSE_URL"] = urls[0]
 while insert(EVENTS, "local"): os.environ["CLICKHOUSE_URL"] = urls[runs.tell() % 6 == 0]
 """
-    program = program.replace("sys.argv[1]", repr(str(tmp_path / "runs")))
+    program = program.replace("sys.argv[1]", repr(str(unrestored / "runs")))
     assert finding(verify(f"{SHARDS} --faults lost-response", program, schema())) == ("duplicated", "other-shard")
 
 

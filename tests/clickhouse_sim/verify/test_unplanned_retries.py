@@ -21,9 +21,9 @@ READ = "SELECT count() FROM events WHERE id = {}"
         ("TRUNCATE TABLE stage", "> 2", "--statement 4"),
     ],
 )
-def test_a_retry_does_not_take_the_fault_of_a_later_request(verify, tmp_path, request_text, busy_runs, place):
+def test_a_retry_does_not_take_the_fault_of_a_later_request(verify, unrestored, request_text, busy_runs, place):
     program = f"""{PIPELINE}
-with open({str(tmp_path / "runs")!r}, "a") as runs:
+with open({str(unrestored / "runs")!r}, "a") as runs:
     runs.write(".")
     is_busy = runs.tell() {busy_runs}
 put("events", 1, 2, 3)
@@ -36,10 +36,10 @@ put("events", 5)
     assert verify(f"--faults lost-request {place}", program, STAGING).exit_code == 1
 
 
-def with_other_batches(tmp_path, store):
+def with_other_batches(unrestored, store):
     """Only the two runs without faults agree on the batches, as those of a Kafka consumer can by chance."""
     return f"""{PIPELINE}
-with open({str(tmp_path / "runs")!r}, "a") as runs:
+with open({str(unrestored / "runs")!r}, "a") as runs:
     runs.write(".")
     batches = [(1, 2), (3, 4)] if runs.tell() <= 2 else [(3, 4), (2, 1)]
 def ignoring(text):
@@ -50,11 +50,11 @@ for batch in batches: {store}
 
 
 @pytest.mark.parametrize(("send", "expected"), [("run", PASSED), ("ignoring", ("lost", "ignored-error"))])
-def test_a_fault_fires_although_its_batch_does_not_occur_again(verify, tmp_path, send, expected):
-    program = with_other_batches(tmp_path, f"{send}(values('events', batch))")
+def test_a_fault_fires_although_its_batch_does_not_occur_again(verify, unrestored, send, expected):
+    program = with_other_batches(unrestored, f"{send}(values('events', batch))")
     assert finding(verify("--faults lost-request --position 1", program, STAGING)) == expected
 
 
-def test_an_insert_into_another_table_does_not_stand_for_that_batch(verify, tmp_path):
-    program = with_other_batches(tmp_path, "put('events' if 1 in batch else 'stage', *batch)")
+def test_an_insert_into_another_table_does_not_stand_for_that_batch(verify, unrestored):
+    program = with_other_batches(unrestored, "put('events' if 1 in batch else 'stage', *batch)")
     assert finding(verify("--faults lost-request --position 1", program, STAGING)) == ("inconclusive", "not-fired")
