@@ -144,7 +144,7 @@ class Run:
     renumbered: tuple[str, ...] = ()  # the places of the faults, if this run numbers them differently
     requests: tuple[RequestSummary, ...] = ()
     settle: str = ""  # the command that repeats the run with a long wait for the source's lease
-    moment: str = "at"  # another client acts `after` or `during` the statement
+    moment: str = "at"  # another client acts `after` or `during` it, and a source can fail `before` the first
 
     @property
     def name(self) -> str:
@@ -154,7 +154,7 @@ class Run:
             return f"{self.fault} at {self.places:,} places"
         fault = self.fault or "no fault"
         if self.position:
-            return f"{fault} at insert {self.position}"
+            return f"{fault} {self.moment} insert {self.position}"
         if self.statement:
             return f"{fault} {self.moment} statement {self.statement}"
         return fault

@@ -1,5 +1,6 @@
 -- Safe: the view counts from February on, and REPLACE PARTITION fills January however often it runs.
 -- Apply it before the cut-off, when it creates the view and then fails, and again afterwards.
+-- No row of February may exist before the view. That of schema.sql is only a pattern for the live writer.
 CREATE TABLE IF NOT EXISTS counts ON CLUSTER default (day Date, events UInt64)
 ENGINE = ReplicatedSummingMergeTree PARTITION BY toYYYYMM(day) ORDER BY day;
 CREATE MATERIALIZED VIEW IF NOT EXISTS counts_mv ON CLUSTER default TO counts

@@ -33,7 +33,7 @@ _VIEW_FIRST = (
 _CUT_OFF = (
     "Create the view first, with a filter for the rows after a cut-off in the future. Once that has passed, and "
     "system.processes has no insert from before it, backfill the earlier partitions through a staging table, with "
-    "REPLACE PARTITION."
+    "REPLACE PARTITION. To verify that file, give it a cut-off that has passed."
 )
 _REPLACE_PARTITION = (
     "Fill an empty staging table, and copy it with REPLACE PARTITION. Deduplication stops a repeated INSERT … SELECT "

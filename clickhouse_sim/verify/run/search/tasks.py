@@ -297,6 +297,8 @@ def run_entry(
     run = replace(run, schedule=schedule, places=len(cells), gap=judgement.gap)
     if cells and cells[0].fault.adds_client:
         run = replace(run, moment="during" if seen and seen.conditions.in_flight else "after")
+    elif cells and cells[0].turn and not cells[0].turn.after:
+        run = replace(run, moment="before")
     if seen is None:
         return run
     exit, history = seen.exit, seen.history
