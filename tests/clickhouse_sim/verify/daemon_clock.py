@@ -12,6 +12,7 @@ from clickhouse_sim.verify.backends.model import trial
 from clickhouse_sim.verify.history import statements
 from clickhouse_sim.verify.run import daemon, feed, observe, redelivery
 from clickhouse_sim.verify.run.process import program, start
+from clickhouse_sim.verify.run.services.direct import NamedServices
 
 # The daemon asks for one tick after another until its sleep is over.
 SLEEP_ON_CLOCK = """
@@ -34,7 +35,9 @@ class DaemonClock:
         self._readings = count()
         self._socket = socket.socket(type=socket.SOCK_DGRAM)
         self._socket.bind(("127.0.0.1", 0))
-        monkeypatch.setenv("DAEMON_CLOCK_PORT", str(self._socket.getsockname()[1]))
+        port, allows = self._socket.getsockname()[1], NamedServices.allows
+        monkeypatch.setenv("DAEMON_CLOCK_PORT", str(port))
+        monkeypatch.setattr(NamedServices, "allows", lambda named, to: to.port == port or allows(named, to))
         for module in (daemon, feed, observe, redelivery, statements, trial):
             monkeypatch.setattr(module, "time", SimpleNamespace(**vars(time) | {"monotonic": self._monotonic}))
         for module in (program, start):

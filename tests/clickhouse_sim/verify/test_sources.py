@@ -298,13 +298,13 @@ for number in range(int(open(state).read()) if os.path.exists(state) else 0, 2):
     assert finding(report) == ("lost", "early-checkpoint")
 
 
-def test_every_run_has_its_own_id_and_a_teardown(verify, tmp_path):
-    note = "echo {} $CHSIM_RUN_ID >> " + str(tmp_path / "log")
+def test_every_run_has_its_own_id_and_a_teardown(verify, unrestored):
+    note = "echo {} $CHSIM_RUN_ID >> " + str(unrestored / "log")
     program = f"os.system({note.format('program')!r}); store([1])"
     report = verify(
         program, schedule="lost-request@insert:1", setup=note.format("setup"), teardown=note.format("teardown")
     )
-    steps, ids = zip(*map(str.split, (tmp_path / "log").read_text().splitlines()), strict=True)
+    steps, ids = zip(*map(str.split, (unrestored / "log").read_text().splitlines()), strict=True)
     assert steps == ("setup", "program", "teardown") * report.executions
     assert (len(set(ids)), ids[0] == ids[2], ids[0].isalnum() and ids[0].islower()) == (report.executions, True, True)
 
