@@ -20,9 +20,9 @@ pytestmark = pytest.mark.usefixtures("no_clock_tick")
 
 
 @pytest.fixture
-def expire(tmp_path, monkeypatch):
+def expire(tmp_path, unrestored, monkeypatch):
     """A statement with which the program uses up the budget."""
-    flag = tmp_path / "expired"
+    flag = unrestored / "expired"
     (tmp_path / "work").mkdir()
     monkeypatch.chdir(tmp_path / "work")
     monkeypatch.setattr(time_limit, "time", SimpleNamespace(monotonic=lambda: 1000.0 if flag.exists() else 0.0))

@@ -392,14 +392,15 @@ ROTATING = "import logging.handlers as h; h.RotatingFileHandler('app.log', maxBy
         ("open('inbox/1.json').read(); os.rename('inbox/1.json', 'empty/1')", {"inbox/1.json", "empty/1"}),
         ("open('offset', 'r+').write('1')", {"offset"}),
         ("open('offset', 'r+').read(); open('log', 'a').write('.')", set()),
-        ("import glob; glob.glob('*.py'); open('run.log', 'w').write('.')", set()),
+        ("os.listdir(); open('run.log', 'w').write('.')", set()),
+        ("os.listdir('inbox/old'); open('inbox/old/run.log', 'w').write('.')", set()),
         ("os.path.exists('app.log') and os.stat('app.log'); open('app.log', 'a').write('.')", set()),
         (f"{ROTATING}.emit(h.logging.makeLogRecord({{'msg': '.'}}))", set()),
         ("open('batch', 'w').write('1'); open('batch').read(); os.unlink('batch')", set()),
     ],
 )
 def test_a_checkpoint_is_a_file_that_a_start_reads(home, code, expected):
-    (home / "loader.py").touch()
+    (home / "inbox/old/loader.py").touch()
     before = snapshot(home)
     with closing(SharingMonitor(home)) as monitor:
 

@@ -83,7 +83,7 @@ class FileGuard:
         if self._known is not None:
             return False
         if self.uses.shared and self.uses.changed:
-            self.lookups = Lookups(set(self.uses.appended))
+            self.lookups = Lookups(set(self.uses.appended), self._folder)
             run()
             self.checkpoints = self.lookups.checkpoints & self.uses.changed
             self.uses.excuse_logs(self.lookups.unread(self.uses.appended))

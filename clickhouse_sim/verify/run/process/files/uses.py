@@ -103,6 +103,7 @@ class Lookups:
     """Follows one run whose reads are watched too. `logs` are the paths that earlier runs have only appended to."""
 
     logs: Set[str]
+    working_folder: str
     _seen: set[str] = field(default_factory=set)
     _listed: set[str] = field(default_factory=set)
     _replaced: set[str] = field(default_factory=set)
@@ -147,9 +148,9 @@ class Lookups:
         return os.path.dirname(path) in self._listed
 
     def _is_listed(self, path: str) -> bool:
-        """Python lists the folder of its script, so that says nothing about a file that a program writes there."""
+        """Python lists the folders that it may import from, which says nothing about a file that is written there."""
         folder = os.path.dirname(path)
-        return folder in self._listed and not glob(f"{escape(folder)}/*.py")
+        return folder in self._listed and folder != self.working_folder and not glob(f"{escape(folder)}/*.py")
 
 
 def _reads_too(change: Change) -> bool:
