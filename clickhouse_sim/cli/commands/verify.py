@@ -257,7 +257,7 @@ def _apply_stored(values: dict[str, Any], stored: set[str], folder: Path) -> Non
     metavar="HOST:PORT[=HOW]",
     help="Let the program use this service, and fault it. It also takes HOST:*, a socket's path, a URL or a "
     "'$VARIABLE'. =off allows it without faults, =refuse lets the program run without it, and =tcp states that it is "
-    "not HTTP. Repeatable.",
+    "not HTTP. A file or folder with =off is not restored. Repeatable.",
 )
 @_option(
     "unwatched",

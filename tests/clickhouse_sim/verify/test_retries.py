@@ -143,7 +143,7 @@ def test_a_disconnect_in_the_middle_of_an_insert_is_named(verify):
 
 
 @pytest.mark.slow
-def test_an_unnoticed_timeout_in_one_run_without_faults_is_no_loss(verify, no_clock_tick, tmp_path):
-    marker = str(tmp_path / "has run")
+def test_an_unnoticed_timeout_in_one_run_without_faults_is_no_loss(verify, no_clock_tick, unrestored):
+    marker = str(unrestored / "has run")
     program = f"retry(EVENTS)\nif not os.path.exists({marker!r}): retry(EVENTS); os.mkdir({marker!r})"
     assert finding(verify("--faults lost-request", program)) == ("inconclusive", "client-timeout")

@@ -10,9 +10,11 @@ from typing import NamedTuple
 
 import psutil
 
+from clickhouse_sim.verify.run.process.seccomp import Call
+
 LOCALHOST = frozenset(("127.0.0.1", "::1", "0.0.0.0", "::"))  # Linux takes the last two for the first two
 
-_FAMILY_BYTES = 2
+_FAMILY_BYTES, _ADDRESS_BYTES = 2, 128
 _MAPPED = "::ffff:"  # the JVM reaches IPv4 addresses through IPv6 sockets
 
 
@@ -78,6 +80,18 @@ class Address(NamedTuple):
 
 UNREADABLE = Address(socket.AF_UNSPEC, 0, "")
 """Stands for the address of a connection that verify could not inspect or redirect."""
+
+
+def address_of(call: Call, pointer: int, size: int) -> Address | None:
+    """Return an address in the caller's memory, with a path that this process can use. See `Address.parse`."""
+    address = Address.parse(call.read(pointer, min(size, _ADDRESS_BYTES)))
+    if address is None or not address.is_unix or not address.host or address.host.startswith("@"):
+        return address
+    path = os.path.join(os.readlink(f"/proc/{call.thread}/cwd"), address.host)
+    if path.startswith("/proc/self/"):  # a way around the limit on the length of an address
+        path = os.path.realpath(path.replace("self", str(call.thread), 1))
+    call.check()
+    return address._replace(host=path)
 
 
 def host_of(family: int, packed: bytes) -> str:

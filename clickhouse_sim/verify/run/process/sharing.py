@@ -27,21 +27,20 @@ from typing import NamedTuple
 from weakref import WeakSet
 
 from clickhouse_sim.verify.options import BadOptions, Refused
-from clickhouse_sim.verify.run.process import datagrams
-from clickhouse_sim.verify.run.process.addresses import UNREADABLE, Address
+from clickhouse_sim.verify.run.process.addresses import UNREADABLE, Address, address_of
 from clickhouse_sim.verify.run.process.callers import run_of
+from clickhouse_sim.verify.run.process.datagrams import SENDS, Datagrams
 from clickhouse_sim.verify.run.process.files.changes import SIGNATURES, Change, Kind, resolved
 from clickhouse_sim.verify.run.process.files.guard import Ending, FileGuard
 from clickhouse_sim.verify.run.process.orphans import REAP_SECONDS, Orphans
 from clickhouse_sim.verify.run.process.routes import RemoteRoute, Route, served
 from clickhouse_sim.verify.run.process.seccomp import FOREIGN, Call, filter_this_thread, held_call
-from clickhouse_sim.verify.run.process.sockets import has_listener, listeners, sends_datagrams
+from clickhouse_sim.verify.run.process.sockets import has_listener
 from clickhouse_sim.verify.run.process.watchdog import folder_prefix
 
 _TIMERS = {"setitimer": 1, "timer_settime": 2}  # with the argument that points to the interval
 # What comes with a message: the seccomp listener of a start, or a connection to a `Route` or to a run.
 _START, _ROUTE, _RUN = "start", "route", "run"
-_ADDRESS_BYTES = 128
 _DNS_PORT = 53
 _CLUSTER_HOSTS = ("127.0.0.1", "0.0.0.0")
 # The sockets through which the C library looks up hosts and users, and those of the system's log.
@@ -83,7 +82,6 @@ class SharingMonitor:
     ) -> None:
         with ThreadPoolExecutor(1) as thread:
             os.close(thread.submit(filter_this_thread).result())
-        self._is_named = is_named
         self._ports: set[int] = set()
         self._lock = threading.Lock()
         self._runs: dict[str, set[str]] = defaultdict(set)  # by use of a socket
@@ -91,11 +89,10 @@ class SharingMonitor:
         self.has_timer = self.has_hidden_process = self.has_stray_process = self._has_lacked_descriptor = False
         self._routes: dict[tuple[str, str], RemoteRoute] = {}  # by run and role
         self._found: dict[str, str] = {}  # the first shared use of a socket, by the name of the call
-        self._own_sockets: set[int] = set()  # the inodes of the watched processes' datagram sockets
         with ExitStack() as stack:
             self.files = stack.enter_context(closing(FileGuard(os.path.realpath(folder or "."), excluded)))
             self._orphans = stack.enter_context(closing(Orphans()))
-            self._sinks = stack.enter_context(closing(datagrams.Sinks()))
+            self._datagrams = stack.enter_context(closing(Datagrams(lambda to: _is_open_to_all(to) or is_named(to))))
             self._sender, self._receiver = map(stack.enter_context, socket.socketpair(type=socket.SOCK_SEQPACKET))
             self._resources = stack.pop_all()
         _MONITORS.add(self)
@@ -187,7 +184,7 @@ class SharingMonitor:
 
     def _listen(self) -> None:
         descriptors, writers = select.poll(), self.files.originals.writers
-        for readable in (self._receiver, *self._sinks.sockets.values()):
+        for readable in (self._receiver, *self._datagrams.sinks.values()):
             descriptors.register(readable, select.POLLIN)
         descriptors.register(writers, select.POLLIN)
         received: dict[int, tuple[str, Origin]] = {}  # by descriptor
@@ -202,7 +199,7 @@ class SharingMonitor:
                     elif descriptor == writers.fileno():
                         self.files.originals.notice_others()
                     elif descriptor not in received:
-                        self._sinks.drain()
+                        self._datagrams.drain()
                     elif received[descriptor][0] == _START and events & select.POLLIN:
                         with suppress(OSError), held_call(descriptor) as call, self._lock:
                             self._inspect(call, received[descriptor][1])
@@ -253,8 +250,8 @@ class SharingMonitor:
                 self.files.answer(call, partial(self._run_of, call, start), by_program=not start.role)
             elif call.name == "bind":
                 self._bind(call, start)
-            elif call.name in datagrams.SENDS:
-                self._send_or_drop(call)
+            elif call.name in SENDS:
+                self._datagrams.send(call)
             elif call.name == FOREIGN:
                 self._hand_over(call, UNREADABLE, self._routes.get((start.run, start.role)))
             else:
@@ -284,44 +281,19 @@ class SharingMonitor:
 
     def _bind(self, call: Call, start: Origin) -> None:
         """A Unix socket with a path is also a new file."""
-        address = _address_of(call, *call.arguments[1:3])
+        address = address_of(call, *call.arguments[1:3])
         if address and address.host.startswith("/"):
             creation = Change(Kind.CREATE, resolved(address.host, call.thread, follows=False))
             if not self.files.allows(call, creation, partial(self._run_of, call, start), by_program=not start.role):
                 return
         if address is not None and address != UNREADABLE and not self._is_cluster_port(address):
-            self._sends_datagrams(call, address)
-            if address.host.startswith("@") or (
-                address.host.startswith("/") and self.files.is_protected(address.host)
-            ):
+            self._datagrams.is_sender(call, address)
+            is_public_path = address.host.startswith("/") and self.files.is_protected(address.host)
+            if is_public_path or address.host.startswith("@"):
                 self._add_use(call, f"listens on {address}")
             elif address.port:
                 self._add_use(call, f"listens on port {address.port}")
         call.resume()
-
-    def _sends_datagrams(self, call: Call, address: Address) -> bool:
-        """Remember such a socket, which other watched processes may then answer."""
-        if not sends_datagrams(call.thread, call.arguments[0], address.family):
-            return False
-        self._own_sockets.add(os.stat(f"/proc/{call.thread}/fd/{call.arguments[0]}").st_ino)
-        return True
-
-    def _send_or_drop(self, call: Call) -> None:
-        """A connected stream ignores the address, and any other has been refused by the filter."""
-        for pointer, size in datagrams.destinations(call):
-            address = _address_of(call, pointer, size)
-            if address == UNREADABLE or (
-                address and self._sends_datagrams(call, address) and not self._takes_datagrams(address)
-            ):
-                datagrams.drop(call)
-                return
-        call.resume()
-
-    def _takes_datagrams(self, address: Address) -> bool:
-        address = address._replace(is_datagram=True)
-        if _is_open_to_all(address) or self._is_named(address):
-            return True
-        return address.is_local and not self._own_sockets.isdisjoint(listeners(address))
 
     def _is_cluster_port(self, address: Address) -> bool:
         return address.port in self._ports and address.is_local
@@ -332,18 +304,15 @@ class SharingMonitor:
 
     def _confine(self, call: Call, start: Origin) -> None:
         """Answer a `connect`, or hand it over to its route. Otherwise it is refused."""
-        address = _address_of(call, *call.arguments[1:3])
+        address = address_of(call, *call.arguments[1:3])
         if address is None or _is_open_to_all(address):
             call.resume()
             return
         if address.host.startswith("/") and not os.path.exists(address.host):
             call.finish(errno.ENOENT)
             return
-        if self._sends_datagrams(call, address):
-            if self._takes_datagrams(address):
-                call.resume()
-            else:
-                self._sinks.connect(call, address)
+        if self._datagrams.is_sender(call, address):
+            self._datagrams.connect(call, address)
             return
         run = self._run_of(call, start)
         route = self._routes.get((run, start.role))
@@ -405,18 +374,6 @@ def _is_open_to_all(address: Address) -> bool:
     if address.host.startswith("/"):
         return os.path.realpath(address.host).startswith((os.path.realpath(folder_prefix()), *_SYSTEM_SOCKETS))
     return address.port == _DNS_PORT
-
-
-def _address_of(call: Call, pointer: int, size: int) -> Address | None:
-    """Return an address in the caller's memory, with a path that this process can use. See `Address.parse`."""
-    address = Address.parse(call.read(pointer, min(size, _ADDRESS_BYTES)))
-    if address is None or not address.is_unix or not address.host or address.host.startswith("@"):
-        return address
-    path = os.path.join(os.readlink(f"/proc/{call.thread}/cwd"), address.host)
-    if path.startswith("/proc/self/"):  # a way around the limit on the length of an address
-        path = os.path.realpath(path.replace("self", str(call.thread), 1))
-    call.check()
-    return address._replace(host=path)
 
 
 def _is_periodic(call: Call) -> bool:
