@@ -12,16 +12,16 @@ import fcntl
 import os
 import signal
 import stat
+import sys
 import time
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
 from glob import glob
 
-from inotify_simple import INotify, flags
+if sys.platform == "linux":  # it is installed only there, and merge-reports imports this module
+    from inotify_simple import INotify, flags
 
-# inotify merges equal events in a row, and OPEN keeps two closes apart.
-_EVENTS = flags.OPEN | flags.CLOSE_WRITE | flags.MOVED_TO
 _POLL_SECONDS = 0.001
 
 
@@ -51,7 +51,9 @@ class OtherWriters:
     def follow(self, path: str) -> Expected:
         """Call `written` first, so that no earlier event counts. Raises OSError."""
         folder, name = os.path.split(path)
-        expected = self._names.setdefault((self._inotify.add_watch(folder, _EVENTS), name), Expected())
+        # inotify merges equal events in a row, and OPEN keeps two closes apart.
+        watch = self._inotify.add_watch(folder, flags.OPEN | flags.CLOSE_WRITE | flags.MOVED_TO)
+        expected = self._names.setdefault((watch, name), Expected())
         expected.paths.add(path)
         return expected
 
