@@ -139,13 +139,16 @@ def gaps(result):
 @pytest.mark.slow
 @pytest.mark.parametrize(("schema", "program", "gap"), CASES.values(), ids=CASES)
 def test_a_value_from_the_clock_is_a_gap_if_the_rows_rely_on_it(verify, schema, program, gap):
-    assert gaps(verify(ONE_RETRY, TODAY + program, schema)) == ([gap] if gap else [])
+    assert gaps(verify(f"{ONE_RETRY} --clickhouse-version current", TODAY + program, schema)) == (
+        [gap] if gap else []
+    )
 
 
 @pytest.mark.slow
 def test_an_earlier_release_hashes_a_default_from_the_clock(verify):
     options = f"{ONE_RETRY} --clickhouse-version 24.8"
     assert gaps(verify(options, "retry(EVENTS)", DEFAULT)) == ["clock-value"]
+    assert gaps(verify(ONE_RETRY, "retry(EVENTS)", DEFAULT)) == ["unstated-release"]
     assert gaps(verify(f"{options} --accept clock-value", "retry(EVENTS)", DEFAULT)) == []
 
 

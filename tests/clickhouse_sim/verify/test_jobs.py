@@ -135,7 +135,7 @@ open({str(unrestored / "starts")!r}, "a").write("x")
 if {uses_state}: open(os.environ["CHSIM_STATE_DIR"] + "/checkpoint", "w")
 sys.exit(bool(insert(EVENTS)))
 """
-    result = verify("--faults lost-request --restart --jobs 2", program)
+    result = verify("--faults lost-request --restart --jobs 2 --unwatched --accept unwatched", program)
     assert (finding(result), len((unrestored / "starts").read_text())) == (PASSED, starts)
     assert json.loads(result.stdout)["jobs"] == 2
 

@@ -131,7 +131,8 @@ sql("INSERT INTO events SELECT DISTINCT id FROM stage"); sql("TRUNCATE stage")
 """
     schema = f"CREATE TABLE stage (id UInt8, at DateTime DEFAULT {default}) ENGINE = MergeTree ORDER BY id;"
     schema += "CREATE TABLE events (id UInt8) ENGINE = MergeTree ORDER BY id"
-    assert (finding(verify("--faults proxy-502-after --position 1", program, schema)), clock.waits) == (PASSED, waits)
+    options = "--faults proxy-502-after --position 1 --clickhouse-version current"
+    assert (finding(verify(options, program, schema)), clock.waits) == (PASSED, waits)
 
 
 @pytest.mark.parametrize(
@@ -148,7 +149,7 @@ sql("CREATE TABLE stage (id UInt8, at DateTime DEFAULT {default}) ENGINE = Merge
 while insert([{"id": 1}], "stage"): pass
 sql("INSERT INTO events (id) SELECT DISTINCT id FROM stage"); sql("DROP TABLE stage")
 """
-    options = f"--setup {setup} --faults proxy-502-after --position 1 --routing sticky"
+    options = f"--setup {setup} --faults proxy-502-after --position 1 --routing sticky --clickhouse-version current"
     assert (finding(verify(options, program, events("MergeTree"))), clock.waits) == (PASSED, waits)
 
 

@@ -140,7 +140,9 @@ def test_a_wait_does_not_execute_an_earlier_removal(verify, removal, wait):
 
 def test_a_statement_that_a_stale_replica_refuses_gets_the_remedy_for_lag(verify):
     program = "put('stage', 1); once('ALTER TABLE events REPLACE PARTITION tuple() FROM stage')"
-    (run,) = failures(verify("--schedule lost-response@insert:1", PIPELINE + program, STAGING))
+    (run,) = failures(
+        verify("--schedule lost-response@insert:1 --clickhouse-version current", PIPELINE + program, STAGING)
+    )
     assert (run["verdict"], "SYSTEM SYNC REPLICA" in run["cause"]["remedy"]) == ("gave up", True)
 
 
