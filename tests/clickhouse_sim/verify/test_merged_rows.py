@@ -7,7 +7,7 @@ import pytest
 from clickhouse_sim.testing import ThrowawayCluster
 from tests.clickhouse_sim.verify.programs import PASSED, finding
 
-pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("no_clock_tick")]
+pytestmark = pytest.mark.slow
 
 MERGED = ("inconclusive", "merged-rows")
 COLUMNS = "session UInt64, at DateTime64(3), id UInt64"

@@ -136,7 +136,7 @@ def test_only_an_atomic_populate_waits_for_an_insert_in_flight(migrate, setting,
         SET materialized_views_populate_atomically = {setting};
         CREATE MATERIALIZED VIEW mv ENGINE = MergeTree ORDER BY id POPULATE AS SELECT id FROM events;
     """
-    assert finding(migrate(f"{LIVE} --replicas 1", migration, EVENTS))[0] == verdict
+    assert finding(migrate(f"{LIVE} --replicas 1 --clickhouse-version current", migration, EVENTS))[0] == verdict
 
 
 def test_a_refused_insert_is_retried(migrate):
