@@ -220,6 +220,8 @@ class _Verification:
     def _first_run(self, backend: Backend) -> Observation | None:
         """Return the first run if it is usable. Otherwise add it to the report."""
         first = self._observe(backend, Conditions(), None)
+        if first.exit.status and self.shortcuts.has_timer:  # only later starts are shielded from its signal
+            first = self._observe(backend, Conditions(), None)
         elsewhere = self.shortcuts.take_addresses()
         self._describe(first)
         judgement = judge_clean(first)

@@ -112,6 +112,11 @@ class Shortcuts:
             return Launcher(self._monitor, [self._warm.recording()])
         return Launcher(self._monitor)
 
+    @property
+    def has_timer(self) -> bool:
+        """True once the program has asked for a periodic signal, which can make a watched call fail."""
+        return self._monitor is not None and self._monitor.has_timer
+
     def take_addresses(self) -> list[str]:
         """See `SharingMonitor`. There are none if the program is not watched."""
         return self._monitor.take_addresses() if self._monitor else []

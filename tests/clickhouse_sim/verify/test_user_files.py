@@ -331,6 +331,14 @@ def test_a_timer_interrupts_no_change_once_it_is_known(home):
     assert snapshot(home) == before
 
 
+@pytest.mark.slow
+@pytest.mark.skipif(os.uname().machine != "x86_64", reason="the tracer is for x86-64")
+def test_a_first_run_that_a_timer_may_have_failed_is_repeated(verify):
+    program = "import signal; signal.setitimer(signal.ITIMER_REAL, 600, 600)\n"
+    program += "assert 'TracerPid:\\t0' not in open('/proc/self/status').read(); retry(EVENTS)"
+    assert finding(verify("--schedule lost-response@insert:1", program)) == PASSED
+
+
 ORPHAN = """
 import time
 parent = os.getpid()
