@@ -195,7 +195,7 @@ def test_a_reload_changes_nothing(page):
         page.select_option("#target", "r2")
         run_sql(page, "SELECT name FROM events")
         second = sentences(page), position(page)
-        page.reload(wait_until="commit")  # and again before the run is back
+        page.reload(wait_until="domcontentloaded")  # and again before the run is back
         for _ in range(2):
             reload(page)
             page.locator("#undo[aria-disabled=false]").wait_for()
