@@ -8,7 +8,6 @@ that lacks a column (ClickHouse: ReplacingSortedAlgorithm.cpp).
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import suppress
 from dataclasses import replace
 
 import pyarrow as pa
@@ -17,7 +16,7 @@ from clickhouse_sim.sql.view_select import ViewEngine
 from clickhouse_sim.verify.history.attempts import Attempt
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.tables import Definition
-from clickhouse_sim.verify.oracle.live_tables import upstream, views_in
+from clickhouse_sim.verify.oracle.live_tables import views_in
 from clickhouse_sim.verify.report import Cause
 from replica.api.commands import CreateTable, MergingMode
 from replica.api.errors import ClickHouseError
@@ -34,6 +33,10 @@ _REMEDY_OF_INSERT = (
     "Let its ORDER BY identify each row, or give each update a higher version. If they are meant to merge, state the "
     "rest with --expect."
 )
+
+
+class _Unseen(Exception):
+    """A proxy has not decoded the rows, as those of an INSERT SELECT."""
 
 
 def merged_rows(clean: Observation) -> list[Cause]:
@@ -70,34 +73,61 @@ def _merged_in_inserts(clean: Observation) -> Iterator[tuple[str, Cause]]:
         definition = next(iter(definitions[table]))
         if MergingMode.REPLACING not in definition.engine:
             continue
+        unseen = None
         for attempt in clean.attempts:
-            if tied := _tied_rows(clean, attempt, definition):
+            try:
+                blocks = _blocks_for(clean, attempt, table)
+                tied = max((_tied_rows(attempt, block, definition) for block in blocks), default=0)
+            except (_Unseen, ClickHouseError):
+                unseen = unseen or attempt
+                continue
+            if tied > 1:
                 why = (
                     f"Insert {attempt.number} gives {table} {tied:,} different rows with the same key, and no "
                     "version tells them apart. It keeps only one of them, even without a fault."
                 )
                 yield table, Cause(_GAP, why, _REMEDY_OF_INSERT)
                 break
+        else:
+            if unseen:
+                yield table, _unchecked(clean, unseen, table)
 
 
-def _tied_rows(clean: Observation, attempt: Attempt, table: Definition) -> int:
-    """Return the most different rows that the insert gives the table for one key and version, or 0 if it is one."""
-    if attempt.is_opaque or not attempt.block.num_rows:
-        return 0
-    most = 0
-    with suppress(ClickHouseError):  # such as a view with a JOIN, whose other table is gone by now
-        for block in _blocks_for(clean, table.name, _final_name(clean, attempt), attempt.block):
-            versions: dict[tuple[str, ...], set[tuple[str, ...]]] = {}
-            keys = _rows(attempt, _keys_and_versions(block, table))
-            for key, row in zip(keys, _rows(attempt, block), strict=True):
-                versions.setdefault(key, set()).add(row)
-            most = max(most, *map(len, versions.values()), 0)
-    return most if most > 1 else 0
+def _unchecked(clean: Observation, attempt: Attempt, table: str) -> Cause:
+    why = (
+        f"verify cannot compute the keys of the rows that insert {attempt.number} gives {table}. Whether that "
+        "ReplacingMergeTree merges different rows was not checked."
+    )
+    if clean.is_proxied:
+        return Cause("needs-model", why, "Verify it without --against too. If that passes, accept this gap.")
+    return Cause(_GAP, why, "State its rows with --expect.")
 
 
-def _final_name(clean: Observation, attempt: Attempt) -> str:
-    """Return the name that the table of an insert has at the end, as after a swap."""
-    name = attempt.table
+def _tied_rows(attempt: Attempt, block: pa.Table, table: Definition) -> int:
+    """Return the most different rows that the block has for one key and version. Raises ClickHouseError."""
+    versions: dict[tuple[str, ...], set[tuple[str, ...]]] = {}
+    keys = _rows(attempt, _keys_and_versions(block, table))
+    for key, row in zip(keys, _rows(attempt, block), strict=True):
+        versions.setdefault(key, set()).add(row)
+    return max(map(len, versions.values()), default=0)
+
+
+def _blocks_for(clean: Observation, attempt: Attempt, table: str) -> Iterator[pa.Table]:
+    """Yield the blocks that an insert gives the table. Raises _Unseen and ClickHouseError.
+
+    The model records them. A proxy sees only the insert, so its views are run again here.
+    """
+    entrance = _final_name(clean, attempt, attempt.table)
+    if entrance == table or clean.is_proxied:
+        yield from _computed_blocks(clean, table, entrance, None if attempt.is_opaque else attempt.block)
+        return
+    for name, block in attempt.passed_on:
+        if _final_name(clean, attempt, name) == table:
+            yield from _computed_blocks(clean, table, table, block)
+
+
+def _final_name(clean: Observation, attempt: Attempt, name: str) -> str:
+    """Return the name that a table of an insert has at the end, as after a swap."""
     for statement in clean.history.statements[attempt.statement :]:
         for old, new, is_exchange in statement.renames():
             if name == old:
@@ -107,11 +137,21 @@ def _final_name(clean: Observation, attempt: Attempt) -> str:
     return clean.tables.shown(name)
 
 
-def _blocks_for(clean: Observation, table: str, source: str, block: pa.Table) -> Iterator[pa.Table]:
-    """Take a block for `source`, and yield what reaches `table`: that block itself, or the results of views."""
-    definitions = clean.tables.definitions
-    feeding = upstream(table, definitions)
+def _computed_blocks(clean: Observation, table: str, source: str, block: pa.Table | None) -> Iterator[pa.Table]:
+    """Take a block for `source`, and yield what reaches `table`: that block itself, or the results of views.
+
+    Raises _Unseen if an undecoded block would reach it, and ClickHouseError for a view that reads another table.
+    """
+    definitions, shown = clean.tables.definitions, clean.tables.shown
+    views = views_in(definitions)
+    feeding = [table]
+    for name in feeding:
+        feeding += sorted({shown(view.source) for view in views if shown(view.target) == name}.difference(feeding))
     if source not in feeding or source not in definitions:
+        return
+    if block is None:
+        raise _Unseen
+    if not block.num_rows:
         return
     schema = _schema(next(iter(definitions[source])))
     block = conform(block.select([name for name in block.column_names if name in schema]), schema)
@@ -120,12 +160,13 @@ def _blocks_for(clean: Observation, table: str, source: str, block: pa.Table) ->
     if source == table:
         yield block
         return
-    database, _, name = source.partition(".")
-    for view in views_in(definitions):
-        if view.source == source and view.target in feeding and view.target in definitions:
-            select, target = to_sql(parse(view.sql)["select"]), _schema(next(iter(definitions[view.target])))
-            result = ViewEngine().select(select, (database, name), complete(block, schema), schema.stored, target)
-            yield from _blocks_for(clean, table, view.target, result)
+    for view in views:
+        target = shown(view.target)
+        if shown(view.source) == source and target in feeding and target in definitions:
+            database, _, name = view.source.partition(".")
+            select, columns = to_sql(parse(view.sql)["select"]), _schema(next(iter(definitions[target])))
+            result = ViewEngine().select(select, (database, name), complete(block, schema), schema.stored, columns)
+            yield from _computed_blocks(clean, table, target, result)
 
 
 def _without_omitted(block: pa.Table, schema: TableSchema) -> pa.Table:
@@ -145,7 +186,8 @@ def _keys_and_versions(block: pa.Table, table: Definition) -> pa.Table:
     """Compute the partition, sorting key and version of each row. A default such as now() is equal for all."""
     tree, schema = parse(table.sql), _schema(table)
     storage = next(node for node in walk(tree) if node["type"] == "Storage")  # a view has that of its inner table
-    declared = table_definition({**tree, "storage": storage}, "", "")
+    engine = {**storage["engine"], "name": storage["engine"]["name"].replace("Shared", "Replicated")}  # in Cloud
+    declared = table_definition({**tree, "storage": {**storage, "engine": engine}}, "", "")
     assert isinstance(declared, CreateTable)
     expressions = (
         *compile_partition_key(declared.partition_by, schema, True, True).expressions,

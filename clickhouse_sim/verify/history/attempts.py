@@ -70,6 +70,7 @@ class Attempt:
     routes: Sequence[Route] = ()
     origins: Sequence[Attempt] = ()
     delivered: list[Attempt] = field(default_factory=list)
+    passed_on: list[tuple[str, pa.Table]] = field(default_factory=list)  # what other tables of the model got of it
     flushed_with: tuple[int, ...] = ()  # the numbers of all inserts in its asynchronous batch
     is_flushed_as_one: bool = False  # an earlier ClickHouse release has one id for that whole batch
     is_queued: bool = False  # some rows entered a send queue

@@ -126,6 +126,7 @@ async def insert_tokens(
     )
     is_small = block.num_rows <= _BRIEF_ROWS and block.get_total_buffer_size() <= BRIEF_BYTES and not route.lookups
     prepared = await environment.workers.run("prepare insert", brief_if(is_small, job))
+    environment.fault_points.received(table.full_name, prepared.stored)
     if prepared.computations:
         table.server.events.add(ProfileEvent.DUPLICATION_DATA_HASH_COMPUTATIONS, prepared.computations)
     storing = _store(table, prepared.pieces, started, quorum, options)
@@ -317,6 +318,7 @@ async def _push(
         with table.requests.insert():
             quorum = await begin_quorum(table, options, is_async=info.is_async)
             pieces = await table.environment.workers.run("prepare insert", job)
+            table.environment.fault_points.received(table.full_name, produced.rows[dependent.views])
             parts = await table.requests.run_to_its_end(_store(table, pieces, started, quorum, options))
     except ClickHouseError as problem:
         return _failed(ViewOutcome(dependent.views, table.full_name, (), str(deduplication)), problem, options)

@@ -49,6 +49,9 @@ class FaultPoints:
         """Return the shard of each row. An adapter may decide what would be left to chance."""
         return sharding.shards
 
+    def received(self, table: str, rows: pa.Table) -> None:
+        """The current insert has brought these rows to a table with parts, before deduplication and merging."""
+
     def queued(self, file: str) -> None:
         """The current insert has added a file to a send queue."""
 

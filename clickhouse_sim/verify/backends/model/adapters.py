@@ -108,6 +108,11 @@ class ObservedPoints(FaultPoints):
     def placed(self, sharding: Sharding) -> np.ndarray:
         return self._trial.placed(current_origins(), sharding)
 
+    def received(self, table: str, rows: pa.Table) -> None:
+        for attempt in current_origins():
+            if table != attempt.table:
+                attempt.passed_on.append((table, rows))
+
     def queued(self, file: str) -> None:
         if self._trial.is_recording:
             self._trial.lag.sends.queued(self._replica, file, attempts := current_origins())
