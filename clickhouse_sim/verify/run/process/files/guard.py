@@ -50,6 +50,7 @@ class FileGuard:
         self.checkpoints: set[str] = set()
         self.notes: list[str] = []
         self._known: set[str] | None = None  # the shapes of the paths that change without faults
+        self._to_create: set[str] = set()  # at the program's next call, which comes after the setup
         self._active: set[str] = set()
         self._rewritten: set[str] = set()  # since the last restore, the paths that were not only appended to
         self._shared_logs: set[str] = set()
@@ -83,13 +84,28 @@ class FileGuard:
         if self._known is not None:
             return False
         if self.uses.shared and self.uses.changed:
-            self.lookups = Lookups(set(self.uses.appended), self._folder)
-            run()
-            self.checkpoints = self.lookups.checkpoints & self.uses.changed
-            self.uses.excuse_logs(self.lookups.unread(self.uses.appended))
-            self.lookups = None
+            lookups = self._follow(run)
+            self.checkpoints = lookups.checkpoints & self.uses.changed
+            self.checkpoints |= self._markers(lookups.undecided & self.uses.changed - self.checkpoints, run)
+            self.uses.excuse_logs(lookups.unread(self.uses.appended) - self.checkpoints)
         self._known = set(map(shape_of, self.uses.changed))
         return bool(self.checkpoints)
+
+    def _follow(self, run: Callable[[], object]) -> Lookups:
+        self.lookups = lookups = Lookups(set(self.uses.appended), self._folder)
+        run()
+        self.lookups = None
+        return lookups
+
+    def _markers(self, paths: set[str], run: Callable[[], object]) -> set[str]:
+        """Return the files whose names alone tell the program what is done, as `glob("*.done")` does.
+
+        It runs once with all of them present and empty. It then writes a log again, but no such marker.
+        """
+        if not paths:
+            return set()
+        self._to_create = set(paths)
+        return self._follow(run).unwritten(paths)
 
     def _is_state(self, path: str, only_appends: bool) -> bool:
         """A path that changes only after a fault may be a checkpoint, unless it looks like a log."""
@@ -116,7 +132,7 @@ class FileGuard:
         """Prepare for the change. Otherwise stop the caller, and return False. Raises OSError if it would fail."""
         try:
             if self.lookups and by_program:
-                self._create_log(change, self.lookups)
+                self._create_empty_files(change, self.lookups)
                 self.lookups.add(change)
             if paths := self._protected_paths(change):
                 check_view(call.thread)
@@ -161,13 +177,17 @@ class FileGuard:
         if change.kind is Kind.MOVE and is_cache and not os.path.lexists(change.path):
             self._unprotected += (f"{change.path}/",)
 
-    def _create_log(self, change: Change, lookups: Lookups) -> None:
-        """An empty file shows whether the program would read it, and means the same as none."""
-        if change.kind is Kind.STAT and change.path in lookups.logs and not os.path.lexists(change.path):
-            flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL
-            self.originals.save(Change(Kind.WRITE, change.path, flags))
-            with suppress(OSError):
-                os.close(os.open(change.path, flags, 0o666))
+    def _create_empty_files(self, change: Change, lookups: Lookups) -> None:
+        """An empty log shows whether the program would read it, and means the same as none."""
+        paths, self._to_create = self._to_create, set()
+        if change.kind is Kind.STAT and change.path in lookups.logs:
+            paths.add(change.path)
+        flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL
+        for path in paths:
+            if not os.path.lexists(path):
+                with suppress(OSError):  # the program has yet to create the folder
+                    self.originals.save(Change(Kind.WRITE, path, flags))
+                    os.close(os.open(path, flags, 0o666))
 
     def _refuse(self, call: Call, problem: str) -> None:
         """A program that saw an error could handle it with further harm."""

@@ -100,14 +100,19 @@ class Uses:
 
 @dataclass
 class Lookups:
-    """Follows one run whose reads are watched too. `logs` are the paths that earlier runs have only appended to."""
+    """Follows one run whose reads are watched too. `logs` are the paths that earlier runs have only appended to.
+
+    `undecided` are new files in a folder that the program has listed, perhaps only to import from it.
+    """
 
     logs: Set[str]
     working_folder: str
     _seen: set[str] = field(default_factory=set)
     _listed: set[str] = field(default_factory=set)
     _replaced: set[str] = field(default_factory=set)
+    _written: set[str] = field(default_factory=set)
     checkpoints: set[str] = field(default_factory=set)
+    undecided: set[str] = field(default_factory=set)
 
     def add(self, change: Change) -> None:
         """Call before the program's call."""
@@ -118,8 +123,12 @@ class Lookups:
             self._seen.add(path)
         if change.kind is Kind.MOVE and self._is_found(change.source, change):
             self.checkpoints.update((change.source, path))
-        if change.kind not in (Kind.READ, Kind.STAT) and self._is_found(path, change):
-            self.checkpoints.add(path)
+        if change.kind not in (Kind.READ, Kind.STAT):
+            self._written.add(path)
+            if self._is_found(path, change):
+                self.checkpoints.add(path)
+            elif os.path.dirname(path) in self._listed and not os.path.lexists(path):
+                self.undecided.add(path)
         if (
             change.kind is Kind.MOVE
             or change.is_exclusive
@@ -131,6 +140,11 @@ class Lookups:
         """Return the paths at which the program has not looked, nor at any that differs only in numbers."""
         seen = set(map(shape_of, self._seen))
         return {path for path in paths if shape_of(path) not in seen and not self._is_listed(path)}
+
+    def unwritten(self, paths: Set[str]) -> set[str]:
+        """Return the paths that the program has not changed, nor any that differs only in numbers."""
+        written = set(map(shape_of, self._written))
+        return {path for path in paths if shape_of(path) not in written}
 
     def _looks(self, change: Change) -> bool:
         """A logger may check the size of its file. A program that reads such a file opens it, once it exists."""
