@@ -29,6 +29,7 @@ from replica.api.fault_points import Point
 
 _QUIET_SECONDS = 0.3
 _POLL_SECONDS = 0.02
+_TIMEOUT_MARGIN = 1.1  # a client's timeout begins before its request is held, so it measures too short
 _KILLS = (Effect.KILL_REPLICA, Effect.LOSE_POWER)
 _TIMED_OUT = "no response in time"
 _IN_RECOVERY: Place = (0, 0)  # of a statement that the run without faults lacks, and of the faults at such a one
@@ -60,7 +61,7 @@ class _Stall:
     def fails_attempt(self) -> bool:
         """Count an attempt, and return True if it would time out before the outage ends."""
         self.measure_timeout()
-        ends_in_time = time.monotonic() + self.timeout < self.outage.started + self.outage.seconds
+        ends_in_time = time.monotonic() + _TIMEOUT_MARGIN * self.timeout < self.outage.started + self.outage.seconds
         return ends_in_time and self.outage.fails_attempt()
 
 

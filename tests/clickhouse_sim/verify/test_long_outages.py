@@ -8,6 +8,7 @@ from clickhouse_sim.faults.catalog import FAULTS, Effect, other_signals
 from clickhouse_sim.verify.coverage import Verdict
 from clickhouse_sim.verify.history.schedule import parse_schedule
 from clickhouse_sim.verify.options import BadOptions
+from clickhouse_sim.verify.run.scheduling.scheduler import Scheduler
 from replica.api.errors import ClickHouseError
 from replica.api.fault_points import ProxyError
 from tests.clickhouse_sim.verify.constructed import ClientTimeout, verified
@@ -96,6 +97,26 @@ def test_all_long_outages_wait_beside_each_other(monkeypatch):
     machine = VirtualMachine(Costs(request=0.01, backoff=3), jobs=30)
     assert machine.verify(monkeypatch, resends, jobs=None, **SHORTER).passed
     assert with_all < 1.25 * machine.now
+
+
+@pytest.mark.slow
+def test_long_outages_leave_room_for_other_tasks_after_a_stall(monkeypatch):
+    halved, beside_outages = [], []
+    has_room = Scheduler._has_room
+
+    def with_a_stall(scheduler):
+        waiting = sum(task.group.is_long for task in scheduler._running)
+        if waiting > 10 and not halved:
+            halved.append(scheduler._throttle.halve(6))
+        answer = has_room(scheduler)
+        if waiting > scheduler._throttle.limit:
+            beside_outages.append(answer)
+        return answer
+
+    monkeypatch.setattr(Scheduler, "_has_room", with_a_stall)
+    machine = VirtualMachine(Costs(request=0.01, backoff=3), jobs=30)
+    assert machine.verify(monkeypatch, resends, jobs=None, **SHORTER).passed
+    assert any(beside_outages)
 
 
 COUNTS_GATEWAY_ERRORS = """

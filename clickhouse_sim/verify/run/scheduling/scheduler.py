@@ -64,7 +64,7 @@ class Workload(NamedTuple):
 class _Unconfirmed(NamedTuple):
     task: Task
     result: Result
-    running: int  # the tasks at its end, with itself
+    running: int  # the throttled tasks at its end, with itself
 
 
 @dataclass
@@ -256,7 +256,13 @@ class Scheduler:
         """A gap may be the first sign of an overload, so nothing starts until it is confirmed."""
         if any(self._is_new_gap(entry.result) for entry in self._unconfirmed):
             return False
-        return self._throttle.admits(len(self._running), sum(map(self._cores_for, self._running)))
+        if len(self._running) >= self.workload.jobs:
+            return False
+        return self._throttle.admits(self._throttled(), sum(map(self._cores_for, self._running)))
+
+    def _throttled(self) -> int:
+        """Count the running tasks without those that only wait out a long fault, and would leave the cores idle."""
+        return sum(self._cores_for(task) >= _SHARE_OF_WAITING for task in self._running)
 
     def _cores_for(self, task: Task) -> float:
         if self._is_spare(task) and not task.cells[0].turn:
@@ -332,7 +338,7 @@ class Scheduler:
         self.workload.work.add(result.work)
         if self._needs_confirmation(result):
             self._learn_patience(result)  # neither the confirmation nor another task repeats a wait that was in vain
-            self._unconfirmed.append(_Unconfirmed(task, result, len(self._running) + 1))
+            self._unconfirmed.append(_Unconfirmed(task, result, self._throttled() + 1))
         else:
             yield self._accepted(task, result)
 
