@@ -49,7 +49,10 @@ class Case:
             "timeout": daemon != "no",
             "table": flow == "replace" and parts["table"] == "partitioned",
         }
-        return cls({part: PARTS[part][0] if is_unfit.get(part) else value for part, value in parts.items()})
+        reset = {part: PARTS[part][0] if is_unfit.get(part) else value for part, value in parts.items()}
+        if reset == parts:
+            return cls(reset)
+        return cls.fitted(reset)  # a part may have had its effect only beside one that is now reset
 
     @property
     def name(self) -> str:

@@ -1,5 +1,6 @@
 """The reference model judges known loaders correctly, and the command counts verify's disagreements with it."""
 
+import random
 import re
 import sys
 from itertools import islice
@@ -72,6 +73,13 @@ def test_the_generator_repeats_its_loaders_and_a_third_are_safe():
     assert len({case.name for case, _ in generated}) == 6
     assert sum(judgement.truth is Truth.SAFE for _, judgement in generated) == 2
     assert all(Case.named(case.name) == case for case, _ in generated)
+
+
+def test_each_printed_name_selects_its_loader():
+    rng = random.Random(0)
+    for _ in range(500):
+        case = Case.fitted({part: rng.choice(values) for part, values in PARTS.items()})
+        assert Case.named(case.name) == case
 
 
 def test_nothing_is_imported_from_the_product():
