@@ -204,7 +204,7 @@ class _Verification:
             check_sources(options, first)
         if not (second := self._second_run(backend, first)):
             return None
-        if self.shortcuts.find_checkpoints(partial(self._observe, backend, Conditions(), first.stated)):
+        if self.shortcuts.find_checkpoints(partial(self._work_of_a_run, backend, first)):
             return self.run_without_faults(backend)
         baseline = Baseline(options, first, second, self.work)
         clean, again = baseline.clean, baseline.again
@@ -216,6 +216,12 @@ class _Verification:
         report.notes += notes_of_baseline(options, clean)
         self.fixed += map(self._gap, baseline.gaps())
         return baseline
+
+    def _work_of_a_run(self, backend: Backend, first: Observation) -> tuple[int | None, int, int]:
+        """Run the program without faults. Return its exit status, and the numbers of its writes and inserted rows."""
+        seen = self._observe(backend, Conditions(), first.stated)
+        writes = sum(not statement.is_read for statement in seen.history.statements)
+        return seen.exit.status, writes, sum(attempt.block.num_rows for attempt in seen.attempts)
 
     def _first_run(self, backend: Backend) -> Observation | None:
         """Return the first run if it is usable. Otherwise add it to the report."""

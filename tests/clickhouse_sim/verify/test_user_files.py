@@ -403,6 +403,9 @@ ROTATING = "import logging.handlers as h; h.RotatingFileHandler('app.log', maxBy
         ("'1.ok' in os.listdir('inbox/old') or open('inbox/old/1.ok', 'w')", {"inbox/old/1.ok"}),
         ("'1.ok' in os.listdir() or open('t', 'w') and os.rename('t', '1.ok')", {"1.ok"}),
         ("os.listdir(); open(f'run-{os.getpid()}.log', 'w')", set()),
+        ("os.listdir(); os.makedirs('failed', exist_ok=True)", set()),
+        ("os.path.exists('a/b') or os.makedirs('a/b')", set()),
+        ("os.path.exists('done/1') or print(os.makedirs('done/1'))", {"done/1"}),
         ("open('offset', 'r+').write('1')", {"offset"}),
         ("open('offset', 'r+').read(); open('log', 'a').write('.')", set()),
         ("os.listdir(); open('run.log', 'w').write('.')", set()),
@@ -420,10 +423,10 @@ def test_a_checkpoint_is_a_file_that_a_start_reads(home, code, expected):
         def start():
             exit = Program(python(code), {}, 60, folder=home, launcher=Launcher(monitor)).run()
             assert exit.status == 0, exit.output
-            return exit.has_used_state
+            return exit
 
-        start(), start(), monitor.files.find_checkpoints(start)
-        assert ({os.path.relpath(path, home) for path in monitor.files.checkpoints}, start()) == (
+        start(), start(), monitor.files.find_checkpoints(lambda: start().output)
+        assert ({os.path.relpath(path, home) for path in monitor.files.checkpoints}, start().has_used_state) == (
             expected,
             bool(expected),
         )
@@ -435,6 +438,8 @@ def test_a_checkpoint_is_a_file_that_a_start_reads(home, code, expected):
     [
         ("echo 1 >> log", False),
         ("mkdir -p logs; echo 1 >> logs/run-$$.log", False),
+        ("mkdir -p cache/tool", False),
+        ("mkdir lock; rmdir lock", True),
         ("echo 1 > log", True),
         ("echo 1 >> log; cat log", True),
         ("echo 1 >> batch-$$; cat batch-*", True),
@@ -509,6 +514,23 @@ def test_a_log_changes_no_plan(verify, home):
     with_log = verify(options, "import logging; logging.basicConfig(filename='log'); logging.error(1); retry(EVENTS)")
     assert (finding(with_log), planned(with_log)) == (PASSED, planned(verify(options, "retry(EVENTS)")))
     assert (home / "log").read_text() == "log\n"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("program", "is_killed"),
+    [
+        ("os.path.exists('failed') or os.mkdir('failed'); retry(EVENTS)", False),
+        ("if not os.path.exists('done'): retry(EVENTS); os.mkdir('done')", True),
+        ("if 'a.done' not in os.listdir(): retry(EVENTS); open('a.done', 'w')", True),
+    ],
+    ids=["plain folder", "folder as marker", "listed marker"],
+)
+def test_only_a_path_that_changes_the_work_is_a_marker(verify, home, program, is_killed):
+    before = snapshot(home)
+    result = verify(f"--workdir {home} --schedule lost-response@insert:1", program)
+    assert (finding(result), snapshot(home)) == (PASSED, before)
+    assert ("kill-program-after-insert" in planned(result)) is is_killed
 
 
 @pytest.mark.slow

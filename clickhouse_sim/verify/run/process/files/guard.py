@@ -79,33 +79,40 @@ class FileGuard:
     def find_checkpoints(self, run: Callable[[], object]) -> bool:
         """Call after two runs. If the program changes the user's files, `run` it again to see which ones it reads.
 
-        Return True, only once, if it has such a checkpoint. The earlier runs have not recorded its changes.
+        `run` returns a summary of the program's work. Return True, only once, if the program has a checkpoint. The
+        earlier runs have not recorded its changes.
         """
         if self._known is not None:
             return False
         if self.uses.shared and self.uses.changed:
-            lookups = self._follow(run)
-            self.checkpoints = lookups.checkpoints & self.uses.changed
-            self.checkpoints |= self._markers(lookups.undecided & self.uses.changed - self.checkpoints, run)
-            self.uses.excuse_logs(lookups.unread(self.uses.appended) - self.checkpoints)
+            self._sort_paths(run)
         self._known = set(map(shape_of, self.uses.changed))
         return bool(self.checkpoints)
 
-    def _follow(self, run: Callable[[], object]) -> Lookups:
-        self.lookups = lookups = Lookups(set(self.uses.appended), self._folder)
-        run()
-        self.lookups = None
-        return lookups
+    def _sort_paths(self, run: Callable[[], object]) -> None:
+        """Tell checkpoints from logs, and from folders that the program only makes sure of.
 
-    def _markers(self, paths: set[str], run: Callable[[], object]) -> set[str]:
-        """Return the files whose names alone tell the program what is done, as `glob("*.done")` does.
-
-        It runs once with all of them present and empty. It then writes a log again, but no such marker.
+        A name alone can say what is done, as with `glob("*.done")`. So the program runs once more with the doubtful
+        paths present and empty. It then writes a log again, but no marker. A plain folder changes no work.
         """
-        if not paths:
-            return set()
-        self._to_create = set(paths)
-        return self._follow(run).unwritten(paths)
+        lookups, usual_work = self._follow(run)
+        folders = set(self.uses.empty_folders)
+        checkpoints = (lookups.checkpoints & self.uses.changed) - folders
+        files = (lookups.undecided & self.uses.changed) - checkpoints - folders
+        if files or folders:
+            self._to_create = files | folders
+            again, work = self._follow(run)
+            checkpoints |= again.unwritten(files)
+            if work != usual_work:
+                checkpoints |= folders
+        self.checkpoints = checkpoints
+        self.uses.excuse(lookups.unread(self.uses.appended) - checkpoints, folders - checkpoints)
+
+    def _follow(self, run: Callable[[], object]) -> tuple[Lookups, object]:
+        self.lookups = lookups = Lookups(set(self.uses.appended), self._folder)
+        work = run()
+        self.lookups = None
+        return lookups, work
 
     def _is_state(self, path: str, only_appends: bool) -> bool:
         """A path that changes only after a fault may be a checkpoint, unless it looks like a log."""
@@ -132,7 +139,7 @@ class FileGuard:
         """Prepare for the change. Otherwise stop the caller, and return False. Raises OSError if it would fail."""
         try:
             if self.lookups and by_program:
-                self._create_empty_files(change, self.lookups)
+                self._create_empty_paths(change, self.lookups)
                 self.lookups.add(change)
             if paths := self._protected_paths(change):
                 check_view(call.thread)
@@ -177,17 +184,25 @@ class FileGuard:
         if change.kind is Kind.MOVE and is_cache and not os.path.lexists(change.path):
             self._unprotected += (f"{change.path}/",)
 
-    def _create_empty_files(self, change: Change, lookups: Lookups) -> None:
+    def _create_empty_paths(self, change: Change, lookups: Lookups) -> None:
         """An empty log shows whether the program would read it, and means the same as none."""
         paths, self._to_create = self._to_create, set()
         if change.kind is Kind.STAT and change.path in lookups.logs:
             paths.add(change.path)
         flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL
         for path in paths:
-            if not os.path.lexists(path):
-                with suppress(OSError):  # the program has yet to create the folder
+            with suppress(OSError):  # the program has yet to create a file's folder
+                if path in self.uses.empty_folders:
+                    self._create_folder(path)
+                elif not os.path.lexists(path):
                     self.originals.save(Change(Kind.WRITE, path, flags))
                     os.close(os.open(path, flags, 0o666))
+
+    def _create_folder(self, path: str) -> None:
+        if not os.path.lexists(path):
+            self._create_folder(os.path.dirname(path))
+            self.originals.save(Change(Kind.CREATE, path))
+            os.mkdir(path, 0o700)
 
     def _refuse(self, call: Call, problem: str) -> None:
         """A program that saw an error could handle it with further harm."""

@@ -40,18 +40,21 @@ class Uses:
     """`shared` is the first path that makes runs go one at a time. `changed` has those that the program changed.
 
     A temporary file with a name of its own is not shared, even if a kill leaves it behind. Neither is a log to which
-    the program only appends, once `excuse_logs` has named it: no run can tell what the others have added.
+    the program only appends, or a folder that it only creates, once `excuse` has named it: no run can tell what the
+    others have done there.
     """
 
     def __init__(self) -> None:
         self.shared = ""
         self.changed: set[str] = set()
         self.appended: set[str] = set()  # those of `changed` that were only opened to append
+        self.empty_folders: set[str] = set()  # those of `changed` that are new folders
         self._temporary = {os.path.realpath(tempfile.gettempdir()), "/tmp", "/var/tmp", "/dev/shm"}
         self._runs: dict[str, dict[str, _Use]] = defaultdict(dict)
         self._earlier: set[str] = set()  # the paths of the runs that have ended
         self._common: set[tuple[str, bool]] = set()  # the candidates for `shared`, each with `only_appends`
         self._logs: set[str] = set()  # their shapes
+        self._folders: Set[str] = frozenset()
 
     def add(self, run: str, path: str, change: Change, *, by_program: bool) -> None:
         """`run` is the run's id. Call before the change."""
@@ -84,17 +87,20 @@ class Uses:
                 self.changed.add(path)
                 if use.only_appends:
                     self.appended.add(path)
+                if use.first is None and _is_empty_folder(path):
+                    self.empty_folders.add(path)
         self._earlier.update(uses)
         return changed
 
-    def excuse_logs(self, paths: Iterable[str]) -> None:
-        self._logs, self.shared = set(map(shape_of, paths)), ""
+    def excuse(self, logs: Iterable[str], folders: Set[str]) -> None:
+        self._logs, self._folders, self.shared = set(map(shape_of, logs)), folders, ""
         for path, only_appends in sorted(self._common):
             self._share(path, only_appends)
 
     def _share(self, path: str, only_appends: bool) -> None:
         self._common.add((path, only_appends))
-        if not (only_appends and shape_of(path) in self._logs):
+        is_log = only_appends and shape_of(path) in self._logs
+        if not is_log and path not in self._folders:
             self.shared = self.shared or path
 
 
@@ -169,6 +175,12 @@ class Lookups:
 
 def _reads_too(change: Change) -> bool:
     return change.kind is Kind.WRITE and change.flags & (os.O_ACCMODE | os.O_TRUNC) == os.O_RDWR
+
+
+def _is_empty_folder(path: str) -> bool:
+    with suppress(OSError):
+        return not os.path.islink(path) and not os.listdir(path)
+    return False
 
 
 def _version(path: str) -> object:
