@@ -25,7 +25,7 @@ def test_the_list_has_every_folder_and_matches_the_page(capsys):
 
 
 def test_the_page_has_a_command_for_each_finding():
-    repeated = re.findall(r"^scripts/verify-writers (\w\S+)(?: -- --faults|$)", PAGE, re.MULTILINE)
+    repeated = re.findall(r"^scripts/verify-writers (\w\S+)(?: -- --faults| -- --schedule|$)", PAGE, re.MULTILINE)
     assert set(repeated) == {name for name, writer in WRITERS.items() if writer.verdict != script.PASSED}
 
 
