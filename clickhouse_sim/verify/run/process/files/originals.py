@@ -56,6 +56,7 @@ class Originals:
         self._journal = Journal()
         self.writers = OtherWriters()
         self._saved: dict[str, _Saved] = {}
+        self._created: set[str] = set()  # since the last restore
         self._copies: dict[str, str] = {}  # by path
         self._earlier_copies: dict[str, str] = {}  # the next run usually changes the same files
 
@@ -85,6 +86,7 @@ class Originals:
         left = self._journal.undo(self.writers.written)
         self.writers.forget()
         self._saved.clear()
+        self._created.clear()
         self._earlier_copies, self._copies = self._copies, {}
         self._journal.discard_copies(self._earlier_copies.values())
         return left
@@ -108,6 +110,11 @@ class Originals:
             elif change.kind is Kind.ATTRIBUTES:
                 self._before_attributes(path, status)
         except OSError as error:
+            if error.errno == errno.ENOENT and path in self._created:  # another run has removed it meanwhile
+                self._created.remove(path)  # so that a second failure counts
+                self.save(change)
+                self._created.add(path)
+                return
             if error.errno in (errno.ENOSPC, errno.EDQUOT, errno.EFBIG):
                 folder = self._journal.folder.parent
                 raise Irreversible(f"{folder} has no space for a copy. Free some, or set TMPDIR") from None
@@ -120,6 +127,7 @@ class Originals:
             self._follow(path, flags)
             self._journal.add(Created(path))
             self._saved[path] = _Saved(0, is_new=True)
+            self._created.add(path)
 
     def _before_write(self, change: Change, status: os.stat_result) -> None:
         path = change.path
@@ -128,7 +136,7 @@ class Originals:
         if not (stat.S_ISREG(status.st_mode) and os.access(path, os.W_OK)):
             return
         if not self._saved_as(path, status):
-            is_shared = has_writer(path)
+            is_shared = self._has_other_writer(path)
             if is_shared and not (change.appends and change.flags & os.O_WRONLY):  # more lines do a log no harm
                 raise Irreversible(_OPEN_ELSEWHERE)
             self._save_contents(path, status)
@@ -150,7 +158,7 @@ class Originals:
             copy = self._link(path) if may_link else ""
             if not copy:
                 _check_replaceable(path, status)
-                if not self._saved_as(path, status) and has_writer(path):
+                if not self._saved_as(path, status) and self._has_other_writer(path):
                     raise Irreversible(_OPEN_ELSEWHERE)
                 copy = self._copy(path) if stat.S_ISREG(status.st_mode) else ""
             target = os.readlink(path) if stat.S_ISLNK(status.st_mode) else ""
@@ -219,6 +227,13 @@ class Originals:
             return None
         self._saved[path] = saved._replace(inode=status.st_ino)
         return saved
+
+    def _has_other_writer(self, path: str) -> bool:
+        """Concurrent runs can remove and create one name in another order than their calls were held.
+
+        The file there is then unknown, but its writer is a run. Any other writer still shows at the restore.
+        """
+        return path not in self._created and has_writer(path)
 
     def _is_own(self, path: str, status: os.stat_result) -> bool:
         saved = self._saved_as(path, status)
