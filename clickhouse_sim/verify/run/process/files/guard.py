@@ -85,12 +85,12 @@ class FileGuard:
         if self._known is not None:
             return False
         if self.uses.shared and self.uses.changed:
-            self._sort_paths(run)
+            self._classify_paths(run)
         self._known = set(map(shape_of, self.uses.changed))
         return bool(self.checkpoints)
 
-    def _sort_paths(self, run: Callable[[], object]) -> None:
-        """Tell checkpoints from logs, and from folders that the program only makes sure of.
+    def _classify_paths(self, run: Callable[[], object]) -> None:
+        """Distinguish checkpoints from logs, and from empty folders that the program creates if they are missing.
 
         A name alone can say what is done, as with `glob("*.done")`. So the program runs once more with the doubtful
         paths present and empty. It then writes a log again, but no marker. A plain folder changes no work.

@@ -40,8 +40,8 @@ class Uses:
     """`shared` is the first path that makes runs go one at a time. `changed` has those that the program changed.
 
     A temporary file with a name of its own is not shared, even if a kill leaves it behind. Neither is a log to which
-    the program only appends, or a folder that it only creates, once `excuse` has named it: no run can tell what the
-    others have done there.
+    the program only appends, or a folder that it only creates, once `excuse` has named it. Other runs cannot observe
+    those changes.
     """
 
     def __init__(self) -> None:
