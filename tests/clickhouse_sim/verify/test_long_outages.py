@@ -1,12 +1,14 @@
 """A limit of up to 100 attempts is reached for each error that a program can count separately."""
 
+import time
 from functools import partial
 
 import pytest
 
 from clickhouse_sim.faults.catalog import FAULTS, Effect, other_signals
+from clickhouse_sim.verify.backends.firing import _Stall
 from clickhouse_sim.verify.coverage import Verdict
-from clickhouse_sim.verify.history.schedule import parse_schedule
+from clickhouse_sim.verify.history.schedule import Outage, parse_schedule
 from clickhouse_sim.verify.options import BadOptions
 from clickhouse_sim.verify.run.scheduling.scheduler import Scheduler
 from replica.api.errors import ClickHouseError
@@ -85,6 +87,13 @@ def test_an_unknown_error_is_refused_with_the_choices():
 def test_a_limit_for_timeouts_is_reached(constructed, attempts, expected):
     program = drops_after(attempts, lambda error: isinstance(error, ClientTimeout), times_out=True)
     assert repeated(constructed(program, faults=("long-stall",), delay=5, **SHORTER)[0]) == expected
+
+
+@pytest.mark.parametrize(("timeout", "is_held"), [(20, True), (29.9, False), (31, False)])
+def test_a_retry_is_held_only_if_it_clearly_times_out_within_the_stall(timeout, is_held):
+    """A client's timeout of 30 s measures as a little less, and two of those would just fit into a minute."""
+    outage = Outage(attempts=100, seconds=60, started=time.monotonic() - timeout)
+    assert _Stall(FAULTS["long-stall"], None, None, outage).fails_attempt() is is_held
 
 
 @pytest.mark.slow
