@@ -109,6 +109,8 @@ class ObservedPoints(FaultPoints):
         return self._trial.placed(current_origins(), sharding)
 
     def received(self, table: str, rows: pa.Table) -> None:
+        if self._trial.conditions.schedule:  # only a run without faults is checked for merged rows
+            return
         for attempt in current_origins():
             if table != attempt.table:
                 attempt.passed_on.append((table, rows))
