@@ -16,7 +16,7 @@ from clickhouse_sim.sql.view_select import ViewEngine
 from clickhouse_sim.verify.history.attempts import Attempt
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.tables import Definition
-from clickhouse_sim.verify.oracle.live_tables import views_in
+from clickhouse_sim.verify.oracle.live_tables import upstream, views_in
 from clickhouse_sim.verify.report import Cause
 from replica.api.commands import CreateTable, MergingMode
 from replica.api.errors import ClickHouseError
@@ -143,10 +143,7 @@ def _computed_blocks(clean: Observation, table: str, source: str, block: pa.Tabl
     Raises _Unseen if an undecoded block would reach it, and ClickHouseError for a view that reads another table.
     """
     definitions, shown = clean.tables.definitions, clean.tables.shown
-    views = views_in(definitions)
-    feeding = [table]
-    for name in feeding:
-        feeding += sorted({shown(view.source) for view in views if shown(view.target) == name}.difference(feeding))
+    feeding = upstream(table, definitions, shown)
     if source not in feeding or source not in definitions:
         return
     if block is None:
@@ -160,7 +157,7 @@ def _computed_blocks(clean: Observation, table: str, source: str, block: pa.Tabl
     if source == table:
         yield block
         return
-    for view in views:
+    for view in views_in(definitions):
         target = shown(view.target)
         if shown(view.source) == source and target in feeding and target in definitions:
             database, _, name = view.source.partition(".")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from clickhouse_sim.verify.history.observation import Observation
@@ -42,11 +42,11 @@ def views_in(definitions: Definitions) -> list[Definition]:
     return [definition for each in definitions.values() for definition in each if definition.source]
 
 
-def upstream(table: str, definitions: Definitions) -> list[str]:
-    """Return the table, and those whose inserts reach it through views."""
+def upstream(table: str, definitions: Definitions, named: Callable[[str], str] = str) -> list[str]:
+    """Return the table, and those whose inserts reach it through views. `named` renames the tables of each view."""
     tables = [table]
     for current in tables:
-        sources = {view.source for view in views_in(definitions) if view.target == current}
+        sources = {named(view.source) for view in views_in(definitions) if named(view.target) == current}
         tables += sorted(sources.difference(tables))
     return tables
 
