@@ -113,11 +113,11 @@ def test_long_outages_leave_room_for_other_tasks_after_a_stall(monkeypatch):
     halved, beside_outages = [], []
     has_room = Scheduler._has_room
 
-    def with_a_stall(scheduler):
+    def with_a_stall(scheduler, task):
         waiting = sum(task.group.is_long for task in scheduler._running)
         if waiting > 10 and not halved:
             halved.append(scheduler._throttle.halve(6))
-        answer = has_room(scheduler)
+        answer = has_room(scheduler, task)
         if waiting > scheduler._throttle.limit:
             beside_outages.append(answer)
         return answer

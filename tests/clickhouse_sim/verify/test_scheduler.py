@@ -19,7 +19,12 @@ from clickhouse_sim.verify.run.progress import Watcher
 from clickhouse_sim.verify.run.scheduling import throttle
 from clickhouse_sim.verify.run.scheduling.throttle import Throttle
 from replica.api.errors import ClickHouseError, TooManyParts
-from tests.clickhouse_sim.verify.virtual_machine import RUN_TIMEOUT_SECONDS, Costs, VirtualMachine
+from tests.clickhouse_sim.verify.virtual_machine import (
+    LONG_OUTAGE_SECONDS,
+    RUN_TIMEOUT_SECONDS,
+    Costs,
+    VirtualMachine,
+)
 
 pytestmark = pytest.mark.usefixtures("no_clock_tick")
 
@@ -99,6 +104,13 @@ def test_any_load_gives_the_verdict_of_one_job_in_a_bounded_time(monkeypatch, se
     assert outcome(report) == outcome(expected)
     assert concurrent.longest_silence < RUN_TIMEOUT_SECONDS
     assert concurrent.now < 1.5 * serial.now + 60
+
+
+@pytest.mark.parametrize(("cores", "seconds", "backoff"), [(1, 0.28, 0.015), (1, 0.28, 1.0), (2, 0.45, 0.1)])
+def test_long_faults_that_overload_the_cores_make_way_for_a_finding(monkeypatch, cores, seconds, backoff):
+    machine = VirtualMachine(Costs(seconds, backoff, client_timeout=1.0), cores, jobs=16 * cores)
+    assert machine.verify(monkeypatch, loader("new token"), fail_fast=True).verdict == "duplicated"
+    assert machine.now < LONG_OUTAGE_SECONDS
 
 
 def test_a_task_that_ignores_its_cancellation_leads_to_the_fallback(monkeypatch):

@@ -10,7 +10,8 @@ A long outage runs once for each error. Among other jobs, those tasks are *spare
 They begin as soon as the program is seen to back off, since each then waits for up to a minute. Otherwise they are
 short or keep a core busy, and come last.
 
-A task is cancelled to make way for the first finding, or because the `Throttle` has noticed a stall.
+A task is cancelled to make way for the first finding, or because the `Throttle` has noticed a stall. A long fault
+then becomes spare too, so that it cannot take the few remaining jobs from the stages.
 """
 
 from __future__ import annotations
@@ -118,8 +119,8 @@ class Scheduler:
                     yield from self._step(stage)
                 if self._is_over():
                     break
-            self._release_spare()
-            while self._waiting or self._unfinished():
+            while self._spare or self._waiting or self._unfinished():
+                self._release_spare()
                 yield from self._step(Stage([]))
             self.ports.sharing.check(is_thorough=True)
             self._check_vanished(allowed=0)
@@ -209,10 +210,10 @@ class Scheduler:
             self._waiting.clear()
         elif self._waiting and (foregone := self._foregone(self._waiting[0])):
             yield self._accepted(self._waiting.pop(0), foregone)
-        elif (spare := self._due_spare()) and self._has_room():
+        elif (spare := self._due_spare()) and self._has_room(spare):
             self._spare.remove(spare)
             self._start(spare)
-        elif self._waiting and self._has_room():
+        elif self._waiting and self._has_room(self._waiting[0]):
             self._start(self._waiting.pop(0))
         else:
             self._shed_load()
@@ -252,13 +253,16 @@ class Scheduler:
             return Result([replace(hung, cells=task.cells, run=None)])
         return None
 
-    def _has_room(self) -> bool:
+    def _has_room(self, task: Task) -> bool:
         """A gap may be the first sign of an overload, so nothing starts until it is confirmed."""
         if any(self._is_new_gap(entry.result) for entry in self._unconfirmed):
             return False
         if len(self._running) >= self.workload.jobs:
             return False
-        return self._throttle.admits(self._throttled(), sum(map(self._cores_for, self._running)))
+        if self._throttle.admits(len(self._running), sum(map(self._cores_for, self._running))):
+            return True
+        # Long faults may fill a halved limit. A brief task may then use the cores that they are seen to leave idle.
+        return not self._waits_beside(task) and self._throttle.admits(self._throttled(), busy=math.inf)
 
     def _throttled(self) -> int:
         """Count the running tasks without those that only wait out a long fault, and would leave the cores idle."""
@@ -279,18 +283,31 @@ class Scheduler:
         self.ports.jobs.submit(task)
 
     def _shed_load(self) -> None:
-        """In a stall, cancel the newer half of the tasks.
+        """In a stall, cancel the newer half of the tasks."""
+        runs = self._sheddable()
+        self._cancel(list(runs)[self._throttle.shed(list(runs.values())) :])
 
-        A long fault would have to wait again. Those count only after their wait, and if they can fill the cores.
+    def _sheddable(self) -> dict[Task, tuple[float, float]]:
+        """Return the usual and the elapsed seconds of each task that may be cancelled. Those to keep come first.
+
+        A long fault would have to wait again, so it normally counts only after its wait. But long faults can sustain
+        a stall by themselves. They all count once a single other task is left, and its time shows that stall.
         """
         now, wait = self.ports.clock() - self.workload.source_wait, long_outage_seconds(self.options)
-        active = {task: now - started for task, started in self._running.items() if task not in self._cancelled}
-        runs = {task: (0.0, age - wait) for task, age in active.items() if self._waits_beside(task) and age > wait}
-        if len(runs) <= self.workload.cores + 1:
-            runs.clear()
-        for task in filterfalse(self._waits_beside, active):
-            runs[task] = self._durations.seconds(task.cells), active[task]
-        self._cancel(list(runs)[self._throttle.shed(list(runs.values())) :])
+        ages = {task: now - started for task, started in self._running.items() if task not in self._cancelled}
+        brief = {}
+        for task in filterfalse(self._waits_beside, ages):
+            brief[task] = self._durations.seconds(task.cells), ages[task]
+        if self._throttle.limit == len(brief) == 1:
+            (times,) = brief.values()
+            return dict.fromkeys([*brief, *ages], times)
+        long = {task: (0.0, age - wait) for task, age in ages.items() if task not in brief and age > wait}
+        is_halved = self._throttle.limit < self.workload.jobs
+        if len(long) <= self.workload.cores + 1 and not is_halved:  # too few to fill the cores
+            return brief
+        if any(self._durations.mostly_waits(task.cells) for task in long):
+            return long | brief
+        return brief | long
 
     def _cancel(self, tasks: Iterable[Task]) -> None:
         for task in tasks:
@@ -302,7 +319,9 @@ class Scheduler:
         for task, result in self.ports.jobs.finished(self._notify):
             del self._running[task]
             self._cancelled.pop(task, None)
-            if result is None:
+            if result is None and self._waits_beside(task):
+                self._spare.append(task)
+            elif result is None:
                 self._waiting.insert(0, task)
             else:
                 self._throttle.on_task_ended()
