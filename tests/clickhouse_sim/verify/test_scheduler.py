@@ -84,10 +84,7 @@ def test_a_client_without_a_backoff_does_not_count_as_waiting(backoff, mostly_wa
     assert durations.mostly_waits((Injection(FAULTS["late-request"], 1, 1),)) is mostly_waits
 
 
-@pytest.mark.slow
-@pytest.mark.sample(8)
-@pytest.mark.parametrize("seed", range(200))
-def test_any_load_gives_the_verdict_of_one_job_in_a_bounded_time(monkeypatch, seed):
+def compare_with_one_job(monkeypatch, seed):
     rng = random.Random(seed)
     on_error = rng.choice(["retry", "retry", "retry", "new token", "drop", "exit"])
     program = loader(on_error, rng.randint(1, 5), truncates=rng.random() < 0.3, times_out=rng.random() < 0.5)
@@ -106,7 +103,20 @@ def test_any_load_gives_the_verdict_of_one_job_in_a_bounded_time(monkeypatch, se
     assert concurrent.now < 1.5 * serial.now + 60
 
 
+@pytest.mark.slow
+@pytest.mark.sample(8)
+@pytest.mark.parametrize("seed", range(200))
+def test_any_load_gives_the_verdict_of_one_job_in_a_bounded_time(monkeypatch, seed):
+    compare_with_one_job(monkeypatch, seed)
+
+
+@pytest.mark.slow
+def test_after_a_stall_long_faults_keep_to_the_limit_and_even_a_few_are_shed(monkeypatch):
+    compare_with_one_job(monkeypatch, seed=60)
+
+
 @pytest.mark.parametrize(("cores", "seconds", "backoff"), [(1, 0.28, 0.015), (1, 0.28, 1.0), (2, 0.45, 0.1)])
+@pytest.mark.usefixtures("all_long_outages")
 def test_long_faults_that_overload_the_cores_make_way_for_a_finding(monkeypatch, cores, seconds, backoff):
     machine = VirtualMachine(Costs(seconds, backoff, client_timeout=1.0), cores, jobs=16 * cores)
     assert machine.verify(monkeypatch, loader("new token"), fail_fast=True).verdict == "duplicated"

@@ -291,7 +291,7 @@ class Scheduler:
         """Return the usual and the elapsed seconds of each task that may be cancelled. Those to keep come first.
 
         A long fault would have to wait again, so it normally counts only after its wait. But long faults can sustain
-        a stall by themselves. They all count once a single other task is left, and its time shows that stall.
+        a stall by themselves. So at a limit of 1, they all take the times of the one brief task that is left.
         """
         now, wait = self.ports.clock() - self.workload.source_wait, long_outage_seconds(self.options)
         ages = {task: now - started for task, started in self._running.items() if task not in self._cancelled}
@@ -305,9 +305,7 @@ class Scheduler:
         is_halved = self._throttle.limit < self.workload.jobs
         if len(long) <= self.workload.cores + 1 and not is_halved:  # too few to fill the cores
             return brief
-        if any(self._durations.mostly_waits(task.cells) for task in long):
-            return long | brief
-        return brief | long
+        return long | brief
 
     def _cancel(self, tasks: Iterable[Task]) -> None:
         for task in tasks:
