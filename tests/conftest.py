@@ -25,6 +25,7 @@ pytest_plugins = [
     "tests.support.virtual_time",  # before the plugins that import it
     "tests.support.cluster_fixtures",
     "tests.support.coordinators",
+    "tests.support.flavors",
     "tests.support.lag",
     "tests.support.teardown_timeout",
     "tests.support.served_cluster",

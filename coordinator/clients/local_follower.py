@@ -13,7 +13,7 @@ from contextvars import Context
 from functools import partial
 
 from coordinator.core.processor import Processor, Transaction
-from coordinator.core.tree import Change, Tree
+from coordinator.core.tree import Change
 from coordinator.core.watches import Notification
 
 
@@ -23,7 +23,7 @@ class Follower:
     def __init__(self, leader: Processor, notify: Callable[[Sequence[Notification]], None], context: Context) -> None:
         self.lag_seconds = 0.0
         self.processor = Processor(tick_ms=1, first_zxid=leader.zxid)
-        self.processor.tree = Tree.from_nodes(leader.tree.nodes())
+        self.processor.tree = leader.tree.copy()
         self.processor.sessions = leader.sessions  # only the leader expires sessions
         self._notify = notify
         self._context = context

@@ -17,7 +17,7 @@ from coordinator.core import requests as ask
 from coordinator.core.codes import ErrorCode
 from coordinator.core.requests import Event, EventKind, Refused, Reply
 from coordinator.core.sessions import ServiceSession, SessionTable
-from coordinator.core.tree import Caller, Change, Node, OperationRefused, Tree
+from coordinator.core.tree import Caller, Change, Flavor, Node, OperationRefused, Tree
 from coordinator.core.watches import Notification, Watches, WatchTable
 from coordinator.primitives.acl import Identity, digest_identity, without_digest
 from coordinator.primitives.records import record
@@ -236,9 +236,15 @@ class Processor:
         try:
             results, changes = self.tree.perform(operations, caller, self.zxid + 1, time_ms)
         except OperationRefused as refused:
+            self._refuse_whole(refused.refusal)
             body = ask.MultiRefused(len(operations), refused.index, refused.refusal.code)
             return Step(Reply(self.zxid, body=body))
         return self._committed(ask.MultiResults(tuple(results)), changes, time_ms)
+
+    def _refuse_whole(self, refusal: Refused) -> None:
+        """Keeper checks all permissions of a multi or multi-read first, and then blames no operation."""
+        if self.tree.flavor is Flavor.KEEPER and refusal.code == ErrorCode.NO_AUTH:
+            raise refusal
 
     def _committed(self, body: ask.Body | None, changes: Sequence[Change], time_ms: int) -> Step:
         if not changes:
@@ -297,6 +303,7 @@ class Processor:
                     results.append(ask.Children(names, stat, with_stat=False))
                     size += sum(map(len, names)) + 4 * len(names)
             except Refused as refusal:
+                self._refuse_whole(refusal)
                 results.append(refusal.code)
             if size > MAX_MULTI_READ_BYTES:
                 raise Refused(ErrorCode.BAD_ARGUMENTS, operation.path)

@@ -5,14 +5,17 @@ becomes a `Change`; changes are then *applied*. The journal stores changes, so r
 code. Nodes are immutable values: undoing a failed multi puts old ones back, and a snapshot is a copy of one dict.
 
 Rules: `Stat` as ZooKeeper keeps it (visible cversion = creates + deletes; a sequence number is the parent's count
-of creates, whatever was created); 32-bit counters wrap.
+of creates, whatever was created); 32-bit counters wrap. `Flavor` lists what ClickHouse Keeper does differently.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import field
+from enum import Enum
 from typing import NamedTuple
+from zlib import crc32
 
 from coordinator.api import ANY_VERSION, Stat
 from coordinator.core.codes import CreateFlag, ErrorCode
@@ -42,8 +45,32 @@ _UNDELETABLE = (ROOT, "/zookeeper", "/zookeeper/quota", "/zookeeper/config")
 _from_fields = tuple.__new__  # builds a NamedTuple without a call of its constructor in Python
 
 
+class Flavor(Enum):
+    """Whose rules the service follows. Users get ZooKeeper's; tests and simulations run on both.
+
+    Keeper (KeeperStorage.cpp) differs in these ways, of the ones that docs/reference/protocols.md lists:
+
+    * A set raises the parent's cversion.
+    * A deletion leaves the parent's pzxid as it is.
+    * Children are listed in the order of a hash.
+    * A sequential create does not fire a watch on the new znode's own path.
+    * A missing permission fails a multi or a multi-read as a whole, without naming an operation.
+    """
+
+    ZOOKEEPER = "zookeeper"
+    KEEPER = "keeper"
+
+    @classmethod
+    def of_seed(cls, seed: int) -> Flavor:
+        """Return Keeper for an even seed. This takes no draw, so a seed has the same choices on both."""
+        return cls.ZOOKEEPER if seed % 2 else cls.KEEPER
+
+
 class Node(NamedTuple):
-    """One znode. `creates` counts all children ever created; `owner` is the session of an ephemeral one, else 0."""
+    """One znode. `creates` counts all children ever created; `owner` is the session of an ephemeral one, else 0.
+
+    `child_sets` counts the sets of children, only as Keeper. Snapshots on disk leave it out.
+    """
 
     data: bytes | None
     acl: tuple[Acl, ...]
@@ -56,6 +83,7 @@ class Node(NamedTuple):
     version: int = 0
     aversion: int = 0
     creates: int = 0
+    child_sets: int = 0
 
 
 class Caller(NamedTuple):
@@ -74,6 +102,8 @@ class NodeCreated:
     data: bytes | None
     acl: tuple[Acl, ...]
     owner: int
+    fires_own_watch: bool = field(default=True, compare=False, repr=False)
+    """Whether a client that waits for this path is notified. Not stored in the journal."""
 
 
 @record
@@ -108,9 +138,12 @@ class OperationRefused(Exception):
 
 
 class Tree:
-    """All znodes of one service."""
+    """All znodes of one service. A new tree takes `default_flavor`, which only `behaving_as` changes."""
+
+    default_flavor = Flavor.ZOOKEEPER
 
     def __init__(self) -> None:
+        self.flavor = self.default_flavor
         self._nodes: dict[str, Node] = {}
         self._children: dict[str, dict[str, None]] = {}
         self._ephemerals: dict[int, dict[str, None]] = {}
@@ -152,12 +185,17 @@ class Tree:
                 node = Node(change.data, change.acl, change.owner, zxid, zxid, zxid, time_ms, time_ms)
                 self._children_changed(self._place(change.path, node), zxid, 1)
             case NodeDeleted():
-                self._children_changed(self._place(change.path, None), zxid, 0)
+                parent = self._place(change.path, None)
+                if self.flavor is Flavor.ZOOKEEPER:
+                    self._children_changed(parent, zxid, 0)
             case DataSet(path, data):
                 node = self._nodes[path]
                 self._nodes[path] = node._replace(
                     data=data, mzxid=zxid, mtime=time_ms, version=_int32(node.version + 1)
                 )
+                if self.flavor is Flavor.KEEPER:
+                    above = self._nodes[parent := parent_path(path)]
+                    self._nodes[parent] = above._replace(child_sets=above.child_sets + 1)
             case AclSet(path, acl):
                 node = self._nodes[path]
                 self._nodes[path] = node._replace(acl=acl, aversion=_int32(node.aversion + 1))
@@ -190,7 +228,10 @@ class Tree:
     def children(self, path: str, caller: Caller) -> tuple[tuple[str, ...], Stat]:
         """Names in no promised order. Raises Refused: NO_NODE, NO_AUTH."""
         node = self._readable(path, caller)
-        return tuple(self._children[path or ROOT]), self._stat(path or ROOT, node)
+        names: Iterable[str] = self._children[path or ROOT]
+        if self.flavor is Flavor.KEEPER:
+            names = sorted(names, key=lambda name: crc32(name.encode()))
+        return tuple(names), self._stat(path or ROOT, node)
 
     def acl(self, path: str, caller: Caller) -> tuple[tuple[Acl, ...], Stat]:
         """The list, with digests masked for one who is no administrator. Raises Refused: NO_NODE, NO_AUTH."""
@@ -239,6 +280,7 @@ class Tree:
 
     def copy(self) -> Tree:
         tree = Tree()
+        tree.flavor = self.flavor
         tree._nodes = dict(self._nodes)
         tree._children = {path: dict(names) for path, names in self._children.items()}
         tree._ephemerals = {owner: dict(paths) for owner, paths in self._ephemerals.items()}
@@ -303,7 +345,9 @@ class Tree:
             raise Refused(ErrorCode.NO_CHILDREN_FOR_EPHEMERALS, path)
         if create.container:
             return NodeCreated(path, create.data, acl, CONTAINER_OWNER)
-        return NodeCreated(path, create.data, acl, caller.session_id if create.flags & CreateFlag.EPHEMERAL else 0)
+        owner = caller.session_id if create.flags & CreateFlag.EPHEMERAL else 0
+        # Keeper looks up watches by the path in the request, which lacks the sequence number.
+        return NodeCreated(path, create.data, acl, owner, self.flavor is Flavor.ZOOKEEPER or path == create.path)
 
     def _decide_delete(self, path: str, version: int, caller: Caller) -> None:
         if "/" not in path or "\0" in path or path in _UNDELETABLE:
@@ -352,16 +396,15 @@ class Tree:
         return parent
 
     def _children_changed(self, path: str, zxid: int, created: int) -> None:
-        data, acl, owner, czxid, mzxid, _, ctime, mtime, version, aversion, creates = self._nodes[path]
-        fields = (data, acl, owner, czxid, mzxid, zxid, ctime, mtime, version, aversion, _int32(creates + created))
+        data, acl, owner, czxid, mzxid, _, ctime, mtime, version, aversion, creates, sets = self._nodes[path]
+        creates = _int32(creates + created)
+        fields = (data, acl, owner, czxid, mzxid, zxid, ctime, mtime, version, aversion, creates, sets)
         self._nodes[path] = _from_fields(Node, fields)
 
     def _before(self, change: Change) -> Iterable[tuple[str, Node | None]]:
         """The nodes that a change will replace; undoing puts them back in reverse."""
-        if isinstance(change, (NodeCreated, NodeDeleted)):
-            parent = parent_path(change.path)
-            return [(parent, self._nodes[parent]), (change.path, self._nodes.get(change.path))]
-        return [(change.path, self._nodes[change.path])]
+        parent = parent_path(change.path)
+        return [(parent, self._nodes[parent]), (change.path, self._nodes.get(change.path))]
 
     def _result(self, operation: WriteOperation, change: Change | None) -> WriteResult:
         if isinstance(operation, (Delete, Check, CheckNotExists)):
@@ -371,14 +414,24 @@ class Tree:
         return Created(change.path, stat, operation.with_stat) if isinstance(operation, Create) else stat
 
     def _stat(self, path: str, node: Node) -> Stat:
-        data, _, owner, czxid, mzxid, pzxid, ctime, mtime, version, aversion, creates = node
+        data, _, owner, czxid, mzxid, pzxid, ctime, mtime, version, aversion, creates, sets = node
         children = len(self._children[path])
-        cversion = _int32(2 * creates - children) if creates or children else 0
+        cversion = _int32(2 * creates - children + sets) if creates or children else 0
         owner = 0 if owner == CONTAINER_OWNER else owner
         size = len(data) if data else 0
         return _from_fields(
             Stat, (czxid, mzxid, ctime, mtime, version, cversion, aversion, owner, size, children, pzxid)
         )
+
+
+@contextmanager
+def behaving_as(flavor: Flavor) -> Iterator[None]:
+    """Give this flavor to the coordinators of this process that start, or get a new tree, within the block."""
+    before, Tree.default_flavor = Tree.default_flavor, flavor
+    try:
+        yield
+    finally:
+        Tree.default_flavor = before
 
 
 def _require_syntax(path: str) -> None:

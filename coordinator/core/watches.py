@@ -118,7 +118,7 @@ class Watches:
 
         for change in changes:
             match change:
-                case NodeCreated(path):
+                case NodeCreated(path, fires_own_watch=True):
                     notify(EventKind.CREATED, path, self.data.take(path))
                 case NodeDeleted(path):
                     notify(EventKind.DELETED, path, self.data.take(path) + self.child.take(path))

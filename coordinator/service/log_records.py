@@ -16,7 +16,7 @@ from coordinator.wire.jute import Reader, Truncated, Writer
 
 RECORD_HEADER = struct.Struct(">II")
 _TRANSACTION_HEADER = struct.Struct(">qqi")
-_NODE_NUMBERS = struct.Struct(">qqqqqqiii")  # the fields of a Node from `owner` on
+_NODE_NUMBERS = struct.Struct(">qqqqqqiii")  # the fields of a Node from `owner` to `creates`
 _PAYLOAD_BYTES = 1 << 20
 
 
@@ -152,7 +152,7 @@ def _read_session(reader: Reader) -> SessionOpened:
 
 
 def _write_node(writer: Writer, path: str, node: Node) -> None:
-    writer.string(path).buffer(node.data).acl(node.acl).raw(_NODE_NUMBERS.pack(*node[2:]))
+    writer.string(path).buffer(node.data).acl(node.acl).raw(_NODE_NUMBERS.pack(*node[2:-1]))
 
 
 def _read_node(reader: Reader) -> tuple[str, Node]:
