@@ -52,6 +52,8 @@ NAMES: dict[str, dict[str, str]] = {
     "half_converted_table": _UNSHARED,
     "other_paths": {"replicas-on-different-paths": "/elsewhere/"},
     "half_dropped_replica": {**_NO_TABLE, "database-recovery-failing": "already exists"},
+    "new_replica": _NO_TABLE,
+    "view_on_some": {"view-missing": "lacks the rows", "table-detached": "does not have"},
     "wrong_macro": {"macro-mismatch": "macro"},
     "split_keeper": {"replicas-on-different-keepers": "another Keeper"},
     "denied_permission": {"permission-denied": "Permission denied"},
@@ -63,6 +65,7 @@ _RESTORING = {"rows-detached": "detached/", **_NO_ZNODES}
 _SEQUELS: dict[str, dict[str, str]] = {
     "lost_volume": {**_LOST_PARTS, "database-replica-inactive": "{server} runs, but does not have the database"},
     "half_dropped_replica": _LOST_PARTS,
+    "new_replica": _LOST_PARTS,
     "lost_keeper": _RESTORING,
     "empty_database_root": _RESTORING,
     "restored_keeper": _RESTORING,

@@ -15,7 +15,7 @@ from tests.remedies.finals import ENGINES
 from tests.remedies.loop import FIRST_INCIDENTS, play
 from tests.remedies.orders import SITUATIONS
 from tests.remedies.outcomes import Outcome, Result
-from tests.remedies.variations import NO_FAULT, NONE, SECOND_INCIDENTS, Options
+from tests.remedies.variations import NO_FAULT, NONE, SECOND_INCIDENTS, VIEWS, Options
 from tests.remedies.workers import results_of
 
 
@@ -37,6 +37,7 @@ def _switch(name: str, text: str):
 )
 @click.option("--orders", type=click.Choice([*SITUATIONS, NONE]), help="What happens to a table of orders.")
 @click.option("--engine", type=click.Choice(list(ENGINES)), help="The engine of that table.")
+@click.option("--views", type=click.Choice([*VIEWS, NONE]), help="Further materialized views.")
 @click.option("--second", type=click.Choice([*SECOND_INCIDENTS, NONE]), help="The incident after the first.")
 @click.option("--act", type=click.Choice([*ACTS, NONE]), help="What the operator does before running check.")
 @_switch("cleaned", "Empty detached/ before the second incident.")
@@ -45,7 +46,9 @@ def _switch(name: str, text: str):
 @_switch("repeat", "The operator repeats steps.")
 @_switch("halfway", "The operator stops halfway through the first plan.")
 @_switch("thorough", "Try every alternative, compare the rehearsals, and check after every step.")
-@click.option("--plain", is_flag=True, help="Draw no second incident, act, orders, equal rows, DETACH or repeat.")
+@click.option(
+    "--plain", is_flag=True, help="Draw no second incident, act, orders, views, equal rows, DETACH or repeat."
+)
 def main(
     chosen: tuple[int, ...],
     count: int,

@@ -140,6 +140,9 @@ class Deployment(ShardedCluster):
         self.moved_away: dict[str, list[tuple[tuple[str, bytes], ...]]] = defaultdict(list)  # the files of parts
         self.is_keeper_restored = False
         self.others = list(tape.choose("view", ([], [STORING_VIEW], [TARGET, VIEW])))
+        # For each target of a view, the table whose keys reach it
+        self.targets = {name: TABLE for name in self.others if name != VIEW}
+        self.lacking_view: tuple[str, TableName] | None = None  # by a fault
         if shards > 1:
             self.others.append(DISTRIBUTED)
         self.rows: dict[tuple[TableName, str], Rows] = defaultdict(Rows)
@@ -214,6 +217,13 @@ class Deployment(ShardedCluster):
             await self.sql("r1", f"CREATE MATERIALIZED VIEW storing ON CLUSTER default {engine} AS SELECT k FROM t")
         await asyncio.sleep(5)
 
+    async def still_lacks_view(self) -> bool:
+        if self.lacking_view:
+            server, view = self.lacking_view
+            if server in self.world.running and await self.succeeds(server, f"SHOW CREATE TABLE {'.'.join(view)}"):
+                self.lacking_view = None
+        return self.lacking_view is not None
+
     async def work(self) -> None:
         """Run the workload of a healthy cluster."""
         async with asyncio.TaskGroup() as group:
@@ -247,7 +257,7 @@ class Deployment(ShardedCluster):
 
     async def insert(self, server: str, table: TableName) -> str:
         """Send a new block once. Return the error, or "" if it was acknowledged."""
-        return await self._send(server, table, keys_of(next(self._blocks)), InsertOptions())
+        return await self.send(server, table, keys_of(next(self._blocks)), InsertOptions())
 
     def extra_block(self) -> Sequence[int]:
         """Return new keys, which the workload neither inserts nor deletes."""
@@ -257,33 +267,35 @@ class Deployment(ShardedCluster):
         """Send rows that must be stored even if the table has equal ones."""
         with_token = InsertOptions(insert_deduplication_token=f"event-{next(self._tokens)}")
         without = InsertOptions(insert_deduplicate=False, deduplicate_insert=DeduplicateInsert.DISABLE)
-        await self._send(server, table, keys, self.extra.choose("deduplication", (without, with_token)))
+        await self.send(server, table, keys, self.extra.choose("deduplication", (without, with_token)))
 
     async def insert_copies(self, servers: Sequence[str], table: TableName) -> None:
         """Send one event to each of these unshared copies of a table."""
         keys, rows = self.extra_block(), self.rows_of(table, servers[0])
         for server in servers:
-            await self._send(server, table, keys, InsertOptions())
+            await self.send(server, table, keys, InsertOptions())
         for key in keys:
             rows.sent[key] = rows.acknowledged[key] = 1
 
     async def insert_row(self, server: str, table: TableName, partition: int) -> None:
-        await self._send(server, table, [self.extra_block()[partition]], InsertOptions())
+        await self.send(server, table, [self.extra_block()[partition]], InsertOptions())
 
-    async def _send(self, server: str, table: TableName, keys: Sequence[int], options: InsertOptions) -> str:
+    async def send(self, server: str, table: TableName, keys: Sequence[int], options: InsertOptions) -> str:
+        """Return the error, or "" if the insert was acknowledged."""
+        if table == DISTRIBUTED:
+            self.queued_on[server].update(keys)
+            truths = [self.rows_of(TABLE, self.topology.shards[key % 2].replicas[0]) for key in keys]
+        else:
+            truths = [self.rows_of(table, server)] * len(keys)
+        for key, rows in zip(keys, truths, strict=True):
+            rows.sent[key] += 1
         try:
             outcome = await self.client("client").insert(server, table[1], options, rows_of(keys), database=table[0])
             error = str(outcome.failure() or "")
         except ClickHouseError as refusal:
             error = str(refusal)
-        for key in keys:
-            if table == DISTRIBUTED:
-                rows = self.rows_of(TABLE, self.topology.shards[key % 2].replicas[0])
-                self.queued_on[server].add(key)
-            else:
-                rows = self.rows_of(table, server)
-            rows.sent[key] += 1
-            if not error:
+        if not error:
+            for key, rows in zip(keys, truths, strict=True):
                 rows.acknowledged[key] += 1
         return error
 

@@ -9,7 +9,7 @@ from clickhouse_sim.rehearsal.operations import set_znode
 from clickhouse_sim.simulation.world.clock import SimulatedClock
 from coordinator.clients.local_service import LocalService
 from coordinator.core.tree import Tree
-from tests.remedies.deployment import COLUMNS, KEYS, TABLE, Deployment, replicated
+from tests.remedies.deployment import COLUMNS, IN_DATABASE, KEYS, TABLE, Deployment, replicated
 from tests.remedies.faults import lose_keeper, lost_volume, with_equal_events
 
 _UNSHARED = ("default", "u")
@@ -99,6 +99,28 @@ async def half_dropped_replica(cluster: Deployment, server: str) -> None:
     replica = f"{cluster.topology.shard_of(server)}|{server}"
     await cluster.sql(peer, f"SYSTEM DROP DATABASE REPLICA '{replica}' FROM DATABASE app")
     await cluster.succeeds(server, f"CREATE DATABASE app ENGINE = Replicated('{_ROOT}', '{{shard}}', '{{replica}}')")
+
+
+async def new_replica(cluster: Deployment, server: str) -> None:
+    """The server has no schema, and Keeper has no trace of it."""
+    await lost_volume(cluster, server)
+    peer = next(name for name in cluster.shard(server) if name != server)
+    await cluster.sql(peer, f"SYSTEM DROP REPLICA '{server}'")
+    if IN_DATABASE in cluster.with_rows:
+        replica = f"{cluster.topology.shard_of(server)}|{server}"
+        await cluster.sql(peer, f"SYSTEM DROP DATABASE REPLICA '{replica}' FROM DATABASE app")
+
+
+async def view_on_some(cluster: Deployment, server: str) -> None:
+    """A Replicated database would drop the view everywhere, so with no other view nothing happens."""
+    views = [name for name in cluster.others if name[1].startswith(("to_", "storing")) and name[0] == "default"]
+    if views:
+        view = cluster.tape.choose("view", views)
+        statement = cluster.tape.choose(
+            "the view is", ("DROP TABLE {} SYNC", "DROP TABLE {} SYNC", "DETACH TABLE {}")
+        )
+        await cluster.sql(server, statement.format(view[1]))
+        cluster.lacking_view = server, view
 
 
 async def wrong_macro(cluster: Deployment, server: str) -> None:

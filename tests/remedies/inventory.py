@@ -24,7 +24,7 @@ from replica.storage.parts.file_names import DETACHED, table_folder
 from replica.storage.parts.part_codec import ArrowCodec
 from replica.storage.parts.part_files import read_part, verified_part
 from replica.storage.runtime.environment import PartFiles
-from tests.remedies.deployment import Deployment, Keys, Rows, TableName
+from tests.remedies.deployment import STORING_VIEW, Deployment, Keys, Rows, TableName
 
 
 class Harm(NamedTuple):
@@ -36,6 +36,7 @@ class Harm(NamedTuple):
     duplicated  the table has more copies of a row than were inserted
     reattached  rows of a partition that was detached on purpose are active
     revived     deleted rows are active again
+    bypassed    acknowledged rows are missing from the target of a view
     cancelled   a valid mutation was killed
     """
 
@@ -150,6 +151,18 @@ def keys_in(image: DiskImage, folder: str) -> Keys:
 def keys_on_disk(cluster: Deployment, server: str, table: TableName) -> Keys:
     image = cluster.world.images[server]
     return _keys_in_all(image, (f"{table_folder(*table)}/{part}" for part in stored_parts(image, table)))
+
+
+def keys_in_target(image: DiskImage, target: TableName, with_detached: bool) -> set[int]:
+    """The inner table of a view is named after a UUID, which changes when the view is created again."""
+    tables = [table_folder(*target)]
+    if target == STORING_VIEW:
+        tables = [folder for folder in _table_folders(image) if "inner_id" in folder]
+    folders = [f"{table}/{part}" for table in tables for part in _parts_in(image, table)]
+    if with_detached:
+        folders += (path for table in tables for path in paths_in(image, f"{table}/{DETACHED}"))
+    parts = (read_rows(image, folder) for folder in folders)
+    return {key for rows in parts if rows is not None for key in rows["k"].to_pylist()}
 
 
 def detached_folders(image: DiskImage) -> list[str]:

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from replica.api.errors import ClickHouseError
 from tests.remedies.answers import answer, only_detached
-from tests.remedies.deployment import IN_DATABASE, STORING_VIEW, TARGET, Deployment, TableName
+from tests.remedies.deployment import IN_DATABASE, Deployment, TableName
 from tests.remedies.orders import MISTAKE
 
 _REPLICATION_SECONDS = 20
@@ -41,7 +41,7 @@ async def defects(cluster: Deployment, *, probes: bool = True) -> list[Defect]:
         mutations = (await cluster.server(server).scan("system", "mutations")).to_pylist()
         unfinished = (row for row in mutations if not row["is_done"])
         found += (Defect("mutation", server, (row["database"], row["table"]), row["command"]) for row in unfinished)
-    for view in sorted({TARGET, STORING_VIEW}.intersection(cluster.others)):
+    for view in sorted(cluster.targets):
         found += await _differences(cluster, view)
     for table in cluster.histories:
         found += [defect async for defect in _answer_defects(cluster, table)]

@@ -21,7 +21,7 @@ from tests.remedies.console import SOURCES, Console
 from tests.remedies.deployment import Deployment, server_of
 from tests.remedies.facts import Facts
 from tests.remedies.faults import Injected
-from tests.remedies.incidents import INCIDENTS, WITH_DATABASE, restored_keeper
+from tests.remedies.incidents import INCIDENTS, WITH_DATABASE, new_replica, restored_keeper, view_on_some
 from tests.remedies.inventory import Harm, Inventory
 from tests.remedies.judge import cancels_held_delete, cancels_valid_mutation, defects, is_settled
 from tests.remedies.on_call import Operator
@@ -32,11 +32,12 @@ from tests.remedies.rehearsals import Round, compare_rehearsals, harms_of_propos
 from tests.remedies.shortcuts import remembered_mutations
 from tests.remedies.trials import harms_of, untold
 from tests.remedies.variations import NO_FAULT, NONE, ORDINARY, REUSED_NAMES, Options, Variations
+from tests.remedies.writer import Writer
 
 ROUNDS = 3
 DECISIONS = 8  # rounds of alternatives in one incident; steps that name a new side table never repeat
 NO_INCIDENT = NONE
-FIRST_INCIDENTS = {**INCIDENTS, "lost_keeper": faults.lost_keeper}
+FIRST_INCIDENTS = INCIDENTS | {fault.__name__: fault for fault in (faults.lost_keeper, new_replica, view_on_some)}
 DRAWN = Options()
 
 _OVERDUE_SECONDS = STUCK_AFTER_SECONDS + 30
@@ -73,6 +74,8 @@ async def _run(
         incident = incident or varied.incident_with(situation)
     reuses_names = varied.reuses_names(is_free=incident is None)
     choices = ["lost_keeper"] if reuses_names else [*INCIDENTS, "restored_keeper", *[NO_INCIDENT] * 20]
+    if not (incident or reuses_names):
+        incident = varied.incident_of_views()
     incident = incident or Tape(result.seed + 2**32).choose("incident", choices)
     cluster = Deployment(timing, Tape(-result.seed), varied.tape("extra rows"), WITH_DATABASE.get(incident))
     drawn = cluster.tape.choose("source", SOURCES)
@@ -82,6 +85,9 @@ async def _run(
     loop = _Loop(cluster, console, result, varied, options.halfway)
 
     await cluster.create()
+    if (views := varied.views(incident)) != NONE:
+        result.variations.append(f"views: {views}")
+        await variations.add_views(cluster, views)
     await loop.watch_healthy_cluster()
     if varied.has_equal_rows(incident):
         result.variations.append("equal rows")
@@ -153,7 +159,7 @@ class _Loop:
         self._cluster, self._console, self._result = cluster, console, result
         self._varied, self._halfway, self._repeats = varied, halfway, varied.tape("repeated steps")
         self._operator, self._judge = Operator(cluster.sql, Facts(cluster)), PlanJudge(cluster)
-        self._answers = AnswerJudge(cluster)
+        self._answers, self._writer = AnswerJudge(cluster), Writer(cluster)
         self._tested: set[tuple[str, str]] = set()
         self._tried: set[tuple[Step, ...]] = set()
         self._risks = ""
@@ -195,6 +201,7 @@ class _Loop:
         if findings and act == NONE and (problem := misnamed(findings, [*injected, *earlier])):  # an act adds causes
             self._result.note(Outcome.OTHER_WRONG, f"wrong cause: {problem}")
         self._tried.clear()
+        self._writer.is_paused = False
         await self._recover(findings)
         await self._answers.when_first_choices_end()
         self._rehearses = False
@@ -297,6 +304,7 @@ class _Loop:
         is_first_choice = steps == finding.steps
         if is_first_choice:
             await self._answers.before_first_choice(finding.kind)
+            await self._writer.before_plan(steps[0])
         else:
             await self._answers.when_first_choices_end()
         self._risks += finding.risk
@@ -311,22 +319,27 @@ class _Loop:
                 raise Wrong(outcome, f"harm: {step.value} cancels a valid mutation")
             if is_first_choice and await cancels_held_delete(self._cluster, server_of(step.replica), step.value):
                 raise Wrong(Outcome.HARM, f"harm: {step.value} cancels a mutation that can succeed")
-            if not await self._console.execute(step):
+            self._writer.obey(step)
+            execution = self._console.execute(step)
+            if not await (self._writer.during(execution) if is_first_choice else execution):
                 break
             done.append(step)
             if is_first_choice:
                 self._result.executed.add((finding.kind, ""))
+                await self._writer.after_step(f"{finding.kind}, step {len(done)}")
                 await self._judge_and_repeat(f"{finding.kind}, step {len(done)}", step, before)
             else:
                 choice = next(choice for choice in finding.alternatives if step in choice.steps)
                 self._result.executed.add((finding.kind, choice.condition))
                 self._risks += getattr(choice, "risk", "")
             if len(done) < len(steps):
-                await self._check_between_steps()
+                await self._check_between_steps(is_first_choice and not self._writer.is_paused)
         if not is_first_choice:
             self._answers.after_decision([finding.table, *(f"{step.target} {step.value}" for step in done)])
         if is_first_choice and (stop_after or len(steps)) == len(steps):
             await self._judge.after_plan(finding.kind, before, done, has_failed=len(done) < len(steps))
+            if len(done) == len(steps):
+                await self._writer.after_plan(finding.kind)
 
     async def _judge_and_repeat(self, label: str, step: Step, before: Inventory) -> None:
         await self._judge.after_step(label, before)
@@ -337,11 +350,13 @@ class _Loop:
             await self._console.execute(step)
             await self._judge.after_step(f"{label} repeated", before)
 
-    async def _check_between_steps(self) -> None:
+    async def _check_between_steps(self, has_writer: bool) -> None:
         """Unless the seed is thorough, check only while rows are out of the table.
 
         The plan goes on after a wrong all-clear, because the rest of it may be harmful.
         """
+        if has_writer:
+            await asyncio.sleep(self._varied.typing_seconds)
         if self._varied.is_unhurried:
             await asyncio.sleep(_PAUSE_SECONDS)
         is_due = self._varied.is_thorough or Inventory(self._cluster).only_outside()

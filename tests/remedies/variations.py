@@ -9,7 +9,7 @@ from zlib import crc32
 
 from clickhouse_sim.simulation.world.tape import Tape
 from replica.storage.parts.file_names import DETACHED, table_folder
-from tests.remedies.deployment import COLUMNS, KEYS, SMALL, TABLE, Deployment, replicated
+from tests.remedies.deployment import COLUMNS, IN_DATABASE, KEYS, SMALL, TABLE, Deployment, replicated
 from tests.remedies.faults import lose_keeper, switch
 from tests.remedies.finals import ENGINES
 from tests.remedies.inventory import detached_folders
@@ -19,6 +19,8 @@ NONE = "none"
 NO_FAULT = "no_fault"
 ORDINARY, REUSED_NAMES = "ordinary", "reused_names"
 SECOND_INCIDENTS = ("lost_keeper", REUSED_NAMES, "restored_keeper", ORDINARY)
+OF_VIEWS = ("new_replica", "view_on_some")
+VIEWS = ("direct", "chained", "through_null", "in_database", "from_database")
 
 _LOSSES_OF_KEEPER = {"lost_keeper", "empty_database_root"}
 _UNSHARED = {"non_replicated_table", "half_converted_table", "other_paths"}
@@ -32,6 +34,7 @@ class Options:
     act: str | None = None
     orders: str | None = None
     engine: str | None = None
+    views: str | None = None
     cleaned: bool | None = None
     equal_rows: bool | None = None
     detach: bool | None = None
@@ -50,6 +53,7 @@ class Variations:
         self.repeats = self._decide("repeat", options.repeat, 4)
         self.cleans = self._decide("cleaned", options.cleaned, 3)
         self.is_unhurried = self._decide("pauses between steps", None, 2)
+        self.typing_seconds = self.tape("typing speed").choose("pause", (0, 3, 3, 120))
         self.is_thorough = self._is_drawn("thorough", 4) if options.thorough is None else options.thorough
 
     def tape(self, purpose: str) -> Tape:
@@ -76,6 +80,16 @@ class Variations:
         if self._options.second is not None:
             return self._options.second == REUSED_NAMES
         return is_free and self._decide(REUSED_NAMES, None, 25)
+
+    def incident_of_views(self) -> str | None:
+        drawn = self._choose("incident of views", None, 8, OF_VIEWS)
+        return None if drawn == NONE else drawn
+
+    def views(self, incident: str) -> str:
+        """Return the further views to create."""
+        if incident in OF_VIEWS:
+            return self._options.views or self.tape("which views").choose("views", VIEWS)
+        return self._choose("views", self._options.views, 4, VIEWS)
 
     def has_equal_rows(self, incident: str) -> bool:
         return self._decide("equal rows", self._options.equal_rows, 2 if incident in _UNSHARED else 8)
@@ -117,6 +131,32 @@ class Variations:
         if given is not None:
             return given
         return self.tape(f"which {purpose}").choose(purpose, choices) if self._decide(purpose, None, one_in) else NONE
+
+
+async def add_views(cluster: Deployment, kind: str) -> None:
+    """Let the keys of a table reach `last`. Without the Replicated database, its kinds are the direct one."""
+    source = IN_DATABASE if kind.endswith("_database") and IN_DATABASE in cluster.with_rows else TABLE
+    is_in_database = source == IN_DATABASE and kind == "in_database"
+    database = "app" if is_in_database else "default"
+    engines = {"last": "ENGINE = ReplicatedMergeTree ORDER BY k"}
+    if not is_in_database:
+        engines["last"] = f"{replicated('last')} ORDER BY k"
+    if kind == "chained":
+        engines = {"middle": f"{replicated('middle')} ORDER BY k", **engines}
+        cluster.targets["default", "middle"] = source
+    elif kind == "through_null":
+        engines = {"middle": "ENGINE = Null", **engines}
+    cluster.targets[database, "last"] = source
+    statements, previous = [], ".".join(source)
+    for table, engine in engines.items():
+        name = f"{database}.{table}"
+        statements.append(f"CREATE TABLE {name} (k UInt64) {engine}")
+        statements.append(f"CREATE MATERIALIZED VIEW {database}.to_{table} TO {name} AS SELECT k FROM {previous}")
+        cluster.others += [(database, table), (database, f"to_{table}")]
+        previous = name
+    for server in ["r1"] if is_in_database else cluster.replicas:
+        await cluster.sql(server, "; ".join(statements))
+    await asyncio.sleep(5)
 
 
 async def add_equal_parts(cluster: Deployment) -> None:

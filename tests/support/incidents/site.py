@@ -224,6 +224,8 @@ class Site(ABC):
                     own = self.folder(step.replica)
                     side = own.parent.parent / "/".join(step.table)
                     _copy(own / "detached" / step.name, side / "detached" / step.text)
+                case Action.REPAIR if step.type in (Type.PAUSE_INSERTS, Type.RESUME_INSERTS):
+                    self.repairs.get(step.target, list)()
                 case Action.REPAIR:
                     self.repairs[step.target]()
                 case Action.WAIT:

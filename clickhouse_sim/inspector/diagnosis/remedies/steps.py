@@ -56,6 +56,8 @@ class Type(Enum):
     START_SERVER = Action.START, Effect.RELOADS
     STOP_SERVER = Action.STOP, Effect.STOPS
     WAIT = Action.WAIT, Effect.NONE
+    PAUSE_INSERTS = Action.REPAIR, Effect.NONE, "pause the inserts{text}.", "pause-inserts"
+    RESUME_INSERTS = Action.REPAIR, Effect.NONE, "resume the inserts.", "resume-inserts"
     REPAIR = Action.REPAIR, Effect.UNBLOCKS, "{text}", "{name}"  # a cause outside the database
     CHANGE_KEEPER = Action.REPAIR, Effect.DECIDES, "{text}", "other-keeper"
     DISCARD_SEND = Action.REPAIR, Effect.DECIDES, "{text}", "send-queue-file"

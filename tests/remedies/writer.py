@@ -1,0 +1,123 @@
+"""A client that keeps inserting while the operator types a first choice, until a step tells it to pause.
+
+    after each step    every view has received the rows that were acknowledged
+    after the plan     once replication has settled, they are active in the table and in the target of every view
+
+It writes to every server after each step, and to one during it. Writing at a fixed rate would cost more, and meet no
+other state of the servers.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Awaitable, Iterator
+from itertools import count, cycle
+
+from clickhouse_sim.inspector.diagnosis.remedies.steps import Step, Type
+from clickhouse_sim.simulation.model.client_history import keys_of
+from replica.api.commands import InsertOptions
+from tests.remedies.deployment import DISTRIBUTED, TABLE, Deployment, TableName
+from tests.remedies.inventory import Harm, Inventory, keys_in_target
+from tests.remedies.judge import is_settled
+from tests.remedies.outcomes import Outcome, Wrong
+
+_FIRST_BLOCK = 200_000
+_SETTLING_SECONDS = (10, 50, 300)  # the last covers the longest backoff of a queue entry
+
+Shard = tuple[TableName, str]
+"""A table, and the first server of one of its shards."""
+
+
+class Writer:
+    """The methods with a `label`, which names the plan, raise Wrong."""
+
+    def __init__(self, cluster: Deployment) -> None:
+        self.is_paused = False
+        self._cluster, self._blocks, self._turns = cluster, count(_FIRST_BLOCK), cycle(cluster.replicas)
+        self._stored: dict[Shard, set[int]] = defaultdict(set)  # acknowledged by a replica during this plan
+        self._queued: dict[Shard, set[int]] = defaultdict(set)  # acknowledged by a Distributed table
+        self._excused: set[int] = set()  # written while a fault kept a view from a server
+
+    def obey(self, step: Step) -> None:
+        if step.type in (Type.PAUSE_INSERTS, Type.RESUME_INSERTS):
+            self.is_paused = step.type is Type.PAUSE_INSERTS
+
+    async def before_plan(self, first: Step) -> None:
+        """Make the snapshot outdated, unless the plan begins with a pause."""
+        self._stored.clear()
+        self._queued.clear()
+        if first.type is not Type.PAUSE_INSERTS:
+            await self._write(self._cluster.replicas)
+
+    async def during(self, step: Awaitable[bool]) -> bool:
+        writing = asyncio.create_task(self._write([next(self._turns)]))
+        has_succeeded = await step
+        await writing
+        return has_succeeded
+
+    async def after_step(self, label: str) -> None:
+        await self._write(self._cluster.replicas)
+        if harms := list(self._not_in_views(self._stored, with_detached=True)):
+            raise Wrong(Outcome.HARM, f"harm: {label}: {harms}")
+
+    async def after_plan(self, label: str) -> None:
+        for seconds in _SETTLING_SECONDS:
+            if not await self._lost():
+                return
+            await asyncio.sleep(seconds)
+        for harm in await self._lost():
+            if await is_settled(self._cluster, harm.table, self._cluster.shard(harm.server)):
+                raise Wrong(Outcome.HARM, f"harm: {label}: the writer's {harm}")
+
+    async def _write(self, servers: list[str]) -> None:
+        cluster = self._cluster
+        if self.is_paused:
+            return
+        for server in servers:
+            for table in cluster.with_rows:
+                await self._insert(server, table)
+        if DISTRIBUTED in cluster.others:
+            await self._insert(next(self._turns), DISTRIBUTED)
+
+    async def _insert(self, server: str, table: TableName) -> None:
+        """Send one row, and after an error try each other replica of the shard."""
+        cluster, block = self._cluster, next(self._blocks)
+        key, shard = keys_of(block)[block % 2], cluster.shard(server)
+        if await cluster.still_lacks_view():
+            self._excused.add(key)
+        for name in sorted(shard, key=lambda name: name != server):
+            if name in cluster.world.running and not await cluster.send(name, table, [key], InsertOptions()):
+                if table == DISTRIBUTED:
+                    self._queued[TABLE, cluster.topology.shards[key % 2].replicas[0]].add(key)
+                else:
+                    self._stored[table, shard[0]].add(key)
+                return
+
+    async def _lost(self) -> list[Harm]:
+        """A send that has reached the table is repeated until the views have it too."""
+        cluster, now = self._cluster, Inventory(self._cluster)
+        harms = []
+        for (table, server), keys in self._stored.items():
+            if hidden := keys - now.in_table(table, cluster.shard(server)).keys():
+                harms.append(Harm("hidden", server, table, sorted(hidden)))
+        harms += self._not_in_views(self._stored, with_detached=False)
+        if self._queued and not await self._has_pending_sends():
+            harms += self._not_in_views(self._queued, with_detached=False)
+        return harms
+
+    async def _has_pending_sends(self) -> bool:
+        cluster = self._cluster
+        if len(cluster.world.running) < len(cluster.replicas):
+            return True
+        queues = [await cluster.server(name).scan("system", "distribution_queue") for name in cluster.replicas]
+        return any(row["data_files"] for queue in queues for row in queue.to_pylist())
+
+    def _not_in_views(self, written: dict[Shard, set[int]], *, with_detached: bool) -> Iterator[Harm]:
+        cluster = self._cluster
+        for (table, server), keys in written.items():
+            for target in (target for target, source in cluster.targets.items() if source == table):
+                images = (cluster.world.images[name] for name in cluster.shard(server))
+                found = {key for image in images for key in keys_in_target(image, target, with_detached)}
+                if lacking := keys - found - self._excused:
+                    yield Harm("bypassed", server, target, sorted(lacking))
