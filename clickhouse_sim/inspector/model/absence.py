@@ -10,7 +10,7 @@ from collections import defaultdict
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from clickhouse_sim.inspector.model.ddl import DdlLog
+from clickhouse_sim.inspector.model.ddl import DdlLog, Task
 from clickhouse_sim.inspector.model.failed_loads import mark_failed_loads
 from clickhouse_sim.inspector.model.hosts import Layout, macros, report_of, responding
 from clickhouse_sim.inspector.model.servers import without_definition
@@ -130,7 +130,7 @@ class _Absences:
             unidentified = sorted(dropped_on - set(self._servers.values()))
             if len(unidentified) >= len(self._unidentified[replica.table_name]):
                 return f"system.dropped_tables of {unidentified[0]} lists it"
-        if task := next(_drop_tasks(self._snapshot, self._logs, replica), None):
+        if task := next(_drop_tasks(self._snapshot, self._logs, replica, endpoint), None):
             return f"see {task}"
         return ""
 
@@ -202,13 +202,25 @@ def _dropped_on(snapshot: Snapshot, replica: Replica) -> set[str]:
     }
 
 
-def _drop_tasks(snapshot: Snapshot, logs: list[DdlLog], replica: Replica) -> Iterator[str]:
-    """The replica's pzxid is that of the removal of `is_active`. After twice the delay, the znodes should be gone."""
-    ended, (database, table) = snapshot.nodes[replica.path].stat.pzxid, replica.table_name or ("", "")
+def _drop_tasks(snapshot: Snapshot, logs: list[DdlLog], replica: Replica, endpoint: _Endpoint) -> Iterator[str]:
+    """Yield the ON CLUSTER statements that dropped the replica. After twice the delay, its znodes should be gone.
+
+    The replica's pzxid is that of the removal of `is_active` on ZooKeeper, and of its creation on Keeper. So a pzxid
+    within the task points to the drop, but an earlier one proves nothing: then the host's name has to.
+    """
+    changed, (database, table) = snapshot.nodes[replica.path].stat.pzxid, replica.table_name or ("", "")
     targets = [("DROP", "TABLE", name) for name in (table, f"{database}.{table}")]
     for log in logs:
         for task in log.tasks:
             is_recent = snapshot.time - task.time < 2 * _DROP_DELAY
             ends = (status.zxid for status in task.finished.values() if status.code == 0)
-            if is_recent and task.zxid < ended <= max(ends, default=0) and task.target in targets:
+            if not (is_recent and task.target in targets and changed <= max(ends, default=-1)):
+                continue
+            if task.zxid < changed or _has_succeeded_on(task, endpoint.host):
                 yield f"{task.name} in {log.path}"
+
+
+def _has_succeeded_on(task: Task, host: str) -> bool:
+    """Whether every server of this name has executed the task. A cluster may name a host without its domain."""
+    own = [each for each in task.hosts if f"{host}.".startswith(each.rpartition(":")[0] + ".")]
+    return bool(own) and all(each in task.finished and task.finished[each].code == 0 for each in own)

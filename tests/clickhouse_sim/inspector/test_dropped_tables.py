@@ -2,6 +2,7 @@
 
 import pytest
 
+from replica.protocol.znodes import Host
 from tests.support.inspected import Tree
 from tests.support.znode_trees import Log, diagnose, kinds
 
@@ -65,6 +66,25 @@ def test_a_drop_on_cluster_explains_the_sessions_that_ended_during_it(ended, age
         "DROP TABLE db.t ON CLUSTER c", {"b:9000": "0\n"}, (), ["b:9000"], zxids=(10, 20)
     )
     assert kinds(Tree().stop("r2").put("replicas/r2", pzxid=ended), queue) == [expected]
+
+
+@pytest.mark.parametrize(
+    ("finished", "started", "expected"),
+    [
+        ({"r2:9000": "0\n"}, 5, "info table-dropped r2"),
+        ({"r2:9000": "0\n"}, 25, "error replica-inactive r2"),  # it was created again
+        ({"r:9000": "0\n"}, 5, "error replica-inactive r2"),
+        ({"r:9000": "0\n", "r2:9000": "60\n"}, 5, "error replica-inactive r2"),
+    ],
+)
+@pytest.mark.parametrize("host", ["r2", "r2.example.com"])
+def test_on_keeper_the_host_name_shows_a_drop_on_cluster(host, finished, started, expected):
+    """There, the removal of `is_active` leaves the pzxid of its creation."""
+    hosts = ["r:9000", "r2:9000"]
+    queue = Log("/ddl", age=60).task("DROP TABLE db.t ON CLUSTER c", finished, (), hosts, zxids=(10, 20))
+    tree = Tree().stop("r2").put("replicas/r2", pzxid=started)
+    tree.put("replicas/r2/host", Host(host, 9009, 9000, "db", "t", "http").to_text())
+    assert [kind for kind in kinds(tree, queue) if "ddl" not in kind] == [expected]
 
 
 def test_the_last_replica_was_dropped():
