@@ -75,8 +75,7 @@ class ZnodeTranslation:
         counters = self._block_counters()
         for real_path, path, data in self._subtree():
             node, stat = nodes[real_path], nodes[real_path].stat
-            numbers = (int(name[-10:]) + 1 for name in node.children if _is_sequential(name))
-            creates = max((stat.cversion + stat.num_children) // 2, counters.pop(path, 0), *numbers)
+            creates = max(node.next_number, counters.pop(path, 0))
             ctime, mtime = (round(self._time(millis / 1000) * 1000) for millis in (stat.ctime, stat.mtime))
             version = self.shared_version if path == self.paths.metadata else stat.version
             yield path, _EMPTY._replace(data=data, ctime=ctime, mtime=mtime, version=version, creates=creates)
@@ -162,7 +161,3 @@ class ZnodeTranslation:
     def _time(self, real: float) -> float:
         """Return the simulated time with the same age. A run starts at `EPOCH`."""
         return max(1, EPOCH - self.table.age(real))
-
-
-def _is_sequential(name: str) -> bool:
-    return len(name) >= 10 and name[-10:].isascii() and name[-10:].isdigit()

@@ -212,7 +212,7 @@ class Table:
     def next_block(self, partition: str) -> int | None:
         """Return the partition's first block number that was not allocated."""
         node = self.node(f"block_numbers/{partition}")
-        return None if node.data is None else (node.stat.cversion + node.stat.num_children) // 2
+        return None if node.data is None else node.next_number
 
     def never_allocated(self, part: PartName) -> bool:
         """Whether these znodes have not given out a number that the part has, as a block or as a mutation."""

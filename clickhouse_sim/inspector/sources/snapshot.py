@@ -14,6 +14,7 @@ NOT_RECORDED = "not in the snapshot"
 RENAMED = "a table was renamed or replaced during the query"
 
 _AUXILIARY = re.compile(r"([\w-]+):(/.*)?", re.DOTALL)
+_SEQUENTIAL = re.compile(r"[0-9]{10}\Z")
 _OF_REPLICA = re.compile(r"/replicas/[^/]+(/metadata_version|/columns)?$")
 
 Row = dict[str, Any]
@@ -44,6 +45,16 @@ class Node:
     @property
     def text(self) -> str:
         return (self.data or b"").decode("utf-8", "backslashreplace")
+
+    @property
+    def next_number(self) -> int:
+        """The sequence number that the next child will get, if no child was ever set.
+
+        cversion counts creations and deletions. A Keeper that was converted from ZooKeeper lacks the deletions before
+        that, so the result can be too low, but it is above the number of every child.
+        """
+        numbers = (int(name[-10:]) for name in self.children if _SEQUENTIAL.search(name))
+        return max((self.stat.cversion + self.stat.num_children) // 2, max(numbers, default=-1) + 1)
 
 
 @dataclass(frozen=True, slots=True)

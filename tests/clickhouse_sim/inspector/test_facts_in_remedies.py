@@ -5,6 +5,7 @@ from datetime import UTC, datetime
 import pytest
 
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
+from clickhouse_sim.inspector.diagnosis.waits.mutation_errors import is_beside_killed
 from clickhouse_sim.inspector.sources.snapshot import Snapshot
 from clickhouse_sim.inspector.sources.snapshot_file import load, save
 from clickhouse_sim.inspector.sources.system_tables import PART_HASH, server_report
@@ -68,6 +69,13 @@ def test_only_a_mutation_that_the_exception_identifies_is_killed(exception, endi
 def test_the_exception_of_a_killed_mutation_is_not_blamed_on_another():
     assert failing("while executing 'FUNCTION toUInt8(1 :: 0) -> toUInt8(1)'", killed=1).steps == ()
     assert failing("Cannot convert column `w` from String to UInt8", column_type="String") is None
+
+
+def test_a_killed_mutation_is_seen_on_a_keeper_that_was_converted_from_zookeeper():
+    """Its cversion lacks the deletions before the conversion."""
+    tree = Tree().put("mutations", cversion=9, num_children=1).mutation(5, -1, 8, MUTATIONS[0])
+    (table,) = diagnose(tree).tables
+    assert is_beside_killed(table, *table.mutations)
 
 
 def test_each_suspect_has_the_query_that_tries_it():

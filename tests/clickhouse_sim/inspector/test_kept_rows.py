@@ -185,6 +185,10 @@ TREES = {
         read_only(on_disk(table("all_0_5_1", blocks=3), "r2", "all_6_6_0"), "r2"),
         DOUBT,
     ),
+    "perhaps truncated, by the counter of a converted Keeper": (
+        read_only(on_disk(table("all_7_7_0", blocks=4), "r2", "all_0_5_1"), "r2"),
+        DOUBT,
+    ),
     "interrupted insert": (read_only(on_disk(table("all_0_0_0", blocks=2), "r2", "all_1_1_0"), "r2"), DOUBT),
     "perhaps truncated before a power loss": (read_only(on_disk(table(blocks=2), "r2", "all_0_0_0"), "r2"), DOUBT),
     "unlisted parts on one replica": (read_only(inserts(), "r2"), DOUBT),

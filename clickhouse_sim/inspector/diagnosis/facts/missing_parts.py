@@ -28,7 +28,8 @@ def may_be_dropped(table: Table, replica: Replica, part: PartName) -> bool:
     partition = part.partition_id
     if (end := table.next_block(partition)) is None:
         return True
-    end = min([end, *(each.min_block for each in replica.parts if each.partition_id == partition)])
+    # A registered part is the better bound, because the counter of a converted Keeper is too low.
+    end = min((each.min_block for each in replica.parts if each.partition_id == partition), default=end)
     taken = {mutation.entry.block_numbers.get(partition) for mutation in table.mutations}
     return any(number not in taken for number in range(max(part.max_block, part.mutation) + 1, end))
 

@@ -43,18 +43,9 @@ def has_log_gap(table: Table, replica: Replica) -> bool:
     return bool(is_set and not log.gap and log.children and log.children[0] > f"log-{replica.log_pointer:010}")
 
 
-def log_end(table: Table) -> int:
-    """Return the number of the next log entry."""
-    log = table.node("log")
-    created = (log.stat.cversion + log.stat.num_children) // 2  # cversion counts creations and deletions
-    numbers = (int(name[4:]) for name in reversed(log.children) if re.fullmatch(r"log-[0-9]{10}", name))
-    return max(created, next(numbers, -1) + 1)
-
-
 def _follows_the_log(table: Table, replica: Replica) -> bool:
-    return (
-        replica.log_pointer is not None and replica.log_pointer <= log_end(table) and not has_log_gap(table, replica)
-    )
+    end = table.node("log").next_number
+    return replica.log_pointer is not None and replica.log_pointer <= end and not has_log_gap(table, replica)
 
 
 def _has_whole_log(table: Table, name: str) -> bool | None:

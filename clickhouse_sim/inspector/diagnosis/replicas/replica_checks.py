@@ -11,7 +11,7 @@ from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity, findi
 from clickhouse_sim.inspector.diagnosis.recovery.rollbacks import OUTDATED
 from clickhouse_sim.inspector.diagnosis.recovery.wrong_macros import MISMATCH
 from clickhouse_sim.inspector.diagnosis.remedies.advice import Advice
-from clickhouse_sim.inspector.diagnosis.remedies.remedy_values import has_log_gap, log_end
+from clickhouse_sim.inspector.diagnosis.remedies.remedy_values import has_log_gap
 from clickhouse_sim.inspector.diagnosis.waits.explanations import cause_advice, explained_causes, sentence
 from clickhouse_sim.inspector.diagnosis.waits.waits import Waits
 from clickhouse_sim.inspector.diagnosis.wording import duration, entry_count
@@ -77,7 +77,7 @@ def log_pointers(waits: Waits) -> Iterator[Finding]:
     table, log = waits.table, waits.table.node("log")
     if log.gap or log.data is None:
         return
-    end = log_end(table)
+    end = log.next_number
     for replica in table.replicas:
         if replica.is_lost or replica.log_pointer is None or replica.log_pointer <= end:
             continue

@@ -95,7 +95,7 @@ def _mentions(mutation: Mutation, name: str) -> bool:
 def is_beside_killed(table: Table, mutation: Mutation) -> bool:
     """Whether the mutation before or after it is gone. An entry keeps that one's exception until its next attempt."""
     node, number = table.node("mutations"), int(mutation.id) if mutation.id.isdecimal() else 0
-    created = (node.stat.cversion + node.stat.num_children) // 2  # cversion counts creations and deletions
+    created = node.next_number
     return any(0 <= other < created and f"{other:010}" not in node.children for other in (number - 1, number + 1))
 
 
