@@ -37,7 +37,7 @@ async def _forget(state: TableState, session: ServerSession, partition_id: str) 
     child of the znode, or it has written that entry.
     """
     table = state.znodes.table
-    next_entry = await _next_entry(session, table.log)
+    next_entry = int((await session.get(state.znodes.log_pointer))[0])  # as of the pull
     try:
         locks = await session.children(table.partition(partition_id))
     except NoNode:
@@ -66,14 +66,6 @@ async def _forget(state: TableState, session: ServerSession, partition_id: str) 
             raise _in_use(partition_id) from failure
         raise failure.error from failure
     return True
-
-
-async def _next_entry(session: ServerSession, log: str) -> int:
-    """The number that the next log entry will have: as many children as were ever made."""
-    stat = await session.exists(log)
-    if stat is None:
-        raise NoNode(log)
-    return (stat.cversion + stat.num_children) // 2
 
 
 async def _why_not_empty(

@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 
+from coordinator.core.tree import Tree
 from replica.api.commands import Action, DropPartition, ForgetPartition, InsertStatus, SwitchAction
 from replica.api.errors import BadArguments, CannotForgetPartition
 from replica.protocol.part_name import PartName
@@ -97,6 +98,18 @@ async def test_it_is_refused_until_the_second_cleanup_after_a_drop(cluster: Clus
     await r1.server.execute(SwitchAction(Action.CLEANUP, False))
     await eventually(lambda: not r1.table().state.cleanups_until_empty)
     await r1.server.execute(FORGET)
+
+
+@pytest.mark.coordinator("keeper")
+@pytest.mark.parametrize("service", ANYWHERE[:1])
+@pytest.mark.parametrize("offset", [4, -2], ids=["entries were edited", "converted from ZooKeeper"])
+async def test_it_does_not_count_log_entries_by_cversion(cluster: Cluster, offset: int) -> None:
+    r1 = await emptied(cluster, "r1")
+    processor = cluster.service.processor
+    nodes = processor.tree.nodes()
+    processor.tree = Tree.from_nodes(nodes | {TABLE.log: nodes[TABLE.log]._replace(child_sets=offset)})
+    await r1.server.execute(FORGET)
+    assert processor.tree.names(TABLE.block_numbers) == []
 
 
 async def insert_whole(r1: Replica) -> None:
