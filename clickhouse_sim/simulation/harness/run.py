@@ -16,6 +16,7 @@ from clickhouse_sim.simulation.harness.recording import Recording
 from clickhouse_sim.simulation.model.errors import DidNotConverge
 from clickhouse_sim.simulation.world.tape import Tape
 from coordinator.api import MultiFailed, Session, Set
+from coordinator.core.tree import Flavor
 from replica.api.errors import TableIsReadOnly, UnknownTable
 from replica.protocol.part_name import PartName
 from replica.replication.state.replicated import TableState
@@ -42,14 +43,14 @@ def prepared(
     plan: P,
     tape: Tape | None,
     recording: Recording | None,
-) -> tuple[Coroutine[Any, Any, R], Tape]:
-    """Return the arguments of `run_checked`. Without a tape, the choices come from the seed."""
+) -> tuple[Coroutine[Any, Any, R], Tape, Flavor]:
+    """Return the arguments of `run_checked`. The seed decides the flavor and, without a tape, the choices."""
     choices = Tape(seed) if tape is None else tape
 
     async def run() -> R:  # the runner is built inside the run, so that it is collected with it
         return await make(choices, plan, recording).run(seed)
 
-    return run(), choices
+    return run(), choices, Flavor.of_seed(seed)
 
 
 async def pause(chance: Chance, longest_seconds: int, label: str = "pause of the operator") -> None:

@@ -21,6 +21,7 @@ from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBrok
 from clickhouse_sim.simulation.world.loop import SimulatedLoop, SimulationError, run
 from clickhouse_sim.simulation.world.tape import Tape
 from coordinator.api import CoordinationError
+from coordinator.core.tree import Flavor, Tree, behaving_as
 from replica.api.errors import ClickHouseError, observing_logical_errors
 from replica.replication.operations.not_done import NotDone
 from replica.replication.scheduling.pools import NoFreeSlot
@@ -34,13 +35,13 @@ _EXPECTED = (ClickHouseError, CoordinationError, OSError, NotDone, NoFreeSlot, D
 _VERDICTS = (PropertyBroken, DidNotConverge, ScenarioError, SimulationError)
 
 
-def run_checked(main: Coroutine[Any, Any, T], tape: Tape) -> T:
+def run_checked(main: Coroutine[Any, Any, T], tape: Tape, flavor: Flavor | None = None) -> T:
     """Run `main` on a simulated loop and stop at the first programming error, raising PropertyBroken.
 
-    Exceptions of `main` itself are raised unchanged.
+    Exceptions of `main` itself are raised unchanged. `flavor` is for the coordinators that it starts.
     """
     monitor = Monitor()
-    with observing_logical_errors(monitor.fail):
+    with observing_logical_errors(monitor.fail), behaving_as(flavor or Tree.default_flavor):
         result = run(monitor.watch(main), tape)
     if monitor.failure is not None:  # while the remaining tasks were cancelled or collected
         raise monitor.failure
