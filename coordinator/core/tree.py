@@ -48,7 +48,7 @@ _from_fields = tuple.__new__  # builds a NamedTuple without a call of its constr
 class Flavor(Enum):
     """Whose rules the service follows. Users get ZooKeeper's; tests and simulations run on both.
 
-    Keeper (KeeperStorage.cpp) differs in these ways, of the ones that docs/reference/protocols.md lists:
+    Keeper (KeeperStorage.cpp) differs in these ways, of the ones that docs/reference/keeper.md lists:
 
     * A set raises the parent's cversion.
     * A deletion leaves the parent's pzxid as it is.

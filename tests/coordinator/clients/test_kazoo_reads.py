@@ -6,12 +6,16 @@ import asyncio
 
 import pytest
 
+from coordinator.api import Stat
 from coordinator.clients.kazoo_client import KazooCoordinator
+from coordinator.clients.kazoo_reads import MultiReadRecord
 from coordinator.core import processor
+from coordinator.core.codes import ErrorCode
 from coordinator.core.processor import Processor
 from coordinator.core.requests import GetData, MultiRead
 from coordinator.service.server import CoordinatorServer
 from coordinator.wire import protocol
+from coordinator.wire.jute import MULTI_HEADER, Writer
 
 pytestmark = pytest.mark.real_time
 
@@ -58,3 +62,11 @@ async def test_a_response_that_is_too_large_is_read_singly(read, monkeypatch):
 async def test_a_server_without_multi_read_gets_single_reads(read, monkeypatch):
     monkeypatch.delitem(protocol._REQUESTS, 22)  # it then closes the connection, as ZooKeeper 3.5 does
     assert await read(2) == [1, 1, 1, 1]
+
+
+def test_keeper_reports_a_missing_znode_in_the_header_of_its_result():
+    stat, get = Stat(*range(11)), 4
+    writer = Writer().raw(MULTI_HEADER.pack(get, False, ErrorCode.NO_NODE))
+    writer.raw(MULTI_HEADER.pack(get, False, ErrorCode.OK)).buffer(b"data").stat(stat)
+    response = writer.raw(MULTI_HEADER.pack(-1, True, -1)).finish()
+    assert MultiReadRecord(["/missing", "/a"], str).deserialize(response, 0) == [None, (b"data", stat)]
