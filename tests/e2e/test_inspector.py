@@ -1,15 +1,20 @@
 """`chsim why` and `check` on a running local cluster."""
 
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from itertools import cycle
 
 import pytest
 
+from clickhouse_sim.cli.actions.origin import Origin
+from clickhouse_sim.client import flight
 from clickhouse_sim.cluster.cluster import Cluster
 from clickhouse_sim.cluster.folder import ClusterFolder
 from clickhouse_sim.inspector.sources.http_server import HttpServer
+from clickhouse_sim.inspector.sources.session import KeptSession
 from coordinator.api import CoordinatorUnreachable
+from coordinator.clients.kazoo_client import KazooCoordinator
 from tests.support.http_cluster import http_cluster, wait_until
 from tests.support.inspected import chsim, records
 
@@ -131,6 +136,33 @@ def test_every_command_works_through_a_load_balancer(cluster, balancer, tmp_path
     assert [found["kind"] for found in records("check", "--snapshot", tmp_path / "s")] == ["fetches-stopped"]
     assert all("readonly=2&max_execution_time=20" in request for request in requests)
     r2.sql(f"DROP TABLE {table} ON CLUSTER c SYNC")
+
+
+def counted_calls(monkeypatch, owner, name):
+    calls, original = [], getattr(owner, name)
+    monkeypatch.setattr(owner, name, lambda *arguments: calls.append(arguments) or original(*arguments))
+    return calls
+
+
+def test_repeated_reads_reuse_their_connections(cluster, monkeypatch):
+    folder, r1, _ = cluster
+    table = r1.create()
+    sockets = counted_calls(monkeypatch, HttpServer, "connect")
+    sessions = counted_calls(monkeypatch, KazooCoordinator, "connect")
+    channels = counted_calls(monkeypatch, flight, "connect")
+    with closing(KeptSession()) as session:
+        by_url, local = (Origin(folder, clickhouse=urls, session=session).source() for urls in [(r1.url,), ()])
+        for source in (by_url, by_url, local, local):
+            assert len(source.snapshot(table).tables) == 1
+        assert (len(sockets), len(sessions)) == (1, 1)
+        channels.clear()
+        assert len(local.servers()) == 2
+        assert len(channels) == 4
+
+        session.run(local.name, lambda kept: kept.close())
+        assert local.snapshot(table).tables
+        assert len(sessions) == 2
+    r1.sql(f"DROP TABLE {table} ON CLUSTER c SYNC")
 
 
 def test_a_load_balancer_is_not_taken_for_one_server(balancer):

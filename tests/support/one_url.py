@@ -50,9 +50,6 @@ class SimulatedConnection:
             raise QueryFailed(f"Code: {error.code}. {error.message}") from None
         return [json.loads(line) for line in text.split("\n") if line]
 
-    def close(self):
-        pass
-
 
 class QuickConnection(SimulatedConnection):
     """Answers the frequent queries from the servers' system tables, without the SQL engine, which takes 20 ms each.

@@ -24,6 +24,7 @@ from clickhouse_sim.inspector.errors import InvalidSource
 from clickhouse_sim.inspector.model.servers import selected_states
 from clickhouse_sim.inspector.model.table import Table
 from clickhouse_sim.inspector.sources.capture import Detail
+from clickhouse_sim.inspector.sources.session import KeptSession
 from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport, Snapshot
 from clickhouse_sim.inspector.sources.source import LiveSource, OnlyServersRespond, RecordedSource, Source
 from replica.api.errors import ClickHouseError, UnknownTable
@@ -49,6 +50,7 @@ class Origin:
     tls_key: Path | None = None
     rate: float = 5000
     clusters: tuple[str, ...] = ()
+    session: KeptSession | None = None  # no option; without it, each read opens a session
 
     def __post_init__(self) -> None:
         uses_tls = self.tls or any(url.startswith("https:") for url in self.clickhouse)
@@ -75,12 +77,21 @@ class Origin:
     def is_local(self) -> bool:
         return not (self.zookeeper or self.snapshot or self.clickhouse)
 
+    @property
+    def name(self) -> str:
+        """The address, file or folder, without credentials. Raises InvalidSource."""
+        if self.clickhouse and not self.zookeeper:
+            return self._external.name
+        return self.zookeeper or str(self.snapshot or self.folder)
+
     def source(self) -> Source:
         """Raises InvalidSource and ClusterUnreachable."""
         if not self.is_local:
             return self._external
         cluster = Cluster(ClusterFolder(self.folder))  # looked up each time, because members restart
-        return LiveSource(cluster.coordinator_address(), self.rate, partial(_local_reports, cluster))
+        return LiveSource(
+            cluster.coordinator_address(), self.rate, partial(_local_reports, cluster), kept=self.session
+        )
 
     def capture(self, table: str | None, detail: Detail) -> Snapshot:
         """Raises UnknownTable if `table` selects nothing, either in the znodes or on a server."""
@@ -108,7 +119,8 @@ class Origin:
         if not self.zookeeper:
             return SqlSource(servers, self.rate, self.clusters)
         reports = partial(_http_reports, [server.report for server in servers])
-        return LiveSource(self.zookeeper, self.rate, reports, self.digest or "", context if self.tls else None)
+        tls = context if self.tls else None
+        return LiveSource(self.zookeeper, self.rate, reports, self.digest or "", tls, kept=self.session)
 
     def _tls_context(self) -> ssl.SSLContext:
         try:
@@ -169,10 +181,10 @@ def _http_reports(readers: list[Callable[[], ServerReport]]) -> list[ServerRepor
 
 
 def _local_tables(address: str) -> dict[str, list[Row]]:
-    from clickhouse_sim.cli.actions.system_tables import system_rows
+    from clickhouse_sim.cli.actions.system_tables import system_tables
     from clickhouse_sim.inspector.sources.system_tables import COLUMNS
 
-    return {table: system_rows(address, table) for table in COLUMNS}
+    return system_tables(address, COLUMNS)
 
 
 def _stored_tables(root: Path) -> list[Row]:

@@ -20,23 +20,34 @@ class SlowReport(NetworkError):
 
 
 def system_rows(address: str, table: str, seconds: float = PATIENCE_SECONDS, name: str = "") -> list[dict[str, Any]]:
-    """Return the rows of `system.<table>` on the server at `address`. Times are in UTC and have no zone.
+    """Return the rows of `system.<table>`, as `system_tables` does."""
+    return system_tables(address, [table], seconds, name)[table]
 
-    Raises NetworkError if the server does not respond in `seconds`. The read itself gets more time for each
+
+def system_tables(
+    address: str, tables: Iterable[str], seconds: float = PATIENCE_SECONDS, name: str = ""
+) -> dict[str, list[dict[str, Any]]]:
+    """Return the rows of these system tables on the server at `address`. Times are in UTC and have no zone.
+
+    Raises NetworkError if the server does not respond in `seconds`. Each read itself gets more time for each
     replicated table, and then raises SlowReport.
     """
     with EndpointClient(address, seconds, name=name) as client:
         engines = [row["engine"] for row in client.list_tables()]
     seconds += _SECONDS_PER_TABLE * sum(engine.startswith("Replicated") for engine in engines)
-    deadline = time.monotonic() + seconds
-    try:
-        with EndpointClient(address, seconds, name=name) as client:
-            block = client.scan("system", table)
-    except NetworkError:
-        if time.monotonic() < deadline - _SECONDS_PER_TABLE:  # gRPC has its own clock
-            raise
-        raise SlowReport(f"{address} responds, but did not return system.{table} in {seconds:.0f} s") from None
-    return _rows(block)
+    rows = {}
+    with EndpointClient(address, seconds, name=name) as client:
+        for table in tables:
+            deadline = time.monotonic() + seconds
+            try:
+                rows[table] = _rows(client.scan("system", table))
+            except NetworkError:
+                if time.monotonic() < deadline - _SECONDS_PER_TABLE:  # gRPC has its own clock
+                    raise
+                raise SlowReport(
+                    f"{address} responds, but did not return system.{table} in {seconds:.0f} s"
+                ) from None
+    return rows
 
 
 def local_system_tables(address: str, tables: Iterable[str], name: str) -> dict[str, list[dict[str, Any]]]:

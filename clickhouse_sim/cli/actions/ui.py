@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+from contextlib import closing
+from dataclasses import replace
+
 from clickhouse_sim.cli.actions.origin import Origin, reading_notice, require_tables
 from clickhouse_sim.cli.output.messages import narrate, reporting_if_slow
 from clickhouse_sim.cli.output.screen import write
 from clickhouse_sim.inspector.diagnosis.causes import STUCK_AFTER_SECONDS
 from clickhouse_sim.inspector.sources.http_server import HttpServer
+from clickhouse_sim.inspector.sources.session import KeptSession
 from clickhouse_sim.inspector.ui.documents import Documents
 from clickhouse_sim.inspector.ui.server import PageServer
 
@@ -21,10 +25,11 @@ def serve_page(
 ) -> None:
     """Read the source once, so that its errors end the command, and serve until interrupted."""
     refresh = refresh or (1 if origin.is_local else 10)
+    options, session = source_options(origin, stuck_after), KeptSession()
     documents = Documents(
-        origin.source, table or "", stuck_after, refresh, source_options(origin, stuck_after), accepted
+        replace(origin, session=session).source, table or "", stuck_after, refresh, options, accepted
     )
-    with PageServer(documents, port) as server:
+    with closing(session), PageServer(documents, port) as server:
         with reporting_if_slow(reading_notice("the tables", table)):
             overview = documents.overview()
         # A table whose znodes are gone appears only in findings.

@@ -7,7 +7,7 @@ import json
 import os
 import re
 import ssl
-from contextlib import closing
+import weakref
 from urllib.parse import unquote
 
 from clickhouse_sim.access.redaction import redacted
@@ -31,7 +31,10 @@ _TRAILER = re.compile(r"\d+ \w+\s+__exception__\s*$")  # the length and tag of a
 
 
 class HttpServer(HttpClient):
-    """A ClickHouse server, or a load balancer in front of several. Raises InvalidSource."""
+    """A ClickHouse server, or a load balancer in front of several. Raises InvalidSource.
+
+    Its connections stay open between reads, until the server closes them or this object is deleted.
+    """
 
     connect_seconds = _TIMEOUT_SECONDS
 
@@ -57,11 +60,12 @@ class HttpServer(HttpClient):
         self._limits = _LIMITS
         self.responders: set[str] = set()
         self.name = f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}"
+        weakref.finalize(self, _close_all, self._idle)
 
     def report(self) -> ServerReport:
         """Read this server's system tables. If it cannot be queried, the report has an error."""
-        with closing(self):
-            return read_reports(SingleRoute(self, self.name), Request())[0]
+        self.responders.clear()
+        return read_reports(SingleRoute(self, self.name), Request())[0]
 
     def query(self, select: str, settings: Settings | None = None) -> list[Row]:
         """Run a statement in read-only mode and with a time limit. Raises QueryFailed."""
@@ -72,10 +76,6 @@ class HttpServer(HttpClient):
                 raise
         self._limits = {}  # the user's profile sets its own
         return self._query(select, settings or {})
-
-    def close(self) -> None:
-        self.responders.clear()
-        super().close()
 
     def _query(self, select: str, settings: Settings) -> list[Row]:
         try:
@@ -110,6 +110,11 @@ class HttpServer(HttpClient):
         if responder := response.headers.get("X-ClickHouse-Server-Display-Name"):
             self.responders.add(responder)
         return response.status, response.body.decode(errors="replace")
+
+
+def _close_all(connections: list[http.client.HTTPConnection]) -> None:
+    for connection in connections:
+        connection.close()
 
 
 def _shortened(text: str) -> str:

@@ -19,7 +19,7 @@ from clickhouse_sim.inspector.sources.recheck import (
     suspect_tables,
     unsettled_znodes,
 )
-from clickhouse_sim.inspector.sources.session import with_session
+from clickhouse_sim.inspector.sources.session import KeptSession, with_session
 from clickhouse_sim.inspector.sources.snapshot import RENAMED, ServerReport, Snapshot, Structure, is_path, is_root
 from clickhouse_sim.inspector.sources.sql.znodes import SqlZnodes
 from clickhouse_sim.inspector.sources.targets import named_targets
@@ -50,7 +50,7 @@ class Source(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class LiveSource:
-    """`rate` is in requests per second. Each call opens a session, and raises CoordinationError.
+    """`rate` is in requests per second. Each call opens a session, unless one is `kept`. Raises CoordinationError.
 
     With `through`, a server reads the znodes instead. `roots` are the paths to search, by default all.
     """
@@ -62,13 +62,13 @@ class LiveSource:
     tls: ssl.SSLContext | None = None
     through: SqlZnodes | None = None
     roots: Sequence[str] = ()
+    kept: KeptSession | None = None
 
     def read(self, work: Callable[[Reader], Awaitable[T]]) -> T:
         if self.through:
             return self.through.read(work)
-        return with_session(
-            self.name, lambda session: work(PacedReader(session, self.rate)), digest=self.digest, tls=self.tls
-        )
+        run = self.kept.run if self.kept else with_session
+        return run(self.name, lambda session: work(PacedReader(session, self.rate)), digest=self.digest, tls=self.tls)
 
     def snapshot(self, scope: str = "", detail: Detail = Detail.DIAGNOSIS) -> Snapshot:
         """Raises OnlyServersRespond instead of another error of Keeper, if a server responds."""

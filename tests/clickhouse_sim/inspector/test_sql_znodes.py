@@ -63,9 +63,6 @@ class SystemZookeeper:
                     "numChildren": max(len(node.children), node.stat.num_children),
                 }
 
-    def close(self):
-        pass
-
     def read(self, work):
         return SqlZnodes(self, rate=1e9).read(work)
 

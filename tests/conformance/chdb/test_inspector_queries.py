@@ -62,9 +62,6 @@ class Engine:
             self.failures.append(QueryFailed(str(error)).code)
             raise QueryFailed(str(error)) from None
 
-    def close(self):
-        pass
-
 with session.Session(f"{folder}/data?config-file={folder}/config.xml") as engine:
     for statement in filter(str.strip, statements.split(";")):
         engine.query(statement)

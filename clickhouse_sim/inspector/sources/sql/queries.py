@@ -37,7 +37,7 @@ class NoResponse(QueryFailed):
 
 
 class Connection(Protocol):
-    """`name` is the address without credentials. `responders` are the servers that have answered since `close`."""
+    """`name` is the address without credentials. `responders` collects the servers that answer, until cleared."""
 
     responders: set[str]
 
@@ -46,10 +46,6 @@ class Connection(Protocol):
 
     def query(self, select: str, settings: Settings | None = None) -> list[Row]:
         """Run a read-only statement. Raises QueryFailed."""
-        ...
-
-    def close(self) -> None:
-        """Free the socket. The next query opens another."""
         ...
 
 

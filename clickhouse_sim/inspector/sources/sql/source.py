@@ -76,15 +76,13 @@ class SqlSource:
         return reports
 
     def _reports(self, table_names: set[str], system_tables: Sequence[str] = ()) -> list[ServerReport]:
+        for connection in self._connections:
+            connection.responders.clear()
         reports = []
-        try:
-            routes, unreachable = self._routes()
-            for route in routes:
-                request = replace(self._requests[route.connection.name], table_names=table_names)
-                reports += read_reports(route, replace(request, system_tables=system_tables or request.system_tables))
-        finally:
-            for connection in self._connections:
-                connection.close()
+        routes, unreachable = self._routes()
+        for route in routes:
+            request = replace(self._requests[route.connection.name], table_names=table_names)
+            reports += read_reports(route, replace(request, system_tables=system_tables or request.system_tables))
         return [*reports, *unreachable]
 
     def _routes(self) -> tuple[list[Route], list[ServerReport]]:

@@ -76,19 +76,15 @@ class SqlZnodes:
 
     def __init__(self, connection: Connection, rate: float, run: Run | None = None) -> None:
         self._directories = _Directories(connection, min(rate * _BURST_SECONDS, _MOST_ROWS))
-        self._connection = connection
         self._rate = rate
         self._run = run
 
     def read(self, work: Callable[[Reader], Awaitable[T]]) -> T:
         """Run `work`. Raises CoordinatorUnreachable."""
-        try:
-            if self._run:
-                return self._drive(work, self._run, map)
-            with asyncio.Runner() as runner, ThreadPoolExecutor(_QUERIES_AT_ONCE) as pool:
-                return self._drive(work, runner.get_loop().run_until_complete, pool.map)
-        finally:
-            self._connection.close()
+        if self._run:
+            return self._drive(work, self._run, map)
+        with asyncio.Runner() as runner, ThreadPoolExecutor(_QUERIES_AT_ONCE) as pool:
+            return self._drive(work, runner.get_loop().run_until_complete, pool.map)
 
     def _drive(self, work: Callable[[Reader], Awaitable[T]], run: Run, map_queries: _Map) -> T:
         """Alternate between the tasks and the queries that they wait for."""
