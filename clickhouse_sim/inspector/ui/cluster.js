@@ -2,7 +2,7 @@
 import {badge, caution, choice, counted, disclosure, element, grid, joined, keyed, link, note, number, pager, row, shortName, textFilter, utc, withProperties} from "./dom.js";
 
 const UNITS = {entries: ["entry", "entries"], mutations: ["mutation"], tasks: ["DDL task"]};
-const TABLES_PER_PAGE = 25;
+const TABLES_PER_PAGE = 25, SEPARATE_STATEMENTS = 5, UNSCROLLED_STEPS = 12;
 
 export const heading = (...text) => element("h1", text);
 const some = names => names.length > 4 ? `${names.slice(0, 3).join(", ")} and ${number(names.length - 3)} more` : names.join(", ");
@@ -12,16 +12,39 @@ function placeLink({path, name}, overview) {
   return overview.ddl.some(log => log.path === path) ? link({ddl: path}, path) : name || path;
 }
 
-// A line that begins with two spaces is a statement or command to copy.
-const remedyText = remedy => remedy.split("\n").map(line => line.startsWith("  ") ? element("pre", line.slice(2)) : element("div", line));
+// A click selects one statement, or a whole long script.
+const statements = code => code.length > SEPARATE_STATEMENTS
+  ? [element("pre.script", code.join("\n")), note(`${number(code.length)} statements. Click them to select all.`)]
+  : code.map(line => element("pre", line));
+
+function stepList(steps) {
+  const items = steps.map(step => element("li", step.text, statements(step.code)));
+  if (steps.length > UNSCROLLED_STEPS) return [note(`${number(steps.length)} steps. Scroll the list to see all.`), element("ol.long", items)];
+  return steps.length > 0 && element(steps.length > 1 ? "ol" : "ol.single", items);
+}
+
+// In `before`, a line that begins with two spaces is a statement.
+const choiceText = choice => [
+  choice.before.map(line => line.startsWith("  ") ? element("pre", line.slice(2)) : element("div", line)),
+  stepList(choice.steps),
+  choice.note && element("div", choice.note),
+].flat().filter(Boolean);
+
+const alternative = choice => element("div.alternative",
+  element("b", `${choice.condition}${choice.steps.length ? ":" : ","}`),
+  choice.risk && element("div.risk", choice.risk), choiceText(choice));
 
 export function advice(item) {
+  const first = choiceText(item.first_choice), hasFirstSteps = item.first_choice.steps.length > 0;
   const facts = {
     Setting: item.setting && element("code", item.setting),
     Risk: item.risk && element("div.risk", item.risk),
-    Remedy: item.remedy && remedyText(item.remedy),
+    Remedy: first.length > 0 && first,
     "Try it first": item.rehearsal && withProperties(element("pre.rehearsal", item.rehearsal),
       {title: "Runs this table's remedies in the simulator. Add credentials if the cluster needs them."}),
+    Alternatives: item.choices.length > 0 && [
+      note(`${hasFirstSteps ? "These are not further steps. " : ""}Choose one only if its condition holds.`),
+      item.choices.map(alternative)],
   };
   return element("dl.advice", Object.entries(facts).map(([name, value]) => value && [element("dt", name), element("dd", value)]));
 }

@@ -16,6 +16,7 @@ from clickhouse_sim.inspector.diagnosis.waits.waits import Waits
 from clickhouse_sim.inspector.model.entries import DecodedEntry
 from clickhouse_sim.inspector.model.table import Mutation, Replica
 from clickhouse_sim.inspector.sources.snapshot import Row
+from clickhouse_sim.inspector.ui.remedies import with_choices
 
 ROWS_AT_RISK = frozenset(
     {
@@ -134,7 +135,7 @@ def cause_group(members: Sequence[Harm], shown: int | None = None) -> Row:
         "total": len(members),
         "explains": Counter(own.kind for each in members for own in each.members if own.kind != first.kind),
         "rows": [
-            each.finding.record() | {"rehearsal": each.rehearsal, "caution": caution(each.finding.evidence)}
+            with_choices(each.finding) | {"rehearsal": each.rehearsal, "caution": caution(each.finding.evidence)}
             for each in rows
         ],
     }

@@ -3,8 +3,8 @@ import {causePage, ddlPage, overviewPage, searchPage} from "./cluster.js";
 import {fetchDocument, number, patch, query, utc, withProperties} from "./dom.js";
 import {entriesPage, tablePage} from "./table.js";
 
-// Data is live for the time between two reads, but at most the default with --zookeeper, and the time for a read.
-const MOST_INTERVAL_SECONDS = 10, READ_SECONDS = 4;
+// documents.py explains the pulse and the lifetime. A busy machine may delay either by the slack.
+const PULSE_SECONDS = 5, SLACK_SECONDS = 7;
 
 const byId = id => document.getElementById(id);
 const main = document.querySelector("main");
@@ -12,7 +12,9 @@ const currentRoute = () => Object.fromEntries(new URLSearchParams(location.hash.
 const groups = () => [...main.querySelectorAll("details[data-key]")];
 const visited = new Map();  // the scroll position and open groups of each view that was left
 let shown = {};
-let reading = null;  // the source of the shown data, when it was read, and whether a later read failed
+let reading = null;  // the source of the shown data, when it was read, its lifetime, and whether a later read failed
+let problem = "";  // why the last refresh failed
+let contact = {at: 0, error: ""};  // when the last successful pulse was sent, and why a later one failed
 let interval = 5;
 let timer = null;
 let latestRequest = 0;
@@ -60,22 +62,60 @@ function setField(field, value = "") {
   if (field.value !== value) field.value = value;
 }
 
+// fetch raises a TypeError if no response came. So does a bug in a view, which is why only requests are wrapped.
+const request = (name, parameters) => fetchDocument(name, parameters).catch(error => {
+  throw error instanceof TypeError ? new Error("chsim ui has stopped. Start it again, and open the URL that it prints.") : error;
+});
+
 // `readAt` is by this browser's clock. It counts from the request, so a late response cannot look recent.
 async function fetchDated(name, parameters) {
-  const requested = Date.now(), data = await fetchDocument(name, parameters);
+  const requested = Date.now(), data = await request(name, parameters);
   return {...data, readAt: data.time ? requested - 1000 * (data.now - data.time) : Infinity};
 }
 
+const secondsSince = time => Math.max(0, (Date.now() - time) / 1000);
+const pulseSeconds = () => Math.min(interval, PULSE_SECONDS);
+const isPaused = () => byId("pause").checked || document.hidden;
+
+// Returns why the shown data is no longer current, or "".
+function doubt() {
+  if (!reading || !interval) return "";
+  if (contact.error) return contact.error;
+  if (secondsSince(Math.max(contact.at, reading.readAt)) > pulseSeconds() + SLACK_SECONDS) {
+    return isPaused() ? "the page is paused." : `there is no response from ${reading.source}, or from chsim ui.`;
+  }
+  return secondsSince(reading.readAt) > reading.lifetime + SLACK_SECONDS ? `the next read of ${reading.source} is overdue.` : "";
+}
+
 // Runs on a timer of its own, because a request to a frozen cluster or server never ends.
-function showAge() {
+function showState() {
+  const reason = doubt(), banner = problem || (reason && `The data below is out of date: ${reason}`);
+  patch(withProperties(byId("error"), {hidden: !banner}), banner ? [new Text(banner)] : []);
   if (!reading) return;
-  const age = Math.max(0, (Date.now() - reading.readAt) / 1000);
-  const isOld = interval > 0 && (reading.hasFailed || age > Math.min(interval, MOST_INTERVAL_SECONDS) + READ_SECONDS);
+  const isOld = interval > 0 && Boolean(reading.hasFailed || reason);
   const status = interval
-    ? `${isOld ? "Not current" : "Live"}: ${reading.source}, read ${number(Math.floor(age))} s ago`
+    ? `${isOld ? "Not current" : "Live"}: ${reading.source}, read ${number(Math.floor(secondsSince(reading.readAt)))} s ago`
     : `Snapshot: ${reading.source}, ${utc(reading.time)}`;
   patch(byId("status"), [new Text(status)]);
   document.body.classList.toggle("old", isOld);
+}
+
+async function pulse() {
+  if (!interval || isPaused()) return;
+  const sent = Date.now(), hadFailed = contact.error;
+  try {
+    await request("pulse");
+    contact = {at: sent, error: ""};
+    if (hadFailed) refresh();
+  } catch (error) {
+    contact.error = error.message;
+    if (reading) reading.hasFailed = true;
+  }
+}
+
+async function keepPulsing() {
+  await pulse();
+  if (interval) setTimeout(keepPulsing, 1000 * pulseSeconds());
 }
 
 async function load(isCurrent) {
@@ -89,26 +129,27 @@ async function load(isCurrent) {
   if (!isCurrent()) return;
   draw(view.name, route, view.build(data, route, overview));
   byId("live").hidden = !interval;
-  reading = {source: overview.source, time: data.time ?? overview.time, readAt: Math.min(overview.readAt, data.readAt)};
+  // A table is read after the overview, so either can wait for both.
+  const lifetime = overview.lifetime + (view.document ? data.lifetime ?? 0 : 0);
+  reading = {source: overview.source, time: data.time ?? overview.time, readAt: Math.min(overview.readAt, data.readAt), lifetime};
 }
 
 async function refresh() {
   clearTimeout(timer);
-  const request = ++latestRequest, isCurrent = () => request === latestRequest;
+  const own = ++latestRequest, isCurrent = () => own === latestRequest;
   const error = await load(isCurrent).catch(error => error);
   if (!isCurrent()) return;
   const isStale = Boolean(error) && shown.name === viewOf(currentRoute()).name;
   if (error && !isStale) draw(null, currentRoute(), []);
-  const problem = error && `${isStale ? "Cannot refresh, so the data below is out of date" : "Cannot show this view"}: ${error.message}`;
-  patch(withProperties(byId("error"), {hidden: !error}), error ? [new Text(problem)] : []);
+  problem = error ? `${isStale ? "The data below is out of date" : "Cannot show this view"}: ${error.message}` : "";
   document.body.classList.toggle("stale", isStale);
   if (error && reading) reading.hasFailed = true;
-  showAge();
+  showState();
   schedule();
 }
 
 function schedule() {
-  if (interval) timer = setTimeout(() => (byId("pause").checked || document.hidden ? schedule() : refresh()), 1000 * interval);
+  if (interval) timer = setTimeout(() => (isPaused() ? schedule() : refresh()), 1000 * interval);
 }
 
 // Typing makes one history entry, not one for each key.
@@ -129,6 +170,14 @@ document.addEventListener("keydown", event => {
 });
 history.scrollRestoration = "manual";  // the browser would restore it before the view is drawn
 window.addEventListener("hashchange", refresh);
-document.addEventListener("visibilitychange", showAge);  // a hidden tab's timers are slowed
-setInterval(showAge, 250);
+function resume() {
+  showState();  // a hidden tab's timers are slowed
+  if (!interval || isPaused()) return;
+  pulse();
+  refresh();
+}
+document.addEventListener("visibilitychange", resume);
+byId("pause").addEventListener("change", resume);
+setInterval(showState, 250);
 refresh();
+keepPulsing();

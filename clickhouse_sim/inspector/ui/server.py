@@ -10,6 +10,7 @@ from importlib.resources import files
 from urllib.parse import parse_qsl
 
 from clickhouse_sim.cluster.errors import ClusterError
+from clickhouse_sim.inspector.errors import InvalidSource
 from clickhouse_sim.inspector.sources.snapshot import Row
 from clickhouse_sim.inspector.ui.documents import Documents
 from clickhouse_sim.web.server import LoopbackServer, PageHandler
@@ -45,7 +46,7 @@ class _Handler(PageHandler):
         now = time.time()  # the page computes the age of the data from it
         try:
             document = self._document(name, dict(parse_qsl(self.path.partition("?")[2])))
-        except (ClusterError, CoordinationError, ClickHouseError) as error:
+        except (ClusterError, CoordinationError, ClickHouseError, InvalidSource) as error:
             self.send_text(503, str(error))
         else:
             self.send_text(
@@ -56,6 +57,8 @@ class _Handler(PageHandler):
         documents, given = self.server.documents, defaultdict(str, parameters)
         page = int(given["page"]) if re.fullmatch(r"[0-9]{1,9}", given["page"]) else 1
         match name, parameters:
+            case "pulse", _:
+                return documents.pulse()
             case "overview", _:
                 return documents.overview()
             case "cause", {"cause": kind}:

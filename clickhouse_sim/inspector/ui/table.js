@@ -29,6 +29,10 @@ function replicaCard(replica, table) {
     replica.groups.map(group => queueGroup(group, replica, table))));
 }
 
+const unregisteredCard = name => keyed(name, element("section",
+  element("h2", name, " ", badge("lost", "no znodes")),
+  note("Its server has the table, but the znodes do not list this replica, so it has no queue and copies no log.")));
+
 // Widths are logarithmic, so that a new one-block part stays visible next to a part of a million blocks.
 function blockPositions(parts) {
   const edges = [...new Set(parts.flatMap(part => [part.from, part.to]))].sort((a, b) => a - b);
@@ -94,7 +98,7 @@ export function tablePage(table, route, overview) {
     others.length > 0 && element("p.back", link({view: "overview"}, `${counted(others.length, "other cause")} outside this table`)),
     element("div.panels",
       section("#log", "Shared log", "newest first; a replica has copied what is below its pointer", scrolling("Shared log", sharedLog(table.log, table.replicas))),
-      element("div#replicas", table.replicas.map(replica => replicaCard(replica, table.path))),
+      element("div#replicas", table.replicas.map(replica => replicaCard(replica, table.path)), table.unregistered.map(unregisteredCard)),
       section(".wide", "Parts by block number", legend, partitionList(table.partitions, names, route)),
       section("#ids", "Deduplication ids", "newest first", scrolling("Deduplication ids", blockIds(table.ids))),
       section("#znodes", "Znodes", "reopen a node to refresh it",

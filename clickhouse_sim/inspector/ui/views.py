@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 from clickhouse_sim.inspector.diagnosis.causes import Verdict
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
@@ -19,6 +19,7 @@ from clickhouse_sim.inspector.sources.snapshot import Node, Row, Snapshot, child
 from clickhouse_sim.inspector.ui.ddl_views import ddl_logs, ddl_summary
 from clickhouse_sim.inspector.ui.harm import Harm, Wait, cause_group, cause_groups, harms, pending
 from clickhouse_sim.inspector.ui.lists import ROWS, matcher, paged
+from clickhouse_sim.inspector.ui.remedies import with_choices
 from clickhouse_sim.inspector.ui.shard_views import shard_lists
 from replica.protocol.log_entry import INSERT_TYPES, MERGE_TYPES
 from replica.protocol.part_name import PartName
@@ -27,6 +28,7 @@ from replica.protocol.quoting import abbreviated
 _EXAMPLES = 5
 _PARTITIONS = 24
 _CHILDREN = 1000
+_WITHOUT_ZNODES = ("znodes-missing", "replica-not-found")
 _ACROSS_TABLES = ("definitions-differ", "table-names-differ", "replicas-on-different-keepers")
 
 
@@ -42,7 +44,7 @@ def overview(diagnosis: Diagnosis, found: Sequence[Harm] | None = None) -> Row:
     return {
         "time": diagnosis.snapshot.time,
         "groups": cause_groups(found, shown=1),
-        "tables": [_table_summary(each) | _problems(by_path[each.table.path]) for each in tables],
+        "tables": [_table_summary(each, by_path[each.table.path]) for each in tables],
         "ddl": [ddl_summary(each) | _problems(by_path[each.path]) for each in ddl_logs(diagnosis)],
         "findings": [each.record() for each in _by_severity(found) if each.zookeeper_path not in paths],
         **shard_lists(diagnosis),
@@ -78,6 +80,7 @@ def table_view(diagnosis: Diagnosis, cluster: Sequence[Harm], options: Sequence[
         "limits": diagnosis.limits(),
         "log": {"total": len(table.log), "gap": table.node("log").gap, "rows": list(map(_entry, table.log[-ROWS:]))},
         "replicas": [_replica(waits, replica) for replica in table.replicas],
+        "unregistered": _unregistered(table, (member for each in own for member in each.members)),
         "ids": _deduplication_ids(table),
     }
 
@@ -101,7 +104,7 @@ def entries_view(waits: Waits, replica: str, cause: str, query: str, page: int) 
         "replicas": [each.name for each in table.replicas],
         "causes": sorted({own.kind for wait in everything for own in wait.cause.separated}),
         "is_complete": table.is_complete,
-        "remedies": [each.record() for each in explanations if each.cause == cause and each.remedy],
+        "remedies": [with_choices(each) for each in explanations if each.cause == cause and each.remedy],
         "entries": paged(kept, page, _wait),
     }
 
@@ -153,17 +156,24 @@ def _problems(findings: list[Finding | Symptom]) -> Row:
     return {"severity": min(kinds.values(), key=order, default=None), "kinds": kinds}
 
 
-def _table_summary(waits: Waits) -> Row:
+def _unregistered(table: Table, findings: Iterable[Finding | Symptom]) -> list[str]:
+    """Return the replicas that only their servers know."""
+    names = {each.replica for each in findings if each.kind in _WITHOUT_ZNODES and each.zookeeper_path == table.path}
+    return sorted(names - {"", *(replica.name for replica in table.replicas)})
+
+
+def _table_summary(waits: Waits, findings: list[Finding | Symptom]) -> Row:
     table = waits.table
     return {
         "path": table.path,
         "name": table.name,
-        "replicas": len(table.replicas),
+        "replicas": len(table.replicas) + len(_unregistered(table, findings)),
         "working": sum(each.is_working for each in table.replicas),
         "pending": sum(
             len(waits.queues[each].entries) + len(waits.mutations[each].unfinished) for each in table.replicas
         ),
         "is_complete": table.is_complete,
+        **_problems(findings),
     }
 
 

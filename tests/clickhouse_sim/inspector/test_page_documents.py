@@ -3,6 +3,7 @@
 import re
 import shlex
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -15,6 +16,7 @@ from clickhouse_sim.inspector.sources.source import RecordedSource
 from clickhouse_sim.inspector.ui.documents import Documents
 from clickhouse_sim.inspector.ui.harm import ROWS_AT_RISK
 from clickhouse_sim.inspector.ui.server import PageServer
+from coordinator.api import CoordinatorUnreachable, NoAuth
 from replica.api.errors import UnknownTable
 from tests.support.inspected import Tree, chsim, get
 from tests.support.paths import ROOT
@@ -190,3 +192,69 @@ def test_the_remedy_beside_a_queue_has_passed_the_rule():
     (remedy,) = documents(tree).entries("/tables/01/t", cause="replica-lost")["remedies"]
     assert remedy["steps"] == []
     assert "on r1 (all_1_1_0)" in remedy["alternatives"][0]["risk"]
+
+
+def test_a_replica_without_znodes_is_counted_and_has_a_card():
+    tree = Tree().report("r1", "mutations").report("r2", "mutations").remove("replicas/r2")
+    tree.servers["r2"]["replicas"][0]["is_readonly"] = 1
+    pages = documents(tree)
+    assert [(each["working"], each["replicas"]) for each in pages.overview()["tables"]] == [(1, 2)]
+    assert pages.table(tree.path)["unregistered"] == ["r2"]
+
+
+def test_an_alternative_is_apart_from_the_first_choice_and_has_all_its_steps():
+    names = [f"t{number:02}" for number in range(40)]
+    (group,) = documents(*map(table, names)).overview()["groups"]
+    (finding,) = group["rows"]
+    assert finding["first_choice"]["steps"] == [{"text": "Start r3.", "code": []}]
+    (choice,) = (each for each in finding["choices"] if each["condition"] == "If it is gone for good")
+    drops = [f"SYSTEM DROP REPLICA 'r3' FROM TABLE db.{name};" for name in names]
+    assert choice["steps"] == [{"text": "Run on r1:", "code": drops}]
+
+
+class SlowCluster:
+    """A source with a clock of its own, which each snapshot advances."""
+
+    name = "cluster"
+
+    def __init__(self, monkeypatch):
+        self.now, self.seconds, self.error = 0, 8, None
+        self.snapshots = self.pulses = 0
+        self.pages = Documents(lambda: self, "", 300, 10)
+        monkeypatch.setattr("clickhouse_sim.inspector.ui.documents.time", SimpleNamespace(monotonic=lambda: self.now))
+
+    def snapshot(self, scope, detail):
+        snapshot = Tree().snapshot()
+        snapshot.time, self.now, self.snapshots = self.now, self.now + self.seconds, self.snapshots + 1
+        return snapshot
+
+    def read(self, work):
+        self.pulses += 1
+        if self.error:
+            raise self.error
+
+
+def test_the_data_of_a_slow_cluster_lives_until_the_next_read_ends(monkeypatch):
+    cluster = SlowCluster(monkeypatch)
+    shown = cluster.pages.overview()
+    for cluster.seconds in (8, 8, 20, 8, 8, 8, 3, 8) * 5:
+        cluster.now += shown["refresh"]
+        newer = cluster.pages.overview()
+        assert cluster.now <= shown["time"] + shown["lifetime"] < cluster.now + 150
+        shown = newer
+    assert 10 < cluster.snapshots < 25
+
+
+def test_tabs_share_a_pulse_and_a_failed_one_ends_the_rest(monkeypatch):
+    cluster = SlowCluster(monkeypatch)
+    cluster.seconds, cluster.error = 1, NoAuth("/")
+    for _ in range(2):
+        cluster.pages.overview()
+        cluster.pages.pulse()
+    assert (cluster.snapshots, cluster.pulses) == (1, 1)
+    cluster.now, cluster.error = cluster.now + 2, CoordinatorUnreachable("gone")
+    for _ in range(2):
+        with pytest.raises(CoordinatorUnreachable):
+            cluster.pages.pulse()
+    cluster.pages.overview()
+    assert cluster.snapshots == 2

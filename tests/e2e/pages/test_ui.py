@@ -182,7 +182,7 @@ def test_a_killed_replica_falls_behind_and_catches_up(page, tmp_path):
 
 
 def withdraws_its_all_clear(page):
-    page.locator("#status", has_text=re.compile(r"Not current: .*, read \d+ s ago")).wait_for(timeout=10_000)
+    page.locator("#status", has_text=re.compile(r"Not current: .*, read \d+ s ago")).wait_for(timeout=15_000)
     assert "no findings" not in page.inner_text("main").lower()
     assert "no longer current" in page.inner_text("#findings")
 
@@ -236,13 +236,73 @@ def test_every_partition_is_reached_in_its_order(page, tmp_path):
 
 def test_each_statement_of_a_remedy_can_be_copied(page, url):
     overview = urllib3.request("GET", f"{url}overview", timeout=120).json()
-    overview["groups"][0]["rows"][0]["remedy"] = f"On r1, run:\n  SELECT {MARKUP};\n  SELECT 2;\nThen wait."
+    steps = [{"text": "On r1, run:", "code": [f"SELECT {MARKUP};", "SELECT 2;"]}]
+    overview["groups"][0]["rows"][0]["first_choice"] = {"before": [], "steps": steps, "note": "Then wait."}
     page.route("**/overview?*", lambda route: route.fulfill(json=overview))
     page.goto(url)
     remedy = page.locator("dt:text('Remedy') + dd").first
     remedy.wait_for()
     assert remedy.locator("pre").all_inner_texts() == [f"SELECT {MARKUP};", "SELECT 2;"]
-    assert remedy.locator("div").all_inner_texts() == ["On r1, run:", "Then wait."]
+    assert remedy.inner_text().startswith("On r1, run:")
+    assert remedy.inner_text().endswith("Then wait.")
+
+
+def test_an_alternative_stands_apart_and_all_its_statements_are_selected_at_once(page, tmp_path):
+    first, *others = (Tree(f"/t{number}", f"t{number}").stop("r2") for number in range(40))
+    save(first.parts("r2", "all_1_1_0").snapshot(*others), tmp_path / "snapshot")
+    with ui("--snapshot", tmp_path / "snapshot") as url:
+        page.goto(url)
+        remedy = page.locator(".cause", has_text="replica-inactive").locator("dt:text('Remedy') + dd").inner_text()
+        assert (remedy.startswith("Start r2."), "DROP" in remedy) == (True, False)
+        alternative = page.locator(".alternative", has_text="If it is gone for good").last
+        assert "all_1_1_0" in alternative.locator(".risk").inner_text()
+        alternative.locator("pre").click()
+        assert page.evaluate("getSelection().toString()").count("SYSTEM DROP REPLICA 'r2'") == 40
+        assert "--format" not in page.inner_text("main")
+
+
+def test_a_replica_without_znodes_has_a_card(page, tmp_path):
+    tree = Tree("/t").report("r1", "mutations").report("r2", "mutations").remove("replicas/r2")
+    tree.servers["r2"]["replicas"][0]["is_readonly"] = 1
+    save(tree.snapshot(), tmp_path / "snapshot")
+    with ui("--snapshot", tmp_path / "snapshot") as url:
+        page.goto(f"{url}#table=/t")
+        shows(page, "#replicas", "r1")
+        assert page.locator("#replicas h2").all_inner_texts() == ["r1 active", "r2 no znodes"]
+
+
+@pytest.mark.parametrize(
+    ("age", "pulse", "banner"),
+    [
+        (40, {"json": {}}, ""),
+        (80, {"json": {}}, "the next read of ch1 is overdue"),
+        (40, {"status": 503, "body": "ch1 is gone"}, "ch1 is gone"),
+        (40, None, "no response from ch1"),
+    ],
+)
+def test_the_all_clear_of_a_slow_cluster_needs_a_pulse_and_a_read_in_time(page, url, age, pulse, banner):
+    overview = urllib3.request("GET", f"{url}overview", timeout=120).json()
+    overview |= {"groups": [], "source": "ch1", "refresh": 10, "lifetime": 60, "now": overview["time"] + age}
+    page.route("**/overview?*", lambda route: route.fulfill(json=overview))
+    page.route("**/pulse?*", lambda route: pulse and route.fulfill(**pulse))
+    page.goto(url)
+    shows(page, "#status", "Not current" if banner else "Live")
+    page.locator("#error", has_text=banner).wait_for(state="visible" if banner else "hidden")
+    assert page.inner_text("#findings").startswith("Unknown" if banner else "No findings")
+
+
+def test_the_banner_is_in_view_and_says_what_has_stopped(page, tmp_path):
+    page.set_viewport_size({"width": 800, "height": 200})
+    with http_cluster(tmp_path) as (chsim, r1, _), ui_process("--dir", tmp_path) as (server, url):
+        r1.create()
+        page.goto(url)
+        page.locator("#znodes").scroll_into_view_if_needed()
+        chsim.run("down")
+        shows(page, "#error", "chsim up")
+        server.kill()
+        shows(page, "#error", "chsim ui has stopped")
+        assert page.evaluate("scrollY") > 200
+        assert page.locator("#error").bounding_box()["y"] == 0
 
 
 def test_shards_send_queues_and_moves(page, tmp_path):

@@ -90,11 +90,11 @@ class Advice:
     @property
     def remedy(self) -> str:
         """The text, with a paragraph for each option."""
-        paragraphs = (self._first_lines(), *(option.lines(self.local) for option in self.options))
+        paragraphs = (self.first_lines(), *(option.lines(self.local) for option in self.options))
         texts = ("\n".join(line.replace("\n", " ") for line in lines if line) for lines in paragraphs)
         return "\n\n".join(filter(None, texts))
 
-    def _first_lines(self) -> Iterator[str]:
+    def first_lines(self) -> Iterator[str]:
         if self.pending:
             yield "You must decide, because the steps can let this delete or change rows:"
             yield from (CODE + text for text in self.pending)
