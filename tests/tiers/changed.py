@@ -42,7 +42,7 @@ ALSO_TESTED_BY = {
     "clickhouse_sim/web": ["e2e/pages", "clickhouse_sim/inspector", "clickhouse_sim/play"],
     "compose": ["clickhouse_sim/cluster", "e2e"],
     "coordinator": ["conformance/zookeeper", "clickhouse_sim/simulation", "e2e"],
-    "examples": ["clickhouse_sim/verify", "project"],
+    "examples": ["clickhouse_sim/verify", "project", "clickhouse_sim/cli/test_metrics.py"],
     "pyproject.toml": ["."],
     "replica": ["conformance", "clickhouse_sim/simulation", "e2e", "mutants", *_VERIFY],
     "scenarios": ["clickhouse_sim/simulation"],

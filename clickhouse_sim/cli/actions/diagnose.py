@@ -7,6 +7,7 @@ import re
 from collections import Counter
 from collections.abc import Collection, Iterator
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import click
 
@@ -34,6 +35,9 @@ from clickhouse_sim.inspector.sources.selection import only_selected
 from clickhouse_sim.inspector.sources.snapshot import Snapshot, Structure, is_path
 from clickhouse_sim.inspector.sources.snapshot_file import save, snapshot_lines
 from replica.protocol.plurals import counted, listed
+
+if TYPE_CHECKING:
+    from clickhouse_sim.cli.output.metrics import Metrics
 
 _UNASKED_READ_SECONDS = 10  # for the deduplication ids, without --retry-within
 
@@ -197,11 +201,43 @@ def run_check(
     """Return the exit code."""
     with even_without_keeper(lambda: origin.capture(table, Detail.DIAGNOSIS)) as snapshot:
         shows_window = bool(snapshot.tables) and (retry_within is not None or _names_one_table(snapshot, table))
-        if shows_window and not origin.snapshot:
-            most = math.inf if retry_within else origin.rate * _UNASKED_READ_SECONDS
-            with reporting_if_slow("Reading the deduplication ids."):
-                origin.source().read(lambda reader: capture_ids(reader, snapshot, most))
-        return _check(Diagnosis(snapshot, stuck_after, accepted, retry_within), renderer, shows_window)
+        if shows_window:
+            _read_ids(origin, snapshot, math.inf if retry_within else origin.rate * _UNASKED_READ_SECONDS)
+        diagnosis = Diagnosis(snapshot, stuck_after, accepted, retry_within)
+        findings = diagnosis.root_causes()
+        print_findings(findings, renderer)
+        if shows_window:
+            for each in diagnosis.tables:
+                narrate(window_note(each))
+        _summarize(diagnosis, findings)
+        return exit_code(findings)
+
+
+def export_check(
+    table: str | None,
+    stuck_after: float,
+    origin: Origin,
+    metrics: Metrics,
+    accepted: Collection[str],
+    retry_within: float | None,
+) -> int:
+    """Print the metrics and return the exit code. After an error, `metrics` has what was learned before it."""
+    metrics.scope = table or ""
+    metrics.source = origin.name
+    with even_without_keeper(lambda: origin.capture(table, Detail.DIAGNOSIS)) as snapshot:
+        if snapshot.tables and retry_within:
+            _read_ids(origin, snapshot, math.inf)
+        diagnosis = Diagnosis(snapshot, stuck_after, accepted, retry_within)
+        metrics.diagnosis, metrics.findings = diagnosis, (findings := diagnosis.root_causes())
+        _summarize(diagnosis, findings)
+    metrics.print(exit_code(findings), is_completed=True)
+    return exit_code(findings)
+
+
+def _read_ids(origin: Origin, snapshot: Snapshot, most: float) -> None:
+    if not origin.snapshot:
+        with reporting_if_slow("Reading the deduplication ids."):
+            origin.source().read(lambda reader: capture_ids(reader, snapshot, most))
 
 
 def _names_one_table(snapshot: Snapshot, table: str | None) -> bool:
@@ -211,12 +247,7 @@ def _names_one_table(snapshot: Snapshot, table: str | None) -> bool:
     return bool(table) and not snapshot.named_database
 
 
-def _check(diagnosis: Diagnosis, renderer: Renderer, shows_window: bool) -> int:
-    findings = diagnosis.root_causes()
-    print_findings(findings, renderer)
-    if shows_window:
-        for table in diagnosis.tables:
-            narrate(window_note(table))
+def _summarize(diagnosis: Diagnosis, findings: list[Finding]) -> None:
     for note in [*diagnosis.limits(), *_shard_notes(diagnosis), *_unchecked_notes(diagnosis)]:
         narrate(note)
     if not findings and (pending := _pending_work(diagnosis)):
@@ -233,4 +264,3 @@ def _check(diagnosis: Diagnosis, renderer: Renderer, shows_window: bool) -> int:
     if diagnosis.send_queues:
         checked.append(counted(len(diagnosis.send_queues), "send queue"))
     narrate(f"Checked {listed(checked, len(checked))}: {result}.")
-    return exit_code(findings)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import pairwise
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -9,6 +10,7 @@ import click
 
 from clickhouse_sim.cli.commands.options import FiniteRange, output_format, replica_option, table_argument
 from clickhouse_sim.cli.commands.source_options import source_options
+from clickhouse_sim.cli.output.output_formats import FORMATS, PROMETHEUS
 
 if TYPE_CHECKING:
     from clickhouse_sim.cli.actions.origin import Origin
@@ -75,7 +77,27 @@ def _seconds(context: click.Context, parameter: click.Parameter, text: str | Non
         raise click.BadParameter(str(error)) from None
 
 
-@click.command()
+class _Check(click.Command):
+    """With --format prometheus, every failure prints metrics too, even one of parsing the options."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        if not (f"--format={PROMETHEUS}" in args or ("--format", PROMETHEUS) in pairwise(args)):
+            return super().parse_args(ctx, args)
+        from clickhouse_sim.cli.output.metrics import Metrics
+
+        with Metrics().printed_on_failure():
+            return super().parse_args(ctx, args)
+
+    def invoke(self, ctx: click.Context) -> object:
+        if ctx.params["output"] != PROMETHEUS:
+            return super().invoke(ctx)
+        from clickhouse_sim.cli.output.metrics import Metrics
+
+        with ctx.ensure_object(Metrics).printed_on_failure():
+            return super().invoke(ctx)
+
+
+@click.command(cls=_Check)
 @table_argument
 @click.option(
     "--retry-within",
@@ -86,14 +108,20 @@ def _seconds(context: click.Context, parameter: click.Parameter, text: str | Non
 @_stuck_after
 @_accept
 @source_options
-@output_format
+@click.option(
+    "--format",
+    "output",
+    type=click.Choice([*FORMATS, PROMETHEUS]),
+    help="Output format; csv-safe is for spreadsheets, and prometheus for node_exporter's textfile collector. "
+    "Default: pretty on a terminal, jsonl in a pipe.",
+)
 def check(
     table: str | None,
     retry_within: float | None,
     stuck_after: float,
     accepted: tuple[str, ...],
     origin: Origin,
-    renderer: Renderer,
+    output: str | None,
 ) -> None:
     """Check the health of replicated tables.
 
@@ -106,11 +134,16 @@ def check(
     wrong, and 3 if nothing is known to be wrong but something could not be checked. For a named table, it also
     shows for how long a retried insert is still deduplicated.
     """
-    from clickhouse_sim.cli.actions.diagnose import run_check
+    from clickhouse_sim.cli.actions.diagnose import export_check, run_check
+    from clickhouse_sim.cli.output.render import Renderer
 
     if retry_within and not table:
         raise click.UsageError("--retry-within needs a TABLE, because it reads every deduplication id.")
-    raise click.exceptions.Exit(run_check(table, stuck_after, origin, renderer, accepted, retry_within))
+    if output == PROMETHEUS:
+        code = export_check(table, stuck_after, origin, click.get_current_context().obj, accepted, retry_within)
+    else:
+        code = run_check(table, stuck_after, origin, Renderer.chosen(output), accepted, retry_within)
+    raise click.exceptions.Exit(code)
 
 
 @click.command()
@@ -203,7 +236,7 @@ def snapshot(table: str | None, output: Path, origin: Origin) -> None:
     "--refresh",
     type=FiniteRange(0.1, 3600),
     metavar="SECONDS",
-    help="Time between reads. Default: 1, or 10 with --zookeeper.",
+    help="Time between reads. Default: 1, or 10 for a real cluster. Slow reads are repeated less often.",
 )
 @_stuck_after
 @_accept

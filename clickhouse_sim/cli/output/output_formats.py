@@ -3,3 +3,5 @@
 PRETTY = "pretty"
 JSONL = "jsonl"
 FORMATS = (PRETTY, "vertical", "json", JSONL, "csv", "csv-safe", "tsv")
+PROMETHEUS = "prometheus"
+"""Only `check` has this one."""
