@@ -16,7 +16,7 @@ from typing import NamedTuple
 import pyarrow as pa
 
 from clickhouse_sim.simulation.world.disk_image import DiskImage
-from replica.api.errors import ClickHouseError
+from replica.api.errors import ClickHouseError, LogicalError
 from replica.protocol.part_name import PartName
 from replica.protocol.part_set import PartSet
 from replica.replication.state.replicated import TableState
@@ -138,7 +138,7 @@ def union(multisets: Iterable[Keys]) -> Keys:
     return reduce(or_, multisets, Counter())
 
 
-def stored_parts(image: DiskImage, table: TableName) -> PartSet:
+def stored_parts(image: DiskImage, table: TableName) -> list[PartName]:
     """Return the parts that a server would load as active."""
     return _parts_in(image, table_folder(*table))
 
@@ -176,8 +176,12 @@ def paths_in(image: DiskImage, folder: str) -> list[str]:
     return []
 
 
-def _parts_in(image: DiskImage, folder: str) -> PartSet:
-    return PartSet(filter(None, map(PartName.try_parse, image.names(folder) if image.exists(folder) else ())))
+def _parts_in(image: DiskImage, folder: str) -> list[PartName]:
+    """After Keeper was restored from a backup, two directories can share blocks without one covering the other."""
+    parts = sorted(filter(None, map(PartName.try_parse, image.names(folder) if image.exists(folder) else ())))
+    with suppress(LogicalError):
+        return list(PartSet(parts))
+    return [part for part in parts if not any(other != part and other.contains(part) for other in parts)]
 
 
 def _table_folders(image: DiskImage) -> list[str]:

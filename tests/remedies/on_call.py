@@ -52,7 +52,10 @@ class Operator:
         steps = []
         for choice in finding.alternatives:
             if choice.condition.startswith("To let"):
-                return list(choice.steps)
+                # Where a table seems detached, a query shows whether there is anything to attach.
+                probes = (each for each in finding.alternatives if each.condition.startswith("If SHOW"))
+                others = [step for each in probes for step in await self._steps_if_true(finding, each)]
+                return others or list(choice.steps)
             steps += await self._steps_if_true(finding, choice)
         return steps
 
