@@ -18,6 +18,7 @@ from clickhouse_sim.cli.output.messages import narrate, reporting_if_slow
 from clickhouse_sim.cli.output.render import Renderer
 from clickhouse_sim.cli.output.screen import write
 from clickhouse_sim.inspector.diagnosis.coverage import gaps
+from clickhouse_sim.inspector.diagnosis.definitions.missing_views import missing_views
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity, exit_code
 from clickhouse_sim.inspector.diagnosis.remedies.cautions import caution
@@ -54,7 +55,9 @@ def _write(snapshot: Snapshot, table: str | None, output: Path) -> None:
     if table:
         names = {each.table_name for found in tables for each in found.replicas}
         names |= {each.table_name for each in send_queues(snapshot)}
-        names |= Catalog(snapshot, tables).selected_names()
+        catalog = Catalog(snapshot, tables)
+        names |= catalog.selected_names() | catalog.selected_views()
+        names |= {name for view in missing_views(catalog) for name in (view.source, view.target)}
         snapshot = only_selected(snapshot, names | {each.table_name for each in selected_states(snapshot)})
     if output == Path("-"):
         write(b"".join(snapshot_lines(snapshot)))

@@ -20,7 +20,7 @@ from clickhouse_sim.inspector.diagnosis.definitions.unshared_tables import (
 from clickhouse_sim.inspector.diagnosis.facts.inventory import Inventory
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity, exit_code
 from clickhouse_sim.inspector.diagnosis.parts import column_types, detached_parts, disk_checks, part_checks
-from clickhouse_sim.inspector.diagnosis.recovery.missing_tables import rebuilds
+from clickhouse_sim.inspector.diagnosis.recovery.missing_tables import rebuilds, rival_views
 from clickhouse_sim.inspector.diagnosis.recovery.restores import (
     lost_znodes,
     table_restores,
@@ -97,7 +97,18 @@ class Diagnosis:
             *(each for database in self.databases for each in database_problems(database, snapshot, stuck_after)),
         ]
         self.restores = list(table_restores(self.rule).values())
-        self.rebuilds = rebuilds(snapshot, self.tables, self.databases, self.ddl_queues, stuck_after)
+        self._unregistered = list(unregistered(self.rule))
+        not_found = {
+            (found.zookeeper_path.rstrip("/"), found.replica)
+            for found in self._unregistered
+            if found.kind == "replica-not-found"
+        }
+        outside = replace(snapshot, ddl_logs=[path for path in snapshot.other_logs if path in snapshot.nodes])
+        queues = [*self.ddl_queues, *decode_queues(outside)]
+        logs = [*queues, *self.databases, *(decode_databases(outside) if outside.ddl_logs else ())]
+        self.comparison = Comparison(snapshot, self.tables, not_found, logs, stuck_after)
+        views = self.comparison.missing_views
+        self.rebuilds = rebuilds(snapshot, self.tables, self.databases, views, queues, stuck_after)
         rejoins = {
             (missing.database.path, missing.replica.name): rebuild.of_database(missing).advice()
             for rebuild in self.rebuilds
@@ -108,14 +119,6 @@ class Diagnosis:
             replace(with_stalled_table(problem, self.waits), remedy=rejoins.get((problem.path, problem.host)))
             for problem in problems
         ]
-        self._unregistered = list(unregistered(self.rule))
-        not_found = {
-            (found.zookeeper_path.rstrip("/"), found.replica)
-            for found in self._unregistered
-            if found.kind == "replica-not-found"
-        }
-        logs = (*self.ddl_queues, *self.databases)
-        self.comparison = Comparison(snapshot, self.tables, not_found, logs, stuck_after)
         self.send_queues = send_queues(snapshot)
         moves = list(map(unfinished_moves, self.tables))
         self.moves = [each for own in moves for each in own]
@@ -159,6 +162,7 @@ class Diagnosis:
         found += detached_everywhere(self.snapshot, self.tables)
         found += unrestorable_databases(self.snapshot)
         found += (each for rebuild in self.rebuilds for each in rebuild.findings())
+        found += rival_views(self.snapshot, self.comparison.missing_views)
         # A server lists the table under its other name, which was not selected.
         is_misnamed = bool(self.snapshot.scope) and any(each.kind == NAMES_DIFFER for each in found)
         found += (

@@ -64,6 +64,9 @@ class Finding(Advised):
 READ_ONLY_SHARD = ("", "")
 """The place of a cause that is known only to be a read-only table on another server."""
 
+READ_ONLY_TABLE = "table-read-only"
+"""The kind of a cause that is whatever keeps one replica read-only. The path of that replica follows it."""
+
 
 class Disaster(NamedTuple):
     """One finding for many tables and databases. `places` has the path and the name of each affected replica."""

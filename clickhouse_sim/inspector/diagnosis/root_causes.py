@@ -7,7 +7,14 @@ from collections.abc import Hashable, Iterable, Sequence
 from dataclasses import replace
 
 from clickhouse_sim.inspector.diagnosis.definitions.unshared_tables import SPLIT_KEEPER
-from clickhouse_sim.inspector.diagnosis.findings import READ_ONLY_SHARD, Disaster, Finding, Severity, Symptom
+from clickhouse_sim.inspector.diagnosis.findings import (
+    READ_ONLY_SHARD,
+    READ_ONLY_TABLE,
+    Disaster,
+    Finding,
+    Severity,
+    Symptom,
+)
 from clickhouse_sim.inspector.diagnosis.recovery.rollbacks import OUTDATED, find_rollback, rollback_findings
 from clickhouse_sim.inspector.diagnosis.recovery.wrong_macros import MISMATCH, by_server, table_mismatches
 from clickhouse_sim.inspector.diagnosis.remedies.advice import Alternative
@@ -23,7 +30,7 @@ _NEEDS_REPLICA = (
     *_WAITS_FOR_REPLICA,
     "replica-readonly",
     *("table-detached", "table-definition-missing", "table-missing", "znodes-missing", "replica-not-found"),
-    *("database-replica-inactive", "database-replica-dropped"),
+    *("database-replica-inactive", "database-replica-dropped", "view-missing"),
 )
 _SERVER_IS_DOWN = ("database-replica-inactive", "database-replica-lost", "ddl-host-absent", "server-unreachable")
 _OF_SERVER = ("replica-inactive", "disk-full", "zookeeper-unreachable", "table-not-listed")
@@ -43,7 +50,7 @@ def folded(
     roots = _Roots(snapshot, tables, disasters)
     groups: dict[Hashable, list[Finding]] = defaultdict(list)
     heads: dict[Hashable, Finding] = {}
-    refusals = refused_sends(findings, snapshot)
+    refusals = refused_sends(findings, snapshot) | _refused_entries(findings)
 
     def is_consequence(finding: Finding) -> bool:
         return id(finding) in refusals or _is_consequence(finding)
@@ -62,6 +69,17 @@ def folded(
         _with_symptoms(heads[root], group) if root in heads else _merged(group) for root, group in groups.items()
     )
     return sorted(merged, key=lambda each: (each.severity.rank, each.kind != OUTDATED, each.kind not in _OF_SERVER))
+
+
+def _refused_entries(findings: Sequence[Finding]) -> dict[int, Finding]:
+    """Map the id of each finding about a statement that needs a read-only replica to that replica's finding."""
+    errors = (finding for finding in reversed(findings) if finding.severity is Severity.ERROR)
+    by_cause = {
+        (READ_ONLY_TABLE, f"{each.zookeeper_path.rstrip('/')}/replicas/{each.replica}"): each for each in errors
+    }
+    return {
+        id(finding): by_cause[finding.cause] for finding in findings if finding.cause and finding.cause in by_cause
+    }
 
 
 def _is_consequence(finding: Finding) -> bool:

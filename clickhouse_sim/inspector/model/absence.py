@@ -111,7 +111,7 @@ class _Absences:
         elif endpoint in self._servers:
             replica.is_detached = True
             replica.report = self._reports[self._servers[endpoint]]
-            replica.absence = without_definition(replica, replica.report)
+            replica.absence = without_definition(replica, replica.report, self._snapshot)
         elif endpoint in self._active_table:
             evidence = (
                 f"{replica.name} is not active, but its server is, for {self._active_table[endpoint]}. "

@@ -15,7 +15,7 @@ from clickhouse_sim.inspector.model.table import Table
 from clickhouse_sim.inspector.sources.discovery import TableName, is_below, is_named
 from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport, Snapshot, is_path
 from clickhouse_sim.inspector.sources.system_tables import PER_SERVER
-from clickhouse_sim.inspector.sources.targets import distributed_target, view_targets
+from clickhouse_sim.inspector.sources.targets import dependents, distributed_target, view_targets
 from clickhouse_sim.inspector.syntax import KEYS, engine_of, storage_clauses, terms, unquoted, words
 
 NEW_SUFFIX, OLD_SUFFIX = "_chsim_new", "_chsim_old"
@@ -171,7 +171,7 @@ class Catalog:
         for row in report.rows.get("tables", ()):
             database, query = row["database"], row["create_table_query"]
             name = database, row["name"]
-            for view in zip(row["dependencies_database"], row["dependencies_table"], strict=False):
+            for view in dependents(row):
                 self._sources[view].add(name)
             copy = self.definitions[name][report.name] = Copy(report, row)
             if row["comment"] == PER_SERVER:
@@ -212,6 +212,16 @@ class Catalog:
                     found.append(Member(row["shard_num"], servers[0], row["internal_replication"]))
         return found
 
+    def replicas_of(self, report: ServerReport) -> list[ServerReport]:
+        """Return the other servers of its shard. Without macros and clusters, equal paths show them."""
+
+        def paths(server: ServerReport) -> set[str]:
+            return {row["zookeeper_path"] for row in server.rows["replicas"]} - {""}
+
+        own = paths(report)
+        others = (other for other in responding(self.snapshot) if other is not report)
+        return [other for other in others if self.layout.are_replicas(report, other) or (own and own == paths(other))]
+
     def are_peers(self, name: TableName, one: Copy, other: Copy) -> bool:
         """Whether two servers should have the same definition of a table, even if they are in different shards."""
         used = {reader.cluster for reader in self._readers.get(name, ())}
@@ -243,6 +253,15 @@ class Catalog:
         """Return the selected MergeTree tables, and the Distributed tables that read them or send to them."""
         names = set(filter(self.is_selected, list(self.copies)))
         return names.union(*map(self.senders, names))
+
+    def selected_views(self) -> set[TableName]:
+        """Return the materialized views that read a selected table, or write to one."""
+        found = set()
+        for name, sources in self._sources.items():
+            if self.is_selected(name) or any(map(self.is_selected, sources)):
+                found |= {name, *sources}
+        copies = ((name, copy) for name in found for copy in self.definitions.get(name, {}).values())
+        return {name for name, copy in copies if copy.engine == "MaterializedView"}
 
     def is_selected(self, name: TableName) -> bool:
         """A Distributed table selects the table that it reads."""

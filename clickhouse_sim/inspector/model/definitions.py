@@ -1,14 +1,17 @@
 """Reduce a CREATE statement to the properties that all servers of a table should agree on.
 
-Left out is what may differ on purpose: paths, UUIDs, comments, settings, codecs, and TTL rules that only move or
-recompress parts. Snapshots hide most strings, so those are not compared either.
+Left out is what does not decide which rows a table has: paths, UUIDs, comments, most settings, codecs, and TTL rules
+that only move or recompress parts.
 """
 
 from __future__ import annotations
 
-from collections.abc import Hashable
+import re
+from collections.abc import Sequence
 from functools import lru_cache
 
+from clickhouse_sim.access.redaction import HIDDEN
+from clickhouse_sim.inspector.sources.system_tables import ASYNC_WINDOW_SETTINGS, WINDOW_SETTINGS
 from clickhouse_sim.inspector.sources.targets import stated_target
 from clickhouse_sim.inspector.syntax import (
     arguments,
@@ -22,6 +25,16 @@ from clickhouse_sim.inspector.syntax import (
     words,
 )
 
+ROW_SETTINGS = (
+    *WINDOW_SETTINGS,
+    *ASYNC_WINDOW_SETTINGS,
+    "non_replicated_deduplication_window",
+    "ttl_only_drop_parts",
+    "materialize_ttl_recalculate_only",
+    "enable_replacing_merge_with_cleanup_for_min_age_to_force_merge",
+)
+"""The table settings that decide which rows an insert, a merge or a mutation keeps."""
+
 
 @lru_cache(maxsize=4096)
 def properties(query: str) -> dict[str, str]:
@@ -33,6 +46,8 @@ def properties(query: str) -> dict[str, str]:
             found["the query"] = _without_comment(stated["AS"])
         if target := stated_target(query):
             found["the target"] = ".".join(target)
+        if mode := refresh_mode(query):
+            found["the refresh mode"] = mode
     else:
         found.update(map(_element, arguments(stated[""])))
     if "ENGINE =" in stated:
@@ -45,18 +60,33 @@ def properties(query: str) -> dict[str, str]:
     return found
 
 
+def refresh_mode(query: str) -> str:
+    """Return how a materialized view refreshes its target: APPEND, REPLACE, or "" if it follows the inserts."""
+    stated = clauses(storage_clauses(query)[""], "REFRESH", "APPEND")
+    if "REFRESH" not in stated:
+        return ""
+    return "APPEND" if "APPEND" in stated else "REPLACE"
+
+
 def columns(query: str) -> dict[str, str]:
     """Return the type and default of each column, in their order."""
     found = properties(query).items()
     return {name.removeprefix("the column "): text for name, text in found if name.startswith("the column ")}
 
 
+def with_tags(query: str, tags: Sequence[str]) -> str:
+    """Return a definition in which each hidden string has its tag, so that it equals only the same string."""
+    first, *rest = query.split(f"'{HIDDEN}'")
+    if len(rest) != len(tags):
+        return query
+    return first + "".join(f"'{HIDDEN}{tag}'{text}" for tag, text in zip(tags, rest, strict=True))
+
+
+def without_tags(text: str) -> str:
+    return re.sub(rf"'{re.escape(HIDDEN)}\w+'", f"'{HIDDEN}'", text)
+
+
 @lru_cache(maxsize=4096)
-def signature(query: str) -> Hashable:
-    """Return a value that is equal for definitions that agree, also in the order of their columns."""
-    return frozenset((name, normalized(text)) for name, text in properties(query).items()), tuple(columns(query))
-
-
 def normalized(text: str) -> tuple[str, ...]:
     """Return the tokens without the backquotes and parentheses that releases print differently."""
     match [term.text for term in terms(text)]:

@@ -9,7 +9,7 @@ from clickhouse_sim.inspector.model.entries import decode_part, outermost
 from clickhouse_sim.inspector.model.table import Absence, Replica, ServerState, Table
 from clickhouse_sim.inspector.sources.discovery import TableName
 from clickhouse_sim.inspector.sources.selection import is_selected_table
-from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport, Snapshot
+from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport, Snapshot, Structure
 from replica.protocol.part_set import PartSet
 
 
@@ -90,7 +90,7 @@ def attach_servers(tables: list[Table], reports: list[ServerReport]) -> None:
             elif replica.name in running and table.is_chsim(replica):
                 replica.is_detached = replica.is_active is False
                 replica.report = running[replica.name]
-                replica.absence = without_definition(replica, running[replica.name])
+                replica.absence = without_definition(replica, running[replica.name], table.snapshot)
 
 
 class _StateIndex:
@@ -129,10 +129,12 @@ def _set_parts_on_disk(replica: Replica, report: ServerReport) -> None:
         replica.on_disk = _loaded_parts(names)
 
 
-def without_definition(replica: Replica, report: ServerReport) -> Absence | None:
+def without_definition(replica: Replica, report: ServerReport, snapshot: Snapshot) -> Absence | None:
     """Old ClickHouse releases do not list their detached tables, so there the two cases look the same."""
-    if not replica.is_detached or "detached_tables" not in report.rows:
+    if not replica.is_detached:
         return None
+    if "detached_tables" not in report.rows:
+        return _without_database(replica, report, snapshot)
     rows = (*report.rows["detached_tables"], *report.rows["replicas"])
     if any((row["database"], row["table"]) == replica.table_name for row in rows):
         return None
@@ -140,6 +142,20 @@ def without_definition(replica: Replica, report: ServerReport) -> Absence | None
         f"The server of {replica.name} runs, but has no definition of the table, neither attached nor detached."
     )
     return Absence("table-definition-missing", evidence)
+
+
+def _without_database(replica: Replica, report: ServerReport, snapshot: Snapshot) -> Absence | None:
+    """ATTACH TABLE cannot help a server that lacks the Replicated database. Other databases are not recorded."""
+    if not (replica.table_name and "databases" in report.rows):
+        return None
+    database = replica.table_name[0]
+    paths = (f"{path}/first_replica_database_name" for path in snapshot.paths(Structure.DATABASE))
+    is_replicated = any(path in snapshot.nodes and snapshot.nodes[path].text == database for path in paths)
+    if not is_replicated or any(row["name"] == database for row in report.rows["databases"]):
+        return None
+    return Absence(
+        "table-definition-missing", f"The server of {replica.name} runs, but does not have the database {database}."
+    )
 
 
 def _loaded_parts(names: list[str]) -> PartSet:

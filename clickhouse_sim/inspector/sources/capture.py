@@ -32,7 +32,7 @@ from clickhouse_sim.inspector.sources.snapshot import (
     child_of,
     is_path,
 )
-from clickhouse_sim.inspector.sources.targets import named_targets
+from clickhouse_sim.inspector.sources.targets import has_differences, named_targets
 from coordinator.api import NoNode, RequestRefused
 from replica.cluster.ddl_queue.entry import TASK
 
@@ -75,7 +75,7 @@ async def capture(
         locks = [path for table in snapshot.tables for path in snapshot.zero_copy_paths(table)]
         hosts = snapshot.paths(Structure.DDL_HOSTS) if snapshot.ddl_logs else []
         await concurrently(copy.tree, [*locks, *hosts], _TABLES_AT_ONCE)
-        for path in snapshot.ddl_logs:
+        for path in (*snapshot.ddl_logs, *snapshot.other_logs):
             await (copy.database if snapshot.structures[path] is Structure.DATABASE else copy.tasks)(path)
     snapshot.ddl_logs = [path for path in snapshot.ddl_logs if path in snapshot.nodes]
     snapshot.link()
@@ -118,6 +118,8 @@ async def locate(
         snapshot.ddl_logs = sorted([*snapshot.paths(Structure.DDL_QUEUE), *databases])
     elif detail >= Detail.DIAGNOSIS:
         snapshot.ddl_logs = await select_databases(reader, databases, scope, snapshot.servers)
+        if has_differences(scope, snapshot.servers):
+            snapshot.other_logs = sorted({*snapshot.paths(Structure.DDL_QUEUE), *databases} - {*snapshot.ddl_logs})
     snapshot.targets = named_targets(scope, snapshot.servers)
     selected = await select_tables(
         reader, found.tables, scope, found.unsearched, snapshot.named_database, snapshot.targets

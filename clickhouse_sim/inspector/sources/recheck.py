@@ -24,6 +24,8 @@ from clickhouse_sim.inspector.sources.snapshot import Node, Row, ServerReport, S
 from coordinator.api import NoNode, RequestRefused
 from replica.protocol.part_name import PartName
 
+_CREATING_SECONDS = 10
+
 Read = Callable[[Callable[[Reader], Awaitable[Any]]], Any]
 """Runs a coroutine function with a reader, and returns its result."""
 
@@ -164,6 +166,23 @@ def _uncovered(names: set[str], others: Collection[str]) -> set[str]:
 def known_tables(snapshot: Snapshot) -> set[str]:
     """Return the path of every table that the znodes or a server have."""
     return {*snapshot.tables, *snapshot.unsettled, *_replica_rows(snapshot.servers)}
+
+
+def unused_tables(snapshot: Snapshot) -> set[str]:
+    """Return the tables that have no part yet, and that were created during the read or just before it.
+
+    A statement that runs on one server after another can still be creating them.
+    """
+    parts = {(row["database"], row["table"]) for server in snapshot.servers for row in server.rows.get("parts", ())}
+    rows, found = _replica_rows(snapshot.servers), set()
+    for table in known_tables(snapshot):
+        node, own = snapshot.nodes.get(table), rows[table].values()
+        is_new = node is None or snapshot.time - node.stat.ctime / 1000 < _CREATING_SECONDS
+        listings = (snapshot.nodes.get(f"{table}/replicas/{name}/parts") for name in _registered(snapshot, table))
+        is_registered = any(listing and listing.children for listing in listings)
+        if is_new and not is_registered and parts.isdisjoint((row["database"], row["table"]) for row in own):
+            found.add(table)
+    return found
 
 
 def suspect_tables(snapshot: Snapshot) -> list[str]:

@@ -6,10 +6,13 @@ hidden unless its place shows that it is harmless.
 
 from __future__ import annotations
 
+import hmac
+import os
 import re
 
 from clickhouse_sim.access.redaction import HIDDEN, redacted, sought, without_passwords, without_strings
 from clickhouse_sim.inspector.sources.snapshot import Node, Snapshot, Structure, child_of
+from clickhouse_sim.inspector.syntax import flat_terms
 from replica.cluster.ddl_queue.entry import TASK
 from replica.protocol.quoting import escape
 
@@ -19,6 +22,7 @@ _PLAIN_LINE = re.compile(r"(version|hosts|initiator): ")
 # Keeper can hold the tables of a Replicated database, named collections, users and functions.
 _DEFINITION = re.compile(rb"\s*(CREATE|ATTACH)\s", re.IGNORECASE)
 _HAS_EXPRESSIONS = re.compile(r".*/(mutations/[0-9]+|columns|metadata|(log|queue)-[0-9]+)")
+_TAG_KEY = os.urandom(32)  # never stored, so that a guess cannot be tested against a tag in a file
 
 
 def hide_secrets(snapshot: Snapshot) -> None:
@@ -60,6 +64,23 @@ def shown_znode(path: str, data: bytes, task: bytes | None) -> bytes:
         lines = data.decode(errors="surrogateescape").split("\n")
         return "\n".join(map(_shown_expressions, lines)).encode(errors="surrogateescape")
     return node.data or b""
+
+
+def string_tags(query: str) -> list[str]:
+    """Return a tag for each string that `without_strings` hides. In one process, equal strings get equal tags.
+
+    Credentials may differ between servers, so they all get the same. A definition that has nothing but hidden ones,
+    as in a file of an earlier release, gets no tags.
+    """
+    if HIDDEN not in (shown := without_strings(query)) or shown == query:
+        return []
+    written, hidden = (
+        [term.text for term in flat_terms(text) if term.text[0] == "'"] for text in (without_passwords(query), shown)
+    )
+    if len(written) != len(hidden):
+        return []
+    strings = (text for text, mark in zip(written, hidden, strict=True) if mark == f"'{HIDDEN}'")
+    return [hmac.digest(_TAG_KEY, text.encode(errors="replace"), "sha256")[:8].hex() for text in strings]
 
 
 def task_of(path: str) -> str:

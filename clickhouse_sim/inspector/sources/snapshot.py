@@ -106,6 +106,7 @@ class Snapshot:
     unsettled: list[str] = field(default_factory=list)  # the result of `unsettled_znodes`
     newer: list[str] = field(default_factory=list)  # the changing tables that were created after the first read
     is_from_sql: bool = False
+    other_logs: list[str] = field(default_factory=list)  # read only for their pending statements; not stored
     targets: set[tuple[str, str]] = field(default_factory=set)  # the result of `named_targets`; not stored
 
     def paths(self, structure: Structure) -> list[str]:

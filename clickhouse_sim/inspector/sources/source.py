@@ -10,7 +10,7 @@ from dataclasses import dataclass, field, replace
 from typing import Protocol, TypeVar
 
 from clickhouse_sim.inspector.sources.capture import Detail, capture, locate
-from clickhouse_sim.inspector.sources.discovery import databases_named, is_below, paths_named
+from clickhouse_sim.inspector.sources.discovery import TableName, databases_named, is_below, paths_named
 from clickhouse_sim.inspector.sources.readers import PacedReader, Reader, SnapshotReader
 from clickhouse_sim.inspector.sources.recheck import (
     changed_znodes,
@@ -18,11 +18,12 @@ from clickhouse_sim.inspector.sources.recheck import (
     registrations,
     suspect_tables,
     unsettled_znodes,
+    unused_tables,
 )
 from clickhouse_sim.inspector.sources.session import KeptSession, with_session
 from clickhouse_sim.inspector.sources.snapshot import RENAMED, ServerReport, Snapshot, Structure, is_path, is_root
 from clickhouse_sim.inspector.sources.sql.znodes import SqlZnodes
-from clickhouse_sim.inspector.sources.targets import named_targets
+from clickhouse_sim.inspector.sources.targets import has_differences, named_targets, uneven_views
 from coordinator.api import CoordinatorUnreachable, SessionLost
 
 T = TypeVar("T")
@@ -89,13 +90,17 @@ class LiveSource:
         if detail < Detail.DIAGNOSIS:
             return self._snapshot(scope, detail)
         existing = None
+        uneven: set[tuple[str, TableName]] = set()
         for _ in range(_MOST_READS):
             snapshot = self._snapshot(scope, detail)
             snapshot.unsettled = self._unsettled(snapshot)
             if existing is None:
-                existing = known_tables(snapshot)
+                existing = known_tables(snapshot) - unused_tables(snapshot)
             snapshot.newer = sorted(snapshot.busy_tables - existing)
-            if not (snapshot.busy_tables or any(RENAMED in server.unread.values() for server in snapshot.servers)):
+            # A statement that creates or drops a view may have begun after the DDL queue was read.
+            earlier, uneven = uneven, uneven_views(snapshot.servers)
+            is_renamed = any(RENAMED in server.unread.values() for server in snapshot.servers)
+            if not (snapshot.busy_tables or is_renamed or uneven - earlier):
                 break
         return snapshot
 
@@ -106,7 +111,8 @@ class LiveSource:
             return snapshot
         unread = databases_named(scope, snapshot.paths(Structure.DATABASE), snapshot.servers) - set(snapshot.ddl_logs)
         unread |= paths_named(scope, snapshot.servers).difference(snapshot.tables)
-        if unread or snapshot.named_database != database or named_targets(scope, snapshot.servers):
+        needs_more = named_targets(scope, snapshot.servers) or has_differences(scope, snapshot.servers)
+        if unread or snapshot.named_database != database or needs_more:
             snapshot = self.read(lambda reader: capture(reader, scope, detail, snapshot.servers, self.roots))
             snapshot.servers = self.servers()
         snapshot.changed = changed_znodes(snapshot, self.read, self.servers)
@@ -149,5 +155,6 @@ class RecordedSource:
             scope=scope or self.recorded.scope,
             structures=found.structures | self.recorded.structures,
             ddl_logs=found.ddl_logs,
+            other_logs=found.other_logs,
             targets=named_targets(scope or self.recorded.scope, servers),
         )

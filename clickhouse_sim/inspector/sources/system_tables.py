@@ -7,12 +7,13 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from clickhouse_sim.access.redaction import HIDDEN, redacted, without_strings
+from clickhouse_sim.inspector.sources.secrets import string_tags
 from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport
 from replica.protocol.pool_kinds import POOL_METRICS
 
 PART_HASH = "uncompressed_hash_of_compressed_files"
 PER_SERVER = "per-server"
-"""With this in its comment, a non-replicated table may differ between replicas. The rest of a comment is not kept."""
+"""With this in its comment, a table or a view may differ between servers. The rest of a comment is not kept."""
 
 _NAME = {"database": str, "table": str}
 _RUNNING = {**_NAME, "result_part_name": str, "elapsed": float, "progress": float}
@@ -65,6 +66,7 @@ COLUMNS: dict[str, dict[str, type]] = {
     "tables": {
         **dict.fromkeys(("database", "name", "uuid", "engine", "create_table_query", "comment"), str),
         **dict.fromkeys(("dependencies_database", "dependencies_table"), list),
+        "string_tags": list,  # not a column: the result of `string_tags`
         "total_rows": int,
         "metadata_modification_time": str,
     },
@@ -161,6 +163,8 @@ def _typed(row: Mapping[str, Any], table: str) -> Row:
     if "data_path" in typed:
         for name in ("data_path", "last_exception"):
             typed[name] = _PASSWORD.sub(f":{HIDDEN}@", typed[name])
+    if table == "tables" and "string_tags" not in row and is_checked(typed["engine"]):
+        typed["string_tags"] = string_tags(typed["create_table_query"])
     for name in typed.keys() & {"create_table_query", "engine_full"}:
         typed[name] = without_strings(typed[name])
     if "shard_name" in typed:  # the error of a DDL statement can quote it

@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from clickhouse_sim.inspector.model.copies import Copy, Definition
-from clickhouse_sim.inspector.model.definitions import signature
+from clickhouse_sim.inspector.model.definitions import normalized, properties
 from clickhouse_sim.inspector.model.table import own_setting
 from clickhouse_sim.inspector.sources.snapshot import ServerReport
 from clickhouse_sim.inspector.syntax import terms
@@ -36,6 +36,6 @@ def test_only_the_settings_clause_has_settings(name, expected):
 @given(st.integers(0, len(QUERY)), st.integers(0, len(QUERY)), st.text("()[]'`\\, .", max_size=3))
 def test_damaged_text_is_read_and_nothing_of_it_is_lost(end, start, inserted):
     text = QUERY[:end] + inserted + QUERY[start:]
-    assert signature(text)
+    assert all(isinstance(normalized(value), tuple) for value in properties(text).values())
     if "/*" not in text and "//" not in text:
         assert "".join(term.text for term in terms(text)).replace(" ", "") == text.replace(" ", "")

@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from clickhouse_sim.inspector.diagnosis.databases.database_remedies import remedy_values
 from clickhouse_sim.inspector.diagnosis.databases.ddl_problems import Problem, behind_it, task_label, unreadable
-from clickhouse_sim.inspector.diagnosis.findings import Severity
+from clickhouse_sim.inspector.diagnosis.findings import READ_ONLY_TABLE, Severity
 from clickhouse_sim.inspector.diagnosis.recovery.restores import database_steps
 from clickhouse_sim.inspector.diagnosis.wording import duration
 from clickhouse_sim.inspector.model.database_servers import DatabaseServer, may_have_rows
@@ -20,6 +20,7 @@ from clickhouse_sim.inspector.model.ddl import Database, DatabaseReplica, Task
 from clickhouse_sim.inspector.sources.discovery import sql_name
 from clickhouse_sim.inspector.sources.snapshot import Snapshot
 from clickhouse_sim.inspector.sources.system_tables import SET_ASIDE
+from replica.api.errors import TableIsReadOnly
 from replica.protocol.plurals import listed
 from replica.protocol.quoting import abbreviated
 
@@ -65,7 +66,19 @@ def _stalled(
     severity: Severity | None = Severity.ERROR
     if stall.since is not None and max(0, snapshot.time - stall.since) < stuck_after:
         severity = Severity.UNKNOWN if snapshot.is_time_estimated else None
-    yield _problem(severity, stall.kind, database, replica, stall.evidence)
+    problem = _problem(severity, stall.kind, database, replica, stall.evidence)
+    if failure and pending and replica.server and (path := _read_only_replica(replica.server, pending[0])):
+        problem = replace(problem, cause=(READ_ONLY_TABLE, path))
+    yield problem
+
+
+def _read_only_replica(server: DatabaseServer, task: Task) -> str:
+    """Return the path of the server's replica if the task fails because its table is read-only, or ""."""
+    if server.error_code == TableIsReadOnly.code:
+        for row in server.rows("replicas"):
+            if row["is_readonly"] and task.changed_table in (row["table"], f"{row['database']}.{row['table']}"):
+                return f"{row['zookeeper_path'].rstrip('/')}/replicas/{row['replica_name']}"
+    return ""
 
 
 def _unregistered(database: Database, replica: DatabaseReplica, server: DatabaseServer) -> Iterator[Problem]:

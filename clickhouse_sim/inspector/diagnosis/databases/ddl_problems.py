@@ -26,6 +26,7 @@ class Problem:
     """`severity` is None for a normal wait. `tasks` are the affected ones, starting with the cause.
 
     `values` fill in the remedy, and `aliases` are other names of the host. `remedy` replaces that of the kind.
+    `cause` is that of its finding.
     """
 
     severity: Severity | None
@@ -37,11 +38,14 @@ class Problem:
     values: Mapping[str, Any] = field(default_factory=dict)
     aliases: Sequence[str] = ()
     remedy: Advice | None = None
+    cause: tuple[str, str] | None = None
 
     def finding(self) -> Finding | None:
         if self.severity is None:
             return None
-        return Finding(self.severity, self.kind, "", self.path, self.host, self.evidence, self._advice())
+        return Finding(
+            self.severity, self.kind, "", self.path, self.host, self.evidence, self._advice(), (), self.cause
+        )
 
     def explanation(self, question: Question, now: float) -> Explanation | None:
         names = [task.name for task in self.tasks if question.is_general or question.entry == task.name]

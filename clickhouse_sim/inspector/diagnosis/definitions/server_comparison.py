@@ -6,12 +6,19 @@ from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
 
 from clickhouse_sim.inspector.diagnosis.definitions.cluster_checks import REPLICATION_ON, cluster_problems
-from clickhouse_sim.inspector.diagnosis.definitions.definition_checks import Changes, different_definitions
+from clickhouse_sim.inspector.diagnosis.definitions.definition_checks import (
+    ON_SOME,
+    Changes,
+    different_definitions,
+    left_out,
+)
 from clickhouse_sim.inspector.diagnosis.definitions.misnamed_tables import misnamed, misnamed_finding
+from clickhouse_sim.inspector.diagnosis.definitions.missing_views import missing_views
 from clickhouse_sim.inspector.diagnosis.definitions.unshared_evidence import listed_tables
 from clickhouse_sim.inspector.diagnosis.findings import Finding
 from clickhouse_sim.inspector.model.copies import Catalog, Copy
 from clickhouse_sim.inspector.model.ddl import Database, DdlLog
+from clickhouse_sim.inspector.model.views import MissingView
 from clickhouse_sim.inspector.sources.discovery import TableName
 from clickhouse_sim.inspector.sources.system_tables import is_checked
 from clickhouse_sim.inspector.sources.targets import distributed_target
@@ -48,10 +55,13 @@ class ServerComparison:
         """Call it after `names`. `split` has the tables whose copies are reported as not replicating."""
         catalog = self._catalog
         names = set(filter(catalog.is_selected, catalog.definitions)) | catalog.selected_names()
+        names |= catalog.selected_views()
         for name in sorted(names - self.misnamed):
             copies = catalog.comparable(name)
             if found := different_definitions(catalog, name, databases):
                 yield from self._unless_changing([found], name)
+            for phrase in left_out(catalog, name):
+                self._skipped[phrase].add(name)
             for copy in copies:
                 if not is_checked(copy.engine):
                     self._skipped[f"the {copy.engine} engine of {{}}"].add(name)
@@ -60,6 +70,18 @@ class ServerComparison:
             for found in self._clusters(name, copies, split):
                 first.setdefault(found.kind, found)
             yield from first.values()
+
+    def views(self) -> Iterator[MissingView]:
+        """Yield the views that a server should have by now, and lacks."""
+        for view in missing_views(self._catalog):
+            if self.changes.is_pending(view.name):
+                self._skipped["whether {} is on every server, since a DDL statement is under way"].add(view.name)
+            elif not view.is_shared:
+                self._skipped[ON_SOME].add(view.name)
+            elif self.changes.may_alter(view.name):
+                self.busy[view.name] = "Only some servers have the view, while a statement may be under way."
+            else:
+                yield view
 
     def _clusters(self, name: TableName, copies: list[Copy], split: Collection[str]) -> Iterator[Finding]:
         """Check a Distributed table once for each definition of it and of its cluster."""

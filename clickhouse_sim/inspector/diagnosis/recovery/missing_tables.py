@@ -5,9 +5,11 @@ The server either still has a registration in ZooKeeper, or another replica of i
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
+from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity
 from clickhouse_sim.inspector.diagnosis.recovery.rebuilds import (
+    VIEW_MISSING,
     MissingDatabase,
     MissingTable,
     Rebuild,
@@ -15,17 +17,25 @@ from clickhouse_sim.inspector.diagnosis.recovery.rebuilds import (
     in_replicated_database,
     name_in,
 )
-from clickhouse_sim.inspector.model.copies import is_of_conversion, plain_tables
+from clickhouse_sim.inspector.diagnosis.remedies.templates import advice
+from clickhouse_sim.inspector.model.copies import is_inner, is_of_conversion, plain_tables
 from clickhouse_sim.inspector.model.database_servers import replicated_databases
 from clickhouse_sim.inspector.model.ddl import Database, DdlQueue
 from clickhouse_sim.inspector.model.hosts import Layout, labels, replica_name, responding, table_names
 from clickhouse_sim.inspector.model.table import Replica, ServerState, Table
+from clickhouse_sim.inspector.model.views import MissingView, Views
 from clickhouse_sim.inspector.sources.discovery import TableName
 from clickhouse_sim.inspector.sources.snapshot import Node, ServerReport, Snapshot, is_path
+from replica.protocol.plurals import listed
 
 
 def rebuilds(
-    snapshot: Snapshot, tables: list[Table], databases: list[Database], queues: Sequence[DdlQueue], stuck_after: float
+    snapshot: Snapshot,
+    tables: list[Table],
+    databases: list[Database],
+    views: Sequence[MissingView],
+    queues: Sequence[DdlQueue],
+    stuck_after: float,
 ) -> list[Rebuild]:
     """Return one for each server that lacks something."""
     pending = _pending_names(queues)
@@ -33,6 +43,7 @@ def rebuilds(
     for report in reports:
         peers = {other.name: other for other in reports if layout.are_replicas(report, other)}
         search = _Search(snapshot, report, peers, pending, stuck_after)
+        search.add_views([view for view in views if view.report is report and not view.rivals])
         if not is_path(snapshot.scope):  # a path leaves out a database's tables, which must be rebuilt with it
             for database in databases:
                 search.add_database(database)
@@ -42,6 +53,21 @@ def rebuilds(
         if not _has_old_session(report, tables):
             found.append(search.result())
     return [rebuild for rebuild in found if rebuild.tables or rebuild.databases or rebuild.views]
+
+
+def rival_views(snapshot: Snapshot, views: Sequence[MissingView]) -> Iterator[Finding]:
+    """Report the views that another may have replaced. With both, the target would get each insert twice."""
+    for view in (view for view in views if view.rivals):
+        host, rivals = labels(snapshot)[view.report.name], listed(map(".".join, view.rivals))
+        evidence = (
+            f"{host} does not have the materialized view {'.'.join(view.name)}, although another replica of its "
+            f"shard does. Only {host} has {rivals}, which has the same target and another query."
+        )
+        name, help_ = ".".join(view.name), advice("view-replaced", view.name, rivals=rivals)
+        replica = replica_name(view.report)
+        yield Finding(
+            Severity.WARNING, VIEW_MISSING, name, "", replica, evidence, help_, cause=("view-replaced", name)
+        )
 
 
 def _pending_names(queues: Sequence[DdlQueue]) -> set[str]:
@@ -69,9 +95,13 @@ class _Search:
         self._snapshot, self._report, self._peers = snapshot, report, peers
         self._pending, self._stuck_after = pending, stuck_after
         self._rebuild = Rebuild(snapshot, report, replica_name(report), server_names=labels(snapshot))
+        self._views = Views(report, peers.values())
         self._listed = table_names(report, "replicas") | table_names(report, "dropped_tables")
         self._plain = plain_tables(report)
         self._paths = {row["zookeeper_path"].rstrip("/") for row in report.rows["replicas"]}
+
+    def add_views(self, views: list[MissingView]) -> None:
+        self._rebuild.views = {view.name: view for view in views}
 
     def add_database(self, database: Database) -> None:
         """Record the database if the server lacks it, and an active replica elsewhere has its definition."""
@@ -108,9 +138,9 @@ class _Search:
         return member.name in self._peers and is_writable and self._is_due(database.path, name, has_rows)
 
     def add_table(self, table: Table) -> None:
-        """Record the table if the server lacks it, and the views on it that only a peer has.
+        """Record the table if the server lacks it, or else the views that an interrupted rebuild has left out.
 
-        Call it after `add_database`, since a Replicated database brings its tables.
+        Call it last, since a Replicated database brings its tables, and a view needs its target.
         """
         states = {replica.server.server: replica.server for replica in table.replicas if replica.server}
         peer = next((state for server, state in states.items() if server in self._peers), None)
@@ -118,16 +148,13 @@ class _Search:
         name = self._name_to_check(table, own, peer)
         if name is None:
             return
-        is_missing = self._lacks(table, name, own)
-        if is_missing:
+        state = states.get(self._report.name)
+        if self._lacks(table, name, own):
             self._rebuild.tables.append(MissingTable(table, name, own))
             if own:
                 self._rebuild.name = own.name
-        state = states.get(self._report.name)
-        # A view on some replicas only can be intended, unless this one was created again.
-        is_recreated = state and state.definition and self._may_be_recreated(table, state)
-        if peer and not in_replicated_database(self._snapshot, name) and (is_missing or is_recreated):
-            self._add_views(peer, state)
+        elif state and state.definition and self._may_be_recreated(table, state):
+            self._add_local_views(name)
 
     def _name_to_check(self, table: Table, own: Replica | None, peer: ServerState | None) -> TableName | None:
         """Return the name that the table should have on the server; None if it is unknown or not to be checked."""
@@ -151,6 +178,10 @@ class _Search:
             return has_lost_table(own) and (is_rejoining or not is_in_database)
         if is_in_database or self._has(table, name):
             return False
+        if any(view.target == name for view in self._rebuild.views.values()):
+            return True
+        if is_inner(name) and (owner := self._views.owner(name)) and self._views.is_local(owner):
+            return False
         has_rows = any(replica.registered for replica in table.replicas)
         return self._is_due(table.path, ".".join(name), has_rows)
 
@@ -167,11 +198,15 @@ class _Search:
         )
         return self._has_lost_a_replica(table.path) or first < own
 
-    def _add_views(self, peer: ServerState, own: ServerState | None) -> None:
-        rows = {name_in(row): row for row in self._peers[peer.server].rows.get("tables", ())}
-        for view in sorted(_views(peer) - _views(own)):
-            if ".".join(view) not in self._pending:
-                self._rebuild.views[view] = rows.get(view)
+    def _add_local_views(self, source: TableName) -> None:
+        """A view into a non-replicated table can be meant for some replicas only, unless this one is new."""
+        views = self._views
+        for view in views.lacking(source):
+            target = views.target(view)
+            is_shared = target is not None and views.theirs.get(target, {}).get("engine", "").startswith("Replicated")
+            is_delivered = ".".join(view) in self._pending or in_replicated_database(self._snapshot, view)
+            if not (is_shared or is_delivered or views.rivals(view)):
+                self._rebuild.views.setdefault(view, MissingView(self._report, view, source, target, False, []))
 
     def _is_due(self, path: str, name: str, has_rows: bool) -> bool:
         """Whether the server should have it by now. It may be created on one server after another."""
@@ -193,9 +228,3 @@ class _Search:
             found = {name_in(row): row for row in rows if row["engine"] == "Distributed"}
             rebuild.distributed = [row for name, row in found.items() if not in_replicated_database(snapshot, name)]
         return rebuild
-
-
-def _views(state: ServerState | None) -> set[TableName]:
-    if not (state and state.definition):
-        return set()
-    return set(zip(state.definition["dependencies_database"], state.definition["dependencies_table"], strict=False))

@@ -2,12 +2,15 @@
 
 All old registrations are dropped before a replicated table is created. An interrupted rebuild therefore leaves either
 a server without replicated tables or tables without a registration, and the next check continues it.
+
+A table takes inserts as soon as it exists, and its views can only be created after it, so the inserts must pause.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
+from functools import cached_property
 from typing import NamedTuple
 
 from clickhouse_sim.access.redaction import HIDDEN
@@ -16,17 +19,23 @@ from clickhouse_sim.inspector.diagnosis.remedies.advice import Advice
 from clickhouse_sim.inspector.diagnosis.remedies.remedy_values import dropping_replica, has_log_gap, is_recent_release
 from clickhouse_sim.inspector.diagnosis.remedies.steps import Step, Type
 from clickhouse_sim.inspector.diagnosis.remedies.templates import advice
-from clickhouse_sim.inspector.model.copies import predates_plain_tables
+from clickhouse_sim.inspector.model.copies import is_inner, predates_plain_tables
 from clickhouse_sim.inspector.model.database_servers import replicated_databases
 from clickhouse_sim.inspector.model.ddl import Database, DatabaseReplica
 from clickhouse_sim.inspector.model.definitions import replication
-from clickhouse_sim.inspector.model.hosts import macros, table_names
+from clickhouse_sim.inspector.model.hosts import Layout, labels, macros, responding, table_names
 from clickhouse_sim.inspector.model.table import Replica, Table
+from clickhouse_sim.inspector.model.views import MissingView, Views
 from clickhouse_sim.inspector.sources.discovery import TableName, sql_name
 from clickhouse_sim.inspector.sources.snapshot import Node, Row, ServerReport, Snapshot, Structure
-from clickhouse_sim.inspector.syntax import arguments, clauses, leading_name, storage_clauses
+from clickhouse_sim.inspector.sources.targets import definitions_of, distributed_target
+from clickhouse_sim.inspector.syntax import arguments, clauses, engine_of, leading_name, storage_clauses
 from replica.protocol.plurals import listed
 from replica.protocol.quoting import backquote_if_needed, string_literal
+
+VIEW_MISSING = "view-missing"
+
+_MOST_VIEWS = 3  # in the evidence; the others are among the symptoms
 
 
 class MissingTable(NamedTuple):
@@ -56,14 +65,14 @@ class MissingDatabase(NamedTuple):
 
 @dataclass
 class Rebuild:
-    """`name` is the server's replica name. `views` has the names and rows of materialized views that it lacks."""
+    """`name` is the server's replica name. `views` are those that it lacks although it has their source."""
 
     snapshot: Snapshot
     report: ServerReport
     name: str
     tables: list[MissingTable] = field(default_factory=list)
     databases: list[MissingDatabase] = field(default_factory=list)
-    views: dict[TableName, Row | None] = field(default_factory=dict)
+    views: dict[TableName, MissingView] = field(default_factory=dict)
     distributed: list[Row] = field(default_factory=list)
     server_names: dict[str, str] = field(default_factory=dict)  # by report; without one, steps use replica names
     # The Replicated databases that it has created again and fails to recover, each with its path and replica name
@@ -78,9 +87,46 @@ class Rebuild:
     def kind(self) -> str:
         """The key of the remedy. Without system.detached_tables, a lost disk looks like a detached table."""
         if not any(missing.replica for missing in self.tables) and not any(each.replica for each in self.databases):
-            return "table-missing"
+            has_only_views = self.views and not self.databases and all(map(self._is_of_view, self.tables))
+            return VIEW_MISSING if has_only_views else "table-missing"
         is_certain = "detached_tables" in self.report.rows or self.databases
         return "table-definition-missing" if is_certain else "table-detached"
+
+    def _is_of_view(self, missing: MissingTable) -> bool:
+        return is_inner(missing.name) and any(view.target == missing.name for view in self.views.values())
+
+    @cached_property
+    def _schema(self) -> Views:
+        """A peer is another replica of the shard, or of what is missing."""
+        known = {peer.server.server for missing in self.tables for peer in missing.peers if peer.server}
+        known |= {missing.member.name for missing in self.databases}
+        layout, others = (
+            Layout(self.snapshot),
+            [each for each in responding(self.snapshot) if each is not self.report],
+        )
+        peers = [other for other in others if layout.are_replicas(self.report, other)]
+        peers = peers or [other for other in others if other.name in known]
+        holders = [other for other in others if not definitions_of(other).keys().isdisjoint(self.views)]
+        return Views(self.report, peers or holders)
+
+    @cached_property
+    def _new(self) -> list[TableName]:
+        """The tables and views that the server gets, each after those that it needs."""
+        schema, tables = self._schema, [missing.name for missing in self.tables]
+        owners = filter(None, (schema.owner(name) for name in tables if is_inner(name)))
+        delivered = (name for name in schema.theirs if name[0] in self.rejoining and name not in schema.own)
+        return schema.downstream([*tables, *owners, *delivered, *self.views])
+
+    @cached_property
+    def _followers(self) -> list[TableName]:
+        """The views, and the targets that are not among `tables`. A Replicated database creates its own."""
+        tables = {missing.name for missing in self.tables}
+        names = (name for name in self._new if name not in tables and not is_inner(name))
+        return [
+            name
+            for name in names
+            if name[0] not in self.rejoining and not in_replicated_database(self.snapshot, name)
+        ]
 
     def advice(self) -> Advice:
         registered = [(missing, missing.replica) for missing in self.tables if missing.replica]
@@ -92,19 +138,52 @@ class Rebuild:
         return found
 
     def values(self) -> dict[str, object]:
-        steps = [*self._preparations(), *self._drops(), *self._creations(), Step(Type.WAIT, self._host)]
+        steps = [*self._preparations(), *self._drops(), *self._creations()]
+        if self.tables or self.databases:
+            steps.append(Step(Type.WAIT, self._host))
         values: dict[str, object] = {
-            "rebuild" if self._is_safe() else "rebuild_if_gone": steps,
+            "rebuild" if self._is_safe() else "rebuild_if_gone": self._while_paused(steps),
             "probe": self._probe(),
         }
-        if self.tables and "detached_tables" not in self.report.rows:
-            values["attach"] = [self._attach(missing) for missing in self.tables]
+        if "detached_tables" not in self.report.rows:
+            names = [missing.name for missing in self.tables] or list(self.views)
+            values["attach"] = [Step(Type.ATTACH_TABLE, self._host, name) for name in names] or None
         return values
+
+    def _while_paused(self, steps: list[Step]) -> list[Step]:
+        """Keep rows out of each new table until it has its views. A send queue needs no client to go on sending."""
+        schema = self._schema
+        exposed = [name for name in self._new if schema.lacking(name)]
+        for view in self.views:  # it passes its inserts on to a target that is already there
+            if (target := schema.target(view)) and schema.lacking(target):
+                exposed.append(self.views[view].source)
+        if not exposed:
+            return steps
+        names = listed(dict.fromkeys(map(sql_name, exposed)))
+        text = f" that can reach {names} on {self._host}, also through Distributed, Buffer or Kafka tables"
+        queues = list(self._backlogs(exposed))
+        return [
+            Step(Type.PAUSE_INSERTS, self._host, text=text),
+            *(Step(Type.STOP_ACTION, host, name, "DISTRIBUTED SENDS") for host, name in queues),
+            *steps,
+            *(Step(Type.START_DISTRIBUTED_SENDS, host, name) for host, name in queues),
+            Step(Type.RESUME_INSERTS, self._host),
+        ]
+
+    def _backlogs(self, targets: list[TableName]) -> Iterator[tuple[str, TableName]]:
+        """Yield each server and Distributed table that has rows to send to these tables, and is not stopped."""
+        hosts = labels(self.snapshot)
+        for report in responding(self.snapshot):
+            queues, rows = report.rows.get("distribution_queue", ()), definitions_of(report)
+            names = {(row["database"], row["table"]) for row in queues if row["data_files"] and not row["is_blocked"]}
+            for name in sorted(names.intersection(rows)):
+                if (distributed := distributed_target(rows[name])) and distributed[1] in targets:
+                    yield hosts[report.name], name
 
     def _is_safe(self) -> bool:
         """A replica is dropped only if another one works, and its server has no replicated table at all."""
         if self.kind != "table-definition-missing":
-            return self.kind == "table-missing"
+            return self.kind != "table-detached"
         has_sources = all(any(peer.is_working for peer in missing.peers) for missing in self.tables)
         databases = {row["database"] for row in self.report.rows["replicas"]} | replicated_databases(self.report)
         is_empty = databases <= self.recovering.keys()
@@ -114,7 +193,8 @@ class Rebuild:
         """Return a statement that fails only if the server has lost the definition."""
         if self.databases:
             return f"ATTACH DATABASE {backquote_if_needed(self.databases[0].name)}"
-        return f"SHOW CREATE TABLE {sql_name(self._first_table().name)}" if self.tables else ""
+        name = self._first_table().name if self.tables else next(iter(self.views), None)
+        return f"SHOW CREATE TABLE {sql_name(name)}" if name else ""
 
     def _first_table(self) -> MissingTable:
         return next((missing for missing in self.tables if missing.replica), self.tables[0])
@@ -156,27 +236,37 @@ class Rebuild:
         No finding shows that a Distributed table is missing, and a drop can already end this one: it lets a
         Replicated database recover.
         """
-        names = [*(missing.name for missing in self._tables_to_create), *self.views, *map(name_in, self.distributed)]
+        names = [*(each.name for each in self._tables_to_create), *self._followers, *map(name_in, self.distributed)]
         for database in sorted({name[0] for name in names} - {"default"}):
             yield Step(Type.CREATE_DATABASE, self._host, (database, ""))
         yield from (self._copy(name_in(row), row["create_table_query"]) for row in self.distributed)
 
     def _creations(self) -> Iterator[Step]:
-        tables = self._tables_to_create
-        inner = {missing.name: view for missing in tables if (view := self._owner(missing))}
-        yield from (self._create_table(missing) for missing in tables if missing.name not in inner)
+        schema, tables = self._schema, self._tables_to_create
+        inner = {
+            view: missing for missing in tables if is_inner(missing.name) and (view := schema.owner(missing.name))
+        }
+        yield from (self._create_table(missing) for missing in tables if missing not in inner.values())
         yield from map(self._create_database, self.databases)
-        yield from (self._create_table(missing, inner[missing.name]) for missing in tables if missing.name in inner)
-        for name, row in self.views.items():
-            if row not in inner.values():
-                yield self._copy(name, row["create_table_query"] if row else "")
+        if any(name[0] in self.rejoining and schema.lacking(name) for name in self._new):
+            # Its tables and views appear one by one, after the statement has returned.
+            yield from (Step(Type.SYNC_DATABASE, self._host, (name, "")) for name in sorted(self.rejoining))
+        for name in self._followers:
+            if name in inner:
+                yield self._create_table(inner[name], schema.theirs[name])
+            elif name not in map(name_in, self.distributed):
+                yield self._create_follower(name)
 
-    def _owner(self, missing: MissingTable) -> Row | None:
-        """Return the materialized view that creates this inner table itself."""
-        database, name = missing.name
-        rows = (row for report in self.snapshot.servers for row in report.rows.get("tables", ()))
-        views = (row for row in rows if name.startswith(".inner") and row["database"] == database)
-        return next((row for row in views if name in (f".inner_id.{row['uuid']}", f".inner.{row['name']}")), None)
+    def _create_follower(self, name: TableName) -> Step:
+        """A replicated table needs the steps for its own znodes, which a check of another table does not read."""
+        if name in table_names(self.report, "detached_tables"):
+            return Step(Type.ATTACH_TABLE, self._host, name)
+        row = self._schema.theirs.get(name)
+        query = row["create_table_query"] if row else ""
+        if engine_of(query)[0].startswith("Replicated") and self._schema.target(name) not in self._schema.own:
+            text = "with the steps that `chsim check` prints without a table name."
+            return Step(Type.CREATE_BY_HAND, self._host, name, text=text)
+        return self._copy(name, query)
 
     def _copy(self, name: TableName, query: str, hint: str = "") -> Step:
         for noun in ("TABLE", "MATERIALIZED VIEW"):
@@ -229,33 +319,47 @@ class Rebuild:
         for database in (missing for missing in self.databases if not missing.replica):
             yield finding(f"the database {database.name}", "", database.database.path, self.of_database(database))
         for missing in self.tables:
-            if not missing.replica and all(missing.name[0] != database.name for database in self.databases):
+            is_reported = self._is_of_view(missing) or any(missing.name[0] == each.name for each in self.databases)
+            if not (missing.replica or is_reported):
                 name = ".".join(missing.name)
                 yield finding(
                     f"the replicated table {name}", name, missing.table.path, replace(alone, tables=[missing])
                 )
-        for view, row in self.views.items():
-            yield finding(
-                f"the materialized view {'.'.join(view)}", ".".join(view), "", replace(alone, views={view: row})
-            )
+        for view in self.views.values():
+            part = replace(alone, views={view.name: view})
+            part.tables = list(filter(part._is_of_view, self.tables))
+            name = ".".join(view.name)
+            yield Finding(Severity.WARNING, VIEW_MISSING, name, "", self.name, self._bypass(view), part.advice())
+
+    def _bypass(self, view: MissingView) -> str:
+        target = ".".join(view.target) if view.target and not is_inner(view.target) else "its inner table"
+        return (
+            f"{self._host} does not have the materialized view {'.'.join(view.name)}, although another replica of "
+            f"its shard does. So {target} lacks the rows of any insert into {'.'.join(view.source)} on {self._host}."
+        )
 
     def disaster(self) -> Disaster:
         """Return one finding for all that the server lacks. It is filed under its first table or database."""
         # The databases whose recovery waits for one of the missing tables.
         blocked = sorted(self.recovering.keys() & {missing.name[0] for missing in self.tables})
         table = path = ""
-        if self.tables:
+        if self.kind == VIEW_MISSING:
+            table = ".".join(next(iter(self.views)))
+        elif self.tables:
             table, path = ".".join(self._first_table().name), self._first_table().table.path
         elif self.databases:
             path = self.databases[0].database.path
-        severity = Severity.WARNING if self.kind == "table-missing" else Severity.ERROR
+        severity = Severity.WARNING if self.kind in ("table-missing", VIEW_MISSING) else Severity.ERROR
         found = Finding(severity, self.kind, table, path, self.name, self._evidence(blocked), self.advice())
         return Disaster(found, self._places(blocked))
 
     def _evidence(self, blocked: list[str]) -> str:
+        bypasses = [self._bypass(view) for view in self.views.values()]
+        if self.kind == VIEW_MISSING:
+            return " ".join(bypasses[:_MOST_VIEWS])
         names = [f"the database {missing.name}" for missing in self.databases]
         names += (".".join(missing.name) for missing in self.tables)
-        names += (".".join(view) for view in self.views)
+        names += (".".join(view) for view in self._followers)
         evidence = f"The server of {self.name} responds, but does not have {listed(names)}."
         if self.kind == "table-missing":
             evidence += " Another replica of its shard does."
@@ -268,7 +372,7 @@ class Rebuild:
             evidence += " It has no replicated table, as after the loss of its volume."
         if blocked:
             evidence += f" The recovery of {listed(blocked)} cannot create tables whose old replicas are registered."
-        return evidence
+        return " ".join([evidence, *bypasses[:_MOST_VIEWS]])
 
     def _places(self, blocked: list[str]) -> set[tuple[str, str]]:
         """Return the path and name of each replica whose other findings this one can explain."""

@@ -18,7 +18,7 @@ from clickhouse_sim.inspector.sources.sql.queries import ACCESS_DENIED, Connecti
 from clickhouse_sim.inspector.sources.sql.reports import Request, read_reports
 from clickhouse_sim.inspector.sources.sql.routes import Route, SingleRoute, find_routes
 from clickhouse_sim.inspector.sources.sql.znodes import Run, SqlZnodes
-from clickhouse_sim.inspector.sources.targets import database_path
+from clickhouse_sim.inspector.sources.targets import database_path, has_differences
 from replica.api.errors import NetworkError
 
 T = TypeVar("T")
@@ -51,8 +51,14 @@ class SqlSource:
         table_names = _possible_table_names(scope)
         survey = self._survey(table_names)
         selected = _selected_on_every_server(survey, scope)
-        if table_names and not selected:
-            survey = self._survey(())
+        if selected:
+            snapshot = self._snapshot(scope, detail, survey, selected)
+            if not has_differences(scope, snapshot.servers):
+                return snapshot
+        return self._snapshot(scope, detail, self._survey(()) if table_names else survey, [])
+
+    def _snapshot(self, scope: str, detail: Detail, survey: list[ServerReport], selected: list[Row]) -> Snapshot:
+        """With `selected` replicas, read nothing but their tables."""
         if is_path(scope):
             roots = []
         elif selected:
