@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 
 from clickhouse_sim.inspector.diagnosis.findings import Finding
 from tests.remedies.faults import Injected
@@ -87,6 +87,12 @@ def misnamed(findings: Sequence[Finding], faults: Sequence[Injected]) -> str:
     if not any(_names(found, fault) for found in findings for fault in faults):
         return f"none of {[found.kind for found in findings]} names a fault"
     return ""
+
+
+def about(findings: Sequence[Finding], names: Collection[str]) -> set[tuple[str, str, str]]:
+    """Return the kind, table and replica of each finding and symptom about these tables."""
+    items = (item for found in findings for item in (found, *found.also))
+    return {(item.kind, item.table, item.replica) for item in items if item.table in names}
 
 
 def asks_about_lost_rows(found: Finding) -> bool:

@@ -52,11 +52,11 @@ class Console:
             connection = QuickRoutes(lambda: cluster.link(min(cluster.world.running)))
             self._live = SqlSource([connection], rate=5000, run=wait)
 
-    async def snapshot(self, detail: Detail = Detail.DIAGNOSIS) -> Snapshot:
+    async def snapshot(self, detail: Detail = Detail.DIAGNOSIS, scope: str = "") -> Snapshot:
         def read() -> Snapshot:
             now = EPOCH + self._cluster.world.now()
             try:
-                snapshot = self._live.snapshot("", detail)
+                snapshot = self._live.snapshot(scope, detail)
             except OnlyServersRespond as error:
                 snapshot = error.snapshot
             snapshot.time = now
@@ -64,9 +64,9 @@ class Console:
 
         return await in_greenlet(read)
 
-    async def check(self) -> list[Finding]:
+    async def check(self, scope: str = "") -> list[Finding]:
         """Return the findings that make the exit code other than 0."""
-        findings = Diagnosis(await self.snapshot()).root_causes()
+        findings = Diagnosis(await self.snapshot(scope=scope)).root_causes()
         if exit_code(findings) == 0:
             return []
         return [found for found in findings if found.severity != "info"]

@@ -142,6 +142,7 @@ class Deployment(ShardedCluster):
         self.others = list(tape.choose("view", ([], [STORING_VIEW], [TARGET, VIEW])))
         # For each target of a view, the table whose keys reach it
         self.targets = {name: TABLE for name in self.others if name != VIEW}
+        self.views_of_table = [name for name in self.others if name != TARGET]
         self.lacking_view: tuple[str, TableName] | None = None  # by a fault
         if shards > 1:
             self.others.append(DISTRIBUTED)
@@ -220,8 +221,10 @@ class Deployment(ShardedCluster):
     async def still_lacks_view(self) -> bool:
         if self.lacking_view:
             server, view = self.lacking_view
-            if server in self.world.running and await self.succeeds(server, f"SHOW CREATE TABLE {'.'.join(view)}"):
-                self.lacking_view = None
+            if server in self.world.running:
+                rows = (await self.server(server).scan("system", "tables")).to_pylist()
+                if view in {(row["database"], row["name"]) for row in rows}:
+                    self.lacking_view = None
         return self.lacking_view is not None
 
     async def work(self) -> None:

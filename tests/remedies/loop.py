@@ -16,9 +16,9 @@ from clickhouse_sim.simulation.world.tape import Tape
 from replica.api.errors import LogicalError
 from tests.remedies import acts, faults, variations
 from tests.remedies.answers import AnswerJudge
-from tests.remedies.causes import asks_about_lost_rows, misnamed
+from tests.remedies.causes import about, asks_about_lost_rows, misnamed
 from tests.remedies.console import SOURCES, Console
-from tests.remedies.deployment import Deployment, server_of
+from tests.remedies.deployment import TABLE, Deployment, server_of
 from tests.remedies.facts import Facts
 from tests.remedies.faults import Injected
 from tests.remedies.incidents import INCIDENTS, WITH_DATABASE, new_replica, restored_keeper, view_on_some
@@ -200,12 +200,21 @@ class _Loop:
         findings = await self._findings_or_health()
         if findings and act == NONE and (problem := misnamed(findings, [*injected, *earlier])):  # an act adds causes
             self._result.note(Outcome.OTHER_WRONG, f"wrong cause: {problem}")
+        await self._compare_with_one_table(findings)
         self._tried.clear()
         self._writer.is_paused = False
         await self._recover(findings)
         await self._answers.when_first_choices_end()
         self._rehearses = False
         self._require_announced_revivals()
+
+    async def _compare_with_one_table(self, findings: list[Finding]) -> None:
+        """`check TABLE` must say the same about the table and its views, unless `check` itself has changed."""
+        names = [".".join(name) for name in (TABLE, *self._cluster.views_of_table)]
+        whole, narrow = about(findings, names), about(await self._console.check(names[0]), names)
+        if whole != narrow and whole == about(await self._console.check(), names):
+            reason = f"check TABLE: it adds {sorted(narrow - whole)} and lacks {sorted(whole - narrow)}"
+            self._result.note(Outcome.OTHER_WRONG, reason)
 
     async def _recover(self, findings: list[Finding]) -> None:
         """An operator may stop halfway through the first round, which then does not count."""

@@ -6,6 +6,7 @@ import pytest
 
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.diagnosis.parts import part_checks
+from clickhouse_sim.inspector.diagnosis.recovery.rebuilds import Rebuild
 from clickhouse_sim.inspector.diagnosis.recovery.restore_plans import Restore
 from clickhouse_sim.inspector.diagnosis.remedies.advice import Alternative
 from clickhouse_sim.inspector.diagnosis.remedies.rule import Review, Rule
@@ -19,7 +20,7 @@ from tests.remedies.facts import Facts
 from tests.remedies.incidents import INCIDENTS, WITH_DATABASE
 from tests.remedies.loop import NO_INCIDENT
 from tests.remedies.outcomes import Outcome
-from tests.remedies.variations import NO_FAULT, NONE, Options
+from tests.remedies.variations import NO_FAULT, NONE, VIEWS, Options
 from tests.support.incidents.registry import IN_THE_LOOP, begins_as
 from tests.support.paths import ROOT
 
@@ -80,6 +81,24 @@ def test_a_seed_that_was_wrong(seed):
 def test_a_pinned_seed_is_cured(seed):
     result = play(seed)
     assert result.outcome in (Outcome.CURED, Outcome.NEEDS_FACT), result.reason
+
+
+@pytest.mark.parametrize(("seed", "views"), list(enumerate(VIEWS, 1)))
+def test_a_new_replica_is_set_up_under_a_writer(seed, views):
+    result = play(seed, "local", "new_replica", views=views, thorough=False, halfway=False)
+    assert result.outcome is Outcome.CURED, result.reason
+
+
+def test_a_table_that_takes_inserts_before_it_has_its_views_is_caught(monkeypatch):
+    monkeypatch.setattr(Rebuild, "_while_paused", lambda self, steps: steps)
+    result = play(2, "local", "new_replica", views="direct", thorough=False, halfway=False)
+    assert (result.outcome, "bypassed" in result.reason) == (Outcome.HARM, True), result.reason
+
+
+@pytest.mark.parametrize(("seed", "source"), [(1, "one URL"), (2, "local"), (3, "remote")])
+def test_a_view_on_some_servers_is_cured(seed, source):
+    result = play(seed, source, "view_on_some", views="chained", thorough=False)
+    assert result.outcome is Outcome.CURED, result.reason
 
 
 def test_the_inner_table_of_a_view_changes_keeper():

@@ -153,6 +153,8 @@ async def add_views(cluster: Deployment, kind: str) -> None:
         statements.append(f"CREATE TABLE {name} (k UInt64) {engine}")
         statements.append(f"CREATE MATERIALIZED VIEW {database}.to_{table} TO {name} AS SELECT k FROM {previous}")
         cluster.others += [(database, table), (database, f"to_{table}")]
+        if previous == ".".join(TABLE):
+            cluster.views_of_table.append((database, f"to_{table}"))
         previous = name
     for server in ["r1"] if is_in_database else cluster.replicas:
         await cluster.sql(server, "; ".join(statements))
