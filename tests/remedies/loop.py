@@ -13,6 +13,7 @@ from clickhouse_sim.inspector.diagnosis.remedies.steps import Action, Step
 from clickhouse_sim.inspector.sources.capture import Detail
 from clickhouse_sim.simulation.properties.no_unhandled_exception import Monitor, run_checked
 from clickhouse_sim.simulation.world.tape import Tape
+from coordinator.core.tree import Flavor
 from replica.api.errors import LogicalError
 from tests.remedies import acts, faults, variations
 from tests.remedies.answers import AnswerJudge
@@ -58,7 +59,7 @@ def play(seed: int, source: str | None = None, incident: str | None = None, opti
 
     try:
         with remembered_mutations(), patch.object(Monitor, "fail", unless_names_are_reused):
-            if first := run_checked(_run(tape, result, source, incident, options), tape):
+            if first := run_checked(_run(tape, result, source, incident, options), tape, Flavor.of_seed(seed)):
                 compare_rehearsals(first, result)
     except Wrong as wrong:
         result.note(wrong.outcome, str(wrong))

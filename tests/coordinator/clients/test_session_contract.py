@@ -143,6 +143,7 @@ async def test_a_delete_needs_a_node_without_children(session: Session) -> None:
         await session.delete("/a")
 
 
+@pytest.mark.coordinator("zookeeper")  # see test_flavors.py
 async def test_a_parent_counts_creates_and_deletes_of_children_and_nothing_else(session: Session) -> None:
     await session.create("/p", b"parent")
     before = await session.exists("/p")
