@@ -20,7 +20,7 @@ from clickhouse_sim.inspector.diagnosis.definitions.unshared_tables import (
 from clickhouse_sim.inspector.diagnosis.facts.inventory import Inventory
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity, exit_code
 from clickhouse_sim.inspector.diagnosis.parts import column_types, detached_parts, disk_checks, part_checks
-from clickhouse_sim.inspector.diagnosis.recovery.missing_tables import rebuilds, rival_views
+from clickhouse_sim.inspector.diagnosis.recovery.missing_tables import rebuilds, views_without_steps
 from clickhouse_sim.inspector.diagnosis.recovery.restores import (
     lost_znodes,
     table_restores,
@@ -162,7 +162,7 @@ class Diagnosis:
         found += detached_everywhere(self.snapshot, self.tables)
         found += unrestorable_databases(self.snapshot)
         found += (each for rebuild in self.rebuilds for each in rebuild.findings())
-        found += rival_views(self.snapshot, self.comparison.missing_views)
+        found += views_without_steps(self.snapshot, self.comparison.missing_views)
         # A server lists the table under its other name, which was not selected.
         is_misnamed = bool(self.snapshot.scope) and any(each.kind == NAMES_DIFFER for each in found)
         found += (

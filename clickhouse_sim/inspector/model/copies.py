@@ -7,6 +7,7 @@ from collections import defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from functools import cached_property
+from itertools import permutations
 from typing import NamedTuple
 
 from clickhouse_sim.inspector.model.definitions import replication
@@ -213,14 +214,20 @@ class Catalog:
         return found
 
     def replicas_of(self, report: ServerReport) -> list[ServerReport]:
-        """Return the other servers of its shard. Without macros and clusters, equal paths show them."""
+        """Return the other servers of its shard."""
+        return self._replicas[report.name]
 
-        def paths(server: ServerReport) -> set[str]:
-            return {row["zookeeper_path"] for row in server.rows["replicas"]} - {""}
-
-        own = paths(report)
-        others = (other for other in responding(self.snapshot) if other is not report)
-        return [other for other in others if self.layout.are_replicas(report, other) or (own and own == paths(other))]
+    @cached_property
+    def _replicas(self) -> dict[str, list[ServerReport]]:
+        """Without macros and clusters, a server that shares all its paths with another shows their shard."""
+        reports = responding(self.snapshot)
+        paths = {each.name: {row["zookeeper_path"] for row in each.rows["replicas"]} - {""} for each in reports}
+        found = defaultdict(list)
+        for one, other in permutations(reports, 2):
+            fewer, more = sorted((paths[one.name], paths[other.name]), key=len)
+            if (fewer and fewer <= more) or self.layout.are_replicas(one, other):
+                found[one.name].append(other)
+        return found
 
     def are_peers(self, name: TableName, one: Copy, other: Copy) -> bool:
         """Whether two servers should have the same definition of a table, even if they are in different shards."""

@@ -66,13 +66,13 @@ def shown_znode(path: str, data: bytes, task: bytes | None) -> bytes:
     return node.data or b""
 
 
-def string_tags(query: str) -> list[str]:
-    """Return a tag for each string that `without_strings` hides. In one process, equal strings get equal tags.
+def string_tags(query: str, shown: str) -> list[str]:
+    """Return a tag for each string that `without_strings` has hidden in `shown`.
 
-    Credentials may differ between servers, so they all get the same. A definition that has nothing but hidden ones,
-    as in a file of an earlier release, gets no tags.
+    In one process, equal strings get equal tags. Credentials may differ between servers, so they all get the same.
+    A definition whose strings were hidden before, as in a file of an earlier release, gets none.
     """
-    if HIDDEN not in (shown := without_strings(query)) or shown == query:
+    if shown == query:
         return []
     written, hidden = (
         [term.text for term in flat_terms(text) if term.text[0] == "'"] for text in (without_passwords(query), shown)

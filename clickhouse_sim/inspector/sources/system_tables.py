@@ -163,10 +163,10 @@ def _typed(row: Mapping[str, Any], table: str) -> Row:
     if "data_path" in typed:
         for name in ("data_path", "last_exception"):
             typed[name] = _PASSWORD.sub(f":{HIDDEN}@", typed[name])
-    if table == "tables" and "string_tags" not in row and is_checked(typed["engine"]):
-        typed["string_tags"] = string_tags(typed["create_table_query"])
     for name in typed.keys() & {"create_table_query", "engine_full"}:
         typed[name] = without_strings(typed[name])
+    if table == "tables" and "string_tags" not in row and is_checked(typed["engine"]):
+        typed["string_tags"] = string_tags(str(row.get("create_table_query") or ""), typed["create_table_query"])
     if "shard_name" in typed:  # the error of a DDL statement can quote it
         typed["zookeeper_exception"] = redacted(without_strings(typed["zookeeper_exception"]))
     if "comment" in typed:

@@ -1,7 +1,6 @@
 """Views that only some servers have, and the order in which a new replica gets its tables and views."""
 
 import re
-from dataclasses import replace
 
 import pytest
 
@@ -9,6 +8,8 @@ from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.diagnosis.remedies.steps import Type
 from clickhouse_sim.inspector.sources.snapshot_file import load, save
 from clickhouse_sim.inspector.sources.source import LiveSource, RecordedSource
+from clickhouse_sim.inspector.sources.system_tables import server_report
+from tests.clickhouse_sim.inspector.test_causes_of_generated_incidents import database, member
 from tests.clickhouse_sim.inspector.test_compared_servers import (
     APART,
     TOGETHER,
@@ -116,14 +117,16 @@ def test_a_statement_under_way(statement, finished, age, expected):
     queue = Log("/ddl").task(statement, dict.fromkeys(finished, "0\n"))
     diagnosis = check([*BOTH, view(age=age)], BOTH, queue)
     assert [found.kind for found in reported(diagnosis)] == expected
-    assert ("DDL statement is under way" in "; ".join(diagnosis.unchecked())) == (not expected)
+    assert ("may be under way" in "; ".join(diagnosis.unchecked())) == (not expected)
 
 
-def test_a_replicated_database_delivers_its_views():
-    snapshot = check([*BOTH, view()], BOTH).snapshot
+@pytest.mark.parametrize(("pending", "expected"), [(True, []), (False, [("view-missing", ())])])
+def test_a_replicated_database_delivers_its_views_until_it_has_caught_up(pending, expected):
+    snapshot = check([*BOTH, view()], BOTH, database(pending)).snapshot
     for report in snapshot.servers:
-        report.rows["databases"] = [{"name": "db", "engine_full": "Replicated('/db', '{shard}', '{replica}')"}]
-    assert reported(Diagnosis(snapshot)) == []
+        report.rows["databases"] = [{"name": "db", "engine_full": "Replicated('/db', 's', '{replica}')"}]
+        report.rows.update(server_report("", {"database_replicas": [member(report.name)]}).rows)
+    assert [(found.kind, found.steps) for found in reported(Diagnosis(snapshot))] == expected
 
 
 def test_a_view_that_is_gone_at_the_second_read_is_not_reported():
@@ -240,6 +243,6 @@ def test_a_difference_that_changes_no_rows_or_is_unknown(first, second, unchecke
 def test_a_check_of_one_table_knows_the_pending_statements(first, second, finished, kind):
     queue = Log("/clickhouse/task_queue/ddl").task("RENAME db.t TO db.v", dict.fromkeys(finished, "0\n"))
     whole = diagnosed(first, second, trees=[Tree("/unrelated", "unrelated", ["r9"]), queue])
-    narrow = Diagnosis(RecordedSource("", replace(whole.snapshot)).snapshot("db.t"))
+    narrow = Diagnosis(RecordedSource("", whole.snapshot).snapshot("db.t"))
     assert [found.kind for found in reported(narrow)] == [found.kind for found in reported(whole)] == [kind]
     assert narrow.ddl_queues == []

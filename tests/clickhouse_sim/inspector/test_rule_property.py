@@ -129,6 +129,10 @@ def test_an_accepted_plan_keeps_every_row_once(seeds):
     assert counts["random", "moved"] > len(seeds) / 20
 
 
+def test_no_exact_count_is_promised_beside_a_source_with_unregistered_parts():
+    assert list(violations([1566, 5433])) == []
+
+
 @pytest.mark.parametrize(
     ("remaining", "expected"), [("losses", "destroyed"), ("losses", "doubled"), ("decisions", "left out")]
 )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Collection, Hashable, Iterator, Sequence
+from functools import lru_cache
 from itertools import combinations, product, zip_longest
 
 from clickhouse_sim.access.redaction import HIDDEN
@@ -134,6 +135,7 @@ def left_out(catalog: Catalog, name: TableName) -> Iterator[str]:
         yield ON_SOME
 
 
+@lru_cache(maxsize=4096)
 def _storage(query: str) -> tuple[object, ...]:
     """Return the settings, codecs and storage rules that `properties` leaves out."""
     stated = storage_clauses(query)

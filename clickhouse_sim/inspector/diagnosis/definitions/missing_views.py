@@ -5,23 +5,21 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from clickhouse_sim.inspector.model.copies import Catalog
-from clickhouse_sim.inspector.model.database_servers import replicated_databases
 from clickhouse_sim.inspector.model.hosts import responding
 from clickhouse_sim.inspector.model.views import MissingView, Views
 from clickhouse_sim.inspector.sources.discovery import TableName
 
 
 def missing_views(catalog: Catalog) -> Iterator[MissingView]:
-    """Yield those that are selected, or whose source or target is. A Replicated database delivers its own."""
+    """Yield those that are selected, or whose source or target is."""
     for report in responding(catalog.snapshot):
         if "tables" not in report.rows:
             continue
         views = Views(report, catalog.replicas_of(report))
-        delivering = replicated_databases(report)
         for source in sorted(views.own):
             for view in views.lacking(source):
                 target = views.target(view)
-                if view[0] not in delivering and any(map(catalog.is_selected, (view, source, target or view))):
+                if any(map(catalog.is_selected, (view, source, target or view))):
                     is_shared = _takes_inserts_anywhere(views, source) and _is_common_target(views, target)
                     yield MissingView(report, view, source, target, is_shared, views.rivals(view))
 

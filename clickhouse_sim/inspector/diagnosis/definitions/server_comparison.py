@@ -17,6 +17,7 @@ from clickhouse_sim.inspector.diagnosis.definitions.missing_views import missing
 from clickhouse_sim.inspector.diagnosis.definitions.unshared_evidence import listed_tables
 from clickhouse_sim.inspector.diagnosis.findings import Finding
 from clickhouse_sim.inspector.model.copies import Catalog, Copy
+from clickhouse_sim.inspector.model.database_servers import replicated_databases
 from clickhouse_sim.inspector.model.ddl import Database, DdlLog
 from clickhouse_sim.inspector.model.views import MissingView
 from clickhouse_sim.inspector.sources.discovery import TableName
@@ -71,11 +72,13 @@ class ServerComparison:
                 first.setdefault(found.kind, found)
             yield from first.values()
 
-    def views(self) -> Iterator[MissingView]:
+    def views(self, databases: list[Database]) -> Iterator[MissingView]:
         """Yield the views that a server should have by now, and lacks."""
         for view in missing_views(self._catalog):
-            if self.changes.is_pending(view.name):
-                self._skipped["whether {} is on every server, since a DDL statement is under way"].add(view.name)
+            if self.changes.is_pending(view.name) or _may_deliver(databases, view):
+                self._skipped[
+                    "whether {} is on every server, since a DDL statement or a recovery may be under way"
+                ].add(view.name)
             elif not view.is_shared:
                 self._skipped[ON_SOME].add(view.name)
             elif self.changes.may_alter(view.name):
@@ -116,3 +119,16 @@ class ServerComparison:
             self.busy[names[0]] = "Its definitions differ between servers while a statement may be under way."
             return []
         return findings
+
+
+def _may_deliver(databases: list[Database], view: MissingView) -> bool:
+    """Whether the view is in a Replicated database, unless the server's replica is known to have caught up."""
+    if view.name[0] not in replicated_databases(view.report):
+        return False
+    for database in databases:
+        row = database.definition_on(view.report)
+        for replica in database.replicas:
+            if row and row["name"] == view.name[0] and replica.member is view.report:
+                is_working = replica.is_active and not replica.is_marked_lost
+                return not (is_working and replica.log_ptr and replica.log_ptr == database.max_log_ptr)
+    return True

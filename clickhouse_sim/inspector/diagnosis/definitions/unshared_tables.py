@@ -77,7 +77,7 @@ class Comparison:
         databases = [log for log in logs if isinstance(log, Database)]
         split = {disaster.finding.table for disaster in self.disasters}
         self.disasters += [Disaster(found, set()) for found in self._servers.definitions(databases, split)]
-        self.missing_views = list(self._servers.views())
+        self.missing_views = list(self._servers.views(databases))
 
     @property
     def has_plain_tables(self) -> bool:

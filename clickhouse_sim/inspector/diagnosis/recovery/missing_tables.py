@@ -13,6 +13,7 @@ from clickhouse_sim.inspector.diagnosis.recovery.rebuilds import (
     MissingDatabase,
     MissingTable,
     Rebuild,
+    bypass,
     has_lost_table,
     in_replicated_database,
     name_in,
@@ -43,7 +44,7 @@ def rebuilds(
     for report in reports:
         peers = {other.name: other for other in reports if layout.are_replicas(report, other)}
         search = _Search(snapshot, report, peers, pending, stuck_after)
-        search.add_views([view for view in views if view.report is report and not view.rivals])
+        search.add_views([view for view in views if view.report is report and _can_create(view)])
         if not is_path(snapshot.scope):  # a path leaves out a database's tables, which must be rebuilt with it
             for database in databases:
                 search.add_database(database)
@@ -55,19 +56,22 @@ def rebuilds(
     return [rebuild for rebuild in found if rebuild.tables or rebuild.databases or rebuild.views]
 
 
-def rival_views(snapshot: Snapshot, views: Sequence[MissingView]) -> Iterator[Finding]:
-    """Report the views that another may have replaced. With both, the target would get each insert twice."""
-    for view in (view for view in views if view.rivals):
+def _can_create(view: MissingView) -> bool:
+    """Beside a rival, the target would get each insert twice. A Replicated database would create it everywhere."""
+    return not view.rivals and view.name[0] not in replicated_databases(view.report)
+
+
+def views_without_steps(snapshot: Snapshot, views: Sequence[MissingView]) -> Iterator[Finding]:
+    """Report the missing views that no rebuild creates."""
+    for view in (view for view in views if not _can_create(view)):
         host, rivals = labels(snapshot)[view.report.name], listed(map(".".join, view.rivals))
-        evidence = (
-            f"{host} does not have the materialized view {'.'.join(view.name)}, although another replica of its "
-            f"shard does. Only {host} has {rivals}, which has the same target and another query."
-        )
-        name, help_ = ".".join(view.name), advice("view-replaced", view.name, rivals=rivals)
+        remedy, evidence = "view-not-delivered", bypass(view, host)
+        if rivals:
+            remedy = "view-replaced"
+            evidence += f" It may have them from {rivals}, which only {host} has, with another query."
+        name, help_ = ".".join(view.name), advice(remedy, view.name, "", host, rivals=rivals)
         replica = replica_name(view.report)
-        yield Finding(
-            Severity.WARNING, VIEW_MISSING, name, "", replica, evidence, help_, cause=("view-replaced", name)
-        )
+        yield Finding(Severity.WARNING, VIEW_MISSING, name, "", replica, evidence, help_, cause=(remedy, name))
 
 
 def _pending_names(queues: Sequence[DdlQueue]) -> set[str]:

@@ -329,14 +329,9 @@ class Rebuild:
             part = replace(alone, views={view.name: view})
             part.tables = list(filter(part._is_of_view, self.tables))
             name = ".".join(view.name)
-            yield Finding(Severity.WARNING, VIEW_MISSING, name, "", self.name, self._bypass(view), part.advice())
-
-    def _bypass(self, view: MissingView) -> str:
-        target = ".".join(view.target) if view.target and not is_inner(view.target) else "its inner table"
-        return (
-            f"{self._host} does not have the materialized view {'.'.join(view.name)}, although another replica of "
-            f"its shard does. So {target} lacks the rows of any insert into {'.'.join(view.source)} on {self._host}."
-        )
+            yield Finding(
+                Severity.WARNING, VIEW_MISSING, name, "", self.name, bypass(view, self._host), part.advice()
+            )
 
     def disaster(self) -> Disaster:
         """Return one finding for all that the server lacks. It is filed under its first table or database."""
@@ -354,7 +349,7 @@ class Rebuild:
         return Disaster(found, self._places(blocked))
 
     def _evidence(self, blocked: list[str]) -> str:
-        bypasses = [self._bypass(view) for view in self.views.values()]
+        bypasses = [bypass(view, self._host) for view in self.views.values()]
         if self.kind == VIEW_MISSING:
             return " ".join(bypasses[:_MOST_VIEWS])
         names = [f"the database {missing.name}" for missing in self.databases]
@@ -382,6 +377,15 @@ class Rebuild:
         for database in self.databases:
             places.add((database.database.path, database.replica.name if database.replica else self.name))
         return places
+
+
+def bypass(view: MissingView, host: str) -> str:
+    """Return the evidence for a view that the server `host` lacks."""
+    target = ".".join(view.target) if view.target and not is_inner(view.target) else "its inner table"
+    return (
+        f"{host} does not have the materialized view {'.'.join(view.name)}, although another replica of its shard "
+        f"does. So {target} lacks the rows of any insert into {'.'.join(view.source)} on {host}."
+    )
 
 
 def name_in(row: Row) -> TableName:

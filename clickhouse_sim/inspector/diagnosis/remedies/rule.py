@@ -250,7 +250,9 @@ class _TableReview:
             return ""
         best = _fullest(self._sources)
         bound = "" if best.keeps_rows else "at most "
-        if not self._creator and any(each.queue and each.queue.entries for each in self._sources):
+        # A new replica gets what its source has registered or queued, which is not always what that one has.
+        is_inexact = any(each.unregistered or (each.queue and each.queue.entries) for each in self._sources)
+        if is_inexact and not self._creator:
             bound = "about "
         sentences = [
             f"Afterwards, expect {bound}{counted_rows(best.active)} from SELECT count() FROM "
