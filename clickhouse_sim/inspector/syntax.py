@@ -6,7 +6,7 @@ release. Here such text is only a token that differs. Keywords are in upper case
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from functools import lru_cache
 from typing import NamedTuple
 
@@ -128,7 +128,8 @@ def leading_name(text: str) -> tuple[list[str], str]:
     return components, text[end:].strip()
 
 
-def storage_clauses(query: str) -> dict[str, str]:
+@lru_cache(maxsize=4096)
+def storage_clauses(query: str) -> Mapping[str, str]:
     """Return the clauses of a CREATE. The query of a view is under "AS"."""
     stated = clauses(query, "AS")
     return stated | clauses(stated[""], "ENGINE =", *KEYS, "SETTINGS", "DEFINER =", "SQL SECURITY", "COMMENT")

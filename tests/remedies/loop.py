@@ -336,7 +336,7 @@ class _Loop:
             done.append(step)
             if is_first_choice:
                 self._result.executed.add((finding.kind, ""))
-                await self._writer.after_step(f"{finding.kind}, step {len(done)}")
+                await self._writer.after_step(f"{finding.kind}, step {len(done)}", step)
                 await self._judge_and_repeat(f"{finding.kind}, step {len(done)}", step, before)
             else:
                 choice = next(choice for choice in finding.alternatives if step in choice.steps)

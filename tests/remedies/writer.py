@@ -3,8 +3,8 @@
     after each step    every view has received the rows that were acknowledged
     after the plan     once replication has settled, they are active in the table and in the target of every view
 
-It writes to every server after each step, and to one during it. Writing at a fixed rate would cost more, and meet no
-other state of the servers.
+It writes to the servers in turn during the steps, and after each to the servers that the step can have changed. A
+fixed rate would cost more, and meet no other state of the servers.
 """
 
 from __future__ import annotations
@@ -14,10 +14,10 @@ from collections import defaultdict
 from collections.abc import Awaitable, Iterator
 from itertools import count, cycle
 
-from clickhouse_sim.inspector.diagnosis.remedies.steps import Step, Type
+from clickhouse_sim.inspector.diagnosis.remedies.steps import Effect, Step, Type
 from clickhouse_sim.simulation.model.client_history import keys_of
 from replica.api.commands import InsertOptions
-from tests.remedies.deployment import DISTRIBUTED, TABLE, Deployment, TableName
+from tests.remedies.deployment import DISTRIBUTED, TABLE, Deployment, TableName, server_of
 from tests.remedies.inventory import Harm, Inventory, keys_in_target
 from tests.remedies.judge import is_settled
 from tests.remedies.outcomes import Outcome, Wrong
@@ -56,8 +56,10 @@ class Writer:
         await writing
         return has_succeeded
 
-    async def after_step(self, label: str) -> None:
-        await self._write(self._cluster.replicas)
+    async def after_step(self, label: str, step: Step) -> None:
+        server = server_of(step.replica)
+        is_local = server in self._cluster.replicas and step.effect is not Effect.DROPS
+        await self._write([server] if is_local else self._cluster.replicas)
         if harms := list(self._not_in_views(self._stored, with_detached=True)):
             raise Wrong(Outcome.HARM, f"harm: {label}: {harms}")
 

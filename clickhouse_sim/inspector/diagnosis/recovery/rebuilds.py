@@ -100,10 +100,8 @@ class Rebuild:
         """A peer is another replica of the shard, or of what is missing."""
         known = {peer.server.server for missing in self.tables for peer in missing.peers if peer.server}
         known |= {missing.member.name for missing in self.databases}
-        layout, others = (
-            Layout(self.snapshot),
-            [each for each in responding(self.snapshot) if each is not self.report],
-        )
+        layout = Layout(self.snapshot)
+        others = [other for other in responding(self.snapshot) if other is not self.report]
         peers = [other for other in others if layout.are_replicas(self.report, other)]
         peers = peers or [other for other in others if other.name in known]
         holders = [other for other in others if not definitions_of(other).keys().isdisjoint(self.views)]
