@@ -89,6 +89,7 @@ class ZnodeTranslation:
         values = dict(self._values())
         part_folders = {f"{replica.path}/parts" for replica in table.replicas}
         skipped = {lock.path for lock in table.locks if lock not in self.stale_locks} | {self.paths.column_ids}
+        skipped |= table.later_entries
         pending = [table.path]
         for path in pending:
             node, parent = table.snapshot.nodes[path], parent_of(path)

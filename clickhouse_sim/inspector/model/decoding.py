@@ -13,6 +13,7 @@ from clickhouse_sim.inspector.model.table import Lock, Mutation, Quorum, Replica
 from clickhouse_sim.inspector.sources.discovery import name_in_host
 from clickhouse_sim.inspector.sources.snapshot import NOT_RECORDED, Node, Snapshot, name_of, parent_of
 from replica.api.errors import ClickHouseError
+from replica.protocol.log_entry import INSERT_TYPES
 from replica.protocol.mutation_entry import MutationEntry
 from replica.protocol.znodes import TableZnodes, sequence_number
 from replica.replication.quorum.status import QuorumStatus
@@ -97,6 +98,9 @@ class _Decoder:
             node, name = self._snapshot.nodes[path], name_of(path)
             if behind := [replica for replica, start in starts.items() if name >= start]:
                 table.log.append(entry := self._entry(path))
+                if self._follows_parts(path, entry):
+                    table.later_entries.add(path)
+                    continue
                 for replica in behind:
                     replica.uncopied.append(entry)
                     replica.is_complete &= entry.entry is not None
@@ -104,6 +108,17 @@ class _Decoder:
                 table.log.append(decode_entry(name, node.data, node.stat))
         for replica in table.replicas:
             replica.is_complete &= not table.node("log").gap
+
+    def _follows_parts(self, path: str, decoded: DecodedEntry) -> bool:
+        """Whether the entry needs a part that was committed after the parts were listed. See capture.py.
+
+        Other entries of that time are kept, because a drop explains why a listing lacks a part.
+        """
+        entry, log = decoded.entry, self._table.node("log")
+        if entry is None or not 0 < log.stat.pzxid < self._snapshot.nodes[path].stat.czxid:
+            return False
+        needed = entry.virtual_parts if entry.type in INSERT_TYPES else entry.source_parts
+        return not all(map(self._table.holders, needed))
 
     def _entry(self, path: str) -> DecodedEntry:
         node = self._snapshot.nodes[path]

@@ -165,6 +165,7 @@ class Table:
     """One shard of a table. `gaps` has the paths that could not be read or decoded, each with the reason.
 
     `missing` has the paths that should exist and do not. `log` has only the entries that were read.
+    `later_entries` has the paths of those that need parts newer than the snapshot's. No replica waits for them.
     """
 
     path: str
@@ -176,6 +177,7 @@ class Table:
     quorums: list[Quorum] = field(default_factory=list)
     gaps: dict[str, str] = field(default_factory=dict)
     missing: list[str] = field(default_factory=list)
+    later_entries: set[str] = field(default_factory=set)
 
     @property
     def table_name(self) -> TableName | None:

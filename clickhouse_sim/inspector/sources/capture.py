@@ -2,6 +2,9 @@
 
 The reads are not atomic, so they follow the direction in which work moves: a replica's pointers, then its queue, then
 its parts, and the shared log last. An entry that moves meanwhile may be seen twice but is not missed.
+
+The stat of the log is read before the parts. Its pzxid separates the entries whose parts the listings must have from
+those of inserts that came later, so that "no replica has the part" is true of one moment.
 """
 
 from __future__ import annotations
@@ -141,10 +144,10 @@ class _Capture:
         path = path.rstrip("/")  # a chroot can make the table the root
         replicas = _paths(f"{path}/replicas", await self._directory(f"{path}/replicas"))
         await concurrently(self._pointers_and_queue, replicas)
+        await self._stat(f"{path}/log")
         await concurrently(self._parts, replicas)
         await concurrently(lambda name: self._shared(path, name), sorted(set(names) - {"replicas", "log"}))
-        # The shared znodes have renewed the table's listing, so the stat of the log is newer than the pointers.
-        entries = await self._directory(f"{path}/log")
+        entries = await self._names(f"{path}/log")
         if self._detail not in (Detail.LOG, Detail.EVERYTHING):
             pointers = (self._nodes.get(f"{replica}/log_pointer", Node()).text for replica in replicas)
             first = min((f"log-{pointer:0>10}" for pointer in pointers), default="")
@@ -200,7 +203,8 @@ class _Capture:
 
     async def _read(self, path: str, *, with_children: bool = True) -> list[str]:
         """Record one znode, unless it has been deleted, and return the names of its children."""
-        with self._recording(path) as node:
+        node = self._nodes[path] = Node()
+        with self._recording(path):
             node.data, node.stat = await self._reader.get(path)
             if node.stat.num_children > MAX_CHILDREN:
                 node.gap = too_many(node.stat.num_children)
@@ -212,26 +216,35 @@ class _Capture:
 
     async def _directory(self, path: str, *, may_be_old: bool = False) -> list[str]:
         """Like `_read`, but the stat may be older than the names. That saves listing the parent again."""
-        with self._recording(path) as node:
+        await self._stat(path)
+        return await self._names(path, may_be_old=may_be_old)
+
+    async def _stat(self, path: str) -> None:
+        node = self._nodes[path] = Node()
+        with self._recording(path):
             node.data, node.stat = await (self._lister.get_as_listed if self._lister else self._reader.get)(path)
             if node.stat.num_children > MAX_CHILDREN:
                 node.gap = too_many(node.stat.num_children)
-            elif self._lister:
+
+    async def _names(self, path: str, *, may_be_old: bool = False) -> list[str]:
+        """List a directory whose stat has been recorded."""
+        if path not in self._nodes or self._nodes[path].gap:
+            return []
+        with self._recording(path):
+            if self._lister:
                 return await self._lister.listing(path, may_be_old=may_be_old)
-            else:
-                return await self._reader.children(path)
+            return await self._reader.children(path)
         return []
 
     @contextmanager
-    def _recording(self, path: str) -> Iterator[Node]:
-        node = Node()
+    def _recording(self, path: str) -> Iterator[None]:
+        """Forget a znode that has been deleted, and record why another cannot be read."""
         try:
-            yield node
+            yield
         except NoNode:
-            return
+            self._nodes.pop(path, None)
         except RequestRefused as refusal:
-            node.gap = refusal.meaning
-        self._nodes[path] = node
+            self._nodes[path].gap = refusal.meaning
 
     def _skip(self, paths: Iterable[str]) -> None:
         self._nodes.update((path, Node(gap=NOT_RECORDED)) for path in paths)

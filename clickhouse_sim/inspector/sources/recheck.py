@@ -5,6 +5,7 @@ therefore read again, and is excused only if it is gone. Other changes, however 
 
 - A part is absent from the disk if it is registered both before and after the query that lacks it.
 - A part is unregistered if it is active both before and after a listing of the znodes that lacks it.
+- A replica has missed entries if its log_pointer is the same before and after a listing of the log that starts later.
 
 A replica that restarts, is created or dropped, or executes an ALTER cannot be compared that way. Its table is in
 `Snapshot.busy_tables`, and `LiveSource` takes another snapshot.
@@ -68,6 +69,7 @@ class _Recheck:
         async def read(replica: str) -> None:
             try:
                 await self._read_definitions(reader, replica)
+                await self._read_pointer(reader, replica)
                 if self._has_parts:
                     await self._read_parts(reader, replica)
             except (NoNode, RequestRefused):
@@ -87,9 +89,18 @@ class _Recheck:
         if self._has_types and await is_written(child_of(table, "columns")):
             self.changed.add(f"{replica}/columns")
 
+    async def _read_pointer(self, reader: Reader, replica: str) -> None:
+        path, log = f"{replica}/log_pointer", self._nodes.get(child_of(self._replicas[replica], "log"), Node())
+        pointer = self._nodes.get(path, Node())
+        is_trimmed = pointer.data and log.children and log.children[0] > f"log-{pointer.text:0>10}"
+        if is_trimmed and (await reader.get(path))[0] != pointer.data:
+            self.changed.add(path)
+
     async def _read_parts(self, reader: Reader, replica: str) -> None:
         parts = self._nodes.get(f"{replica}/parts")
-        has_restarted = (await reader.get(replica))[1].cversion != self._nodes[replica].stat.cversion  # by is_active
+        before, (_, after) = self._nodes[replica].stat, await reader.get(replica)
+        # A restart replaces is_active. The cversion would not do, because Keeper also raises it when a child is set.
+        has_restarted = (after.pzxid, after.num_children) != (before.pzxid, before.num_children)
         if parts is None or parts.gap or has_restarted:
             self.changed.add(replica)
             return

@@ -89,7 +89,8 @@ class Snapshot:
     With `is_from_sql`, the znodes were read through a server, and every other server should have been read too.
 
     `changed` has, sorted, the paths of the differences that were gone when they were read again: parts, and a
-    replica's `metadata_version` or `columns`. A replica's own path means that its parts cannot be compared.
+    replica's `log_pointer`, `metadata_version` or `columns`. A replica's own path means that its parts cannot be
+    compared.
     """
 
     time: float

@@ -64,9 +64,12 @@ def availability(waits: Waits) -> Iterator[Finding]:
 def log_gaps(waits: Waits) -> Iterator[Finding]:
     table = waits.table
     for replica in table.replicas:
-        if not replica.is_lost and has_log_gap(table, replica) and waits.is_overdue(replica.uncopied[0].time):
+        if replica.is_lost or not has_log_gap(table, replica) or "log_pointer" in table.changed(replica):
+            continue
+        first = table.node("log").children[0]
+        if waits.is_overdue(table.node(f"log/{first}").stat.ctime / 1000):
             evidence = (
-                f"The log starts at {replica.uncopied[0].znode}, but the log_pointer of {replica.name} is "
+                f"The log starts at {first}, but the log_pointer of {replica.name} is "
                 f"{replica.log_pointer} and it is not marked as lost."
             )
             yield finding(Severity.ERROR, "log-gap", table, replica.name, evidence)
