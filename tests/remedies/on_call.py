@@ -39,7 +39,8 @@ class Operator:
                 if finding.kind in _UNSHARED:
                     await self._gather_rows(server_of(kept[1]))
                 if "come back" in choice.risk:
-                    self._decided[finding.table] = server_of(kept[1])
+                    restored = (".".join(step.table) for step in choice.steps if step.type is Type.RESTORE_REPLICA)
+                    self._decided |= dict.fromkeys([finding.table, *restored], server_of(kept[1]))
                 return list(choice.steps)
         return list(chain.from_iterable([await self._steps_if_true(finding, each) for each in finding.alternatives]))
 

@@ -238,6 +238,8 @@ class Table:
         if step.action == "sql":
             if server.is_running:
                 self._statement(step.replica, step.value)
+        elif step.target in ("pause-inserts", "resume-inserts"):
+            pass  # no client writes here
         elif step.action == "stop":
             server.is_running = False
         elif step.action == "start":

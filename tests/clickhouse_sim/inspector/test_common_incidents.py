@@ -71,13 +71,14 @@ def test_the_fullest_replica_is_restored_first_and_the_database_last():
     (table,), (everything,) = check("keeper-lost", "ev"), check("keeper-lost")
     assert [replica for replica, text in statements(table) if "RESTORE" in text] == ["r2", "r3", "r1"]
     assert statements(everything)[-3:] == [(f"r{n}", "SYSTEM RESTORE DATABASE REPLICA shop") for n in (1, 2, 3)]
-    assert statements(check("keeper-lost", "shop")[0]) == statements(everything)[len(table["steps"]) :]
+    assert {*statements(table), *statements(check("keeper-lost", "shop")[0])} == set(statements(everything))
+    assert [each for each in statements(everything) if each in statements(table)] == statements(table)
 
 
 def test_rows_that_a_restore_left_in_detached_are_reported():
     (found,) = check("keeper-lost-after-restore", "ev")
     assert (found["kind"], found["severity"]) == ("rows-detached", "warning")
-    assert "No active part covers all_1_1_0" in found["evidence"]
+    assert "no active part covers detached/all_1_1_0 on r2 and r3 (block 1 of partition all" in found["evidence"]
     assert ("r2", "ALTER TABLE chsim_backup.default_ev_1 ATTACH PART 'all_1_1_0'") in statements(
         found["alternatives"][0]
     )

@@ -42,7 +42,7 @@ def test_a_rollback_is_one_finding_without_force_restore_data():
     (found,) = recorded("model-rollback")
     assert (found.kind, found.alternatives) == ("znodes-outdated", ())
     assert "1,200 rows" in found.evidence
-    assert {step.action for step in found.steps} == {"sql"}
+    assert (found.steps[0].type, {step.action for step in found.steps[1:-1]}) == (Type.PAUSE_INSERTS, {"sql"})
 
 
 @pytest.mark.parametrize(
@@ -70,7 +70,9 @@ def test_an_interrupted_restore_starts_again_from_the_replica_with_all_rows():
 def test_rows_that_a_restore_has_left_out_are_no_all_clear():
     (found,) = recorded("incidents/restore-crash-after")
     assert (found.severity, found.kind, found.steps) == ("warning", "rows-detached", ())
-    assert "No active part covers 202601_1_1_0, 202601_2_2_0 and 202601_3_3_0" in found.evidence
+    missing, copies = found.evidence.split("Block numbers cannot show")
+    assert re.findall(r"detached/(\w+)", missing) == ["202601_1_1_0", "202601_2_2_0", "202601_3_3_0"]
+    assert re.findall(r"detached/(\w+)", copies) == ["202601_0_0_0"]
 
 
 def test_unshared_tables_have_an_option_for_each_server():
@@ -150,7 +152,7 @@ BOTH = "r1", "r2"
 LOST, OUTDATED = "warning rows-detached", "error znodes-outdated, with steps"
 DOUBT, UNPROVEN = "error too-many-unexpected-parts", "unknown rows-detached"
 TREES = {
-    "outdated after a crash": (detached(merged(), "ignored_all_1_1_0", "r1", age=5000), UNPROVEN),
+    "outdated after a crash": (detached(merged(), "ignored_all_1_1_0", "r1", age=5000), ""),
     "outdated after a crash of both": (detached(merged(), "ignored_all_1_1_0", *BOTH, age=1000), UNPROVEN),
     "merged since it was detached on both": (
         detached(merged(), "ignored_all_1_1_0", *BOTH, age=5000),
@@ -166,7 +168,25 @@ TREES = {
     ),
     "detached on purpose": (detached(merged(), "all_1_1_0", *BOTH, age=5000), ""),
     "broken and fetched again": (detached(inserts(), "broken_all_1_1_0", *BOTH, age=5000), ""),
-    "interrupted fetch": (detached(inserts(), "ignored_all_1_1_0", "r2", age=1000), UNPROVEN),
+    "interrupted fetch": (detached(inserts(), "ignored_all_1_1_0", "r2", age=1000), ""),
+    "interrupted merge": (detached(merged(), "ignored_all_0_3_2", "r2", age=5000), ""),
+    "crash of the only replica": (detached(merged(replicas=["r1"]), "ignored_all_1_1_0", "r1", age=5000), ""),
+    "two crashes": (
+        detached(detached(merged(), "ignored_all_0_2_1", "r2", age=4000), "ignored_all_1_1_0", "r1", age=5000),
+        "",
+    ),
+    "crash, and a loss since": (
+        detached(merged().put("lost_part_count", "1"), "ignored_all_1_1_0", "r2", age=5000),
+        UNPROVEN,
+    ),
+    "crash after a loss": (detached(merged().put("lost_part_count", "1"), "ignored_all_1_1_0", "r2", age=1000), ""),
+    "cloned": (detached(merged(), "clone_all_0_1_1", "r2", age=5000), ""),
+    "outdated when the znodes were restored": (detached(merged(), "ignored_all_7_9_1", *BOTH, age=86401), ""),
+    "active when the znodes were restored": (detached(merged(), "all_7_9_1", "r2", age=86401), LOST),
+    "detached long before the znodes were restored": (
+        detached(merged(), "ignored_all_7_9_1", "r2", age=90000),
+        UNPROVEN,
+    ),
     "number used again": (detached(inserts(), "ignored_all_1_1_0", "r2", age=5000), UNPROVEN),
     "number used again, without a date": (detached(inserts(started=5000), "ignored_all_1_1_0", "r2"), UNPROVEN),
     "no merge of the detached part": (detached(merged(), "ignored_all_0_2_2", "r1"), LOST),
@@ -205,7 +225,7 @@ TREES = {
 @pytest.mark.parametrize("name", TREES)
 def test_constructed(name):
     tree, expected = TREES[name]
-    found = Diagnosis(tree.snapshot()).root_causes()
+    found = [each for each in Diagnosis(tree.snapshot()).root_causes() if each.kind != "parts-were-lost"]
     assert [f"{each.severity} {each.kind}{', with steps' if each.steps else ''}" for each in found] == (
         [expected] if expected else []
     )

@@ -154,7 +154,7 @@ def test_the_files_have_only_known_keys_and_define_each_kind_once():
     assert sorted(kind for file in files for kind in tomllib.loads(file.read_text())) == sorted(KINDS)
     for kind, keys in KINDS.items():
         texts = {"setting", "before", "collect", "note", "risk", "when"}
-        assert set(keys) <= {*texts, "needs", "steps", "alternatives"}, kind
+        assert set(keys) <= {*texts, "needs", "steps", "most", "alternatives"}, kind
         assert "needs" not in keys or "collect" in keys or "alternatives" in keys, kind
         for remedy in (keys, *keys.get("alternatives", ())):
             assert remedy is keys or set(remedy) <= {"when", "needs", "each", "steps", "risk", "note", "most"}, kind

@@ -2,14 +2,15 @@
 
 ClickHouse shows neither the rows nor the checksum of such a directory. Its name can be compared with those of active
 parts only if both come from the same znodes, because a restore starts the block numbers again. A directory is left
-out of the finding only if it was detached on request, or if it is a damaged copy of a part that the table has again.
+out of the finding if it was detached on request, if an active part from the same znodes covers it, or if it was
+already outdated when SYSTEM RESTORE REPLICA moved it.
 """
 
 from __future__ import annotations
 
 import hashlib
 from collections import defaultdict
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping
 from itertools import count, groupby
 from operator import attrgetter
 from typing import NamedTuple
@@ -32,13 +33,15 @@ from clickhouse_sim.inspector.sources.discovery import TableName, is_named, sql_
 from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport, Snapshot
 from replica.protocol.part_name import PartName
 from replica.protocol.part_set import PartSet
-from replica.protocol.plurals import counted, listed
+from replica.protocol.plurals import listed
+from replica.protocol.quoting import readable_size
 
 _KIND = "rows-detached"
 _SIDE_DATABASE = "chsim_backup"
 _CLOCK_SKEW_SECONDS = 5
 # A registered part gets these prefixes when the replica fetches it again.
 _DAMAGED = ("broken", "broken-on-start", "covered-by-broken", "merge-not-byte-identical", "mutate-not-byte-identical")
+_MOST_NAMED = 10
 
 
 class _Directory(NamedTuple):
@@ -50,12 +53,26 @@ class _Directory(NamedTuple):
     row: Row
     reason: str
     part: PartName | None
-    is_older: bool = False  # than its replica's znodes
+    created: float = 0  # when its replica's znodes were
+    is_foreign: bool = False  # its block numbers may be those of other znodes
     may_be_outdated: bool = False  # this only lowers the severity
 
     @property
     def name(self) -> str:
         return str(self.row["name"])
+
+    @property
+    def date(self) -> float:
+        """When it was moved to detached/, or 0 if the release does not say."""
+        return unix_time(self.row["modification_time"])
+
+    @property
+    def is_older(self) -> bool:
+        return 0 < self.date < self.created
+
+    @property
+    def is_later(self) -> bool:
+        return self.date > self.created + _CLOCK_SKEW_SECONDS
 
 
 def _directories(report: ServerReport, replica: str, rows: list[Row], created: float = 0) -> Iterator[_Directory]:
@@ -63,8 +80,7 @@ def _directories(report: ServerReport, replica: str, rows: list[Row], created: f
     for row in rows:
         reason, part = decode_detached(row["name"])
         if reason != "deleting":
-            is_older = 0 < unix_time(row["modification_time"]) < created
-            yield _Directory(report, replica, (row["database"], row["table"]), row, reason, part, is_older)
+            yield _Directory(report, replica, (row["database"], row["table"]), row, reason, part, created)
 
 
 def _created(table: Table, replica: Replica) -> int:
@@ -88,45 +104,83 @@ def of_replicas(waits: Waits, accepted: Collection[str]) -> Iterator[Finding]:
     for replica, own in directories.items():
         if own:
             present = _parts_with_rows(waits, replica)
-            unproven += (
-                _with_likely_origin(table, replica, found)
-                for found in own
-                if not _is_explained(waits, replica, found, present, requested)
-            )
+            traced = (_with_origin(table, replica, found, directories) for found in own)
+            unproven += (found for found in traced if not _is_explained(waits, replica, found, present, requested))
     if unproven:
         yield _finding(table.name, table.path, unproven, present, accepted)
+
+
+def _with_origin(
+    table: Table, replica: Replica, found: _Directory, directories: Mapping[Replica, list[_Directory]]
+) -> _Directory:
+    """Add what is known about the znodes that numbered its part, and whether the part was outdated."""
+    if found.part is None:
+        return found
+    is_foreign = found.is_older or table.never_allocated(found.part)
+    if found.reason and found.reason not in _DAMAGED:
+        is_foreign |= not found.is_later or _is_numbered_again(table, found.part, found.date, directories)
+    # A restore moves the outdated parts to ignored_, and a restart the empty ones that a drop has left.
+    follows_drop = not table.never_allocated(found.part) and may_be_dropped(table, replica, found.part)
+    may_be_outdated = found.reason == "ignored" and (found.is_older or follows_drop)
+    return found._replace(is_foreign=is_foreign, may_be_outdated=may_be_outdated)
+
+
+def _is_numbered_again(
+    table: Table, part: PartName, date: float, directories: Mapping[Replica, list[_Directory]]
+) -> bool:
+    """Whether a directory may be from before a restore of Keeper, which gives out its block numbers again.
+
+    A crash leaves a part on one replica, and its blocks were inserted before it was detached at `date`. After a
+    restore, the other replicas detach the last of those blocks too, and a later insert gets one of them.
+    """
+
+    def has_last_block(found: _Directory) -> bool:
+        other = None if found.reason in _DAMAGED else found.part
+        return bool(other and (other.partition_id, other.max_block) == (part.partition_id, part.max_block))
+
+    def is_inserted_later(name: PartName) -> bool:
+        paths = (replica.registered.get(name) for replica in directories)
+        return all(path and table.snapshot.nodes[path].stat.ctime // 1000 >= date for path in paths)
+
+    if sum(any(map(has_last_block, own)) for own in directories.values()) > 1:
+        return True
+    inserts = (name for name in next(iter(directories)).registered if not (name.level or name.mutation))
+    return any(is_inserted_later(name) for name in inserts if not name.is_disjoint(part))
 
 
 def _is_explained(
     waits: Waits, replica: Replica, found: _Directory, present: PartSet, requested: list[PartSet]
 ) -> bool:
     """`requested` has, for each replica, the names of its directories without a prefix."""
-    table, part, date = waits.table, found.part, unix_time(found.row["modification_time"])
-    is_later = date > _created(table, replica) + _CLOCK_SKEW_SECONDS
-    if part and not found.reason and is_later and date > table.snapshot.time - _CLOCK_SKEW_SECONDS:
-        return True  # a DETACH during the read, whose part the znodes may not have known yet
-    if part is None or found.is_older or table.never_allocated(part):
-        return False  # it is from other znodes
-    is_leaving = waits.queues[replica].dropper(part) or part in changed_parts(table, replica)
-    if found.reason in _DAMAGED:
-        # A part that was lost is replaced by an empty one, which a later merge hides.
-        has_lost_none = table.node("lost_part_count").data in (b"", b"0")
-        is_refetched = part in waits.queues[replica].producers and any(table.holders(part))
-        return bool(is_leaving or is_refetched or part in present or (has_lost_none and present.containing(part)))
-    if found.reason not in ("", "attaching"):
+    table, part = waits.table, found.part
+    if part is None:
         return False
-    # Only DETACH and SYSTEM RESTORE REPLICA leave no prefix. DETACH does so later, on every replica, and leaves a
-    # gap. Each of these signs can fail alone: by a clock, a lagging replica, or a merge across the gap.
-    is_everywhere = all(_overlaps(names, part) for names in requested)
-    return bool(is_leaving) or sum((is_later, is_everywhere, not _overlaps(present, part))) >= 2
+    is_leaving = bool(waits.queues[replica].dropper(part)) or part in changed_parts(table, replica)
+    if found.reason in ("", "attaching"):
+        if not found.reason and found.is_later and found.date > table.snapshot.time - _CLOCK_SKEW_SECONDS:
+            return True  # a DETACH during the read, whose part the znodes may not have known yet
+        if found.is_older or table.never_allocated(part):
+            return False
+        # Only DETACH and SYSTEM RESTORE REPLICA leave no prefix. DETACH does so later, on every replica, and leaves
+        # a gap. Each of these signs can fail alone: by a clock, a lagging replica, or a merge across the gap.
+        is_everywhere = all(_overlaps(names, part) for names in requested)
+        return is_leaving or sum((found.is_later, is_everywhere, not _overlaps(present, part))) >= 2
+    if found.reason == "ignored" and 0 <= found.created - found.date <= _CLOCK_SKEW_SECONDS:
+        return True  # the restore has moved it with the active part that replaced it, which has no prefix
+    if found.is_foreign:
+        return False
+    is_refetched = part in waits.queues[replica].producers and any(table.holders(part))
+    if is_leaving or is_refetched or part in present:
+        return True
+    return present.containing(part) is not None and not _may_be_lost(table, found)
 
 
-def _with_likely_origin(table: Table, replica: Replica, found: _Directory) -> _Directory:
-    """A restore moves the outdated parts to ignored_, and a restart the empty ones that a drop has left."""
-    if found.reason != "ignored" or found.part is None:
-        return found
-    follows_drop = not table.never_allocated(found.part) and may_be_dropped(table, replica, found.part)
-    return found._replace(may_be_outdated=found.is_older or follows_drop)
+def _may_be_lost(table: Table, found: _Directory) -> bool:
+    """A lost part is replaced by an empty one, which a later merge hides. Not every release counts the losses."""
+    counter = table.node("lost_part_count")
+    if counter.data is None:
+        return found.reason in _DAMAGED
+    return counter.data not in (b"", b"0") and counter.stat.mtime / 1000 >= found.date - _CLOCK_SKEW_SECONDS
 
 
 def _overlaps(parts: PartSet, part: PartName) -> bool:
@@ -172,15 +226,14 @@ def _has_sources(active: PartSet, part: PartName | None) -> bool:
 
 
 def _finding(table: str, path: str, found: list[_Directory], present: PartSet, accepted: Collection[str]) -> Finding:
-    suspects = (each for each in found if not each.may_be_outdated)
-    uncovered = {each.name for each in suspects if not (each.part and present.containing(each.part))}
-    if uncovered:
-        doubt = f"No active part covers {listed(sorted(uncovered))}, so the table may lack those rows."
-    else:
-        doubt = "A restore or a restart leaves such copies, but names do not prove that the table has the rows."
-    evidence, severity = f"{_summary(found)} {doubt}", Severity.WARNING if uncovered else Severity.UNKNOWN
+    missing, doubtful = [], []
+    for each in found:
+        is_covered = each.part and present.containing(each.part)
+        (doubtful if is_covered or each.may_be_outdated else missing).append(each)
+    evidence = " ".join(filter(None, [_missing_rows(missing), _uncompared(doubtful)]))
+    severity = Severity.WARNING if missing else Severity.UNKNOWN
 
-    names = sorted((directory.name, unix_time(directory.row["modification_time"])) for directory in found)
+    names = sorted((directory.name, directory.date) for directory in found)
     token = hashlib.sha256(repr((table, path, names)).encode()).hexdigest()[:10]
     if token in accepted:
         return Finding(Severity.INFO, _KIND, table, path, found[0].replica, f"{evidence} They are accepted.")
@@ -190,15 +243,47 @@ def _finding(table: str, path: str, found: list[_Directory], present: PartSet, a
     return Finding(severity, _KIND, table, path, found[0].replica, evidence, help_)
 
 
-def _summary(found: list[_Directory]) -> str:
-    """Return a sentence such as "detached/ on r2 has 2 parts of partition 7: 7_0_0_0 and ignored_7_1_1_0."."""
-    names = sorted({directory.name for directory in found})
-    text = f"detached/ on {listed(sorted({each.replica for each in found}))} has {counted(len(names), 'part')}"
-    if partitions := sorted({each.part.partition_id for each in found if each.part}):
-        text += f" of partition {listed(partitions)}"
-    if reasons := sorted({each.reason for each in found} - {""}):
-        text += f", with the reason {listed(reasons)}"
-    return f"{text}: {listed(names)}."
+def _missing_rows(found: list[_Directory]) -> str:
+    """Return the sentence for the directories that no active part covers, or ""."""
+    if not found:
+        return ""
+    return f"Rows may be MISSING from the table, because no active part covers {_described(found)}."
+
+
+def _uncompared(found: list[_Directory]) -> str:
+    """Return the sentence for the directories that are probably copies, or ""."""
+    if not found:
+        return ""
+    return (
+        f"Block numbers cannot show whether the table needs {_described(found)}. A restore of the znodes or a drop "
+        "leaves such directories."
+    )
+
+
+def _described(found: list[_Directory]) -> str:
+    """Name each with its blocks and size, except those inside another: "detached/7_3_5_1 on r2 (blocks 3 to 5…)"."""
+    largest = outermost(sorted((each.part for each in found if each.part), key=lambda part: -part.level))
+    copies: dict[str, list[_Directory]] = defaultdict(list)
+    for each in found:
+        if each.part is None or largest.containing(each.part) in (None, each.part):
+            copies[each.name].append(each)
+    phrases = []
+    for name, (first, *others) in sorted(copies.items()):
+        phrase = f"detached/{name} on {listed(each.replica for each in (first, *others))}"
+        if facts := ", ".join(_facts(first)):
+            phrase += f" ({facts})"
+        phrases.append(phrase)
+    return listed(phrases, _MOST_NAMED)
+
+
+def _facts(found: _Directory) -> Iterator[str]:
+    if part := found.part:
+        blocks = f"blocks {part.min_block} to {part.max_block}"
+        if part.blocks_count == 1:
+            blocks = f"block {part.min_block}"
+        yield f"{blocks} of partition {part.partition_id}"
+    if found.row["bytes_on_disk"] >= 0:
+        yield readable_size(found.row["bytes_on_disk"])
 
 
 def _loading(intact: list[_Directory]) -> Iterator[Step]:

@@ -7,22 +7,24 @@ detached/ (StorageReplicatedMergeTree.cpp, `restoreMetadataInZooKeeper`). So the
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import cached_property
-from itertools import count
+from itertools import count, groupby
+from operator import attrgetter
 
 from clickhouse_sim.inspector.diagnosis.facts.inventory import Holding
 from clickhouse_sim.inspector.diagnosis.facts.lag import lacking_parts
 from clickhouse_sim.inspector.diagnosis.facts.parts import Part, counted_rows
 from clickhouse_sim.inspector.diagnosis.remedies.remedy_values import dropping_znodes
 from clickhouse_sim.inspector.diagnosis.remedies.rule import Rule
-from clickhouse_sim.inspector.diagnosis.remedies.steps import Step, Type
+from clickhouse_sim.inspector.diagnosis.remedies.steps import Effect, Step, Type
 from clickhouse_sim.inspector.model.table import Replica
 from replica.protocol.plurals import listed
 
 _MOST_PARTITIONS = 5
+_PAUSE = Step(Type.PAUSE_INSERTS, text=", and check again if one has succeeded since this check")
 
 
 @dataclass(eq=False)
@@ -42,6 +44,10 @@ class Restore:
     def holdings(self) -> list[Holding]:
         """Those with the most rows first."""
         return sorted([*self.members, *self.outside], key=lambda holding: -holding.rows)
+
+    @property
+    def servers(self) -> frozenset[str]:
+        return frozenset(holding.label for holding in self.holdings)
 
     @cached_property
     def is_read(self) -> bool:
@@ -142,18 +148,49 @@ def _described(parts: list[Part]) -> str:
 
 
 def by_remedy(restores: Sequence[Restore]) -> list[list[Restore]]:
-    """Group the tables that share a finding. Each diverged one needs a decision of its own."""
-    together = [restore for restore in restores if not restore.is_diverged]
-    return [*filter(None, [together]), *([restore] for restore in restores if restore.is_diverged)]
+    """Group the tables that share a script. If one has diverged, that is a decision for all tables of its servers."""
+    decisions: dict[tuple[frozenset[str], frozenset[str]], list[Restore]] = defaultdict(list)
+    for restore in restores:
+        if restore.is_diverged:
+            decisions[restore.servers, frozenset(restore.plans)].append(restore)
+    by_servers = {servers: group for (servers, _), group in decisions.items()}
+    others: list[Restore] = []
+    for restore in restores:
+        if not restore.is_diverged:
+            (by_servers.get(restore.servers, others) if restore.is_read else others).append(restore)
+    return [*filter(None, [others]), *decisions.values()]
 
 
 def restore_values(restores: Sequence[Restore]) -> dict[str, object]:
     """Return the values of the remedy for a group from `by_remedy`."""
     if restores[0].is_diverged:
-        return {"choices": [{"first": label, "choice": plan} for label, plan in restores[0].plans.items()]}
-    plans = dict.fromkeys(tuple(restore.first_choice) for restore in restores)
+        return {
+            "choices": [{"first": label, "choice": _script(_choice(restores, label))} for label in restores[0].plans]
+        }
     unread = (next(iter(each.plans.values())) for each in restores if not (each.is_read or each.ahead))
     return {
-        "restore": [step for plan in plans for step in plan] or None,
-        "restore_if_all_read": [step for plan in unread for step in plan] or None,
+        "restore": _script(restore.first_choice for restore in restores) or None,
+        "restore_if_all_read": _script(unread) or None,
     }
+
+
+def _choice(restores: Sequence[Restore], label: str) -> Iterator[list[Step]]:
+    """Yield the plans with which `label` decides the rows of the diverged tables. The others lose nothing."""
+    for restore in restores:
+        yield restore.plans[label] if restore.is_diverged else restore.first_choice
+
+
+def _script(plans: Iterable[list[Step]]) -> list[Step]:
+    """Join the plans of tables, each in its own order, so that the operator changes servers as seldom as possible.
+
+    An insert would outdate the comparison of the replicas, or reach a table before the target of its view works.
+    """
+    rounds: dict[int, dict[str, list[Step]]] = defaultdict(lambda: defaultdict(list))
+    for plan in dict.fromkeys(map(tuple, plans)):
+        for number, (server, steps) in enumerate(groupby(plan, attrgetter("replica"))):
+            rounds[number][server] += steps
+    script = [step for servers in rounds.values() for steps in servers.values() for step in steps]
+    effects = {step.effect for step in script}
+    if Effect.RESTORES in effects:
+        return [_PAUSE, *script, Step(Type.RESUME_INSERTS)]
+    return [_PAUSE, *script] if Effect.DROPS in effects else script

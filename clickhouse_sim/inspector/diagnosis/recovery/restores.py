@@ -167,7 +167,7 @@ def unrestorable_databases(snapshot: Snapshot) -> Iterator[Finding]:
 
 
 def lost_znodes(rule: Rule, restores: Sequence[Restore], databases: list[Database]) -> Iterator[Disaster]:
-    """Yield one finding for all that can be restored, and one for each table that needs a decision.
+    """Yield one finding for all that can be restored, and one for each shard that needs a decision.
 
     Tables go first, or a database may create them empty.
     """

@@ -100,8 +100,7 @@ def rollback_findings(rollbacks: Sequence[Rollback], rule: Rule) -> dict[str, Fi
             names = [other.table.name for other in others]
             names = [f"{name} in another shard" if name == table.name else name for name in names]
             sentences.append(f"So are those of {listed(dict.fromkeys(names))}.")
-        if group[0].is_diverged:
-            sentences.append(group[0].comparison())
+        sentences += [restore.comparison() for restore in group if restore.is_diverged][:3]
         help_ = advice(OUTDATED, replica.table_name, table.path, replica.name, **restore_values(group))
         finding = Finding(Severity.ERROR, OUTDATED, table.name, table.path, replica.name, " ".join(sentences), help_)
         found |= {restore.path: finding for restore in group}
