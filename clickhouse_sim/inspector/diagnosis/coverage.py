@@ -17,6 +17,7 @@ from enum import StrEnum
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity, finding
 from clickhouse_sim.inspector.diagnosis.remedies.templates import advice
 from clickhouse_sim.inspector.model.failed_loads import LOAD_FAILED, failed_loads
+from clickhouse_sim.inspector.model.hosts import labels
 from clickhouse_sim.inspector.model.shards import send_queues
 from clickhouse_sim.inspector.model.table import ServerState, Table
 from clickhouse_sim.inspector.sources.discovery import TableName, is_below, is_named
@@ -50,7 +51,7 @@ def gaps(snapshot: Snapshot, tables: list[Table]) -> Iterator[Finding]:
     for server in snapshot.servers:
         for name, reason in server.unread.items():
             if name != "metrics":  # they only refine the reason for a wait
-                evidence = f"Cannot read system.{name} on {server.name}: {reason.rstrip('.')}."
+                evidence = f"Cannot read system.{name} on {labels(snapshot)[server.name]}: {reason.rstrip('.')}."
                 cause = ("disk-broken", "") if name == "disks" else None  # see `free_space`
                 yield replace(unknown("system-table-unreadable", "", evidence), cause=cause)
     scope = snapshot.scope or "/"
@@ -141,10 +142,7 @@ def _unlisted(tables: list[Table]) -> Iterator[Finding]:
     for table in tables:
         for replica in table.replicas:
             if replica.is_active and replica.report and "" not in table.changed(replica):
-                evidence = (
-                    f"{replica.name} is active, but system.replicas on its server, {replica.report.name}, does not "
-                    "list the table."
-                )
+                evidence = f"{replica.name} is active, but system.replicas on its server does not list the table."
                 yield finding(Severity.UNKNOWN, "table-not-listed", table, replica.name, evidence)
 
 
@@ -224,7 +222,8 @@ def _unseen_ddl_logs(snapshot: Snapshot) -> list[str]:
 
 def _servers_without(snapshot: Snapshot, system_table: str) -> list[str]:
     """Return the servers that responded, but not with this system table."""
-    return [server.name for server in snapshot.servers if server.rows and system_table not in server.rows]
+    names = labels(snapshot)
+    return [names[server.name] for server in snapshot.servers if server.rows and system_table not in server.rows]
 
 
 def _rows(snapshot: Snapshot, system_table: str) -> list[tuple[TableName, Row]]:

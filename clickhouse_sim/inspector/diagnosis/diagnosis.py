@@ -18,6 +18,7 @@ from clickhouse_sim.inspector.diagnosis.definitions.unshared_tables import (
     with_keepers_joined,
 )
 from clickhouse_sim.inspector.diagnosis.facts.inventory import Inventory
+from clickhouse_sim.inspector.diagnosis.facts.server_reasons import refusal_code
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity, exit_code
 from clickhouse_sim.inspector.diagnosis.parts import column_types, detached_parts, disk_checks, part_checks
 from clickhouse_sim.inspector.diagnosis.recovery.missing_tables import rebuilds, views_without_steps
@@ -37,6 +38,7 @@ from clickhouse_sim.inspector.diagnosis.waits.waits import Waits
 from clickhouse_sim.inspector.model.absence import explain_absences
 from clickhouse_sim.inspector.model.ddl import decode_databases, decode_queues
 from clickhouse_sim.inspector.model.decoding import decode_tables
+from clickhouse_sim.inspector.model.hosts import labels
 from clickhouse_sim.inspector.model.servers import selected_states
 from clickhouse_sim.inspector.model.shards import send_queues, unfinished_moves
 from clickhouse_sim.inspector.sources.snapshot import Snapshot
@@ -249,9 +251,11 @@ def source_findings(snapshot: Snapshot) -> Iterator[Finding]:
         yield unknown("unreadable", path, f"Cannot search {path} for tables: {reason}.")
     for server in snapshot.servers:
         if server.error:
+            name = labels(snapshot)[server.name]
             known = "".join(f" ({row['replica']})" for row in server.not_loaded[:1] if row["replica"])
-            kind, evidence = "server-unreachable", f"Cannot query {server.name}{known}: {server.error}"
-            help_ = advice("server-lists-nothing" if server.not_loaded else kind, replica=server.name)
+            kind, evidence = "server-unreachable", f"Cannot query {name}{known}: {server.error}"
+            remedy = "server-lists-nothing" if server.not_loaded else kind
+            help_ = advice(remedy, replica=name, may_be_down=refusal_code(server.error) is None or None)
             yield Finding(Severity.UNKNOWN, kind, "", "", "", evidence, help_, cause=(kind, server.name))
     if not snapshot.tables and not selected_states(snapshot):
         yield unknown("no-tables", "", "No replicated tables were found.")

@@ -18,6 +18,7 @@ from clickhouse_sim.inspector.diagnosis.findings import (
 from clickhouse_sim.inspector.diagnosis.recovery.rollbacks import OUTDATED, find_rollback, rollback_findings
 from clickhouse_sim.inspector.diagnosis.recovery.wrong_macros import MISMATCH, by_server, table_mismatches
 from clickhouse_sim.inspector.diagnosis.remedies.advice import Alternative
+from clickhouse_sim.inspector.diagnosis.remedies.step_lines import without_final_starts
 from clickhouse_sim.inspector.diagnosis.remedies.stops import STOP_KINDS
 from clickhouse_sim.inspector.diagnosis.shards.send_queue_checks import refused_sends
 from clickhouse_sim.inspector.diagnosis.waits.waits import Waits
@@ -136,7 +137,7 @@ class _Roots:
                 return self._disasters[place]
             kind = self._reasons.get(place, kind)
         server = self._servers.of(place)
-        if kind in _SERVER_IS_DOWN and server in self._servers.down:
+        if kind in (*_SERVER_IS_DOWN, "replica-lost") and server in self._servers.down:
             kind = "replica-inactive"
         if kind in _OF_SERVER:
             return kind, server or replica
@@ -179,7 +180,7 @@ class _Servers:
             place = waits.table.path, replica.name
             for alias in {place, replica.name, host.host}.difference(LOOPBACK):
                 self._by_alias[alias].add((host.host, host.port))
-            if cause and cause.kind == "replica-inactive":
+            if cause and cause.kind in ("replica-inactive", "replica-lost") and not replica.is_running:
                 self.down.add((host.host, host.port))
 
     def of(self, place: tuple[str, str]) -> tuple[str, int] | None:
@@ -208,8 +209,13 @@ def _merged(group: Sequence[Finding]) -> Finding:
 
 def _joined(option: Alternative, others: Sequence[Alternative]) -> Alternative:
     """Extend an alternative by the steps that other tables and databases have for its condition."""
-    steps = list(option.steps)
-    for choice in others:
-        if steps and choice.condition == option.condition and not set(choice.steps) <= set(steps):
-            steps += choice.steps
-    return replace(option, plan=tuple(steps), most=min(option.most, len(option.steps))) if steps else option
+    if not option.steps:
+        return option
+    body, starts = map(list, without_final_starts(option.steps))
+    most = min(option.most, len(body))
+    for choice in (other for other in others if other.condition == option.condition):
+        own, own_starts = without_final_starts(choice.steps)
+        if not set(own) <= set(body):
+            body += own
+        starts += (step for step in own_starts if step not in starts)
+    return replace(option, plan=(*body, *starts), most=most)

@@ -9,8 +9,10 @@ from itertools import combinations
 from urllib.parse import urlsplit
 
 from clickhouse_sim.inspector.sources.discovery import TableName
-from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport, Snapshot
+from clickhouse_sim.inspector.sources.snapshot import Node, Row, ServerReport, Snapshot, child_of
 from clickhouse_sim.inspector.sources.system_tables import SHARD_MACROS
+from replica.api.errors import ClickHouseError
+from replica.protocol.znodes import Host
 
 LOOPBACK = ("localhost", "127.0.0.1", "::1")
 # The Kubernetes operator generates these two for every layout, so they say nothing about replication.
@@ -40,9 +42,23 @@ def replica_name(report: ServerReport) -> str:
 
 def labels(snapshot: Snapshot) -> dict[str, str]:
     """Return what to call each server in steps for several shards, which may use the same replica names."""
-    names = {report.name: replica_name(report) for report in snapshot.servers}
+    names = {report.name: _name_in_znodes(snapshot, report) or replica_name(report) for report in snapshot.servers}
     is_unique = len(set(names.values())) == len(names)
     return names if is_unique else {name: name for name in names}
+
+
+def _name_in_znodes(snapshot: Snapshot, report: ServerReport) -> str:
+    """Return the replica that has announced the address of a cluster's member which does not respond, or ""."""
+    if not (report.error and report.name.startswith("tcp://")):
+        return ""
+    address = urlsplit(report.name)
+    for table in snapshot.tables:
+        for name in snapshot.nodes.get(child_of(table, "replicas"), Node()).children:
+            with suppress(ClickHouseError):
+                host = Host.parse(snapshot.nodes.get(child_of(table, f"replicas/{name}/host"), Node()).text)
+                if host.tcp_port == address.port and address.hostname in (host.host, *LOOPBACK):
+                    return name
+    return ""
 
 
 def host_of(report: ServerReport) -> str:

@@ -7,6 +7,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
+from clickhouse_sim.inspector.model.hosts import labels
 from clickhouse_sim.inspector.model.table import Table, own_setting
 from clickhouse_sim.inspector.sources.discovery import TableName, is_named
 from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport, Snapshot
@@ -45,7 +46,8 @@ class Move:
 
 def send_queues(snapshot: Snapshot) -> list[SendQueue]:
     """Return those that the snapshot's scope selects."""
-    found = (queue for report in snapshot.servers for queue in _send_queues(report))
+    names = labels(snapshot)
+    found = (queue for report in snapshot.servers for queue in _send_queues(report, names[report.name]))
     return [
         each
         for each in found
@@ -55,7 +57,7 @@ def send_queues(snapshot: Snapshot) -> list[SendQueue]:
     ]
 
 
-def _send_queues(report: ServerReport) -> Iterator[SendQueue]:
+def _send_queues(report: ServerReport, label: str) -> Iterator[SendQueue]:
     rows = report.rows.get("distribution_queue", ())
     definitions = {(row["database"], row["name"]): row for row in report.rows.get("tables", ())}
     sizes: Counter[TableName] = Counter()
@@ -64,7 +66,7 @@ def _send_queues(report: ServerReport) -> Iterator[SendQueue]:
     for row in rows:
         name = row["database"], row["table"]
         limit = own_setting(definitions.get(name), "bytes_to_throw_insert") or 0
-        yield SendQueue(report.name, row, limit if sizes[name] > limit else 0)
+        yield SendQueue(label, row, limit if sizes[name] > limit else 0)
 
 
 def unfinished_moves(table: Table) -> list[Move]:

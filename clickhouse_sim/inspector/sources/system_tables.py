@@ -50,6 +50,7 @@ COLUMNS: dict[str, dict[str, type]] = {
         **dict.fromkeys(("name", "partition_id", "reason", "modification_time", "disk"), str),
         "bytes_on_disk": int,
     },
+    "databases": {"name": str, "engine_full": str},
     "detached_tables": {**_NAME, "is_permanently": int},
     "distribution_queue": {
         **_NAME,
@@ -62,7 +63,6 @@ COLUMNS: dict[str, dict[str, type]] = {
         **dict.fromkeys(("database", "zookeeper_path", "shard_name", "replica_name", "zookeeper_exception"), str),
         **dict.fromkeys(("is_readonly", "is_session_expired", "log_ptr", "total_replicas"), int),
     },
-    "databases": {"name": str, "engine_full": str},
     "tables": {
         **dict.fromkeys(("database", "name", "uuid", "engine", "create_table_query", "comment"), str),
         **dict.fromkeys(("dependencies_database", "dependencies_table"), list),

@@ -366,7 +366,9 @@ def r2_with(registered, on_disk):
         ("", r2_with("all_0_0_0", ""), "error part-not-on-disk"),
         ("", r2_with("", ""), ""),  # dropped
         ("", r2_with("all_0_0_0 all_1_1_0", "all_1_1_0"), "error part-not-on-disk"),  # an insert does not hide it
-        ("", r2_with("all_0_0_0", "").put("replicas/r2", cversion=2), "unknown table-busy"),  # restarted
+        ("", r2_with("all_0_0_0", "").put("replicas/r2", pzxid=2), "unknown table-busy"),  # restarted
+        ("", r2_with("all_0_0_0", "").stop("r2"), "unknown table-busy"),
+        ("", r2_with("all_0_0_0", "").put("replicas/r2", cversion=2), "error part-not-on-disk"),  # a set on Keeper
         ("all_0_0_0 all_1_1_0", r2_with("all_0_0_0", "all_0_0_0 all_1_1_0"), "warning part-unregistered"),
         ("all_0_0_0 all_1_1_0", r2_with("all_0_0_0 all_1_1_0", "all_0_0_0 all_1_1_0"), ""),  # inserted
         ("all_0_0_0 all_1_1_0", r2_with("all_0_1_1", "all_0_1_1"), ""),  # inserted and merged

@@ -26,7 +26,9 @@ STATEMENTS = {
     "drops": "ALTER TABLE t DROP PARTITION tuple() SETTINGS alter_sync = 0",
 }
 SHORT_LOG = {
-    **{"min_replicated_logs_to_keep": 1, "cleanup_delay_period": 1, "max_cleanup_delay_period": 1},
+    "min_replicated_logs_to_keep": 1,
+    "cleanup_delay_period": 1,
+    "max_cleanup_delay_period": 1,
     "cleanup_delay_period_random_add": 0,
 }
 

@@ -28,7 +28,8 @@ SAFE_WITHOUT_ZNODES = {
 
 def root_causes(snapshot, site):
     found = Diagnosis(snapshot, site.stuck_after).root_causes()
-    return [replace(finding, evidence="", also=()) for finding in found]
+    # Only a local cluster is started with `chsim start`.
+    return [replace(each, evidence="", also=(), advice=replace(each.advice, local=frozenset())) for each in found]
 
 
 @pytest.mark.slow

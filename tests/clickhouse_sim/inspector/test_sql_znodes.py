@@ -157,16 +157,16 @@ def test_a_first_part_that_leaves_the_queue_meanwhile_is_not_missed():
     assert "all_1_1_0" in server.capture().nodes["/tables/01/t/replicas/r2/parts"].children
 
 
-def test_the_stat_of_the_log_is_not_older_than_the_pointers():
+def test_the_stat_of_the_log_is_older_than_the_parts():
     server = SystemZookeeper(Tree())
 
     def append(paths):
-        if "/tables/01/t/replicas/r1" in paths:
+        if "/tables/01/t/replicas/r1/parts" in paths:
             log = server.nodes["/tables/01/t/log"]
             log.stat = log.stat._replace(num_children=77)
 
     server.before = append
-    assert server.capture().nodes["/tables/01/t/log"].stat.num_children == 77
+    assert server.capture().nodes["/tables/01/t/log"].stat.num_children == 0
 
 
 def test_an_earlier_listing_is_used_only_if_it_may_be_old():

@@ -25,6 +25,8 @@ _CLEANUP_SECONDS = 900  # three times the default of max_cleanup_delay_period
 _PROGRESS_PATIENCE = 6
 INTERSECTS = r"Part \S+( \(state \w+\))? intersects "
 
+# ATTEMPT_TO_READ_AFTER_EOF, DNS_ERROR, SOCKET_TIMEOUT, NETWORK_ERROR, ALL_CONNECTION_TRIES_FAILED and POCO_EXCEPTION.
+_NO_CONNECTION = (32, 198, 209, 210, 279, 1000)
 _FROM_SENDER = "Received error from remote server"
 _TTL_SLOTS = re.compile(r"already executing, maximum ([0-9]+)")
 
@@ -58,6 +60,12 @@ _PERMANENT = re.compile(
     r"Code: 49\b|LOGICAL_ERROR|NOT_IMPLEMENTED|SUPPORT_IS_DISABLED|UNKNOWN_FORMAT_VERSION|FORMAT_VERSION_TOO_OLD"
     "|UNKNOWN_PART_TYPE|UNKNOWN_CODEC|BAD_DATA_PART_NAME|METADATA_MISMATCH|INCOMPATIBLE_COLUMNS"
 )
+
+
+def refusal_code(error: str) -> int | None:
+    """Return the code with which a server has refused a request, or None if the error shows no response."""
+    codes = map(int, re.findall(r"\bCode: ([0-9]{1,9})\b", error))
+    return next((code for code in codes if code not in _NO_CONNECTION), None)
 
 
 def latest_reason(row: Row) -> tuple[str, bool]:

@@ -182,7 +182,12 @@ def _too_many_parts(waits: Waits, replica: Replica) -> Iterator[Finding]:
     if not server or server.setting(excess.setting) is None:
         evidence += " by the default of its release; the setting was not read"
     values: dict[str, object] = {"limit": excess.setting, "raised": 2 * max(excess.limit, len(parts))}
-    if _is_merging(waits, replica):
+    values["cure"] = "Insert fewer and larger blocks, or use async_insert. Inserts resume when merges have caught up."
+    partitions = len({part.partition_id for part in parts})
+    if excess.setting == "max_parts_in_total" and 2 * partitions > len(parts):
+        evidence += f". They are in {partitions:,} partitions, and a merge joins only parts of one"
+        values["cure"] = "Drop old partitions, or move the rows to a table with a coarser PARTITION BY."
+    elif _is_merging(waits, replica):
         evidence += ". Merges run, but inserts outrun them"
     else:
         values["starts"] = [step for step in needed_starts(table, replica.name) if step.type is not Type.START_MERGES]

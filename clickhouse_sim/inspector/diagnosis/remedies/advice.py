@@ -9,7 +9,7 @@ from typing import Any, Self
 
 from clickhouse_sim.inspector.diagnosis.remedies.rule import Review, Rule
 from clickhouse_sim.inspector.diagnosis.remedies.step_lines import CODE, MOST_STEPS, step_lines
-from clickhouse_sim.inspector.diagnosis.remedies.steps import Step
+from clickhouse_sim.inspector.diagnosis.remedies.steps import Step, Type
 from replica.protocol.plurals import listed
 
 _AGAIN = "Then check again."
@@ -72,20 +72,17 @@ class Advice:
     def reviewed(self, rule: Rule, path: str) -> Advice:
         """Return it as it may be shown: a first choice that the rule refuses becomes an option."""
         review = rule.review(self.first.plan, path)
-        first, cancels = self.first.with_review(review), []
+        first = self.first.with_review(review)
         options = [option.with_review(rule.review(option.plan, path)) for option in self.options]
-        if not review.is_safe:
-            condition = first.condition or "If those rows are not needed"
-            if review.commands and not (review.losses or review.decisions):
-                condition = "To let it run" if len(review.commands) == 1 else "To let them run"
-            for command in review.commands:
-                if command.cancel:
-                    risk = "This cancels it, but the parts that it has already changed stay changed."
-                    cancels.append(Alternative(f"To cancel {command.name}", (command.cancel,), risk, "", _AGAIN))
-            others = (option for option in options if option.plan != first.plan)
-            first, options = Alternative(), [*cancels, replace(first, condition=condition), *others]
+        shown = replace(self, first=first, options=tuple(options), local=rule.inventory.local)
+        if review.is_safe:
+            return shown
+        others = (option for option in options if option.plan != first.plan)
         pending = tuple(command.text for command in review.commands)
-        return replace(self, first=first, options=tuple(options), pending=pending, local=rule.inventory.local)
+        # What to collect says why there are no steps, which is not so here.
+        return replace(
+            shown, first=Alternative(), collect="", options=(*_decision(first, review), *others), pending=pending
+        )
 
     @property
     def remedy(self) -> str:
@@ -98,10 +95,28 @@ class Advice:
         if self.pending:
             yield "You must decide, because the steps can let this delete or change rows:"
             yield from (CODE + text for text in self.pending)
-        yield from (self.before, self.first.rows, *step_lines(self.first.plan, self.local))
-        if self.collect and not (self.first.plan or self.pending):
+        yield from (self.before, self.first.rows, *step_lines(self.first.plan, self.local, self.first.most))
+        if self.collect and not self.first.plan:
             yield f"Collect {self.collect}" if self.options else f"There is no safe remedy. Collect {self.collect}"
         yield self.first.note
+
+
+def _decision(refused: Alternative, review: Review) -> list[Alternative]:
+    """Return a first choice that the rule has refused as an option, with one to cancel each pending command."""
+    condition = refused.condition or "If those rows are not needed"
+    if review.commands and not (review.losses or review.decisions):
+        condition = "To let it run" if len(review.commands) == 1 else "To let them run"
+    proceed = replace(refused, condition=condition)
+    risk = "This cancels it, but the parts that it has already changed stay changed."
+    cancels = [
+        Alternative(f"To cancel {command.name}", (command.cancel,), risk, "", _AGAIN)
+        for command in review.commands
+        if command.cancel
+    ]
+    # A command behind a failing mutation only waits for its turn. Behind a stop, it may be held back on purpose.
+    if any(step.type is Type.KILL_MUTATION for step in refused.plan):
+        return [proceed, *cancels]
+    return [*cancels, proceed]
 
 
 class Advised:

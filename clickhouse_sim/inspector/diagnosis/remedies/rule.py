@@ -241,6 +241,8 @@ class _TableReview:
         if holding not in self._reloaded:
             return []
         if holding in self._lost and self._sources:  # it keeps the parts that its source has yet to fetch
+            if holding.replica and holding.replica.is_lost:  # it has missed log entries, and a drop may be one
+                staying = [part for part in staying if not all(each.shows_drop_of(part) for each in self._sources)]
             return [part for part in staying if not all(source.expects(part) for source in self._sources)]
         return [part for part in staying if part in holding.unregistered]
 

@@ -28,18 +28,26 @@ _SENTENCES = {
 def step_lines(steps: Sequence[Step], local: Collection[str] = (), most: int = MOST_STEPS) -> list[str]:
     """Return numbered sentences, each with its statements. `chsim` starts and stops the `local` servers."""
     blocks: list[list[str]] = []
-    for sentence, *code in _blocks(steps[:most], local):
+    body, starts = without_final_starts(steps)
+    rest = [[_rest(len(body) - most)]] if len(body) > most else []
+    for sentence, *code in (*_blocks(body[:most], local), *rest, *_blocks(starts, local)):
         if code and blocks and blocks[-1][0] == sentence:
             blocks[-1] += code
         else:
             blocks.append([sentence, *code])
-    if len(steps) > most:
-        blocks.append([_rest(len(steps) - most)])
     lines = []
     for number, (sentence, *code) in enumerate(blocks, 1):
         lines.append(f"{number}. {_capitalized(sentence)}" if len(blocks) > 1 else _capitalized(sentence))
         lines += (CODE + line for line in code)
     return lines
+
+
+def without_final_starts(steps: Sequence[Step]) -> tuple[Sequence[Step], Sequence[Step]]:
+    """Split off the starts of servers that end a plan. They must wait for the steps of all tables."""
+    end = len(steps)
+    while end and steps[end - 1].action is Action.START:
+        end -= 1
+    return steps[:end], steps[end:]
 
 
 def step_text(step: Step) -> str:

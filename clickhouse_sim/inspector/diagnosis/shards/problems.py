@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from collections.abc import Mapping
+from dataclasses import dataclass, field
 
 from clickhouse_sim.inspector.diagnosis.causes import Verdict
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity
@@ -30,6 +31,7 @@ class ShardProblem:
     is_running: bool = False
     cause: tuple[str, str] | None = None
     remedy: str = ""  # the kind whose remedy it has, if that is not its own
+    values: Mapping[str, object] = field(default_factory=dict, hash=False)  # they fill in the remedy
 
     def finding(self) -> Finding | None:
         if self.severity is None:
@@ -61,4 +63,6 @@ class ShardProblem:
 
     def _advice(self) -> Advice:
         kind = self.remedy or self.kind
-        return advice(kind, self.table, self.path, self.replica, is_stopped=not self.is_running or None)
+        return advice(
+            kind, self.table, self.path, self.replica, is_stopped=not self.is_running or None, **self.values
+        )

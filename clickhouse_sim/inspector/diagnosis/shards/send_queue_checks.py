@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
+from clickhouse_sim.inspector.diagnosis.facts.server_reasons import refusal_code
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity
 from clickhouse_sim.inspector.diagnosis.shards.problems import ShardProblem
 from clickhouse_sim.inspector.model.shards import SendQueue
@@ -16,7 +17,10 @@ from replica.protocol.quoting import abbreviated
 
 _MANY_ERRORS = 10  # about a minute of backoff
 _MANY_FILES = 1000  # a queue that keeps up has a few
-_READ_ONLY = re.compile(r"\bCode: 242\b")
+_READ_ONLY = 242
+_NO_TABLE = (60, 81)
+_OTHER_COLUMNS = (6, 8, 10, 16, 20, 47, 53, 70)  # a column is absent, or has another type
+_WITHOUT_ADVICE = re.compile(r" Large number of partitions|,?\s+Stack trace")
 _PARTITION_LIMIT = "Too many partitions for single INSERT block"
 # The errors with which a shard refuses a send, and the findings that explain each.
 _REFUSALS = {
@@ -48,16 +52,31 @@ def queue_problems(queue: SendQueue) -> Iterator[ShardProblem]:
         yield problem(least, "send-queue-stopped", f"{held} Its sends are stopped.")
     if row["last_exception"]:
         severity = Severity.ERROR if row["error_count"] >= _MANY_ERRORS else least
-        error = row["last_exception"].partition(" Large number of partitions")[0]  # general advice follows
+        error = _WITHOUT_ADVICE.split(row["last_exception"])[0]
         reason = abbreviated(" ".join(error.split()), 400)
         failed = f"After {counted(row['error_count'], 'failure')}, the last error is: {reason}"
-        cause = ("replica-readonly", "") if _READ_ONLY.search(row["last_exception"]) else None
-        remedy = "send-queue-partition-limit" if _PARTITION_LIMIT in error else ""
-        yield replace(problem(severity, "send-queue-failing", f"{held} {failed}"), cause=cause, remedy=remedy)
+        cause = ("replica-readonly", "") if refusal_code(error) == _READ_ONLY else None
+        remedy, values = _remedy(error)
+        found = problem(severity, "send-queue-failing", f"{held} {failed}")
+        yield replace(found, cause=cause, remedy=remedy, values=values)
     elif not row["is_blocked"] and (queue.reached_limit or row["data_files"] >= _MANY_FILES):
         yield problem(least, "send-queue-backlog", f"{held} Its last send did not fail, so sends are too slow.")
     elif not row["is_blocked"]:
         yield problem(None, "send-queue-pending", f"{held} Its last send did not fail.")
+
+
+def _remedy(error: str) -> tuple[str, dict[str, object]]:
+    """Return the kind whose remedy fits the error, and its values."""
+    code = refusal_code(error)
+    if _PARTITION_LIMIT in error:
+        return "send-queue-partition-limit", {}
+    if code is None:
+        return "send-queue-failing", {"cure": "start a replica of that shard, or restore the connection to it."}
+    if code in _NO_TABLE:
+        return "send-queue-failing", {"cure": "create or attach the local table on that shard."}
+    if code in _OTHER_COLUMNS:
+        return "send-queue-failing", {"cure": "correct the columns of that shard's local table.", "may_not_fit": True}
+    return "send-queue-refused", {}
 
 
 def refused_sends(findings: Sequence[Finding], snapshot: Snapshot) -> dict[int, Finding]:

@@ -181,6 +181,10 @@ class _Reading:
                 conditions += ["engine LIKE '%MergeTree'", "database != 'system'"]
             case "detached_parts":
                 conditions.append("database != 'system'")
+            case "detached_tables":  # from 24.8 to 25.8, a database such as PostgreSQL fails the whole query
+                engines = ((row["name"], row.get("engine")) for row in self._all_rows("databases"))
+                external = {name for name, engine in engines if engine not in _LOCAL_DATABASE_ENGINES}
+                conditions.append(f"NOT ({among('database', external | {'system'})})")
             case "tables":  # listing a database such as MySQL would query another server
                 databases = database_names(self._all_rows("database_replicas"))
                 databases |= {row["database"] for row in self._all_rows("replicas", "distribution_queue", "parts")}
