@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import dataclass, replace
+from types import SimpleNamespace
+from unittest.mock import patch
 
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.diagnosis.findings import Finding, exit_code
 from clickhouse_sim.inspector.diagnosis.remedies.steps import Action, Step, Type
+from clickhouse_sim.inspector.sources import capture
 from clickhouse_sim.inspector.sources.capture import Detail
 from clickhouse_sim.inspector.sources.snapshot import ServerReport, Snapshot
 from clickhouse_sim.inspector.sources.source import LiveSource, OnlyServersRespond
@@ -53,10 +56,13 @@ class Console:
             self._live = SqlSource([connection], rate=5000, run=wait)
 
     async def snapshot(self, detail: Detail = Detail.DIAGNOSIS, scope: str = "") -> Snapshot:
+        clock = SimpleNamespace(time=lambda: EPOCH + self._cluster.world.now())
+
         def read() -> Snapshot:
-            now = EPOCH + self._cluster.world.now()
+            now = clock.time()
             try:
-                snapshot = self._live.snapshot(scope, detail)
+                with patch.object(capture, "time", clock):  # the source compares it with the times of znodes
+                    snapshot = self._live.snapshot(scope, detail)
             except OnlyServersRespond as error:
                 snapshot = error.snapshot
             snapshot.time = now
