@@ -314,7 +314,7 @@ class _Loop:
         is_first_choice = steps == finding.steps
         if is_first_choice:
             await self._answers.before_first_choice(finding.kind)
-            await self._writer.before_plan(steps[0])
+            await self._writer.before_plan(steps)
         else:
             await self._answers.when_first_choices_end()
         self._risks += finding.risk

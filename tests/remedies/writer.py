@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Awaitable, Iterator
+from collections.abc import Awaitable, Iterator, Sequence
 from itertools import count, cycle
 
 from clickhouse_sim.inspector.diagnosis.remedies.steps import Effect, Step, Type
@@ -43,11 +43,11 @@ class Writer:
         if step.type in (Type.PAUSE_INSERTS, Type.RESUME_INSERTS):
             self.is_paused = step.type is Type.PAUSE_INSERTS
 
-    async def before_plan(self, first: Step) -> None:
+    async def before_plan(self, steps: Sequence[Step]) -> None:
         """Make the snapshot outdated, unless the plan begins with a pause."""
         self._stored.clear()
         self._queued.clear()
-        if first.type is not Type.PAUSE_INSERTS:
+        if steps and steps[0].type is not Type.PAUSE_INSERTS:
             await self._write(self._cluster.replicas)
 
     async def during(self, step: Awaitable[bool]) -> bool:
