@@ -42,9 +42,18 @@ def require_reference():
 @contextmanager
 def replicas(folder, count=2, config="", users=""):
     """Yield running servers. `config` and `users` are further XML elements for these files. Raises NotInstalled."""
+    with (
+        OurService.coordinator(folder / "coordinator") as coordinator,
+        servers_on(coordinator.address(), folder, count, config, users) as servers,
+    ):
+        yield servers
+
+
+@contextmanager
+def servers_on(coordinator, folder, count=2, config="", users=""):
+    """As `replicas`, for the address of a coordinator that runs."""
     with ExitStack() as stack:
-        coordinator = stack.enter_context(OurService.coordinator(folder / "coordinator"))
-        servers = [ReferenceServer(f"r{n}", folder / f"r{n}", coordinator.address()) for n in range(1, count + 1)]
+        servers = [ReferenceServer(f"r{n}", folder / f"r{n}", coordinator) for n in range(1, count + 1)]
         hosts = "".join(f"<replica><host>127.0.0.1</host><port>{s.tcp_port}</port></replica>" for s in servers)
         shard = f"<shard><internal_replication>true</internal_replication>{hosts}</shard>"
         for server in servers:
