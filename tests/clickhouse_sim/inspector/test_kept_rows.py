@@ -180,6 +180,13 @@ TREES = {
         UNPROVEN,
     ),
     "crash after a loss": (detached(merged().put("lost_part_count", "1"), "ignored_all_1_1_0", "r2", age=1000), ""),
+    "restart after a drop": (detached(table(blocks=5), "ignored_all_0_3_3", *BOTH, age=1000), ""),
+    "restart after a drop and inserts": (
+        detached(table("all_5_6_1", blocks=7), "ignored_all_0_3_3", "r1", age=9),
+        "",
+    ),
+    "cloned after a drop": (detached(table(blocks=5), "clone_all_0_3_2", "r2", age=1000), ""),
+    "no number is left for a drop": (detached(table("all_4_4_0", blocks=5), "ignored_all_0_3_2", "r2", age=9), LOST),
     "cloned": (detached(merged(), "clone_all_0_1_1", "r2", age=5000), ""),
     "outdated when the znodes were restored": (detached(merged(), "ignored_all_7_9_1", *BOTH, age=86401), ""),
     "active when the znodes were restored": (detached(merged(), "all_7_9_1", "r2", age=86401), LOST),

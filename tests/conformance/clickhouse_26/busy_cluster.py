@@ -26,7 +26,7 @@ from tests.support.inspected import chsim
 _STEP_SECONDS = 0.2
 _STEPS_PER_STATEMENT = 10
 _CRASHES = 4
-_ONE_IS_DOWN = {"replica-inactive", "server-unreachable", "part-on-inactive-replica"}
+_ONE_IS_DOWN = {"replica-inactive", "replica-lost", "server-unreachable", "part-on-inactive-replica"}
 _PATH = "('/clickhouse/tables/{shard}/{table}', '{replica}')"
 _WORK = """
 SELECT

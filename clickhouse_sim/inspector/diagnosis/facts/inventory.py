@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from functools import cached_property
 
 from clickhouse_sim.inspector.diagnosis.facts.disks import has_unlisted_parts, has_unlisted_rows, unregistered_parts
-from clickhouse_sim.inspector.diagnosis.facts.missing_parts import may_be_dropped
+from clickhouse_sim.inspector.diagnosis.facts.missing_parts import shows_drop
 from clickhouse_sim.inspector.diagnosis.facts.parts import Part, Rows
 from clickhouse_sim.inspector.diagnosis.facts.rebuilt_queue import RebuiltQueue
 from clickhouse_sim.inspector.diagnosis.facts.server_reasons import unix_time
@@ -125,11 +125,9 @@ class Holding:
         return bool(part.is_numbered and self.queue and self.queue.accounts_for(part.name))
 
     def shows_drop_of(self, part: Part) -> bool:
-        """Whether its partition here begins after the part, behind a block number that a drop would have taken."""
         if not (part.is_numbered and self.table and self.replica and self.is_working):
             return False
-        is_counted = self.table.next_block(part.name.partition_id) is not None
-        return is_counted and may_be_dropped(self.table, self.replica, part.name)
+        return shows_drop(self.table, self.replica, part.name)
 
     @cached_property
     def _unregistered_names(self) -> set[PartName]:

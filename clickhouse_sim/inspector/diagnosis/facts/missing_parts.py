@@ -34,6 +34,11 @@ def may_be_dropped(table: Table, replica: Replica, part: PartName) -> bool:
     return any(number not in taken for number in range(max(part.max_block, part.mutation) + 1, end))
 
 
+def shows_drop(table: Table, replica: Replica, part: PartName) -> bool:
+    """As `may_be_dropped`, but only if the trace was read: the replica has nothing up to a later, unused number."""
+    return table.next_block(part.partition_id) is not None and may_be_dropped(table, replica, part)
+
+
 def dropped_cause(
     table: Table, replica: Replica, queue: RebuiltQueue, decoded: DecodedEntry, missing: Cause, verdict: Verdict
 ) -> Cause | None:

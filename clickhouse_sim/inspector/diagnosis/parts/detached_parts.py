@@ -2,8 +2,8 @@
 
 ClickHouse shows neither the rows nor the checksum of such a directory. Its name can be compared with those of active
 parts only if both come from the same znodes, because a restore starts the block numbers again. A directory is left
-out of the finding if it was detached on request, if an active part from the same znodes covers it, or if it was
-already outdated when SYSTEM RESTORE REPLICA moved it.
+out of the finding if it was detached on request, if an active part or a drop from the same znodes covers it, or if it
+was already outdated when SYSTEM RESTORE REPLICA moved it.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from typing import NamedTuple
 
 from clickhouse_sim.access.redaction import HIDDEN
 from clickhouse_sim.inspector.diagnosis.facts.disks import changed_parts
-from clickhouse_sim.inspector.diagnosis.facts.missing_parts import may_be_dropped
+from clickhouse_sim.inspector.diagnosis.facts.missing_parts import may_be_dropped, shows_drop
 from clickhouse_sim.inspector.diagnosis.facts.parts import Part, Rows
 from clickhouse_sim.inspector.diagnosis.facts.server_reasons import unix_time
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity
@@ -167,6 +167,8 @@ def _is_explained(
         return is_leaving or sum((found.is_later, is_everywhere, not _overlaps(present, part))) >= 2
     if found.reason == "ignored" and 0 <= found.created - found.date <= _CLOCK_SKEW_SECONDS:
         return True  # the restore has moved it with the active part that replaced it, which has no prefix
+    if found.is_later and found.reason not in _DAMAGED and shows_drop(table, replica, part):
+        return not _may_be_lost(table, found)  # a drop leaves an empty part, which the next start detaches
     if found.is_foreign:
         return False
     is_refetched = part in waits.queues[replica].producers and any(table.holders(part))
@@ -226,7 +228,8 @@ def _has_sources(active: PartSet, part: PartName | None) -> bool:
 
 
 def _finding(table: str, path: str, found: list[_Directory], present: PartSet, accepted: Collection[str]) -> Finding:
-    missing, doubtful = [], []
+    missing: list[_Directory] = []
+    doubtful: list[_Directory] = []
     for each in found:
         is_covered = each.part and present.containing(each.part)
         (doubtful if is_covered or each.may_be_outdated else missing).append(each)
@@ -255,8 +258,8 @@ def _uncompared(found: list[_Directory]) -> str:
     if not found:
         return ""
     return (
-        f"Block numbers cannot show whether the table needs {_described(found)}. A restore of the znodes or a drop "
-        "leaves such directories."
+        f"Block numbers cannot show whether the table needs {_described(found)}. A restore of the znodes "
+        "leaves such copies."
     )
 
 
