@@ -148,7 +148,7 @@ def test_diverged_tables_are_one_decision_that_names_the_parts_at_stake():
         order = restored(option.steps)
         assert sorted(order) == sorted((replica, table) for replica in ("r1", "r2") for table in tables)
         firsts = {table: replica for replica, table in reversed(order)}
-        assert firsts == {"equal": "r1", "a": first, "b": first, "lag": "r2"}
+        assert firsts == {"equal": first, "a": first, "b": first, "lag": "r2"}
         assert re.findall(r"all_(\d)_", option.risk) == list(parts)
 
 

@@ -190,6 +190,18 @@ TREES = {
     "cloned": (detached(merged(), "clone_all_0_1_1", "r2", age=5000), ""),
     "outdated when the znodes were restored": (detached(merged(), "ignored_all_7_9_1", *BOTH, age=86401), ""),
     "active when the znodes were restored": (detached(merged(), "all_7_9_1", "r2", age=86401), LOST),
+    "a merge behind the replica that was restored first": (
+        detached(detached(merged(), "ignored_all_7_7_0", "r1", age=86400), "all_7_7_0", "r2", age=86400),
+        "",
+    ),
+    "outdated only on the replica that was restored later": (
+        detached(detached(merged(), "ignored_all_7_7_0", "r2", age=86400), "all_7_7_0", "r1", age=86400),
+        LOST,
+    ),
+    "another part than the one that was outdated": (
+        detached(detached(merged(), "ignored_all_7_7_0", "r1", age=86400), "all_8_8_0", "r2", age=86400),
+        LOST,
+    ),
     "detached long before the znodes were restored": (
         detached(merged(), "ignored_all_7_9_1", "r2", age=90000),
         UNPROVEN,

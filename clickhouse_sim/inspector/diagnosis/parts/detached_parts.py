@@ -74,6 +74,11 @@ class _Directory(NamedTuple):
     def is_later(self) -> bool:
         return self.date > self.created + _CLOCK_SKEW_SECONDS
 
+    @property
+    def is_of_restore(self) -> bool:
+        """Whether SYSTEM RESTORE REPLICA has moved it, which it does just before it creates the znodes."""
+        return 0 <= self.created - self.date <= _CLOCK_SKEW_SECONDS
+
 
 def _directories(report: ServerReport, replica: str, rows: list[Row], created: float = 0) -> Iterator[_Directory]:
     """DROP DETACHED PART gives a directory the prefix deleting_ while it removes it."""
@@ -99,15 +104,33 @@ def of_replicas(waits: Waits, accepted: Collection[str]) -> Iterator[Finding]:
     requested = [
         outermost(found.part for found in own if found.part and not found.reason) for own in directories.values()
     ]
+    first = min(table.replicas, key=lambda replica: table.snapshot.nodes[replica.path].stat.czxid, default=None)
+    replaced = {
+        (found.part, found.row["bytes_on_disk"])
+        for found in (directories.get(first, []) if first else [])
+        if found.reason == "ignored" and found.is_of_restore
+    }
     unproven: list[_Directory] = []
     present = PartSet()
     for replica, own in directories.items():
         if own:
             present = _parts_with_rows(waits, replica)
-            traced = (_with_origin(table, replica, found, directories) for found in own)
+            needed = (found for found in own if not _was_replaced(found, replaced))
+            traced = (_with_origin(table, replica, found, directories) for found in needed)
             unproven += (found for found in traced if not _is_explained(waits, replica, found, present, requested))
     if unproven:
         yield _finding(table.name, table.path, unproven, present, accepted)
+
+
+def _was_replaced(found: _Directory, replaced: Collection[tuple[PartName | None, int]]) -> bool:
+    """Whether a restore has moved a part whose rows were already in a later one.
+
+    Such a part gets the prefix ignored_. `replaced` has those of the replica that was restored first, with their
+    sizes. That replica's rows are the table's, so the copy of a replica that was a merge behind is not needed either.
+    """
+    if not (found.part and found.is_of_restore):
+        return False
+    return found.reason == "ignored" or (found.part, found.row["bytes_on_disk"]) in replaced
 
 
 def _with_origin(
@@ -165,8 +188,6 @@ def _is_explained(
         # a gap. Each of these signs can fail alone: by a clock, a lagging replica, or a merge across the gap.
         is_everywhere = all(_overlaps(names, part) for names in requested)
         return is_leaving or sum((found.is_later, is_everywhere, not _overlaps(present, part))) >= 2
-    if found.reason == "ignored" and 0 <= found.created - found.date <= _CLOCK_SKEW_SECONDS:
-        return True  # the restore has moved it with the active part that replaced it, which has no prefix
     if found.is_later and found.reason not in _DAMAGED and shows_drop(table, replica, part):
         return not _may_be_lost(table, found)  # a drop leaves an empty part, which the next start detaches
     if found.is_foreign:

@@ -177,7 +177,11 @@ def restore_values(restores: Sequence[Restore]) -> dict[str, object]:
 def _choice(restores: Sequence[Restore], label: str) -> Iterator[list[Step]]:
     """Yield the plans with which `label` decides the rows of the diverged tables. The others lose nothing."""
     for restore in restores:
-        yield restore.plans[label] if restore.is_diverged else restore.first_choice
+        plan = restore.plans.get(label, [])
+        if restore.is_diverged or (plan and restore.rule.review(plan, restore.path).is_safe):
+            yield plan
+        else:
+            yield restore.first_choice
 
 
 def _script(plans: Iterable[list[Step]]) -> list[Step]:

@@ -216,7 +216,7 @@ class _TableReview:
         for holding, parts in leaving.items():
             yield (
                 f"This gives up {counted_rows(parts)} of {self._name} on {holding.label} "
-                f"({listed(part.name for part in parts)}), unless another replica has them."
+                f"({listed((part.name for part in parts), 10)}), unless another replica has them."
             )
         if not sources:
             return
