@@ -144,6 +144,10 @@ def merged(**options):
     return table("all_0_3_2", blocks=4, **options)
 
 
+def with_gap():
+    return table("all_0_0_0", "all_3_3_0", blocks=4)
+
+
 def inserts(**options):
     return table("all_0_0_0", "all_1_1_0", blocks=2, **options)
 
@@ -187,6 +191,16 @@ TREES = {
     ),
     "cloned after a drop": (detached(table(blocks=5), "clone_all_0_3_2", "r2", age=1000), ""),
     "no number is left for a drop": (detached(table("all_4_4_0", blocks=5), "ignored_all_0_3_2", "r2", age=9), LOST),
+    "emptied by a TTL": (detached(with_gap().put("lost_part_count"), "ignored_all_1_2_1", *BOTH, age=5000), ""),
+    "emptied by a DELETE": (detached(with_gap().put("lost_part_count"), "ignored_all_1_1_0_2", "r1", age=5000), ""),
+    "emptied or lost": (detached(with_gap(), "ignored_all_1_2_1", *BOTH, age=5000), LOST),
+    "lost, and the counter was reset": (
+        detached(with_gap().put("lost_part_count", "0", version=2), "ignored_all_1_2_1", *BOTH, age=5000),
+        LOST,
+    ),
+    "insert in a gap": (detached(with_gap().put("lost_part_count"), "ignored_all_1_1_0", "r1", age=5000), LOST),
+    "merge into a gap": (detached(with_gap().put("lost_part_count"), "ignored_all_0_2_1", "r1", age=5000), LOST),
+    "merge of new numbers": (detached(with_gap().put("lost_part_count"), "ignored_all_4_5_1", "r1", age=9), LOST),
     "cloned": (detached(merged(), "clone_all_0_1_1", "r2", age=5000), ""),
     "outdated when the znodes were restored": (detached(merged(), "ignored_all_7_9_1", *BOTH, age=86401), ""),
     "active when the znodes were restored": (detached(merged(), "all_7_9_1", "r2", age=86401), LOST),

@@ -111,11 +111,11 @@ class Cluster:
         failures = 0
         for _ in range(checks):
             done = chsim("check", "--clickhouse", inspector_url(self.servers[0]), "--format", "jsonl")
-            found = [json.loads(line) for line in done.stdout.splitlines()]
-            kinds = {each["kind"] for root in found for each in (root, *root["also"])}
-            if done.exit_code != int(bool(expected)) or not kinds <= expected:
+            roots = [json.loads(line) for line in done.stdout.splitlines()]
+            false = [each for root in roots for each in (root, *root["also"]) if each["kind"] not in expected]
+            if done.exit_code != int(bool(expected)) or false:
                 failures += 1
-                print(f"Exit code {done.exit_code}:", *(f"{each['kind']}: {each['evidence']}" for each in found))
+                print(f"Exit code {done.exit_code}:", *(f"{each['kind']}: {each['evidence']}" for each in false))
         return failures
 
 

@@ -188,8 +188,8 @@ def _is_explained(
         # a gap. Each of these signs can fail alone: by a clock, a lagging replica, or a merge across the gap.
         is_everywhere = all(_overlaps(names, part) for names in requested)
         return is_leaving or sum((found.is_later, is_everywhere, not _overlaps(present, part))) >= 2
-    if found.is_later and found.reason not in _DAMAGED and shows_drop(table, replica, part):
-        return not _may_be_lost(table, found)  # a drop leaves an empty part, which the next start detaches
+    if found.is_later and found.reason not in _DAMAGED and _was_dropped(waits, replica, part):
+        return not _may_be_lost(table, found)
     if found.is_foreign:
         return False
     is_refetched = part in waits.queues[replica].producers and any(table.holders(part))
@@ -198,12 +198,30 @@ def _is_explained(
     return present.containing(part) is not None and not _may_be_lost(table, found)
 
 
+def _was_dropped(waits: Waits, replica: Replica, part: PartName) -> bool:
+    """Whether the part's rows have left the table on purpose, unless a loss was counted.
+
+    A drop leaves an empty part without a znode for some minutes, and so does a TTL or DELETE that removes all rows
+    of a part. A start detaches it. Only the drop of a partition takes a block number. Otherwise the sign is that
+    the sources of a merge or mutation were once registered, and nothing is left in their range.
+    """
+    table = waits.table
+    if shows_drop(table, replica, part):
+        return True
+    if not (part.level or part.mutation) or table.never_allocated(part):
+        return False
+    counts_losses = table.node("lost_part_count").data is not None
+    return counts_losses and not _overlaps(waits.queues[replica].queue.virtual_parts, part)
+
+
 def _may_be_lost(table: Table, found: _Directory) -> bool:
     """A lost part is replaced by an empty one, which a later merge hides. Not every release counts the losses."""
-    counter = table.node("lost_part_count")
+    counter, is_damaged = table.node("lost_part_count"), found.reason in _DAMAGED
     if counter.data is None:
-        return found.reason in _DAMAGED
-    return counter.data not in (b"", b"0") and counter.stat.mtime / 1000 >= found.date - _CLOCK_SKEW_SECONDS
+        return is_damaged
+    if counter.data in (b"", b"0") and (is_damaged or not counter.stat.version):  # an operator can reset it
+        return False
+    return counter.stat.mtime / 1000 >= found.date - _CLOCK_SKEW_SECONDS
 
 
 def _overlaps(parts: PartSet, part: PartName) -> bool:
