@@ -194,7 +194,7 @@ class _Servers:
 
 def _with_symptoms(head: Finding, symptoms: Sequence[Finding]) -> Finding:
     severity: Severity = min((finding.severity for finding in (head, *symptoms)), key=lambda severity: severity.rank)
-    return replace(head, severity=severity, also=tuple(map(Symptom.of, symptoms)))
+    return replace(head, severity=severity, also=(*head.also, *map(Symptom.of, symptoms)))
 
 
 def _merged(group: Sequence[Finding]) -> Finding:

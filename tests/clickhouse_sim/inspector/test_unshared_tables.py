@@ -257,6 +257,7 @@ def test_one_table_shows_the_keeper_of_its_whole_server():
         busy.servers[name]["parts"].append({"database": "db", "table": "u", **part("all_0_0_0", 1)})
     (found,) = Diagnosis(busy.snapshot(idle)).root_causes()
     assert (found.kind, "1 more" in found.evidence) == (SPLIT, True)
+    assert len({each.table for each in (found, *found.also) if each.kind == SPLIT}) == 2
 
 
 def test_the_minority_changes_keeper_even_if_its_own_was_read():

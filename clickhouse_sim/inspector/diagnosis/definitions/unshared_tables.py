@@ -20,7 +20,7 @@ from clickhouse_sim.inspector.diagnosis.definitions.misnamed_tables import NAMES
 from clickhouse_sim.inspector.diagnosis.definitions.row_counts import has_parts_of, lacking_partitions
 from clickhouse_sim.inspector.diagnosis.definitions.server_comparison import ServerComparison
 from clickhouse_sim.inspector.diagnosis.definitions.unshared_evidence import Group, Split, listed_tables
-from clickhouse_sim.inspector.diagnosis.findings import Disaster, Finding, Severity
+from clickhouse_sim.inspector.diagnosis.findings import Disaster, Finding, Severity, Symptom
 from clickhouse_sim.inspector.diagnosis.remedies.templates import advice
 from clickhouse_sim.inspector.model.copies import Catalog, Copy, ShardTable, plain_tables
 from clickhouse_sim.inspector.model.ddl import Database, DdlLog
@@ -270,6 +270,7 @@ def with_keepers_joined(disasters: Sequence[Disaster]) -> list[Disaster]:
     if len(split) < 2:
         return list(disasters)
     head = split[0].finding
-    head = replace(head, evidence=f"{head.evidence} {len(split) - 1:,} more tables or shards are split in this way.")
+    evidence = f"{head.evidence} {len(split) - 1:,} more tables or shards are split in this way."
+    head = replace(head, evidence=evidence, also=tuple(Symptom.of(other.finding) for other in split[1:]))
     places = {place for disaster in split for place in disaster.places}
     return [*(disaster for disaster in disasters if disaster not in split), Disaster(head, places)]
