@@ -11,6 +11,7 @@ from clickhouse_sim.inspector.model.hosts import labels
 from clickhouse_sim.inspector.model.table import Table, own_setting
 from clickhouse_sim.inspector.sources.discovery import TableName, is_named
 from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport, Snapshot
+from clickhouse_sim.inspector.sources.targets import distributed_target
 from replica.api.errors import CannotParseText
 from replica.protocol.part_move import PartMove, parse_pins
 
@@ -24,6 +25,7 @@ class SendQueue:
     server: str
     row: Row
     reached_limit: int = 0
+    target: TableName | None = None  # the local table
 
     @property
     def table_name(self) -> TableName:
@@ -47,14 +49,19 @@ class Move:
 def send_queues(snapshot: Snapshot) -> list[SendQueue]:
     """Return those that the snapshot's scope selects."""
     names = labels(snapshot)
-    found = (queue for report in snapshot.servers for queue in _send_queues(report, names[report.name]))
     return [
-        each
-        for each in found
-        if not snapshot.scope
-        or is_named([each.table_name], snapshot.scope)
-        or each.table_name[0] == snapshot.named_database
+        queue
+        for report in snapshot.servers
+        for queue in _send_queues(report, names[report.name])
+        if _is_selected(queue, snapshot)
     ]
+
+
+def _is_selected(queue: SendQueue, snapshot: Snapshot) -> bool:
+    """The name of a local table selects the queues that hold rows for it."""
+    if not snapshot.scope or queue.table_name[0] == snapshot.named_database:
+        return True
+    return is_named(filter(None, (queue.table_name, queue.target)), snapshot.scope)
 
 
 def _send_queues(report: ServerReport, label: str) -> Iterator[SendQueue]:
@@ -66,7 +73,8 @@ def _send_queues(report: ServerReport, label: str) -> Iterator[SendQueue]:
     for row in rows:
         name = row["database"], row["table"]
         limit = own_setting(definitions.get(name), "bytes_to_throw_insert") or 0
-        yield SendQueue(label, row, limit if sizes[name] > limit else 0)
+        target = distributed_target(definitions[name]) if name in definitions else None
+        yield SendQueue(label, row, limit if sizes[name] > limit else 0, target[1] if target else None)
 
 
 def unfinished_moves(table: Table) -> list[Move]:

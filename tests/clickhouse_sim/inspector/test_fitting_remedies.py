@@ -27,7 +27,7 @@ def causes(snapshot):
     [
         ("Code: 279. All connection tries failed. Log: Code: 210. Connection refused", "start a replica", 0),
         ("Code: 60. Table default.t does not exist", "create or attach", 0),
-        ("Code: 16. No such column v in table default.t", "correct the columns", 1),
+        ("Code: 16. No such column v in table default.t", "give that shard", 1),
         (WRONG_PASSWORD, None, 0),
         (f"Code: 279. All connection tries failed. Log: {WRONG_PASSWORD}", None, 0),
         ("Code: 497. sender: Not enough privileges", None, 0),

@@ -113,3 +113,12 @@ def test_a_refusal_is_not_blamed_on_another_table():
     assert refused_sends([finding("send-queue-failing", "d.t", "Code: 252."), crowded, full], snapshot) == {}
     send = finding("send-queue-failing", "d.t", "Code: 243.")
     assert refused_sends([send, crowded, full], snapshot) == {id(send): full}
+
+
+@pytest.mark.parametrize(("scope", "found"), [("d.local", 1), ("local", 1), ("d.t", 1), ("d.other", 0)])
+def test_the_check_of_a_local_table_has_the_queues_that_hold_its_rows(scope, found):
+    snapshot = with_queue(data_files=1, is_blocked=1).snapshot
+    definition = "CREATE TABLE d.t (k UInt8) ENGINE = Distributed(c, d, local)"
+    table = {"database": "d", "name": "t", "engine": "Distributed", "create_table_query": definition}
+    snapshot.scope, snapshot.servers[0].rows["tables"] = scope, server_report("s", {"tables": [table]}).rows["tables"]
+    assert kinds(Diagnosis(snapshot)).count(("warning", "send-queue-stopped")) == found

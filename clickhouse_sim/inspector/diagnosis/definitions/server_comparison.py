@@ -82,7 +82,8 @@ class ServerComparison:
             elif not view.is_shared:
                 self._skipped[ON_SOME].add(view.name)
             elif self.changes.may_alter(view.name):
-                self.busy[view.name] = "Only some servers have the view, while a statement may be under way."
+                host = self._catalog.hosts[view.report.name]
+                self.busy[view.name] = f"{host} lacks the view, which is so new that a deploy may be under way."
             else:
                 yield view
 
@@ -116,7 +117,7 @@ class ServerComparison:
 
     def _unless_changing(self, findings: list[Finding], *names: TableName) -> list[Finding]:
         if findings and any(map(self.changes.may_alter, names)):
-            self.busy[names[0]] = "Its definitions differ between servers while a statement may be under way."
+            self.busy[names[0]] = "Its definitions do not agree, but a statement may be under way."
             return []
         return findings
 

@@ -92,7 +92,13 @@ def _missing_rows(found: list[Directory]) -> str:
     """Return the sentence for the directories that no active part covers, or ""."""
     if not found:
         return ""
-    return f"Rows may be MISSING from the table, because no active part covers {_described(found)}."
+    sentence = f"Rows may be MISSING from the table, because no active part covers {_described(found)}."
+    if any(each.is_of_restore for each in found):
+        sentence += (
+            " A restore of the znodes has moved directories here and numbered the blocks again. Those are only "
+            "copies, unless its remedy named them as given up."
+        )
+    return sentence
 
 
 def _uncompared(found: list[Directory]) -> str:

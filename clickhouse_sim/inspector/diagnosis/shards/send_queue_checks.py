@@ -75,7 +75,8 @@ def _remedy(error: str) -> tuple[str, dict[str, object]]:
     if code in _NO_TABLE:
         return "send-queue-failing", {"cure": "create or attach the local table on that shard."}
     if code in _OTHER_COLUMNS:
-        return "send-queue-failing", {"cure": "correct the columns of that shard's local table.", "may_not_fit": True}
+        cure = "give that shard's local table the columns that the error names, as by adding a renamed one again."
+        return "send-queue-failing", {"cure": cure, "may_not_fit": True}
     return "send-queue-refused", {}
 
 
