@@ -43,14 +43,17 @@ SCHEMA = (
     "CREATE TABLE all_events AS events ENGINE = Distributed(default, default, events, k)",
 )
 MAINTENANCE = (
-    "ALTER TABLE events UPDATE v = v + 1 WHERE k % 7 = 0",
+    "ALTER TABLE events UPDATE v = v + 1 IN PARTITION {current} WHERE k % 7 = 0",
     "OPTIMIZE TABLE events PARTITION {current}",
     "ALTER TABLE events DETACH PARTITION {detached}",
     "DELETE FROM events WHERE k % 11 = 0",
     "ALTER TABLE events DROP PARTITION {dropped}",
-    "ALTER TABLE events DELETE WHERE k % 13 = 0",
+    "ALTER TABLE events DELETE IN PARTITION {current} WHERE k % 13 = 0",
 )
-"""Each round fills three new partitions: it detaches one for good, drops one and keeps one."""
+"""Each round fills three new partitions: it detaches one for good, drops one and keeps one.
+
+Only one mutation rewrites all partitions, because their outdated parts make each check slower than the last.
+"""
 
 
 class Cluster:
