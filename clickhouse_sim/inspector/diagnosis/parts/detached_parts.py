@@ -95,8 +95,8 @@ def _missing_rows(found: list[Directory]) -> str:
     sentence = f"Rows may be MISSING from the table, because no active part covers {_described(found)}."
     if any(each.is_of_restore for each in found):
         sentence += (
-            " A restore of the znodes has moved directories here and numbered the blocks again. Those are only "
-            "copies, unless its remedy named them as given up."
+            " A restore of the znodes has moved directories here and numbered the blocks again. If you followed the "
+            "steps of check, those that it did not name as given up are copies. Otherwise, look at their rows."
         )
     return sentence
 

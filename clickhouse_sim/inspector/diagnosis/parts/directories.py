@@ -1,4 +1,4 @@
-"""Tell the directories in detached/ that the table does not need from those that may have its rows.
+"""Find the directories in detached/ that may have rows which the table lacks.
 
 ClickHouse shows neither the rows nor the checksum of such a directory. Its name can be compared with those of active
 parts only if both come from the same znodes, because a restore starts the block numbers again. A directory is not
