@@ -107,10 +107,11 @@ class Diagnosis:
         }
         outside = replace(snapshot, ddl_logs=[path for path in snapshot.other_logs if path in snapshot.nodes])
         queues = [*self.ddl_queues, *decode_queues(outside)]
-        logs = [*queues, *self.databases, *(decode_databases(outside) if outside.ddl_logs else ())]
+        unselected = decode_databases(outside) if outside.ddl_logs else []
+        logs = [*queues, *self.databases, *unselected]
         self.comparison = Comparison(snapshot, self.tables, not_found, logs, stuck_after)
         views = self.comparison.missing_views
-        self.rebuilds = rebuilds(snapshot, self.tables, self.databases, views, queues, stuck_after)
+        self.rebuilds = rebuilds(snapshot, self.tables, self.databases, unselected, views, queues, stuck_after)
         rejoins = {
             (missing.database.path, missing.replica.name): rebuild.of_database(missing).advice()
             for rebuild in self.rebuilds

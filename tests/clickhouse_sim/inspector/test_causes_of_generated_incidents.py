@@ -69,3 +69,22 @@ def test_a_table_is_not_detached_if_its_database_is_gone(databases, kind):
     rows = [{"name": name, "engine_full": "Replicated('/db', 's', 'r2')"} for name in databases]
     snapshot.servers = [server_report("r2", {"replicas": [], "databases": rows})]
     assert [found.kind for found in Diagnosis(snapshot).findings() if found.replica == "r2"] == [kind]
+
+
+@pytest.mark.parametrize(("has_database", "kind"), [(False, "table-definition-missing"), (True, "table-detached")])
+@pytest.mark.parametrize("scope", ["", "other.t"])
+def test_a_lost_database_shows_that_another_table_is_not_merely_detached(scope, has_database, kind):
+    """The release lists no detached tables. A check of one table does not select the database."""
+    tree = Tree().stop("r2")
+    for name in ("r1", "r2"):
+        tree.put(f"replicas/{name}/host", f"host: {name}\nport: 1\ntcp_port: 2\ndatabase: other\ntable: t\n")
+    snapshot = live(tree, database().remove("replicas/s|r2/active"))
+    if scope:
+        snapshot.scope, snapshot.ddl_logs, snapshot.other_logs = scope, [], snapshot.ddl_logs
+    table = {"database": "other", "table": "t", "zookeeper_path": tree.path, "replica_name": "r1"}
+    definition = {"name": "db", "engine_full": "Replicated('/db', 's', '{replica}')"}
+    first = {"replicas": [table], "databases": [definition], "database_replicas": [member("r1")]}
+    macros = [{"macro": "shard", "substitution": "s"}, {"macro": "replica", "substitution": "r2"}]
+    second = {"replicas": [], "macros": macros, "databases": [definition] if has_database else []}
+    snapshot.servers = [server_report("r1", first), server_report("r2", second)]
+    assert [rebuild.kind for rebuild in Diagnosis(snapshot).rebuilds] == [kind]

@@ -34,11 +34,12 @@ def rebuilds(
     snapshot: Snapshot,
     tables: list[Table],
     databases: list[Database],
+    unselected: list[Database],
     views: Sequence[MissingView],
     queues: Sequence[DdlQueue],
     stuck_after: float,
 ) -> list[Rebuild]:
-    """Return one for each server that lacks something."""
+    """Return one for each server that lacks something. The `unselected` databases are only evidence."""
     pending = _pending_names(queues)
     layout, reports, found = Layout(snapshot), responding(snapshot), []
     for report in reports:
@@ -48,6 +49,7 @@ def rebuilds(
         if not is_path(snapshot.scope):  # a path leaves out a database's tables, which must be rebuilt with it
             for database in databases:
                 search.add_database(database)
+        search.add_evidence(unselected)
         for table in tables:
             search.add_table(table)
         # While its old session lasts, the steps would cover only some of its tables.
@@ -108,24 +110,30 @@ class _Search:
         self._rebuild.views = {view.name: view for view in views}
 
     def add_database(self, database: Database) -> None:
-        """Record the database if the server lacks it, and an active replica elsewhere has its definition."""
-        report = self._report
         self._add_failing_recovery(database)
+        if missing := self._missing(database):
+            self._rebuild.databases.append(missing)
+
+    def add_evidence(self, unselected: list[Database]) -> None:
+        self._rebuild.lacks_other_database = any(map(self._missing, unselected))
+
+    def _missing(self, database: Database) -> MissingDatabase | None:
+        """Return the database if the server lacks it, and an active replica elsewhere has its definition."""
+        report = self._report
         lists_databases = "databases" in report.rows or "database_replicas" in report.rows
         if not lists_databases or database.definition_on(report):
-            return
+            return None
         active = [(peer, peer.member) for peer in database.replicas if peer.is_active and peer.member]
         if not active:
-            return
+            return None
         peer, member = min(active, key=lambda pair: pair[1].name not in self._peers)  # prefer the same shard
         row = database.definition_on(member)
         if row is None or row["name"] in replicated_databases(report):
-            return
+            return None
         name = row["name"]
         own = next((replica for replica in database.replicas if replica.member is report), None)
         is_missing = own.is_active is False if own else self._should_join(database, name, member)
-        if is_missing:
-            self._rebuild.databases.append(MissingDatabase(database, name, row["engine_full"], own, peer, member))
+        return MissingDatabase(database, name, row["engine_full"], own, peer, member) if is_missing else None
 
     def _add_failing_recovery(self, database: Database) -> None:
         """Record the database if the server has just joined it, and reports an error before its first entry."""

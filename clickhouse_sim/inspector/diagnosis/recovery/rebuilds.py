@@ -77,6 +77,7 @@ class Rebuild:
     server_names: dict[str, str] = field(default_factory=dict)  # by report; without one, steps use replica names
     # The Replicated databases that it has created again and fails to recover, each with its path and replica name
     recovering: dict[str, tuple[str, str]] = field(default_factory=dict)
+    lacks_other_database: bool = False  # a Replicated one that the check does not select
 
     @property
     def rejoining(self) -> set[str]:
@@ -89,7 +90,7 @@ class Rebuild:
         if not any(missing.replica for missing in self.tables) and not any(each.replica for each in self.databases):
             has_only_views = self.views and not self.databases and all(map(self._is_of_view, self.tables))
             return VIEW_MISSING if has_only_views else "table-missing"
-        is_certain = "detached_tables" in self.report.rows or self.databases
+        is_certain = "detached_tables" in self.report.rows or self.databases or self.lacks_other_database
         return "table-definition-missing" if is_certain else "table-detached"
 
     def _is_of_view(self, missing: MissingTable) -> bool:
