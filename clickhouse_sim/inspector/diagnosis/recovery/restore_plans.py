@@ -187,14 +187,19 @@ def _choice(restores: Sequence[Restore], label: str) -> Iterator[list[Step]]:
 def _script(plans: Iterable[list[Step]]) -> list[Step]:
     """Join the plans of tables, each in its own order, so that the operator changes servers as seldom as possible.
 
-    An insert would outdate the comparison of the replicas, or reach a table before the target of its view works.
+    Inserts pause until every table is restored. One would outdate the comparison of the replicas, or reach a table
+    before the target of its view works. Servers start last, since outdated znodes would make them detach parts.
     """
+    distinct = dict.fromkeys(tuple(plan) for plan in plans if plan)
     rounds: dict[int, dict[str, list[Step]]] = defaultdict(lambda: defaultdict(list))
-    for plan in dict.fromkeys(map(tuple, plans)):
+    for plan in distinct:
         for number, (server, steps) in enumerate(groupby(plan, attrgetter("replica"))):
             rounds[number][server] += steps
-    script = [step for servers in rounds.values() for steps in servers.values() for step in steps]
-    effects = {step.effect for step in script}
-    if Effect.RESTORES in effects:
-        return [_PAUSE, *script, Step(Type.RESUME_INSERTS)]
-    return [_PAUSE, *script] if Effect.DROPS in effects else script
+    joined = [step for servers in rounds.values() for steps in servers.values() for step in steps]
+    script = [step for step in joined if step.type is not Type.START_SERVER]
+    script += dict.fromkeys(step for step in joined if step.type is Type.START_SERVER)
+    if not any(step.effect in (Effect.RESTORES, Effect.DROPS) for step in script):
+        return script
+    if all(any(step.effect is Effect.RESTORES for step in plan) for plan in distinct):
+        script.append(Step(Type.RESUME_INSERTS))
+    return [_PAUSE, *script]
