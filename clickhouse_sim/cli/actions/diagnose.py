@@ -240,7 +240,7 @@ def export_check(
 def _read_ids(origin: Origin, snapshot: Snapshot, most: float) -> None:
     if not origin.snapshot:
         with reporting_if_slow("Reading the deduplication ids."):
-            origin.source().read(lambda reader: capture_ids(reader, snapshot, most))
+            origin.source().read(lambda reader: capture_ids(reader, snapshot, snapshot.tables, most))
 
 
 def _names_one_table(snapshot: Snapshot, table: str | None) -> bool:

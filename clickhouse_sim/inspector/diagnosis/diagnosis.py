@@ -203,7 +203,7 @@ class Diagnosis:
 
     def unchecked(self) -> list[str]:
         """Return a phrase for each kind of thing that was seen, or may exist, but was not checked."""
-        return [*self.comparison.unchecked(), *unchecked(self.snapshot)]
+        return [*self.comparison.unchecked(), *detached_parts.unchecked(self.waits), *unchecked(self.snapshot)]
 
     def limits(self) -> list[str]:
         """Return what this source cannot show."""

@@ -8,7 +8,8 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cached_property
 
-from clickhouse_sim.inspector.model.entries import DecodedEntry
+from clickhouse_sim.inspector.model.entries import DecodedEntry, decode_part
+from clickhouse_sim.inspector.sources.capture import ID_DIRECTORIES
 from clickhouse_sim.inspector.sources.discovery import TableName
 from clickhouse_sim.inspector.sources.snapshot import Node, Row, ServerReport, Snapshot
 from clickhouse_sim.inspector.syntax import settings_of, unquoted
@@ -226,6 +227,25 @@ class Table:
         # After a conversion from ZooKeeper to Keeper, the stat can give a number that is too low.
         registered = (other for replica in self.replicas for other in replica.parts.in_partition(partition)[-1:])
         return all(other.max_block < end for other in registered)
+
+    @cached_property
+    def insert_times(self) -> dict[PartName, float]:
+        """When the parts of recent inserts were committed, by the deduplication ids that were read.
+
+        Without an id, it is when the first working replica registered the part, if all of them still have its znode.
+        """
+        times = {}
+        working = [replica for replica in self.replicas if replica.is_working]
+        for part in working[0].registered if working else ():
+            paths = [replica.registered[part] for replica in working if part in replica.registered]
+            if len(paths) == len(working) and not (part.level or part.mutation):
+                times[part] = min(self.snapshot.nodes[path].stat.ctime for path in paths) / 1000
+        for directory in ID_DIRECTORIES:
+            for name in self.node(directory).children:
+                node = self.node(f"{directory}/{name}")
+                if inserted := decode_part(node.text):
+                    times[inserted] = node.stat.ctime / 1000
+        return times
 
     def changed(self, replica: Replica) -> list[str]:
         """Return `Snapshot.changed` relative to the replica, where "" stands for the replica itself."""

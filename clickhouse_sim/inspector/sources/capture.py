@@ -9,6 +9,7 @@ those of inserts that came later, so that "no replica has the part" is true of o
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
@@ -86,10 +87,10 @@ async def capture(
     return snapshot
 
 
-async def capture_ids(reader: Reader, snapshot: Snapshot, most: float) -> None:
-    """Add the deduplication ids of the snapshot's tables, unless they are more than `most`. Raises SessionLost."""
-    paths = [child_of(table, name) for table in snapshot.tables for name in ID_DIRECTORIES]
-    directories = {path: snapshot.nodes[path] for path in paths if path in snapshot.nodes}
+async def capture_ids(reader: Reader, snapshot: Snapshot, tables: Iterable[str], most: float = math.inf) -> None:
+    """Add the unread deduplication ids of the tables, unless they are more than `most`. Raises SessionLost."""
+    paths = [child_of(table, name) for table in tables for name in ID_DIRECTORIES]
+    directories = {path: node for path in paths if (node := snapshot.nodes.get(path)) and node.gap}
     total = sum(node.stat.num_children for node in directories.values())
     copy = _Capture(reader, snapshot.nodes, Detail.EVERYTHING)
     for path, node in directories.items():

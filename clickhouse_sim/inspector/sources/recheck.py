@@ -22,10 +22,12 @@ from clickhouse_sim.inspector.sources.discovery import TableName, name_in_host
 from clickhouse_sim.inspector.sources.readers import Reader, concurrently
 from clickhouse_sim.inspector.sources.selection import is_selected_table
 from clickhouse_sim.inspector.sources.snapshot import Node, Row, ServerReport, Snapshot, child_of, name_of
+from clickhouse_sim.inspector.sources.system_tables import unix_time
 from coordinator.api import NoNode, RequestRefused
 from replica.protocol.part_name import PartName
 
 _CREATING_SECONDS = 10
+_LONGEST_WINDOW_SECONDS = 7 * 86400  # replicated_deduplication_window_seconds, by the default of any release
 
 Read = Callable[[Callable[[Reader], Awaitable[Any]]], Any]
 """Runs a coroutine function with a reader, and returns its result."""
@@ -194,6 +196,22 @@ def unused_tables(snapshot: Snapshot) -> set[str]:
         if is_new and not is_registered and parts.isdisjoint((row["database"], row["table"]) for row in own):
             found.add(table)
     return found
+
+
+def recently_detached(snapshot: Snapshot) -> list[str]:
+    """Return the tables from which a server has detached parts by itself, while their ids may still say why.
+
+    A deduplication id has the name and the time of an insert's part, and so shows a block number that was used again.
+    """
+    since, found = snapshot.time - _LONGEST_WINDOW_SECONDS, set()
+    for server in snapshot.servers:
+        rows = (row for row in server.rows.get("detached_parts", ()) if row["reason"])
+        names = {(row["database"], row["table"]) for row in rows if unix_time(row["modification_time"]) > since}
+        for path, replicas in _replica_rows([server]).items():
+            if any((row["database"], row["table"]) in names for row in replicas.values()):
+                found.add(path)
+    # A server may use another chroot.
+    return [table for table in snapshot.tables if any(table.endswith(path) or path.endswith(table) for path in found)]
 
 
 def suspect_tables(snapshot: Snapshot) -> list[str]:

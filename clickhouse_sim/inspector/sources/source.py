@@ -9,12 +9,13 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Protocol, TypeVar
 
-from clickhouse_sim.inspector.sources.capture import Detail, capture, locate
+from clickhouse_sim.inspector.sources.capture import Detail, capture, capture_ids, locate
 from clickhouse_sim.inspector.sources.discovery import TableName, databases_named, is_below, paths_named
 from clickhouse_sim.inspector.sources.readers import PacedReader, Reader, SnapshotReader
 from clickhouse_sim.inspector.sources.recheck import (
     changed_znodes,
     known_tables,
+    recently_detached,
     registrations,
     suspect_tables,
     unsettled_znodes,
@@ -102,6 +103,8 @@ class LiveSource:
             is_renamed = any(RENAMED in server.unread.values() for server in snapshot.servers)
             if not (snapshot.busy_tables or is_renamed or uneven - earlier):
                 break
+        if tables := recently_detached(snapshot):
+            self.read(lambda reader: capture_ids(reader, snapshot, tables))
         return snapshot
 
     def _snapshot(self, scope: str, detail: Detail) -> Snapshot:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Mapping
+from datetime import datetime
 from typing import Any
 
 from clickhouse_sim.access.redaction import HIDDEN, redacted, without_strings
@@ -175,3 +176,11 @@ def _typed(row: Mapping[str, Any], table: str) -> Row:
         if row.get(name) is None:
             typed[name] = -1
     return typed
+
+
+def unix_time(text: str) -> float:
+    """Convert a time in a system table. Return 0 if it is not one."""
+    try:
+        return datetime.fromisoformat(f"{text[:19]}+00:00").timestamp()
+    except ValueError:
+        return 0

@@ -3,17 +3,15 @@
 The cures for one table are scripted incidents, in cases/rollbacks.py and cases/macros.py.
 """
 
-import json
 import re
 import uuid
-from datetime import UTC, datetime
 
 import pytest
 
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.diagnosis.remedies.steps import Type
 from clickhouse_sim.inspector.diagnosis.waits.explanations import Question
-from clickhouse_sim.inspector.sources.snapshot_file import load, save
+from clickhouse_sim.inspector.sources.snapshot_file import load
 from clickhouse_sim.inspector.sources.system_tables import server_report
 from clickhouse_sim.simulation.scenarios.sql import in_greenlet, start_ddl_workers, wait
 from replica.protocol.topology import Topology
@@ -23,10 +21,9 @@ from tests.support.incidents.cases import macros, rollbacks
 from tests.support.incidents.cases.unshared import R1, R2
 from tests.support.incidents.registry import DROP_DETACHED, LOOK, chosen
 from tests.support.incidents.site import ModelSite
-from tests.support.inspected import NOW, Tree, chsim
 from tests.support.paths import ROOT
 
-UNEXPECTED = "The local set of parts of table db.t doesn't look like the set of parts in ZooKeeper"
+BOTH = "r1", "r2"
 
 
 def recorded(name):
@@ -81,192 +78,9 @@ def test_unshared_tables_have_an_option_for_each_server():
     assert sorted(each.condition for each in found.alternatives) == [R1, R2]
 
 
-def test_accepted_directories_end_the_finding_until_they_change(tmp_path):
-    def check(*arguments, **environment):
-        result = chsim("check", "--snapshot", file, "--format", "jsonl", *arguments, **environment)
-        return result.exit_code, json.loads(result.stdout)
-
-    file, tree = tmp_path / "snapshot", detached(merged(), "ignored_all_4_4_0", "r1", age=5000)
-    save(tree.snapshot(), file)
-    code, found = check()
-    (token,) = re.findall(r"--accept (\w+)", found["remedy"])
-    assert (code, check("--accept", "another")[0]) == (1, 1)
-    for code, found in (check("--accept", "another", "--accept", token), check(CHSIM_ACCEPT=token)):
-        assert (code, found["severity"], found["kind"]) == (0, "info", "rows-detached")
-    save(detached(tree, "ignored_all_5_5_0", "r1").snapshot(), file)
-    assert check("--accept", token)[0] == 1
-
-
 def test_the_macros_of_a_server_that_exits_are_checked_first():
     (found,) = recorded("wrong-macro")
     assert "shard = 02 and replica = o1" in found.alternatives[0].condition
-
-
-# --- constructed znodes ------------------------------------------------------------------------------------------
-
-
-def table(*active, blocks, replicas=("r1", "r2"), started=1000):
-    """The parts were registered an hour ago, and the replicas became active `started` seconds ago."""
-    tree = Tree(replicas=list(replicas), age=86400).put("block_numbers/all", cversion=2 * blocks)
-    tree.age = 3600
-    for name in replicas:
-        tree.remove(f"replicas/{name}/parts/all_0_0_0").parts(name, *active)
-        tree.report(name, "replicas").servers[name]["replicas"].pop()  # it adds one by itself
-        tree.put(
-            f"replicas/{name}/host", f"host: {name}\nport: 1\ntcp_port: 2\ndatabase: db\ntable: t\nscheme: http\n"
-        )
-        session = tree.nodes[f"{tree.path}/replicas/{name}/is_active"]
-        session.stat = session.stat._replace(ctime=int(NOW - started) * 1000)
-        on_disk(tree, name, *active).servers[name]["detached_parts"] = []
-    return tree
-
-
-def on_disk(tree, replica, *names):
-    for name in names:
-        tree.report(replica, "parts", name=name, active=1, rows=1)
-    return tree
-
-
-def detached(tree, name, *replicas, age=None):
-    date = "" if age is None else datetime.fromtimestamp(NOW - age, UTC).strftime("%F %T")
-    for replica in replicas:
-        tree.report(replica, "detached_parts", name=name, modification_time=date)
-    return tree
-
-
-def read_only(tree, replica, rows=1):
-    error = f"{UNEXPECTED}: There are 1 uncovered unexpected parts with {rows} rows"
-    tree.stop(replica).servers[replica]["replicas"][0].update(is_readonly=1, load_error=error)
-    return tree
-
-
-def merged(**options):
-    return table("all_0_3_2", blocks=4, **options)
-
-
-def with_gap():
-    return table("all_0_0_0", "all_3_3_0", blocks=4)
-
-
-def inserts(**options):
-    return table("all_0_0_0", "all_1_1_0", blocks=2, **options)
-
-
-BOTH = "r1", "r2"
-LOST, OUTDATED = "warning rows-detached", "error znodes-outdated, with steps"
-DOUBT, UNPROVEN = "error too-many-unexpected-parts", "unknown rows-detached"
-TREES = {
-    "outdated after a crash": (detached(merged(), "ignored_all_1_1_0", "r1", age=5000), ""),
-    "outdated after a crash of both": (detached(merged(), "ignored_all_1_1_0", *BOTH, age=1000), UNPROVEN),
-    "merged since it was detached on both": (
-        detached(merged(), "ignored_all_1_1_0", *BOTH, age=5000),
-        UNPROVEN,
-    ),
-    "merged since, and one copy is ready to attach": (
-        detached(detached(merged(), "ignored_all_1_1_0", "r2", age=5000), "all_1_1_0", "r1", age=5000),
-        UNPROVEN,
-    ),
-    "merged since, and the third replica was behind": (
-        detached(merged(replicas=("r1", "r2", "r3")), "ignored_all_1_1_0", *BOTH, age=5000),
-        UNPROVEN,
-    ),
-    "detached on purpose": (detached(merged(), "all_1_1_0", *BOTH, age=5000), ""),
-    "broken and fetched again": (detached(inserts(), "broken_all_1_1_0", *BOTH, age=5000), ""),
-    "interrupted fetch": (detached(inserts(), "ignored_all_1_1_0", "r2", age=1000), ""),
-    "interrupted merge": (detached(merged(), "ignored_all_0_3_2", "r2", age=5000), ""),
-    "crash of the only replica": (detached(merged(replicas=["r1"]), "ignored_all_1_1_0", "r1", age=5000), ""),
-    "two crashes": (
-        detached(detached(merged(), "ignored_all_0_2_1", "r2", age=4000), "ignored_all_1_1_0", "r1", age=5000),
-        "",
-    ),
-    "crash, and a loss since": (
-        detached(merged().put("lost_part_count", "1"), "ignored_all_1_1_0", "r2", age=5000),
-        UNPROVEN,
-    ),
-    "crash after a loss": (detached(merged().put("lost_part_count", "1"), "ignored_all_1_1_0", "r2", age=1000), ""),
-    "restart after a drop": (detached(table(blocks=5), "ignored_all_0_3_3", *BOTH, age=1000), ""),
-    "restart after a drop and inserts": (
-        detached(table("all_5_6_1", blocks=7), "ignored_all_0_3_3", "r1", age=9),
-        "",
-    ),
-    "cloned after a drop": (detached(table(blocks=5), "clone_all_0_3_2", "r2", age=1000), ""),
-    "no number is left for a drop": (detached(table("all_4_4_0", blocks=5), "ignored_all_0_3_2", "r2", age=9), LOST),
-    "emptied by a TTL": (detached(with_gap().put("lost_part_count"), "ignored_all_1_2_1", *BOTH, age=5000), ""),
-    "emptied by a DELETE": (detached(with_gap().put("lost_part_count"), "ignored_all_1_1_0_2", "r1", age=5000), ""),
-    "emptied or lost": (detached(with_gap(), "ignored_all_1_2_1", *BOTH, age=5000), LOST),
-    "lost, and the counter was reset": (
-        detached(with_gap().put("lost_part_count", "0", version=2), "ignored_all_1_2_1", *BOTH, age=5000),
-        LOST,
-    ),
-    "insert in a gap": (detached(with_gap().put("lost_part_count"), "ignored_all_1_1_0", "r1", age=5000), LOST),
-    "merge into a gap": (detached(with_gap().put("lost_part_count"), "ignored_all_0_2_1", "r1", age=5000), LOST),
-    "merge of new numbers": (detached(with_gap().put("lost_part_count"), "ignored_all_4_5_1", "r1", age=9), LOST),
-    "cloned": (detached(merged(), "clone_all_0_1_1", "r2", age=5000), ""),
-    "outdated when the znodes were restored": (detached(merged(), "ignored_all_7_9_1", *BOTH, age=86401), ""),
-    "active when the znodes were restored": (detached(merged(), "all_7_9_1", "r2", age=86401), LOST),
-    "a merge behind the replica that was restored first": (
-        detached(detached(merged(), "ignored_all_7_7_0", "r1", age=86400), "all_7_7_0", "r2", age=86400),
-        "",
-    ),
-    "outdated only on the replica that was restored later": (
-        detached(detached(merged(), "ignored_all_7_7_0", "r2", age=86400), "all_7_7_0", "r1", age=86400),
-        LOST,
-    ),
-    "another part than the one that was outdated": (
-        detached(detached(merged(), "ignored_all_7_7_0", "r1", age=86400), "all_8_8_0", "r2", age=86400),
-        LOST,
-    ),
-    "detached long before the znodes were restored": (
-        detached(merged(), "ignored_all_7_9_1", "r2", age=90000),
-        UNPROVEN,
-    ),
-    "number used again": (detached(inserts(), "ignored_all_1_1_0", "r2", age=5000), UNPROVEN),
-    "number used again, without a date": (detached(inserts(started=5000), "ignored_all_1_1_0", "r2"), UNPROVEN),
-    "no merge of the detached part": (detached(merged(), "ignored_all_0_2_2", "r1"), LOST),
-    "new partition": (detached(merged(), "ignored_7_0_0_0", "r1"), LOST),
-    "undone mutation": (detached(merged(), "ignored_all_0_3_2_4", "r1"), LOST),
-    "new number": (detached(merged(), "ignored_all_4_4_0", "r1"), LOST),
-    "new number, and a merge since": (detached(merged(), "ignored_all_4_4_0", "r1", age=5000), LOST),
-    "new number, after one that may be used again": (
-        detached(detached(merged(), "ignored_all_3_3_0", "r1"), "ignored_all_4_4_0", "r1"),
-        LOST,
-    ),
-    "insert that both have detached": (detached(table("all_0_0_0", blocks=2), "ignored_all_1_1_0", *BOTH), LOST),
-    "part ahead of the znodes": (read_only(on_disk(inserts(), "r2", "all_2_2_0"), "r2"), OUTDATED),
-    "insert after the read": (on_disk(inserts(), "r2", "all_2_2_0"), ""),
-    "counter of a converted Keeper": (
-        read_only(on_disk(table("all_0_5_1", blocks=3), "r2", "all_6_6_0"), "r2"),
-        DOUBT,
-    ),
-    "perhaps truncated, by the counter of a converted Keeper": (
-        read_only(on_disk(table("all_7_7_0", blocks=4), "r2", "all_0_5_1"), "r2"),
-        DOUBT,
-    ),
-    "interrupted insert": (read_only(on_disk(table("all_0_0_0", blocks=2), "r2", "all_1_1_0"), "r2"), DOUBT),
-    "perhaps truncated before a power loss": (read_only(on_disk(table(blocks=2), "r2", "all_0_0_0"), "r2"), DOUBT),
-    "unlisted parts on one replica": (read_only(inserts(), "r2"), DOUBT),
-    "unlisted parts on both": (read_only(read_only(inserts(), "r1"), "r2"), OUTDATED),
-    "znodes of another server": (
-        read_only(on_disk(inserts(), "r2", "all_2_2_0"), "r2").put(
-            "replicas/r2/host", "host: r1\nport: 3\ntcp_port: 4\ndatabase: db\ntable: t\nscheme: http\n"
-        ),
-        DOUBT,
-    ),
-}
-
-
-@pytest.mark.parametrize("name", TREES)
-def test_constructed(name):
-    tree, expected = TREES[name]
-    found = [each for each in Diagnosis(tree.snapshot()).root_causes() if each.kind != "parts-were-lost"]
-    assert [f"{each.severity} {each.kind}{', with steps' if each.steps else ''}" for each in found] == (
-        [expected] if expected else []
-    )
-
-
-def test_a_part_that_may_be_lost_has_steps_to_read_it():
-    (found,) = Diagnosis(TREES["merged since it was detached on both"][0].snapshot()).root_causes()
-    assert attached(chosen(found, LOOK).steps) == ["all_1_1_0"] * 2
 
 
 # --- the model ---------------------------------------------------------------------------------------------------
@@ -378,6 +192,28 @@ def test_a_distributed_table_is_created_although_a_database_has_recovered(site):
     site.sleep(70)
     cure(site, "table-missing")
     assert_healthy(site, ["front"], [1, 2])
+
+
+@on_model
+def test_a_stopped_server_starts_after_the_znodes_of_all_tables_are_dropped(site):
+    """A start would detach its newer parts. The plans of the two tables differ in length."""
+    with_database(site, "ReplicatedMergeTree")
+    site.filled()
+    restore = rollbacks.backup(site)
+    for name in ("t", "d.t"):
+        site.sql("r2", f"INSERT INTO {name} (k) VALUES (3), (4), (5)")
+    site.settle()
+    site.stop("r2")
+    restore(restart=False)
+    site.edits.append(lambda snapshot: rollbacks.read_stopped_disks(site, snapshot, ("default", "d")))
+    (steps,) = (found.steps for found in site.diagnosis().root_causes() if found.kind == "znodes-outdated")
+    assert [step.type for step in steps].index(Type.START_SERVER) == len(steps) - 1
+    site.start = lambda name: start(site, name)
+    site.execute(steps)
+    site.sleep(70)
+    cure(site, "znodes-missing")
+    assert_healthy(site, ["t"], [1, 2, 3, 4, 5])
+    assert_healthy(site, ["d.t"], [1, 3, 4, 5])
 
 
 def test_a_send_to_an_outdated_table_is_its_symptom():

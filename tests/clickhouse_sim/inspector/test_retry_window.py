@@ -110,7 +110,7 @@ def test_ids_are_read_only_if_they_are_few_enough(tmp_path):
     reader = SnapshotReader(recorded)
     for most, expected in [(9, "is unknown: the ids in deduplication_hashes/ were not read"), (10, "covers 90 s")]:
         snapshot = asyncio.run(capture(reader, "db.t", Detail.DIAGNOSIS, recorded.servers))
-        asyncio.run(capture_ids(reader, snapshot, most))
+        asyncio.run(capture_ids(reader, snapshot, snapshot.tables, most))
         assert expected in checked(tmp_path, snapshot, "db.t")[0].stderr
 
 

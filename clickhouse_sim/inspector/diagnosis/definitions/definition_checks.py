@@ -9,7 +9,6 @@ from itertools import combinations, product, zip_longest
 
 from clickhouse_sim.access.redaction import HIDDEN
 from clickhouse_sim.inspector.diagnosis.definitions.row_counts import READ_SECONDS
-from clickhouse_sim.inspector.diagnosis.facts.server_reasons import unix_time
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity
 from clickhouse_sim.inspector.diagnosis.remedies.templates import advice
 from clickhouse_sim.inspector.model.copies import Catalog, Copy
@@ -24,7 +23,7 @@ from clickhouse_sim.inspector.model.definitions import (
     without_tags,
 )
 from clickhouse_sim.inspector.sources.discovery import TableName
-from clickhouse_sim.inspector.sources.system_tables import PER_SERVER
+from clickhouse_sim.inspector.sources.system_tables import PER_SERVER, unix_time
 from clickhouse_sim.inspector.syntax import arguments, clauses, elements, settings_of, storage_clauses, words
 from replica.protocol.plurals import listed
 from replica.protocol.quoting import abbreviated

@@ -16,11 +16,10 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable
 from math import inf
 
-from clickhouse_sim.inspector.diagnosis.facts.server_reasons import unix_time
 from clickhouse_sim.inspector.model.copies import Copy, Definition
 from clickhouse_sim.inspector.model.entries import decode_part
 from clickhouse_sim.inspector.sources.snapshot import Row
-from clickhouse_sim.inspector.sources.system_tables import PART_HASH
+from clickhouse_sim.inspector.sources.system_tables import PART_HASH, unix_time
 from clickhouse_sim.inspector.syntax import clauses
 
 _ONE_ROW_PER_KEY = ("ReplacingMergeTree", "SummingMergeTree", "AggregatingMergeTree", "CoalescingMergeTree")

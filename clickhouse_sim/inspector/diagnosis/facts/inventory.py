@@ -11,7 +11,6 @@ from clickhouse_sim.inspector.diagnosis.facts.disks import has_unlisted_parts, h
 from clickhouse_sim.inspector.diagnosis.facts.missing_parts import shows_drop
 from clickhouse_sim.inspector.diagnosis.facts.parts import Part, Rows
 from clickhouse_sim.inspector.diagnosis.facts.rebuilt_queue import RebuiltQueue
-from clickhouse_sim.inspector.diagnosis.facts.server_reasons import unix_time
 from clickhouse_sim.inspector.model.entries import decode_detached, outermost
 from clickhouse_sim.inspector.model.hosts import Layout, host_of, labels, replica_name, responding, table_names
 from clickhouse_sim.inspector.model.ownership import is_taken_by_mistake
@@ -19,7 +18,7 @@ from clickhouse_sim.inspector.model.servers import server_states
 from clickhouse_sim.inspector.model.table import Replica, ServerState, Table
 from clickhouse_sim.inspector.sources.discovery import TableName
 from clickhouse_sim.inspector.sources.snapshot import Row, Snapshot
-from clickhouse_sim.inspector.sources.system_tables import PART_HASH
+from clickhouse_sim.inspector.sources.system_tables import PART_HASH, unix_time
 from replica.protocol.part_name import PartName
 
 

@@ -7,13 +7,13 @@ from __future__ import annotations
 
 import re
 from dataclasses import replace
-from datetime import datetime
 
 from clickhouse_sim.inspector.diagnosis.causes import MERGE_PATIENCE, Cause, Verdict, stuck_if
 from clickhouse_sim.inspector.diagnosis.wording import duration
 from clickhouse_sim.inspector.model.entries import DecodedEntry
 from clickhouse_sim.inspector.model.table import Replica, Table
 from clickhouse_sim.inspector.sources.snapshot import Row
+from clickhouse_sim.inspector.sources.system_tables import unix_time
 from replica.protocol.log_entry import MERGE_TYPES
 from replica.protocol.plurals import counted
 from replica.protocol.quoting import abbreviated
@@ -196,14 +196,6 @@ def _seconds_since(table: Table, entry: DecodedEntry, time: str) -> float:
     """Return -1 if unknown. Older snapshots have the server's local time, so the entry's age is the upper limit."""
     started = unix_time(time)
     return table.age(max(started, entry.time)) if started > 0 else -1
-
-
-def unix_time(text: str) -> float:
-    """Convert a time in a system table. Return 0 if it is not one."""
-    try:
-        return datetime.fromisoformat(f"{text[:19]}+00:00").timestamp()
-    except ValueError:
-        return 0
 
 
 def _kind(patterns: dict[str, str], text: str) -> str:

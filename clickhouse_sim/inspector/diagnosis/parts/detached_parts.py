@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import hashlib
 from collections import defaultdict
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from itertools import count, groupby
 from operator import attrgetter
 
 from clickhouse_sim.access.redaction import HIDDEN
 from clickhouse_sim.inspector.diagnosis.facts.parts import Part, Rows
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity
-from clickhouse_sim.inspector.diagnosis.parts.directories import Directory, directories_of, unexplained
+from clickhouse_sim.inspector.diagnosis.parts.directories import Directory, assess, directories_of
 from clickhouse_sim.inspector.diagnosis.remedies.steps import Step, Type
 from clickhouse_sim.inspector.diagnosis.remedies.templates import advice
 from clickhouse_sim.inspector.diagnosis.waits.waits import Waits
@@ -33,9 +33,18 @@ _MOST_NAMED = 10
 
 def of_replicas(waits: Waits, accepted: Collection[str]) -> Iterator[Finding]:
     """Yield at most one finding."""
-    unproven, present = unexplained(waits)
+    unproven, _, present = assess(waits)
     if unproven:
         yield _finding(waits.table.name, waits.table.path, unproven, present, accepted)
+
+
+def unchecked(tables: Iterable[Waits]) -> Iterator[str]:
+    """Name the tables with covered directories. No system table shows that active parts have the same rows."""
+    if names := sorted({waits.table.name for waits in tables if assess(waits).covered}):
+        yield (
+            f"the rows in detached/ of {listed(names)}, which active parts cover "
+            "(harmless after a crash, but look at them if Keeper was restored from a backup)"
+        )
 
 
 def of_plain_tables(snapshot: Snapshot, accepted: Collection[str]) -> Iterator[Finding]:

@@ -14,12 +14,12 @@ from typing import NamedTuple
 
 from clickhouse_sim.inspector.diagnosis.facts.disks import changed_parts
 from clickhouse_sim.inspector.diagnosis.facts.missing_parts import may_be_dropped, shows_drop
-from clickhouse_sim.inspector.diagnosis.facts.server_reasons import unix_time
 from clickhouse_sim.inspector.diagnosis.waits.waits import Waits
 from clickhouse_sim.inspector.model.entries import decode_detached, outermost
 from clickhouse_sim.inspector.model.table import Replica, Table
 from clickhouse_sim.inspector.sources.discovery import TableName
 from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport
+from clickhouse_sim.inspector.sources.system_tables import unix_time
 from replica.protocol.part_name import PartName
 from replica.protocol.part_set import PartSet
 
@@ -51,6 +51,11 @@ class Directory(NamedTuple):
         return unix_time(self.row["modification_time"])
 
     @property
+    def is_unexpected(self) -> bool:
+        """Whether the server has moved it by itself, and not because a registered part was damaged."""
+        return bool(self.reason) and self.reason not in _DAMAGED
+
+    @property
     def is_older(self) -> bool:
         return 0 < self.date < self.created
 
@@ -62,6 +67,14 @@ class Directory(NamedTuple):
     def is_of_restore(self) -> bool:
         """Whether SYSTEM RESTORE REPLICA has moved it, which it does just before it creates the znodes."""
         return 0 <= self.created - self.date <= _CLOCK_SKEW_SECONDS
+
+
+class Assessment(NamedTuple):
+    """`unproven` may have rows that the table needs. `covered` are excused by their block numbers alone."""
+
+    unproven: list[Directory]
+    covered: list[Directory]
+    present: PartSet  # the table's parts
 
 
 def directories_of(report: ServerReport, replica: str, rows: list[Row], created: float = 0) -> Iterator[Directory]:
@@ -77,8 +90,8 @@ def _created(table: Table, replica: Replica) -> int:
     return table.snapshot.nodes[replica.path].stat.ctime // 1000
 
 
-def unexplained(waits: Waits) -> tuple[list[Directory], PartSet]:
-    """Return the directories whose rows may be needed, and the table's parts.
+def assess(waits: Waits) -> Assessment:
+    """Compare the directories of a table with its parts.
 
     A replica that does not work has a finding of its own, and is compared later.
     """
@@ -98,15 +111,17 @@ def unexplained(waits: Waits) -> tuple[list[Directory], PartSet]:
         if found.reason == "ignored" and found.is_of_restore
     }
     shared_ends = _shared_ends(directories.values())
-    unproven: list[Directory] = []
-    present = PartSet()
+    unproven, covered, present = [], [], PartSet()
     for replica, own in directories.items():
         if own:
             present = _parts_with_rows(waits, replica)
-            needed = (found for found in own if not _was_replaced(found, replaced))
-            traced = (_with_origin(table, replica, found, shared_ends) for found in needed)
-            unproven += (found for found in traced if not _is_explained(waits, replica, found, present, requested))
-    return unproven, present
+        needed = (found for found in own if not _was_replaced(found, replaced))
+        for found in (_with_origin(table, replica, found, shared_ends) for found in needed):
+            if not _is_explained(waits, replica, found, present, requested):
+                unproven.append(found)
+            elif found.is_unexpected and found.part and present.containing(found.part):
+                covered.append(found)
+    return Assessment(unproven, covered, present)
 
 
 def _was_replaced(found: Directory, replaced: Collection[tuple[PartName | None, int]]) -> bool:
@@ -134,7 +149,7 @@ def _with_origin(table: Table, replica: Replica, found: Directory, shared_ends: 
     if found.part is None:
         return found
     is_foreign = found.is_older or table.never_allocated(found.part)
-    if found.reason and found.reason not in _DAMAGED:
+    if found.is_unexpected:
         is_foreign |= not found.is_later or _is_numbered_again(table, found.part, found.date, shared_ends)
     # A restore moves the outdated parts to ignored_, and a restart the empty ones that a drop has left.
     follows_drop = not table.never_allocated(found.part) and may_be_dropped(table, replica, found.part)
@@ -150,13 +165,7 @@ def _is_numbered_again(table: Table, part: PartName, date: float, shared_ends: s
     """
     if (part.partition_id, part.max_block) in shared_ends:
         return True
-    working = [replica for replica in table.replicas if replica.is_working]
-    inserts = (name for name in working[0].registered if not (name.level or name.mutation or name.is_disjoint(part)))
-    for name in inserts:
-        paths = (replica.registered.get(name) for replica in working)
-        if all(path and table.snapshot.nodes[path].stat.ctime // 1000 >= date for path in paths):
-            return True
-    return False
+    return any(time >= date and not name.is_disjoint(part) for name, time in table.insert_times.items())
 
 
 def _is_explained(
@@ -176,7 +185,7 @@ def _is_explained(
         # a gap. Each of these signs can fail alone: by a clock, a lagging replica, or a merge across the gap.
         is_everywhere = all(_overlaps(names, part) for names in requested)
         return is_leaving or sum((found.is_later, is_everywhere, not _overlaps(present, part))) >= 2
-    if found.is_later and found.reason not in _DAMAGED and _was_dropped(table, replica, part, present):
+    if found.is_later and found.is_unexpected and _was_dropped(table, replica, part, present):
         return not _may_be_lost(table, found)
     if found.is_foreign:
         return False

@@ -9,7 +9,6 @@ from itertools import combinations
 from typing import NamedTuple
 
 from clickhouse_sim.inspector.diagnosis.causes import Verdict
-from clickhouse_sim.inspector.diagnosis.facts.server_reasons import unix_time
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity, finding
 from clickhouse_sim.inspector.diagnosis.remedies.remedy_values import (
     has_log_gap,
@@ -22,6 +21,7 @@ from clickhouse_sim.inspector.diagnosis.waits.waits import Waits
 from clickhouse_sim.inspector.diagnosis.wording import duration
 from clickhouse_sim.inspector.model.table import Replica, Table
 from clickhouse_sim.inspector.sources.snapshot import name_of
+from clickhouse_sim.inspector.sources.system_tables import unix_time
 from clickhouse_sim.inspector.syntax import settings_of
 from replica.api.errors import ChecksumDoesntMatch, ClickHouseError
 from replica.protocol.log_entry import MERGE_TYPES

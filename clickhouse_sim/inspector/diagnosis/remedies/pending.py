@@ -6,11 +6,11 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from clickhouse_sim.inspector.diagnosis.facts.rebuilt_queue import with_full_range
-from clickhouse_sim.inspector.diagnosis.facts.server_reasons import unix_time
 from clickhouse_sim.inspector.diagnosis.remedies.steps import Effect, Step, Type
 from clickhouse_sim.inspector.diagnosis.wording import mutation_text
 from clickhouse_sim.inspector.model.hosts import labels
 from clickhouse_sim.inspector.model.table import Mutation, Replica, Table
+from clickhouse_sim.inspector.sources.system_tables import unix_time
 from replica.protocol.log_entry import EntryType, MergeType
 from replica.protocol.part_name import PartName
 from replica.protocol.plurals import listed

@@ -194,13 +194,15 @@ def servers_are_stopped(site):
 def disks_of_stopped_servers_are_read(site):
     """As in a local cluster."""
     servers_are_stopped(site)
+    site.edits.append(lambda snapshot: read_stopped_disks(site, snapshot))
 
-    def edit(snapshot):
-        for report in (report for report in snapshot.servers if report.is_down):
-            names = [path.name for path in site.folder(report.name).iterdir()]
-            report.on_disk.append({"database": "default", "table": "t", "parts": names})
 
-    site.edits.append(edit)
+def read_stopped_disks(site, snapshot, databases=("default",)):
+    for report in (report for report in snapshot.servers if report.is_down):
+        for database in databases:
+            folder = site.folder(report.name).parent.parent / database / "t"
+            names = [path.name for path in folder.iterdir()]
+            report.on_disk.append({"database": database, "table": "t", "parts": names})
 
 
 def detached(rows, when=LOOK, **options):
