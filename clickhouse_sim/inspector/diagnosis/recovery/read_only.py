@@ -22,6 +22,7 @@ _REASONS = {
     "parts-intersect": INTERSECTS,
     "znodes-missing": "No metadata in ZooKeeper|metadata was not found in [Zz]oo[Kk]eeper",
     "replica-already-active": "appears to be already active",
+    "log-not-copied": "Log pulling is cancelled",
 }
 
 

@@ -144,6 +144,14 @@ def stopped_pulling(site):
     site.insert("r1", 3)
 
 
+@incident("log-not-copied", [1, 2, 3], not_on_18=NO_STOP_PULLING)
+def stopped_pulling_and_new_session(site):
+    """A table must pull the log to leave read-only mode."""
+    stopped_pulling(site)
+    site.keeper_backup()()  # this only ends the sessions
+    site.until(lambda: site.is_read_only("r2") and not site.is_read_only("r1"), "r1 has a new session")
+
+
 @incident("log-not-copied", [1, 2], when="If the pointer does not move")
 def missed_notification(site):
     """A replica reads its pointer only when the log changes, so this is what a lost watch event leaves."""
